@@ -20,7 +20,7 @@ from cluster.chaos.scenario.commands import ended_after, parse_command
 from cluster.chaos.scenario.script import SECONDS_MAX, Scenario, ScenarioCluster, Step, Traffic
 from cluster.faults.actions import Action
 from cluster.faults.apis import api_of
-from cluster.knobs.nodes import changes_to
+from cluster.knobs.nodes import changes_to, with_policy
 from cluster.knobs.steps import tune_line
 from cluster.knobs.table import KNOBS
 from cluster.recording.earlier import inferred_commands
@@ -216,6 +216,8 @@ def _first_knobs(first: ClusterFrame, shape: ScenarioCluster) -> list[Step]:
         return []
     keys = ("nodes", "engine", "slow", "power_loss", *texts_of(shape))
     given = Knobs(**{key: getattr(first.knobs, key) for key in keys}, **shape.timers._asdict())
+    if first.knobs.wal == with_policy(given, shape.settings()["wal"]).wal:
+        given = changed(given, wal=first.knobs.wal)  # every test begins with this policy
     return _turning(given, first.knobs, first)
 
 

@@ -69,7 +69,16 @@ def open_recording(run: str) -> Recording:
     """Open what RUN names; what of it cannot be read is told on stderr."""
     from cluster.recording.reader import Recording
 
-    recording = Recording.open(*find_place(run))
+    place, number = find_place(run)
+    if os.path.isfile(place / "evidence.json"):  # the directory of a test
+        place /= "data"
+        if not place.is_dir():
+            raise CommandError(
+                Exit.UNKNOWN,
+                f"{run}: this test has no recording; it keeps one only if it started its own cluster"
+                " and did not pass",
+            )
+    recording = Recording.open(place, number)
     for words in recording.damage:
         note(words)
     return recording

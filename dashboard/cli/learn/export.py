@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import itertools
 import json
 import os
+import shutil
 import sys
 from collections.abc import Iterable
 from contextlib import closing
@@ -148,7 +150,19 @@ def _write_scenario(path: Path, options: dict[str, Any]) -> None:
         scenario = recorded_scenario(recording, begin_ms + (at_ms or 0), last_ms)
     if scenario.changes:
         note(scenario.changes)
-    _write(path, as_short_toml(scenario).splitlines())
+    text = as_short_toml(scenario)
+    with file_errors(path):
+        if str(path) != "-" and path.is_file() and path.read_bytes() not in (b"", text.encode()):
+            note(f"the earlier {path} is kept as {_back_up(path)}")
+    _write(path, text.splitlines())
+
+
+def _back_up(path: Path) -> Path:
+    """Copy a file that a person may have edited, to a name as `cp --backup=numbered` chooses it."""
+    names = (path.with_name(f"{path.name}.~{number}~") for number in itertools.count(1))
+    backup = next(name for name in names if not os.path.lexists(name))
+    shutil.copy(path, backup)
+    return backup
 
 
 def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:

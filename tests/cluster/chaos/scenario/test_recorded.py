@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.chaos.evidence.record import EVIDENCE
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.checks import warnings
 from cluster.chaos.scenario.files import load
@@ -123,3 +124,24 @@ def test_the_life_of_a_cluster_passes_as_a_test_with_the_same_faults(tmp_path):
     result = run_scenario(scenario, 1, tmp_path)
     assert result.verdict == "pass", str(result)
     assert [one.action for one in result.evidence.faults.values()] == ["kill", "pause"]
+
+
+@pytest.mark.long(1)
+def test_an_export_keeps_each_edited_file_that_it_replaces(tmp_path, capsys):
+    record(tmp_path, [(1, "node kill n1", "n1", 1)])
+    for text in ("# one", "# two"):
+        (tmp_path / "out.toml").write_text(text)
+        exported(tmp_path)
+    exported(tmp_path)
+    assert [x.read_text() for x in sorted(tmp_path.glob("*~"))] == ["# one", "# two"]
+    assert "out.toml.~2~" in capsys.readouterr().err
+
+
+def test_the_directory_of_a_test_is_exported_without_the_policy_of_every_test(tmp_path, capsys):
+    (tmp_path / EVIDENCE).touch()
+    assert main(["export", str(tmp_path), "--scenario", "-"]) == 3
+    assert "did not pass" in capsys.readouterr().err
+    (data := tmp_path / "data").mkdir()
+    knobs = Knobs(wal="fill_step_bytes=262144")
+    record(data, [(3, "node kill n1", "n1", 1)], changes=[(1, {"knobs": knobs})])
+    assert exported(tmp_path, "--at", "0:02").commands == ["node kill n1"]
