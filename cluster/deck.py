@@ -19,7 +19,7 @@ from cluster.chaos.plan.programs import Program, bin_of, in_mirror
 from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.chaos.play.inspector import PRELUDE_MS
 from cluster.chaos.play.run import Run
-from cluster.chaos.report.files import conclude
+from cluster.chaos.report.files import conclude, conclude_after
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_plan
 from cluster.chaos.scenario.files import load
@@ -252,7 +252,7 @@ class Deck:
 
     def _annotate(self, error: BaseException, directory: Path) -> None:
         """Judge a run whose block has raised an error, and add the notes and the report's path to that error."""
-        self.results.append(conclude(directory))
+        self.results.append(conclude_after(error, directory))
         for note in self.results[-1].notes:
             error.add_note(f"raftdeck: {note}")
         error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")

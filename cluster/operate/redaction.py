@@ -29,8 +29,8 @@ from cluster.system.paths import run_root
 GONE: Final = "[…]"
 _ROOT: Final = Path(__file__).resolve().parents[2]
 _WORD: Final = re.compile(r"\w+")
-_NUMBER: Final = re.compile(r"[cnt]?[0-9]{1,13}(ms|s)?")
-"""As n3, 80ms, or a time in ms since 1970, which has 13 digits."""
+_NUMBER: Final = re.compile(r"[cntT]?[0-9]{1,13}(ms|s)?")
+"""As n3, the transaction T7, 80ms, or a time in ms since 1970, which has 13 digits."""
 _CHAIN: Final = re.compile(r"(?<![\w:.,-])(?!\d{4}-\d\d-\d\d\b)\+?\d+(?:[ -]\d+){2,}")
 """Three or more numbers in a row, as of a card or a telephone. A date is none."""
 _ASSIGNED: Final = re.compile(r"(?<=\w=)(?!\d{1,13}\b)\S+")

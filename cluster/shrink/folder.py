@@ -9,8 +9,10 @@ server/, client/, node/, workload/   the user's files, unchanged
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from pathlib import Path
+from typing import Final
 
 from msgspec.structs import replace
 
@@ -24,9 +26,12 @@ from cluster.operate.redaction import Redactor
 from cluster.shrink.packing import Packer
 from cluster.shrink.search import Smallest, size_of, step_lines
 
+_HISTORY_LINE: Final = re.compile(r", line \d+(?=\)|, failed|, outcome)| \(line \d+\)")
+"""Where an operation stands in the history, which the folder lacks."""
 
-def write_folder(folder: Path, best: Smallest, plan: Plan) -> list[str]:
-    """Fill an empty folder. `plan` has the nodes. Return what the reader must provide. Raises OSError."""
+
+def write_folder(folder: Path, best: Smallest, plan: Plan) -> Packer:
+    """Fill an empty folder. `plan` has the nodes. Return what was packed. Raises OSError."""
     packer, evidence, traffic = Packer(folder), best.result.evidence, best.scenario.workload
     if is_file(traffic.kind):
         traffic = replace(traffic, kind=packer.copy(Path(traffic.kind), "workload"))
@@ -52,7 +57,7 @@ def write_folder(folder: Path, best: Smallest, plan: Plan) -> list[str]:
     for name, text in files.items():
         (folder / name).write_text(text, encoding="utf-8")
     (folder / "repro.sh").chmod(0o755)
-    return packer.needs
+    return packer
 
 
 def _page(title: str, best: Smallest, needs: Sequence[str], command: str) -> str:
@@ -60,6 +65,7 @@ def _page(title: str, best: Smallest, needs: Sequence[str], command: str) -> str
     clean = Redactor(best.result.directory.absolute() / "data")
     told = "\n".join([finding.reason, *explanation(finding)])
     told = told.replace("→ 'no such key'", "→ no such key")  # quoted text counts as private
+    told = _HISTORY_LINE.sub("", told)
     paragraphs = [
         f"# {title}",
         "\n".join(f"    {clean.text(line)}" for line in told.splitlines()),

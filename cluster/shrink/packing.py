@@ -34,13 +34,15 @@ class Packer:
     folder: Path
     needs: list[str] = field(default_factory=list)
     """What the reader must provide, as Markdown."""
+    unchecked: list[str] = field(default_factory=list)
+    """What was copied unchanged, and so may hold a secret."""
     _variables: int = 0
 
     def options(self, plan: Plan) -> list[str]:
         """Return the words that choose the nodes, quoted for a shell that runs in the folder."""
         if plan.bin:
             program, *arguments = plan.bin
-            return ["--bin", self._program(program), "--", *self._arguments(arguments, "node")]
+            return ["--bin", self._program(program), *self._ending(arguments, "node")]
         if plan.program is None or (server := plan.program.server) is None:
             return []
         names = {name for one in (server, *server.members) for name in one.values}
@@ -48,7 +50,7 @@ class Packer:
         options, words = [], iter(setup_for(plan.scenario.kind).options(plan.program))
         for word in words:
             if word == "--":
-                options += [word, *self._arguments(list(words))]
+                options += self._ending(list(words))
             elif word == "--client":
                 options += [word, shlex.quote(self.copy(Path(next(words)), "client"))]
             elif word == "--client-python":
@@ -79,6 +81,7 @@ class Packer:
                 continue
             target.parent.mkdir(parents=True, exist_ok=True)
             target.write_bytes(content)
+            self._note_unchecked(f"{room}/")
             if os.access(source, os.X_OK):
                 target.chmod(0o755)
             used = {Path(os.path.abspath(one)) for one in _used_by(source, content)}
@@ -93,6 +96,13 @@ class Packer:
         self.needs.append(f"`{path.name}` on the PATH")
         return shlex.quote(path.name)
 
+    def _note_unchecked(self, place: str) -> None:
+        if place not in self.unchecked:
+            self.unchecked.append(place)
+
+    def _ending(self, words: Sequence[str], room: str = "") -> list[str]:
+        return ["--", *self._arguments(words, room)] if words else []
+
     def _arguments(self, words: Sequence[str], room: str = "") -> Iterator[str]:
         """A secret or an absolute path becomes a variable. With a `room`, files are copied there."""
         before = ""
@@ -104,6 +114,7 @@ class Packer:
             elif found := _ABSOLUTE.search(word):
                 yield self._variable(word[: found.end() - 1], before)
             else:
+                self._note_unchecked("the command in repro.sh and README.md")
                 yield shlex.quote(word)
             before = word if re.fullmatch(r"-[\w-]+", shown) else ""
 

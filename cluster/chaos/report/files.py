@@ -10,6 +10,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
+from threading import current_thread, main_thread
 from typing import Any, Final, get_args
 from xml.etree import ElementTree
 
@@ -31,14 +32,14 @@ from cluster.chaos.report.result import (
 )
 from cluster.chaos.scenario.files import as_short_toml
 from cluster.check.anomalies import explanation
-from cluster.check.budget import Budget
+from cluster.check.budget import Budget, OutOfBudgetError
 from cluster.check.finding import Topic, Verdict
 from cluster.check.history import Status
 from cluster.check.linearizable.picture import Window, window
 from cluster.check.report.explanations import explain
 from cluster.check.report.timeline import LEGEND, later_note
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
-from cluster.system.exits import UsageError
+from cluster.system.exits import UsageError, is_interrupt
 from cluster.system.text import printable
 from cluster.view.axis import Drawing
 from cluster.view.faults import without_duration
@@ -46,6 +47,7 @@ from cluster.view.page import render
 from cluster.view.returns import outcome_text, phases_text
 
 PLAYED: Final = "played.toml"
+_INTERRUPTED_S: Final = 2.0
 """In the directory of a failed run: the faults that struck, as the steps of a scenario."""
 _LEGEND: Final = {
     "leader": "leads", "follower": "follows", "warn": "has no leader, or cannot store", "frozen": "frozen",
@@ -63,7 +65,23 @@ _FIGURES: Final = (
 
 def conclude(directory: Path) -> RunResult:
     """Judge a run and write its verdicts. The data of a run that has passed is deleted."""
-    result = judge_directory(directory, Budget())
+    return _write_verdicts(judge_directory(directory, Budget()), directory)
+
+
+def conclude_after(error: BaseException, directory: Path) -> RunResult:
+    """Conclude a run that an error has ended. After Ctrl-C or SIGTERM, a long search gives the verdict unknown."""
+    if not is_interrupt(error) or current_thread() is not main_thread():
+        return conclude(directory)
+    budget = Budget(_INTERRUPTED_S)
+    try:
+        with budget.enforced():
+            result = judge_directory(directory, budget)
+    except OutOfBudgetError:  # the time ended outside a search; now each search gives up at once
+        result = judge_directory(directory, budget)
+    return _write_verdicts(result, directory)
+
+
+def _write_verdicts(result: RunResult, directory: Path) -> RunResult:
     text = json.dumps(result.document(), indent=2, default=str)
     (directory / RESULTS).write_text(text + "\n", encoding="utf-8")
     (directory / REPORT).write_text(page(result), encoding="utf-8")

@@ -218,7 +218,9 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
         click.echo(f"        report: {runs[0]['report']}")
     if verdict is Verdict.PASS and request.bin and wanted and not series.is_graded:
         _name_next_stage(wanted[-1], request.bin)
-    return int(verdict.exit_code)
+    return int(
+        Exit.INTERRUPTED if shrunk and shrunk["shrunk"]["interrupted"] else verdict.exit_code
+    )
 
 
 def _request_of(given: Mapping[str, Any]) -> TestRequest:
@@ -334,7 +336,7 @@ def _run_all(
 ) -> list[dict[str, Any]]:
     """Run every plan with every seed. Return the documents of the runs. Raises OSError."""
     from cluster.chaos.evidence.record import new_directory
-    from cluster.chaos.report.files import conclude, junit
+    from cluster.chaos.report.files import conclude_after, junit
     from cluster.chaos.runner import run_plan
     from cluster.sim.scenario import simulate_scenario
 
@@ -366,7 +368,7 @@ def _run_all(
                 with contextlib.suppress(CommandError):  # its faults end by themselves too
                     plan.cluster.act("heal", "all")
             with contextlib.suppress(CommandError):  # it may have ended before it began
-                conclude(directory)
+                conclude_after(error, directory)
             raise
         show(fitted(str(result)))
         runs.append(result.document())

@@ -121,22 +121,25 @@ def shrink_first(
     plan = plan_test(replace(request, scenario=start))
     best = shrinker.shrink(seconds)
     folder = new_directory(out, f"{start.name}-shrunk", seed)
-    needs, report = write_folder(folder, best, plan), best.result.directory / REPORT
+    packed, report = write_folder(folder, best, plan), best.result.directory / REPORT
     change = "nothing was removed from" if best.scenario == start else f"from {size_of(start)} to"
     lines = [f"shrink  {change} {size_of(best.scenario)}; {best.frequency}"]
     lines += step_lines(best.scenario)
     if not best.is_complete:
         script = shlex.quote(str(report.with_name("repro.sh")))
         lines.append(f"the search ended early; to go on, run: sh {script} --shrink")
-    lines += [f"report: {report}", f"folder: {folder}", *(f"it needs {one}" for one in needs)]
-    lines.append("your own files are copied unchanged, so read them before you share the folder")
+    lines += [
+        f"report: {report}",
+        f"folder: {folder}",
+        *(f"it needs {one}" for one in packed.needs),
+    ]
+    if packed.unchecked:
+        lines.append(f"before you share it, look for secrets in {', '.join(packed.unchecked)}")
     show("\n        ".join(lines))
-    if best.is_interrupted:
-        raise KeyboardInterrupt
     shrunk = {
         "folder": str(folder), "report": str(report), "check": best.finding.judge,
         "faults": len(best.scenario.faults), "complete": best.is_complete,
-        "repeats": len(best.repeats), "failures": sum(best.repeats),
+        "repeats": len(best.repeats), "failures": sum(best.repeats), "interrupted": best.is_interrupted,
     }  # fmt: skip
     return {"shrunk": shrunk}
 

@@ -123,3 +123,12 @@ def test_a_key_stays_behind_also_where_every_file_is_executable(name, tmp_path):
     (tmp_path / name).touch(0o755)
     Packer(tmp_path / "out").copy(recipe, "server")
     assert os.listdir(tmp_path / "out/server") == [recipe.name]
+
+
+def test_only_what_is_copied_unchanged_must_be_read(tmp_path):
+    packer = Packer(tmp_path / "out")
+    assert packer.options(Plan(scenario=Scenario("t"), bin=["sh"])) == ["--bin", "sh"]
+    assert not packer.unchecked
+    (program := tmp_path / "node.py").touch()
+    packer.options(Plan(scenario=Scenario("t"), bin=[str(program), "ann", "hunter2"]))
+    assert packer.unchecked == ["node/", "the command in repro.sh and README.md"]

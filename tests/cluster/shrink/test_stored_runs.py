@@ -1,5 +1,9 @@
 """`repro.sh --shrink` begins with the stored failure, unless its scenario was edited."""
 
+import json
+from pathlib import Path
+from unittest.mock import Mock
+
 import pytest
 
 from cluster.chaos.evidence.record import HISTORY, Evidence
@@ -7,6 +11,7 @@ from cluster.chaos.plan import request
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.finding import Finding, Verdict
 from dashboard.cli.testing.shrinking import stored_run
+from tests.support.commands import call_raftdeck
 
 
 @pytest.mark.long(1)
@@ -30,3 +35,20 @@ def test_only_another_meaning_counts_as_an_edit(old, new, is_stored, tmp_path):
     assert old in text
     path.write_text(text.replace(old, new), "utf-8")
     assert bool(stored_run([str(path)], request.TestRequest(), None)) is is_stored
+
+
+@pytest.mark.long(3)
+def test_ctrl_c_still_gives_the_json_and_the_folder(tmp_path, monkeypatch):
+    evidence = Evidence(Scenario("t", "t", seconds=3), 1)
+    reason = "add 1 (process c1, line 7, failed), read (process c2, line 8), T3 (line 9)"
+    evidence.found.append(Finding("set", Verdict.FAIL, reason))
+    evidence.save(tmp_path)
+    monkeypatch.setattr("cluster.chaos.runner.run_plan", Mock(side_effect=KeyboardInterrupt))
+    code, out, err = call_raftdeck(
+        "test", str(tmp_path), "--shrink", "--json", "--out", str(tmp_path)
+    )
+    shrunk = json.loads(out)["shrunk"]
+    assert (code, shrunk["interrupted"]) == (130, True)
+    assert "before you share" not in err
+    page = Path(shrunk["folder"], "README.md").read_text("utf-8")
+    assert "add 1 (process c1, failed), read (process c2), T3\n" in page

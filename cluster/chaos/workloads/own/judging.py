@@ -36,6 +36,7 @@ _STATUSES: Final[Mapping[Status, Any]] = {
 
 def judge_by_file(history: History, path: str, budget: Budget) -> Assessment:
     """Return a finding for `Model` and one for `judge`. Raises `WorkloadFileError` and OutOfBudgetError."""
+    budget.check()
     file = read_workload(path)
     parts, judgement = file.parts(), Assessment()
     if parts.model is not None:

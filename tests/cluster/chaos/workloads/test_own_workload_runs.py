@@ -93,3 +93,33 @@ def test_a_mistake_in_a_later_request_ends_the_run_at_once():
     code, told = call("test", *NODE, "-w", "late.py", "--nodes", 1, "--time-limit", 3600)
     assert code == 2
     assert "late.py:3: requests raised AttributeError" in told
+
+
+SLOW_MODEL = """
+import os, pathlib, signal, sys, time
+
+def requests(client):
+    yield {"type": "send", "key": "a", "msg": client.unique()}
+
+class Model:
+    def send(self, key, msg):
+        if not list(pathlib.Path("out").glob("*/evidence.json")):  # the run is not over
+            return 0
+        if not os.path.exists("signalled"):
+            pathlib.Path("signalled").touch()
+            os.kill(os.getpid(), signal.SIGTERM)
+        time.sleep(20)
+        sys.exit("the search went on")
+"""
+
+
+@pytest.mark.long(3)
+def test_sigterm_ends_the_search_under_a_model_and_leaves_a_report():
+    Path("slow.py").write_text(SLOW_MODEL)
+    server = ("--server", STORE / "store.toml", "--client", STORE / "store_client.py")
+    code, _ = call(
+        "test", *server, "-w", "slow.py", "--nodes", 1, "--time-limit", 1, "--out", "out"
+    )
+    assert code == 130
+    (results,) = Path("out").glob("*/results.json")
+    assert "no verdict within 2 s" in results.read_text("utf-8")
