@@ -24,8 +24,9 @@ from node.disk.dropped import Dropped
 from node.disk.faults import AS_FAULT, apply_faults
 from node.disk.full import FullDisk
 from node.disk.records import Answer, Kind, Operation, Question
-from node.disk.space import BLOCK, demand_of
+from node.disk.space import demand_of
 from wal.faults.faults import DiskFault, FaultBoard
+from wal.faults.space import BLOCK
 
 _FOREVER_MS: Final = 1 << 40
 

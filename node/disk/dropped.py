@@ -15,7 +15,7 @@ from pathlib import Path
 from node.disk import tree
 from node.disk.calls import O_PATH
 from node.disk.records import SECTOR, Note, Operation, inode_of
-from node.disk.space import BLOCK
+from wal.faults.space import BLOCK
 
 
 class Dropped:

@@ -47,22 +47,13 @@ def apply_faults(
         return Answer(ticket, error.errno or errno.EIO)
     if question.asks == "faults after":
         return Answer(ticket)
-    size = room = operation.size if operation.kind == "write" else operation.growth
-    space = space or FullDisk(board, root)
-    if kind == "write" and size:
-        # With no byte left, `disk full` lets no file grow, not even within its last block.
-        is_spent = space.is_spent_for(operation.inode)
-        room = board.room(path, size, operation.growth if is_spent else 0)
-    if size and not room:
-        return Answer(ticket, errno.ENOSPC)
-    fitting = space.decide(question)
+    fitting = (space or FullDisk(board, root)).decide(question, operation.inode)
     if fitting.error or (kind == "create" and board.refuses_files(path)):
         return Answer(ticket, errno.ENOSPC)
-    room = min(room, fitting.room or room)
     is_sync = operation.is_synchronous or kind in ("sync", "dir-sync")
     return Answer(
         ticket,
-        room=0 if room == size else room,
+        room=fitting.room,
         lies=is_sync and board.skips_sync(path),
         asks_after=any(x.left_ms and x.fault.point.endswith(".after") for x in board.reports()),
     )

@@ -1,7 +1,7 @@
 """The full disk of a watched program, in a cluster and in a crash test.
 
-A fault `full` on the board has the free space. An operation takes and frees whole blocks (`space`). What the program
-frees, it can use again, and all space returns when the fault ends.
+A fault `full` on the board has the free space. An operation takes and frees whole blocks (`wal.faults.space`).
+What the program frees, it can use again, and all space returns when the fault ends.
 """
 
 from __future__ import annotations
@@ -14,8 +14,9 @@ from typing import Final
 
 from node.disk import tree
 from node.disk.records import DATA_KINDS, Answer, Inode, Question, inode_of
-from node.disk.space import demand_of, rounded
+from node.disk.space import bare_demand_of, demand_of
 from wal.faults.faults import DiskFault, FaultBoard
+from wal.faults.space import rounded
 
 _NEW_NAMES: Final = ("create", "mkdir", "link", "symlink")
 
@@ -31,17 +32,20 @@ class FullDisk:
         self._fault: DiskFault | None = None
         self._leaving: dict[Path, tuple[Inode, int]] = {}
         """By a name that is about to be removed: its file, and the space that this frees."""
-        self._paid: set[Inode] = set()
-        """The files that got a block, or were truncated, during the fault."""
 
-    def decide(self, question: Question) -> Answer:
-        """Refuse or shorten an operation that does not fit."""
+    def decide(self, question: Question, file: Inode | None = None) -> Answer:
+        """Refuse or shorten an operation that does not fit. For `file`, see `Demand.file`."""
         operation, ticket = question.operation, question.ticket
         with self._lock:
-            if not self._is_limited():
-                return Answer(ticket)
+            is_limited = self._is_limited()
             if operation.kind in DATA_KINDS:
-                return self._take_space(question)
+                demand = demand_of(question) if is_limited else bare_demand_of(question)
+                stored = self._board.take(operation.path, demand._replace(file=file))
+                if stored == len(demand.span):
+                    return Answer(ticket)
+                return Answer(ticket, room=stored) if stored else Answer(ticket, errno.ENOSPC)
+            if not is_limited:
+                return Answer(ticket)
             if operation.kind in ("unlink", "rmdir", "rename"):
                 self._note_leaving(self._root / operation.path)
             elif operation.kind in _NEW_NAMES and self.free_inodes is not None:
@@ -49,12 +53,6 @@ class FullDisk:
                     return Answer(ticket, errno.ENOSPC)
                 self.free_inodes -= 1
         return Answer(ticket)
-
-    def is_spent_for(self, inode: Inode) -> bool:
-        """Tell whether no byte is left, not even in a block that this file got during the fault."""
-        with self._lock:
-            tightest = self._board.tightest() if self._is_limited() else None
-            return tightest is not None and not tightest[1] and inode not in self._paid
 
     def measure(self, question: Question) -> Answer:
         """Answer a `statfs`."""
@@ -69,7 +67,6 @@ class FullDisk:
         if fault is not self._fault:
             self._fault = fault
             self._leaving.clear()
-            self._paid.clear()
         for path, (inode, size) in list(self._leaving.items()):
             if tree.inode_at(path) != inode:
                 del self._leaving[path]
@@ -77,20 +74,6 @@ class FullDisk:
                 if self.free_inodes is not None:
                     self.free_inodes += 1
         return fault is not None
-
-    def _take_space(self, question: Question) -> Answer:
-        operation, demand = question.operation, demand_of(question)
-        self._board.freed(demand.freed)
-        granted = self._board.take_blocks(operation.path, demand.needed)
-        if granted or operation.growth < 0:
-            self._paid.add(operation.inode)
-        if granted == demand.needed:
-            return Answer(question.ticket)
-        if question.allocation:  # all or nothing
-            self._board.freed(granted)
-        elif (room := demand.reach(granted) - operation.offset) > 0:
-            return Answer(question.ticket, room=room)
-        return Answer(question.ticket, errno.ENOSPC)
 
     def _note_leaving(self, path: Path) -> None:
         if (status := tree.status_at(path)) is not None:

@@ -9,47 +9,30 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Iterator
-from typing import Final, NamedTuple
+from typing import Final
 
 from node.disk.records import Question
+from wal.faults.space import BLOCK, Demand, missing_blocks, overlap, rounded
 
-BLOCK: Final = 4096
 _PUNCH_HOLE: Final = 2
 
 
-class Demand(NamedTuple):
-    """What a change of data means for the free space, in bytes."""
-
-    holes: tuple[range, ...] = ()
-    """The parts of the file that need new blocks, in rising order."""
-    freed: int = 0
-
-    @property
-    def needed(self) -> int:
-        """The size of the new blocks."""
-        return sum(map(len, self.holes))
-
-    def reach(self, free: int) -> int:
-        """Return the offset in the file at which the space ends, if less than `needed` is free."""
-        for hole in self.holes:
-            if free < len(hole):
-                return hole.start + free
-            free -= len(hole)
-        raise ValueError("everything fits")
-
-
-def rounded(size: int) -> int:
-    """Return a size in whole blocks."""
-    return size + -size % BLOCK
+def bare_demand_of(question: Question) -> Demand:
+    """Return what the call itself tells, without the blocks of its file."""
+    operation = question.operation
+    mode, offset, size = question.allocation or (0, operation.offset, operation.size)
+    is_freeing = operation.kind == "truncate" or mode & _PUNCH_HOLE
+    span = range(0) if is_freeing else range(offset, offset + size)
+    return Demand(span=span, growth=operation.growth, is_allocation=bool(question.allocation))
 
 
 def demand_of(question: Question) -> Demand:
     """Look at the file of a write, an allocation or a truncation that is about to run."""
-    operation = question.operation
+    operation, bare = question.operation, bare_demand_of(question)
     try:
         descriptor = os.open(question.handle, os.O_RDONLY | os.O_NONBLOCK)
     except OSError:  # its mode, a lease, a close, or the end of the thread
-        return Demand()
+        return bare
     try:
         status = os.fstat(descriptor)
         taken = 512 * status.st_blocks // BLOCK * BLOCK
@@ -60,18 +43,18 @@ def demand_of(question: Question) -> Demand:
     reserved = max(0, taken - sum(map(len, written)))
     mode, offset, size = question.allocation or (0, operation.offset, operation.size)
     if operation.kind == "truncate":
-        beyond = _overlap(written, rounded(size), 1 << 63)
-        return Demand(freed=beyond + reserved if operation.growth <= 0 else 0)
+        beyond = overlap(written, rounded(size), 1 << 63)
+        return bare._replace(freed=beyond + reserved if operation.growth <= 0 else 0)
     if mode & _PUNCH_HOLE:
         end = rounded(end) if (end := offset + size) >= status.st_size else end - end % BLOCK
-        return Demand(freed=_overlap(written, rounded(offset), end))
+        return bare._replace(freed=overlap(written, rounded(offset), end))
     holes = []
-    for hole in _holes(written, offset - offset % BLOCK, rounded(offset + size)):
+    for hole in missing_blocks(written, bare.span):
         # Linux shows reserved blocks as holes, and not every file system says where they are.
         covered = min(reserved, len(hole))
         reserved -= covered
         holes.append(hole[covered:])
-    return Demand(tuple(filter(None, holes)))
+    return bare._replace(holes=tuple(filter(None, holes)))
 
 
 def written_parts(descriptor: int) -> Iterator[range]:
@@ -86,14 +69,3 @@ def written_parts(descriptor: int) -> Iterator[range]:
             return
         end = rounded(os.lseek(descriptor, start, os.SEEK_HOLE))
         yield range(start - start % BLOCK, end)
-
-
-def _overlap(parts: list[range], start: int, end: int) -> int:
-    return sum(len(range(max(start, part.start), min(end, part.stop))) for part in parts)
-
-
-def _holes(written: list[range], start: int, end: int) -> Iterator[range]:
-    for part in written:
-        yield range(start, min(end, part.start))
-        start = max(start, part.stop)
-    yield range(start, end)

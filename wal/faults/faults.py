@@ -33,6 +33,7 @@ from wal.faults.points import OPERATIONS as OPERATIONS  # noqa: PLC0414 - users 
 from wal.faults.points import POINTS as POINTS  # noqa: PLC0414 - users import it from here
 from wal.faults.points import Deed as Deed  # noqa: PLC0414 - users import it from here
 from wal.faults.points import DiskOperation as DiskOperation  # noqa: PLC0414 - users import it from here
+from wal.faults.space import BLOCK, Demand, Quota
 
 FaultKind = Literal["slow", "stall", "fail", "full", "short", "lie", "at"]
 """slow: the operation takes longer. stall: it waits until the fault ends. fail: EIO. full: an operation
@@ -43,7 +44,6 @@ FAULTS_MAX: Final = 16
 """How many faults a disk can have at once."""
 REPORTS_MAX: Final = 32
 """How many ended faults are still reported, the newest last."""
-_BLOCK: Final = 4096
 
 
 @dataclass(frozen=True, slots=True)
@@ -124,8 +124,7 @@ class _Standing:
 
     fault: DiskFault
     until_ns: int
-    left: int
-    """full: bytes by which files may still grow."""
+    quota: Quota
     met: int = 0
     """Operations that it could have struck."""
     bites: int = 0
@@ -187,7 +186,8 @@ class FaultBoard:
             if len(self._standing) >= FAULTS_MAX:
                 raise ValueError(f"{FAULTS_MAX} disk faults are already active; heal them first")
             until = self._clock() + fault.for_ms * MS
-            self._standing.append(_Standing(fault, until, fault.quota))
+            quota = Quota(fault.quota if fault.kind == "full" else 0, fault.writes)
+            self._standing.append(_Standing(fault, until, quota))
             self._arm()
 
     def delay_syncs(self, delay_us: int) -> None:
@@ -265,48 +265,43 @@ class FaultBoard:
 
         If it is less than `size`, this part is stored, and then the write fails with ENOSPC.
         """
+        return self.take(path, Demand.of_bytes(size, growth))
+
+    def take(self, path: str, demand: Demand) -> int:
+        """Account for a change of data, and return how many bytes of its span can be stored."""
+        size = stored = len(demand.span)
         with self._changed:  # all the time: other threads use the same space
-            self._sweep()
-            fulls = [each for each in self._standing if each.fault.kind == "full"]
-            needs = [(each, size if each.fault.writes == "all" else growth) for each in fulls]
-            for each, needed in needs:
-                if needed > each.left and self._bite(each, "write", path):
-                    stored = max(0, size - (needed - each.left)) & -_BLOCK
-                    each.left -= max(0, stored - (size - needed))
-                    return stored
+            fulls = self._fulls()
+            self.freed(demand.freed)
+            for each in fulls:
+                if (fit := each.quota.fit(demand)) < stored and self._bite(each, "write", path):
+                    stored = fit
             for each in self._standing:
-                if each.fault.kind == "short" and size and self._bite(each, "write", path):
-                    return Stream(each.fault.seed, "short", each.met).below(size) & -_BLOCK
-            for each, needed in needs:
-                each.left -= needed
-        return size
+                is_due = each.fault.kind == "short" and 0 < size == stored
+                if is_due and self._bite(each, "write", path):
+                    stored = Stream(each.fault.seed, "short", each.met).below(size) & -BLOCK
+            if demand.is_allocation and stored < size:
+                return 0
+            for each in fulls:
+                each.quota.charge(demand, stored)
+        return stored
 
     def tightest(self) -> tuple[DiskFault, int] | None:
         """Return the fault `full` that leaves the fewest bytes free, and their number."""
-        with self._changed:
-            self._sweep()
-            fulls = [(e.fault, max(0, e.left)) for e in self._standing if e.fault.kind == "full"]
+        fulls = [(each.fault, each.quota.left) for each in self._fulls()]
         return min(fulls, key=lambda full: full[1], default=None)
 
-    def take_blocks(self, path: str, size: int) -> int:
-        """Take new blocks, and return the bytes of those that were free. `room` charges the other faults."""
+    def renamed(self, source: str, target: str) -> None:
+        """Note the new path of a file whose demands name it by its path."""
         with self._changed:
-            self._sweep()
-            fulls = [
-                e for e in self._standing if e.fault.kind == "full" and e.fault.writes != "all"
-            ]
-            for each in fulls:
-                if size > (left := max(0, each.left)) and self._bite(each, "write", path):
-                    size = left & -_BLOCK
-            for each in fulls:
-                each.left -= size
-        return size
+            for each in self._fulls():
+                if source in each.quota.paid:
+                    each.quota.paid.remove(source)
+                    each.quota.paid.add(target)
 
     def refuses_files(self, path: str) -> bool:
         """Tell whether a full disk has no space for another file."""
-        with self._changed:
-            self._sweep()
-            fulls = [e for e in self._standing if e.fault.kind == "full" and e.left <= 0]
+        fulls = [each for each in self._fulls() if not each.quota.left]
         return any(self._bite(each, "create", path) for each in fulls)
 
     def skips_sync(self, path: str) -> bool:
@@ -321,7 +316,12 @@ class FaultBoard:
         """Note that space was freed."""
         with self._changed:
             for each in self._standing:
-                each.left += size
+                each.quota.left += size
+
+    def _fulls(self) -> list[_Standing]:
+        with self._changed:
+            self._sweep()
+            return [each for each in self._standing if each.fault.kind == "full"]
 
     def _at_point(self, operation: DiskOperation, path: str, moment: str) -> None:
         directory = path if operation == "dir-sync" else path.rpartition("/")[0]

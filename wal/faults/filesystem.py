@@ -11,7 +11,7 @@ from __future__ import annotations
 import errno
 import os
 from collections.abc import Callable, Sequence
-from contextlib import closing
+from contextlib import closing, suppress
 from functools import partial
 
 import msgspec
@@ -20,6 +20,7 @@ from wal.arguments import wrong_type
 from wal.faults.emulated_disk import EmulatedDisk
 from wal.faults.faults import FaultBoard
 from wal.faults.power_loss import WriteBackFile
+from wal.faults.space import Demand, missing_blocks, rounded
 from wal.filesystem import (
     Buffer,
     File,
@@ -90,7 +91,8 @@ class FaultFile:
             self._inner.allocate(offset, length)
             return
         self._board.before("write", self._path)
-        if self._room(offset, length) < length:
+        demand = self._demand(offset, length)._replace(is_allocation=True)
+        if self._board.take(self._path, demand) < length:
             raise _no_space(self._path)
         self._inner.allocate(offset, length)
         self._board.after("write", self._path)
@@ -119,7 +121,9 @@ class FaultFile:
             self._inner.truncate(length)
             return
         self._board.before("truncate", self._path)
-        self._board.freed(max(0, self._inner.size() - length))
+        if length < (old := self._inner.size()):
+            freed = rounded(old) - rounded(length)
+            self._board.take(self._path, Demand(freed=freed, growth=length - old, file=self._path))
         self._inner.truncate(length)
         self._board.after("truncate", self._path)
 
@@ -186,8 +190,13 @@ class FaultFile:
     def _room(self, offset: int, size: int) -> int:
         if not self._board.has_faults:
             return size
-        growth = min(size, max(0, offset + size - self._inner.size()))  # a hole takes no space
-        return self._board.room(self._path, size, growth)
+        return self._board.take(self._path, self._demand(offset, size))
+
+    def _demand(self, offset: int, size: int) -> Demand:
+        """A `File` does not show its holes, and a log makes none. So it has all blocks up to its end."""
+        length, span = self._inner.size(), range(offset, offset + size)
+        holes = tuple(missing_blocks([range(rounded(length))], span))
+        return Demand(holes, span=span, growth=max(0, span.stop - length), file=self._path)
 
 
 class _ColdFile:
@@ -261,10 +270,14 @@ class FaultFilesystem:
 
     def rename(self, source: str, target: str) -> None:
         """See `Filesystem.rename`."""
+        replaced = 0
         if self.board.armed:
             self.board.before("rename", target)
+            replaced = 0 if source == target else self._space_of(target)
         self._inner.rename(source, target)
         if self.board.armed:
+            self.board.freed(replaced)
+            self.board.renamed(source, target)
             self.board.after("rename", target)
 
     def unlink(self, path: str) -> None:
@@ -273,8 +286,7 @@ class FaultFilesystem:
             self._inner.unlink(path)
             return
         self.board.before("unlink", path)
-        with closing(self._inner.open_read(path)) as file:
-            size = file.size()
+        size = self._space_of(path)
         self._inner.unlink(path)
         self.board.freed(size)
         self.board.after("unlink", path)
@@ -295,12 +307,19 @@ class FaultFilesystem:
             self.board.after("dir-sync", path)
 
     def space(self, path: str) -> Space:
-        """See `Filesystem.space`."""
+        """See `Filesystem.space`. It ignores faults: a node that saw them coming would never meet ENOSPC."""
         return self._inner.space(path)
 
     def lock(self, path: str) -> Lock:
         """See `Filesystem.lock`."""
         return self._inner.lock(path)
+
+    def _space_of(self, path: str) -> int:
+        """Return the bytes that a full disk gets back when a file goes."""
+        if self.board.tightest():
+            with suppress(OSError), closing(self._inner.open_read(path)) as file:
+                return rounded(file.size())
+        return 0
 
 
 class Flip(msgspec.Struct, frozen=True):

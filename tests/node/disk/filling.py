@@ -69,7 +69,7 @@ def on_file(verb, file, offset=0, size=0):
     return os.write(file, content)
 
 
-def play(calls, before=lambda _: None):
+def play(calls, before=lambda _: None, call=call):
     """Return the result of each call, and then the files."""
     results = []
     for index, one in enumerate(calls):

@@ -6,6 +6,8 @@ import shutil
 import subprocess
 import sys
 from collections import Counter
+from contextlib import chdir, closing
+from functools import partial
 
 import pytest
 
@@ -14,7 +16,9 @@ from node.disk.accident import Accident, Target
 from tests.node.disk import filling
 from tests.node.disk.filling import DENSE, WRITES
 from tests.node.disk.rig import run
-from wal.faults.faults import DiskFault
+from wal import OsFilesystem
+from wal.faults.faults import DiskFault, FaultBoard
+from wal.faults.filesystem import FaultFilesystem
 
 pytestmark = pytest.mark.process
 
@@ -120,18 +124,62 @@ def test_each_call_of_a_random_program_fares_as_on_a_real_full_tmpfs(first, disk
     assert min(seen[name] for name in ("ENOSPC", "short", "done")) > 20, seen
 
 
-@pytest.mark.long(10)
-@pytest.mark.linux
-def test_the_full_disk_of_a_cluster_has_the_free_blocks_of_a_real_full_tmpfs(disk, tmp_path):
+@pytest.fixture
+def on_small_tmpfs(tmp_path, monkeypatch):
     if not shutil.which("unshare") or subprocess.call([*NAMESPACE, "true"]):
         pytest.skip("unshare cannot make a mount namespace")
+    monkeypatch.setattr(FaultBoard, "refuses_files", lambda *_: False)  # the tmpfs has free inodes
     (place := tmp_path / "real").mkdir()
+    command = [*NAMESPACE, *PLAYER, "small", place]
+    return lambda x: json.loads(subprocess.check_output(command, input=json.dumps(x).encode()))
+
+
+def built_in_call(fs, verb, name, *rest):
+    """As `filling.call`, through the file system of a built-in node."""
+    if verb == "statvfs":
+        return fs.board.tightest()[1] // filling.BLOCK
+    if verb in ("rename", "unlink"):
+        return getattr(fs, verb)(name, *rest)
+    with closing(fs.open(name, create=verb == "create")) as file:
+        if verb == "create":
+            return None
+        offset = min(rest[0], file.size())
+        if verb != "write":
+            return getattr(file, verb)(offset, *rest[1:])
+        file.pwritev([bytes([1 + rest[1] % 250]) * rest[1]], offset)
+        return rest[1]
+
+
+@pytest.mark.long(3)
+@pytest.mark.linux
+def test_a_built_in_node_has_the_free_blocks_of_a_real_full_tmpfs(on_small_tmpfs, tmp_path):
+    cases = []
+    for seed in range(1, 120, 2):
+        calls = (["write" if x in WRITES else x, *rest] for x, *rest in drawn_calls(seed))
+        known = (call for call in calls if call[0] not in ("mkdir", "link", "fsync"))
+        cases.append(([x for call in known for x in (call, ["statvfs", "."])], seed % 9))
+    real = on_small_tmpfs(cases)
+    assert sum(results.count("ENOSPC") for results in real) > 50
+
+    for number, ((calls, blocks), wanted) in enumerate(zip(cases, real, strict=True)):
+        for at, call in enumerate(calls):  # a `File` stores the part that fits, and then raises
+            if call[0] == "write" and wanted[at] in range(call[-1]):
+                wanted[at] = "ENOSPC"
+        fs = FaultFilesystem(OsFilesystem(), FaultBoard())
+        fs.board.set(DiskFault("full", 600_000, quota=blocks * filling.BLOCK))
+        (place := tmp_path / str(number)).mkdir()
+        with chdir(place):
+            assert filling.play(calls, call=partial(built_in_call, fs)) == wanted, calls
+
+
+@pytest.mark.long(10)
+@pytest.mark.linux
+def test_the_full_disk_of_a_cluster_has_the_free_blocks_of_a_real_full_tmpfs(disk, on_small_tmpfs):
     cases = [
         ([x for call in drawn_calls(seed) for x in (call, ["statvfs", "."])], seed % 9)
         for seed in range(40)
     ]
-    command = [*NAMESPACE, *PLAYER, "small", place]
-    real = json.loads(subprocess.check_output(command, input=json.dumps(cases).encode()))
+    real = on_small_tmpfs(cases)
     filling.write_source(disk.root.parent)
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
 
@@ -140,8 +188,7 @@ def test_the_full_disk_of_a_cluster_has_the_free_blocks_of_a_real_full_tmpfs(dis
             tree.remove(path)
         disk.forget()
         disk.board.heal()
-        spare = 1  # with no byte left, the fault would refuse all growth and new names
-        disk.board.set(DiskFault("full", 600_000, quota=blocks * filling.BLOCK + spare))
+        disk.board.set(DiskFault("full", 600_000, quota=blocks * filling.BLOCK))
         child = disk.start([*PLAYER, "play"], cwd=disk.root, **pipes)
         assert json.loads(child.communicate(json.dumps(calls).encode())[0]) == wanted, calls
 

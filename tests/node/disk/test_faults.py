@@ -56,7 +56,7 @@ def test_a_full_disk_refuses_what_grows_and_the_refused_call_changes_nothing(dis
 
 @pytest.mark.long(1, core=True)
 def test_a_vectored_write_that_fits_in_part_returns_its_count(disk):
-    disk.board.set(DiskFault("full", LONG_MS, quota=4000))
+    disk.board.set(DiskFault("full", LONG_MS, quota=5000))
     assert run(disk, "print(os.writev(os.open('f', 1), [b'a' * 3000, b'b' * 6000]))") == "4096\n"
     assert (disk.root / "f").read_bytes() == b"a" * 3000 + b"b" * 1096
 
@@ -66,11 +66,11 @@ def test_a_write_that_fits_in_part_returns_its_count_and_the_rest_fails(disk):
     disk.board.set(DiskFault("full", LONG_MS, quota=5000))
     output = run(disk, """
         libc, file = ctypes.CDLL(None, use_errno=True), os.open("f", os.O_WRONLY | os.O_APPEND)
-        print(libc.write(file, bytes(9000), 9000), libc.write(file, bytes(811), 811), ctypes.get_errno())
+        print(libc.write(file, bytes(9000), 9000), libc.write(file, bytes(4907), 4907), ctypes.get_errno())
     """)  # fmt: skip
-    assert output == f"8189 -1 {errno.ENOSPC}\n"
-    assert (disk.root / "f").stat().st_size == 2 * 4096
-    assert disk.cut() == Lost(1, 8189)
+    assert output == f"4093 -1 {errno.ENOSPC}\n"
+    assert (disk.root / "f").stat().st_size == 4096
+    assert disk.cut() == Lost(1, 4093)
 
 
 @pytest.mark.long(1, core=True)
@@ -166,3 +166,14 @@ def test_small_writes_can_fill_the_last_free_block(disk):
         print(*(ctypes.CDLL(None).write(file, bytes(2000), 2000) for _ in range(4)))
     """)  # fmt: skip
     assert output == "2000 2000 96 -1\n"
+
+
+@pytest.mark.long(1)
+@pytest.mark.parametrize("name", ["f", "new"])
+def test_a_file_can_grow_by_a_quota_of_less_than_a_block(name, disk):
+    disk.board.set(DiskFault("full", LONG_MS, quota=1000))
+    output = run(disk, f"""
+        file = os.open("{name}", os.O_WRONLY | os.O_CREAT | os.O_APPEND)
+        print(*(ctypes.CDLL(None).write(file, bytes(n), n) for n in (600, 600, 400, 1)))
+    """)  # fmt: skip
+    assert output == "600 -1 400 -1\n"

@@ -121,6 +121,18 @@ def test_a_full_disk_takes_its_quota_a_prefix_and_no_file(rig: Rig) -> None:
     file.pwritev([b"over"], 0)
 
 
+@pytest.mark.parametrize("length", [0, 3, 4096])
+@pytest.mark.parametrize("quota", [0, 1000, 5000, 9000])
+def test_one_file_can_grow_by_exactly_the_quota(quota: int, length: int, rig: Rig) -> None:
+    file = rig.fs.open(rig.path("a"), create=True)
+    file.truncate(length)
+    rig.board.set(DiskFault("full", 1000, quota=quota))
+    for offset in range(length, length + quota, 500):
+        file.pwritev([bytes(500)], offset)
+    with fails(errno.ENOSPC):
+        file.pwritev([b"x"], length + quota)
+
+
 def test_space_returns_to_a_full_disk_by_unlink_and_truncate(rig: Rig) -> None:
     file = rig.fs.open(rig.path("a"), create=True)
     file.pwritev([bytes(4096)], 0)
