@@ -13,6 +13,7 @@ from typing import Final
 from cluster.crash.checker import Answer, Checker
 from cluster.crash.context import Context, Progress
 from cluster.crash.cuts import PowerCuts
+from cluster.crash.plan import Check, with_exit_code
 from cluster.crash.recording import Recorder, Recording
 from cluster.crash.replay import Replay
 from cluster.crash.search import Search
@@ -30,25 +31,32 @@ _RUNS_MAX: Final = 4
 class Aftermath:
     """Repeats runs with a fault, and checks what a cut after that fault can leave."""
 
-    def __init__(self, context: Context, checker: Checker, stdin: Replay, check_s: float) -> None:
+    def __init__(self, context: Context, check: Check, stdin: Replay, check_s: float) -> None:
         """Call it while the directory is as the setup has left it. `check_s` is the time for one check."""
         self._scratch, self._record = context.scratch, context.record
-        self._checker, self._stdin, self._check_s = checker, stdin, check_s
+        self._check, self._stdin, self._check_s = check, stdin, check_s
+        self._checker = Checker(with_exit_code(check, None), self._scratch)
         self._original = self._scratch.base / "aftermath-original"
         copy_directory(self._scratch.directory, self._original)
+        side = self._scratch.base / "aftermath-side"
+        self._disk = Disk(self._scratch.directory, side, mode="mapped")
 
     def run(self, context: Context, targets: Sequence[Target]) -> None:
         """Add the findings of the first run that fails. Raises `UsageError`, `DoubtError` and `CopyError`."""
+        with closing(self._disk):
+            self._run_all(context, targets)
+
+    def _run_all(self, context: Context, targets: Sequence[Target]) -> None:
         done, total, findings = 0, len(targets), len(context.found)
         for at, target in enumerate(targets):
             if context.share >= 1 or len(context.found) > findings:
                 break
             text = f"power cuts after a failed call: {at:,} of {len(targets):,} runs"
             context.show(Progress(max(context.share, at / len(targets)), text))
-            share_max = context.share + (1 - context.share) / min(len(targets) - at, _RUNS_MAX)
             if (recording := self._recorded(context, target)).struck:
+                share_max = context.share + (1 - context.share) / min(len(targets) - at, _RUNS_MAX)
                 done += self._search(context, recording, share_max)
-            else:  # with threads, the same call may not come again
+            else:  # threads or chance have changed the run, so that the call did not come
                 total -= 1
         self._record.is_complete &= done == total
         context.notes.append(
@@ -57,24 +65,24 @@ class Aftermath:
         )
 
     def _recorded(self, context: Context, target: Target) -> Recording:
-        scratch, side = self._scratch, self._scratch.base / "aftermath-side"
-        remove(side)
+        scratch, disk, errors = self._scratch, self._disk, self._scratch.base / "aftermath-errors"
+        remove(errors)
         remove(scratch.directory)
         copy_directory(self._original, scratch.directory)
-        with (
-            self._stdin.opened() as stdin,
-            closing(Disk(scratch.directory, side, mode="mapped")) as disk,
-        ):
+        disk.forget()
+        with self._stdin.opened() as stdin:
             plan, accident = replace(context.plan, stdin=stdin), Accident(disk, target)
-            recorder = Recorder(plan, scratch, disk, context.seed, accident)
-            return recorder.run(side / "errors", lambda _: None)
+            return Recorder(plan, scratch, disk, context.seed, accident).run(errors, lambda _: None)
 
     def _search(self, context: Context, recording: Recording, share_max: float) -> bool:
         """Return whether all cuts of a run were checked."""
         search = Search(self._scratch, self._checker, bytes(recording.printed), self._check_s)
+        if context.plan.check is not None and recording.exit_code is not None:
+            # A check may accept what an error leaves only if it gets an exit code.
+            search.appeal = Checker(with_exit_code(self._check, recording.exit_code), self._scratch)
         end = State(recording.cuts[-1], Outcome())
         if search.check(end).checked.answer is not Answer.PASSED:
-            return False  # this run differs from the first one, or the check needs the exit code
+            return False  # this run differs from the first one
         # Some file systems refuse every sync of a directory, so SQLite ignores that error for a new file.
         is_lenient = recording.struck[0].operation.kind == "dir-sync"
         model = "ext4" if is_lenient else context.plan.model

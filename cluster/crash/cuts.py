@@ -58,7 +58,9 @@ _SHRINKING_SHARE: Final = 0.25
 class PowerCuts:
     """Runs the program once in the directory that the setup has filled, and checks what each cut can leave."""
 
-    def __init__(self, context: Context) -> None:
+    def __init__(self, context: Context, share_max: float = 1) -> None:
+        """The search ends at `share_max` of the time limit, unless it has no verdict by then."""
+        self._share_max = share_max
         self._context, self._record = context, context.record
         self._plan, self._seed, self._scratch = context.plan, context.seed, context.scratch
         self._directory, self._show = context.directory, context.show
@@ -171,7 +173,7 @@ class PowerCuts:
         failed = ", with a failure" if search.failures else ""
         text = f"checking: {cuts}, {len(search.checked):,} states{failed}"
         self._show(Progress(max(share, done), text))
-        return share < 1
+        return share < (self._share_max if search.has_lost_something else 1)
 
     def judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
         """Shrink, confirm and keep one failure of each cause. `end` is a state that has passed."""

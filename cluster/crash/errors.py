@@ -57,8 +57,8 @@ class Errors:
         """By the index of the step: whether each run has passed; None if the fault never struck."""
         self._has_silent_success = False
         self._waiting = deque[tuple[int, Target]]()
-        self.survived: list[Target] = []
-        """The faults after which the program has passed and may have gone on, so that a power cut can follow."""
+        self.survived: dict[int, Target] = {}
+        """By `Trial.course`: the faults after which the program has passed and may have gone on."""
 
     def run(self) -> None:
         """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
@@ -107,7 +107,7 @@ class Errors:
     def _follow_up(self, index: int, target: Target, trial: Trial) -> None:
         """Plan the next runs after one that has passed. New space matters only if a further call needed it."""
         if target.fault != "drop" and trial.may_go_on:
-            self.survived.append(target)
+            self.survived.setdefault(trial.course, target)
         if target.fault != "full" or target.refusals is not None:
             return
         refused = sum(bool(step.error) for step in trial.struck[:-1])

@@ -40,3 +40,9 @@ def start_program(
         raise UsageError(f"{words[0]} could not start: {error.strerror}; {advice}") from None
     finally:
         os.close(stdout)
+
+
+def end_program(disk: Disk) -> None:
+    """Kill what still runs. An idle watcher serves the next run, which saves most of the time of a short one."""
+    if disk.is_running or disk.watcher_pid is None:
+        disk.kill()

@@ -23,7 +23,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.crash.plan import Plan
-from cluster.crash.program import LINGER_S, TICK_S, start_program
+from cluster.crash.program import LINGER_S, TICK_S, end_program, start_program
 from cluster.crash.scratch import Scratch, fingerprint, own_size_of, size_of
 from cluster.crash.steps import Kinds
 from node.disk import outside
@@ -154,7 +154,7 @@ class Recorder:
             )
             stack.callback(self._read)
             stack.callback(process.wait)
-            stack.callback(self._disk.kill)
+            stack.callback(end_program, self._disk)
             self._wait(process, show)
         printed = self._whole_lines if recording.exit_code is None else len(recording.printed)
         self._note_failure()

@@ -66,7 +66,7 @@ class Rule:
         self._is_confirmed = False
 
     def _find_copies(self) -> Iterator[tuple[str, str]]:
-        names = {one: name for name, one in self._after.items()}
+        names = {one: name for name, one in (*self._after.items(), *self._new.items())}
         for name, old in self._before.items():
             if not old.size or (new := self._after.get(name)) == old:
                 continue
@@ -126,7 +126,8 @@ class Rule:
                 state = f"{printable(copy)} is missing"
                 if copy in found:
                     state = _state(copy, found[copy], self._after[copy])
-                yield name, f"the old content of {printable(name)} is in no file: {state}"
+                advice = "if that copy is optional, use --check"
+                yield name, f"the old content of {printable(name)} is in no file: {state}; {advice}"
 
     def _has_copy(self, old: Content, found: Mapping[str, Content]) -> bool:
         """Tell whether the program leaves a backup, and has made it. Its name may hold the time."""
@@ -141,8 +142,13 @@ class Rule:
         return next((x for x in names if Path(x).name.startswith(f"{Path(name).name}.")), None)
 
     def gaps(self) -> Iterator[str]:
-        """Yield a note if the data of a removed file may have gone into another file of the setup."""
+        """Yield notes on old data that may have gone into a file in which the rule cannot find it."""
         before, after = self._before, self._after
+        if varying := [copy for name, copy in self._find_copies() if name not in self._copies]:
+            yield (
+                f"{printable(varying[0])} differs between undisturbed runs, so the rule does not judge"
+                " it. If it is a backup that must survive, use --check."
+            )
         copies = set(self._new.values())
         removed = [
             x for x, old in before.items() if x not in after and old.size and old not in copies

@@ -144,7 +144,7 @@ class _CrashTest:
         if plan.faults == ("powercut",) and plan.check is not None:
             PowerCuts(self._context(plan.faults)).run(self._checker(plan.check))
             return
-        stdin, survived = Replay(plan.stdin), list[list[Target]]()
+        stdin, survived = Replay(plan.stdin), list[dict[int, Target]]()
         with Trials(words, scratch, stdin) as trials:
             judge = Judge(self._context(), trials)
             self._found.append(program := judge.prepare())
@@ -159,7 +159,8 @@ class _CrashTest:
             (self._directory / ERRORS).unlink()
             if program.verdict is Verdict.PASS:
                 self._found.remove(program)  # power cuts judge the program again
-            self._cut_all_runs(check, stdin, list(in_turns(survived)), judge.check_s)
+            targets = dict(in_turns(one.items() for one in survived))
+            self._cut_all_runs(check, stdin, list(targets.values()), judge.check_s)
         else:  # power cuts have the same note
             self._notes += outside_notes(outside)
         if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
@@ -179,11 +180,10 @@ class _CrashTest:
             self._context(["powercut"]),
             len(self._found),
         )
-        aftermath = Aftermath(context, checker, stdin, check_s) if targets else None
-        limit_s = context.plan.limit_s * (_UNDISTURBED_SHARE if targets else 1)
+        aftermath = Aftermath(context, check, stdin, check_s) if targets else None
         with stdin.opened() as descriptor:
-            context.plan = replace(context.plan, stdin=descriptor, limit_s=limit_s)
-            PowerCuts(context).run(checker)
+            context.plan = replace(context.plan, stdin=descriptor)
+            PowerCuts(context, _UNDISTURBED_SHARE if targets else 1).run(checker)
         if aftermath and all(one.verdict is Verdict.PASS for one in self._found[earlier:]):
             aftermath.run(self._context(["powercut"]), targets)
 

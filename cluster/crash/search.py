@@ -94,6 +94,8 @@ class Search:
     def __init__(self, scratch: Scratch, checker: Checker, printed: bytes, limit_s: float) -> None:
         """`limit_s` is the time for one check."""
         self._scratch, self.checker, self._printed = scratch, checker, printed
+        self.appeal: Checker | None = None
+        """If set, a state fails only if this check rejects it too."""
         self._digests: dict[Inode, bytes] = {}
         self._builder = Builder(scratch, self._digests)
         self._cuts: Sequence[Cut] = ()
@@ -124,10 +126,18 @@ class Search:
         if built is None or built.key not in self._known:
             built = self._builder.build(state)
         if built.key not in self._known:
-            checked = self.checker.run(self._printed[: state.cut.printed], self.limit_s)
+            checked = self._run(state, self._printed[: state.cut.printed])
             self._known[built.key] = checked
             self._checking_s += checked.seconds
         return Failure(state, self._known[built.key], built.size)
+
+    def _run(self, state: State, printed: bytes) -> Checked:
+        """Check a state that has just been built."""
+        checked = self.checker.run(printed, self.limit_s)
+        if checked.answer is Answer.PASSED or self.appeal is None:
+            return checked
+        second = self.appeal.run(self.build(state), self.limit_s)
+        return second if second.answer is Answer.PASSED else checked
 
     def explore(
         self, cuts: Sequence[Cut], model: Model, seed: int, goes_on: Callable[[float], bool]
@@ -254,12 +264,12 @@ class Search:
     def doubt(self, failure: Failure, control: State) -> str | None:
         """Repeat a failure and a state that has passed, in turns. Say why the check cannot be trusted."""
         for _ in range(CONFIRMATIONS):
-            again = self.checker.run(self.build(failure.state), self.limit_s)
+            again = self._run(failure.state, self.build(failure.state))
             if again.answer is not failure.checked.answer:
                 return (
                     f"on the same state, it first {failure.checked.ending}, and then {again.ending}"
                 )
-            again = self.checker.run(self.build(control), self.limit_s)
+            again = self._run(control, self.build(control))
             if again.answer is not Answer.PASSED:
                 return f"without a cut, it first passed, and then {again.ending}"
         return None

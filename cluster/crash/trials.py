@@ -12,7 +12,7 @@ from pathlib import Path
 
 from cluster.chaos.command.judges import describe
 from cluster.chaos.command.orders import Ending
-from cluster.crash.program import LINGER_S, TICK_S, start_program
+from cluster.crash.program import LINGER_S, TICK_S, end_program, start_program
 from cluster.crash.recording import PRINTED_BYTES_MAX
 from cluster.crash.replay import Replay
 from cluster.crash.scratch import Scratch, last_lines, last_lines_of
@@ -55,6 +55,12 @@ class Trial:
         """Whether the program may have changed or acknowledged something after the fault struck."""
         later = self.steps[self.struck[0].operation.number :]
         return self.exit_code == 0 or bool(self.printed) or any(not x.error for x in later)
+
+    @property
+    def course(self) -> int:
+        """Equal for runs in which the same calls failed, with whichever error, and the program reacted alike."""
+        steps = tuple((str(x.operation), bool(x.error), x.room) for x in self.steps)
+        return hash((steps, self.printed, self.exit_code))
 
     @property
     def ending(self) -> str:
@@ -119,7 +125,7 @@ class Trials(Closing):
                 disk, self._scratch, self._command, stdin=stdin, stdout=far, errors=self.errors
             )
             stack.callback(process.wait)
-            stack.callback(self._end_all)
+            stack.callback(end_program, disk)
             began = monotonic()
             printed = self._wait(process, output, began + limit_s, tick)
             code, seconds = process.returncode, monotonic() - began
@@ -130,11 +136,6 @@ class Trials(Closing):
             target, accident.steps, accident.began, accident.has_dropped, code, seconds, printed,
             last_lines_of(self.errors), figures, has_left_children,
         )  # fmt: skip
-
-    def _end_all(self) -> None:
-        """An idle watcher serves the next run, which saves most of the time of a short one."""
-        if self._disk.is_running or self._disk.watcher_pid is None:
-            self._disk.kill()
 
     def _wait(
         self,

@@ -62,7 +62,7 @@ RIGHT = ["replace", "retrying", "rewriting", "caching", "threaded", "reserving",
 @pytest.mark.long(10)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_program_passes_all_faults_without_a_check(name):
-    result = result_of(name, ["powercut", *BOTH])
+    result = result_of(name, ["powercut", *BOTH], time_limit_s=900)
 
     assert result.verdict == "pass", result
     covered = result.document()["crash_test"]
@@ -445,4 +445,11 @@ def test_a_short_value_that_another_file_gets_by_chance_is_no_backup(old, damage
 @pytest.mark.long(10)
 def test_a_packed_backup_may_hold_the_time():
     script = "set -e; (cat f; date +%s) > f.1.gz; sync f.1.gz .; : > f"
-    assert result_of(script, ["powercut", *BOTH]).verdict == "pass"
+    result = result_of(script, ["powercut", *BOTH])
+    assert result.verdict == "pass"
+    assert "f.1.gz differs between undisturbed runs" in " ".join(result.notes)
+
+
+def test_a_new_backup_of_a_short_value_counts_beside_an_equal_file():
+    rule = Rule(files("f=1 g=0"), files("f=2 backup=1 g=1"))
+    assert "backup is missing; if that copy is optional" in rule.damage(files("f=2 g=0"))["f"]

@@ -85,3 +85,25 @@ def test_the_explanation_names_the_moved_file_and_not_the_lock_file():
     assert "pid" not in " ".join(problem.lines[:-1])
     assert problem.facts["remedies"] == [Remedy.KEEP_NAME.value]
     assert mended.verdict == "pass"
+
+
+@pytest.mark.parametrize("alone_s", [0, 1000], ids=["parallel", "alone"])
+def test_a_check_may_accept_the_traces_of_an_error_only_with_an_exit_code(alone_s, monkeypatch):
+    monkeypatch.setattr("cluster.crash.search.ALONE_S", alone_s)
+    script = "mkdir d || { mkdir failed; rmdir failed; exit 1; }"
+    check = 'test -n "$RAFTDECK_EXIT_CODE" || test ! -e failed'
+    result = result_of(script, check, faults="powercut,error")
+
+    assert result.verdict == "pass", result
+    assert result.document()["crash_test"]["complete"]
+
+
+def test_two_errors_with_the_same_reaction_share_their_cuts():
+    result = result_of("mkdir d || rm f", "true", faults="powercut,full,error")
+    assert "after a failed call, in 1 of 1 runs" in text_of(result)
+
+
+def test_a_call_that_does_not_come_again_leaves_the_result_complete(tmp_path):
+    script = f"rm f; test -d {tmp_path}/seen || mkdir d || mkdir {tmp_path}/seen"
+    result = result_of(script, "true", faults="powercut,error")
+    assert result.document()["crash_test"]["complete"], result

@@ -79,7 +79,8 @@ def test_a_program_that_rewrites_a_file_does_what_the_table_says(name, fault, tm
 
 
 def rows(database, fault, count=3):
-    words = [sys.executable, str(DATABASES / "rows.py"), database]
+    options = ["-S"] if "sqlite" in database else []  # the check starts thousands of times
+    words = [sys.executable, *options, str(DATABASES / "rows.py"), database]
     if "lmdb" in database:
         pytest.importorskip("lmdb")
     check = shlex.join([*words, "check"])
@@ -98,8 +99,8 @@ def test_a_database_with_safe_settings_passes(database, fault):
         assert "sample" not in text
 
 
-@pytest.mark.long(30)
-@pytest.mark.parametrize("database", ["sqlite-journal", "lmdb"])
+@pytest.mark.long(100)
+@pytest.mark.parametrize("database", ["sqlite-journal", "sqlite-wal", "lmdb"])
 def test_a_database_with_safe_settings_passes_power_cuts_after_errors(database):
     code, text = rows(database, ",".join(FAULTS), count=1)
     assert code == 0
