@@ -15,7 +15,7 @@ from typing import Final
 
 from cluster.chaos.evidence.exposure import ONSET_S, Exposure, nemesis_of
 from cluster.chaos.evidence.record import Evidence
-from cluster.check.anomalies import final_reads
+from cluster.check.anomalies import FINAL, final_reads
 from cluster.check.assessment import Assessment
 from cluster.check.data_types.mutex import SESSION, Hold, holds_by_lock
 from cluster.check.finding import Finding, Verdict
@@ -55,9 +55,16 @@ def with_chances(judgement: Assessment, evidence: Evidence, history: History) ->
     def advised(one: Finding) -> Finding:
         if one.verdict is Verdict.UNKNOWN and problems > 1:  # the errors explain it better
             return one
+        if (one.judge, one.verdict) == ("queue", Verdict.UNKNOWN) and not _was_emptied(history):
+            return one  # the missing values may still be in the queue
         return replace(one, advice=one.advice or _ADVICE.get((one.judge, one.verdict), ""))
 
     return judgement.each(advised)
+
+
+def _was_emptied(history: History) -> bool:
+    last = (op for op in history.operations if op.f == "dequeue" and op.argument == FINAL)
+    return any(op.status is Status.OK and op.result is None for op in last)
 
 
 def _of_lock(evidence: Evidence, history: History) -> Finding:

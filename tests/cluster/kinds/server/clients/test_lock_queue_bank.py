@@ -242,3 +242,17 @@ def test_the_manual_has_each_request_with_its_fields(kind, monkeypatch):
     monkeypatch.setattr(Run, "answer", spy)
     Run(kind, 1)
     assert sent == shown.keys()
+
+
+@pytest.mark.long(1)
+@pytest.mark.parametrize("returns", [True, False])
+def test_the_advice_to_add_ack_needs_a_queue_that_was_emptied(returns):
+    class Outage(Run):
+        def answer(self, client, request):
+            reply = yield from super().answer(client, request)
+            return reply if returns or self.server.now < self.kill_s else UNSENT
+
+    run = Outage("queue", 1, drops=0.1, acks=not returns)
+    unknown = Assessment([Finding("queue", Verdict.UNKNOWN, "")])
+    (finding,) = with_chances(unknown, run.evidence, run.history).findings
+    assert ("`ack`" in finding.advice) == returns
