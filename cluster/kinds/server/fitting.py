@@ -95,6 +95,8 @@ def fitted(
     shape = ScenarioCluster(
         server=server, kind=kind_name, **{key: getattr(given, key) for key in _KEPT}
     )
+    if given.server and may_watch and "power_loss" in kind.settings:
+        shape = replace(shape, power_loss=given.power_loss)
     keys = [key for key in shape.__struct_fields__ if key not in ("server", "kind")]
     unused = [f"cluster.{key}" for key in keys if getattr(given, key) != getattr(shape, key)]
     unmeasured = dict.fromkeys(("memory_mb_max", "descriptors_max"))

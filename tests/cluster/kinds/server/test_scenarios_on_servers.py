@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.plan.planning import for_nodes
 from cluster.chaos.scenario.files import as_toml, load, names
-from cluster.chaos.scenario.script import Nemesis, Scenario
+from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
 from cluster.system.exits import UnsupportedFaultError, UsageError
@@ -205,3 +205,11 @@ def test_a_scenario_that_fits_passes(server, name, home, call, request):
     (script,) = home.glob("*/repro.sh")
     assert script.read_text().endswith(f" --server {server}\n")
     assert call("check", script.parent)[0] == 0
+
+
+@pytest.mark.parametrize("may_watch", [True, False])
+def test_a_stored_scenario_of_a_server_keeps_its_power_loss_mode(may_watch):
+    shape = ScenarioCluster(3, server="etcd", power_loss=True)
+    found = fitted(Scenario("t", cluster=shape), "etcd", "etcd", may_watch=may_watch)
+    assert found.cluster.power_loss is may_watch
+    assert found.changes == ("" if may_watch else "left out: cluster.power_loss")
