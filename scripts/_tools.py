@@ -224,6 +224,14 @@ TOOLS: dict[str, Tool] = {
     "serf": Tool((_unpacked("serf"),)),
     "zookeeper": Tool((_zookeeper,), 'test -d "$ZOOKEEPER_HOME"', {"ZOOKEEPER_HOME": "lib/.."}),
 }
+COMES_WITH = {
+    "initdb": "postgres",
+    "java": "javac",
+    "kubectl": "kube-apiserver",
+    "promtool": "prometheus",
+    "psql": "postgres",
+}
+"""Programs that are installed as a part of another tool."""
 COMMON = (
     "cc", "c++", "curl", "ip", "kcat", "mkfs.ext4", "openssl", "sqlite3", "strace", "tmux",
     "cargo", "go", "javac", "mvn", "node", "etcdctl", "memcached", "nats-server", "prometheus", "redis-server",
@@ -233,7 +241,7 @@ COMMON = (
 
 def find(name: str) -> bool:
     """Tell whether the machine has a tool, or any other program. Put our own copy into this process's environment."""
-    tool, home = TOOLS.get(name, Tool(())), DIRECTORY / name
+    tool, home = TOOLS.get(name, Tool(())), DIRECTORY / COMES_WITH.get(name, name)
     if (home / "complete").exists():
         places = [str(home / x) for x in ("bin", "usr/bin", "usr/sbin") if (home / x).is_dir()]
         os.environ["PATH"] = os.pathsep.join(dict.fromkeys([*places, *os.get_exec_path()]))
@@ -251,6 +259,10 @@ def provide(name: str) -> None:
     with _servers.exclusive(name):
         if find(name):
             return
+        if name in COMES_WITH:
+            provide(COMES_WITH[name])
+            if find(name):
+                return
         if name not in TOOLS:
             raise SetupError(f"{name} is not on PATH, and scripts/_tools.py has no source for it")
         print(f"installing {name}", file=sys.stderr, flush=True)

@@ -343,3 +343,11 @@ def test_set_up_parses_on_the_pythons_that_it_must_refuse() -> None:
     for name in ("_setup.py", "__init__.py", "demo", "test", "workshop"):
         path = ROOT / "scripts" / name
         ast.parse(path.read_text(encoding="utf-8"), feature_version=(3, 6))
+
+
+@pytest.mark.long(1)
+def test_every_tool_that_a_test_needs_has_a_source():
+    text = "".join(path.read_text("utf-8") for path in (ROOT / "tests").rglob("*.py"))
+    needed = set(re.findall(r'"([\w.+-]+)"', " ".join(re.findall(r"\bneeds?\(([^)]*)", text))))
+    sources = {_tools.COMES_WITH.get(name, name) for name in needed}
+    assert sources - _tools.TOOLS.keys() == {"no-such-tool", "nsenter", "unshare"}  # util-linux
