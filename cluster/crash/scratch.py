@@ -104,7 +104,7 @@ class Scratch(Closing):
         output.write_bytes(b"")
         command = ["/bin/sh", "-c", _REDIRECTED, "sh", str(self.directory), line]
         command += [str(given), str(output)]
-        with contextlib.suppress(OSError):  # `finish` reports it
+        with contextlib.suppress(ConnectionError):  # `finish` reports it
             self._channel.send(Start(command, {**os.environ, **self.variables()}, 0, limit_s))
 
     def fileno(self) -> int:
@@ -115,6 +115,8 @@ class Scratch(Closing):
         """Wait for the line that was started."""
         try:
             ending, _ = self._channel.recv(), self._channel.recv()
+        except TimeoutError:  # from the caller's alarm
+            raise
         except (EOFError, OSError):
             raise UnfitEnvironmentError("the process that runs the checks was killed") from None
         return Ran(ending, last_lines_of(self.base / "output"))

@@ -449,6 +449,13 @@ def test_the_callers_timeout_in_a_check_ends_the_test(error, on_signal, home, mo
     assert not list(home.glob("raftdeck-runs/*/"))
 
 
+@pytest.mark.long(1)
+def test_the_callers_timeout_in_a_line_of_the_shell_keeps_its_error(on_signal):
+    on_signal(TimeoutError)
+    with pytest.raises(TimeoutError):
+        result_of(UNSAFE, setup=f"sleep 0.2; kill -USR2 {os.getpid()}; sleep 60")
+
+
 @pytest.mark.long(3, core=True)
 @pytest.mark.parametrize("action", [pytest.fail, lambda: signal.raise_signal(signal.SIGUSR2)])
 def test_pytest_fail_and_a_checks_own_time_limit_fail_the_check(action, on_signal, monkeypatch):
