@@ -185,12 +185,18 @@ def read_cases(report: Path) -> list[Case]:
         return []
     found = []
     for case in cases:
-        skip = case.find("skipped[@type='pytest.skip']")  # an expected failure has another type
-        reason = "" if skip is None else skip.get("message") or "no reason"
         name = f"{case.get('classname')}::{case.get('name')}"
         failed = any(child.tag in ("failure", "error") for child in case)
-        found.append(Case(name, float(case.get("time", "0")), reason, failed))
+        found.append(Case(name, float(case.get("time", "0")), _reason_of_skip(case), failed))
     return found
+
+
+def _reason_of_skip(case: ElementTree.Element) -> str:
+    skip = case.find("skipped")
+    if skip is None or skip.get("type") == "pytest.xfail":
+        return ""
+    of_whole_file = re.search(r"Skipped: (.+)['\"]\)$", skip.text or "")
+    return of_whole_file[1] if of_whole_file else skip.get("message") or "no reason"
 
 
 def slowest(cases: Sequence[Case]) -> list[str]:
@@ -201,9 +207,11 @@ def slowest(cases: Sequence[Case]) -> list[str]:
 
 def run_tests(arguments: Sequence[str], cases: list[Case], *, may_be_empty: bool = False) -> Tally:
     """Run a stage of tests and add them to `cases`; a stage that finds no test fails."""
-    tally, _, found = _run_pytest(arguments)
+    tally, exit_code, found = _run_pytest(arguments)
     cases += found
-    return tally if may_be_empty or tally != Tally() else Tally(failed=1)
+    if tally != Tally() or (may_be_empty and exit_code == PYTEST_NOTHING_COLLECTED):
+        return tally
+    return count_checks([("pytest", "it has reported no test")])
 
 
 def judge_skips(cases: Sequence[Case], allowed: Sequence[str] = EXPECTED_SKIPS) -> Tally:
@@ -234,8 +242,13 @@ def workers() -> list[str]:
 
 def share_of_commit() -> int:
     """Return the share that CI runs. Consecutive commits take turns, and an amended one keeps its share."""
-    count = _wheel.run(["git", "rev-list", "--count", "HEAD"], _setup.ROOT, _setup.VENV)[1]
-    return int(count or 0) % _suites.SHARES + 1
+    if _git("rev-parse", "--is-shallow-repository") == "true":  # its count never changes
+        return int(_git("rev-parse", "HEAD"), 16) % _suites.SHARES + 1
+    return int(_git("rev-list", "--count", "HEAD") or 0) % _suites.SHARES + 1
+
+
+def _git(*words: str) -> str:
+    return _wheel.run(["git", *words], _setup.ROOT, _setup.VENV)[1].strip()
 
 
 def _run_default(options: Sequence[str], cases: list[Case]) -> Tally:
@@ -261,14 +274,18 @@ def _run_share(words: Sequence[str], cases: list[Case]) -> Tally:
 
 
 def _run_all(options: Sequence[str], cases: list[Case]) -> Tally:
-    """Run what has not passed yet. Options that select tests leave out everything but those long tests."""
+    """Run what has not passed yet. With arguments for pytest, run only long tests."""
     passed = PASSED.with_stem("passed-in-full") if "--full" in options else PASSED
     passed.parent.mkdir(exist_ok=True)
     if passed.exists():
         _headline(f"continuing; to begin anew, delete {passed}")
     total, continued = _install(), [f"--passed={passed}", *options]
     if set(options) - {"--full"}:
-        return total + _run_long("all", continued, iter(()), cases)
+        total += _run_long("all", continued, iter(()), cases)
+        if not cases and _run_pytest(["--long=all", "--collect-only", "-qq", *options])[1]:
+            total += count_checks([("--all", "no long test matches")])
+        _headline("only long tests were chosen; --all without arguments runs everything")
+        return total
     total += _run_long("all", continued, _further_checks(), cases)
     total += _run_default(options, cases) + _run_with_others([])
     if not total.failed and not _unexpected_skips(cases, GUARD_SKIPS):

@@ -16,6 +16,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
+from scripts._suites import resolve
 from tests.support.installing import require_badger, require_rocksdb
 from tests.support.kafka_sockets import close_wakeups_of_dropped_clients
 from tests.support.paths import ROOT
@@ -84,13 +85,15 @@ def pytest_configure(config: pytest.Config) -> None:
     Children must heed signals (`nohup` and a shell's `&` ignore some), buffer their output as a user's
     do, and store bytecode: a node that finds none compiles all modules, which doubles its start.
     """
+    names = (config.getoption("--long") or "").split(",")
+    is_for_ci = all(resolve(name) <= resolve("guards") for name in names)
     # Two cores under eleven nodes make any per-example deadline a coin toss; the blob repeats a failure.
     hypothesis.settings.register_profile(
         "raftdeck",
         deadline=None,
         suppress_health_check=[hypothesis.HealthCheck.too_slow],
         print_blob=True,
-        derandomize=not config.getoption("--full") and config.getoption("--long") != "seeds",
+        derandomize=is_for_ci and not config.getoption("--full"),
     )
     hypothesis.settings.load_profile("raftdeck")
     os.environ.pop("PYTHONUNBUFFERED", None)

@@ -78,6 +78,7 @@ def test_unequipped(): pass
 @pytest.mark.long(3, core=True)
 def test_a_continued_run_omits_only_what_has_passed(tmp_path):
     words = tmp_path, f"--passed={tmp_path}/passed"
+    run_pytest(*words, "--setup-plan", tests=UNFINISHED_TESTS)
     assert "test_good" in passed(run_pytest(*words, tests=UNFINISHED_TESTS))
     second = run_pytest(*words, tests=UNFINISHED_TESTS).stdout
     assert "1 failed, 1 passed, 1 skipped, 1 deselected, 1 error" in second
@@ -267,6 +268,46 @@ def test_a_failed_check_is_counted_and_shown(capsys: pytest.CaptureFixture[str])
 def test_a_stage_without_tests_fails(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(_gate, "_run_pytest", lambda arguments: (_gate.Tally(), 5, []))
     assert _gate.run_tests(["-q"], []) == _gate.Tally(failed=1)
+
+
+@pytest.mark.parametrize(
+    ("exit_codes", "expected"),
+    [([5, 5, 0], 0), ([5, 5, 5], 1), ([5, 0, 0], 1)],
+    ids=["all have passed", "none matches", "a test ends pytest"],
+)
+def test_a_continued_run_without_tests_is_green_only_if_they_have_passed(
+    exit_codes, expected, tmp_path, monkeypatch
+):
+    codes = iter(exit_codes)
+    monkeypatch.setattr(os, "environ", dict(os.environ))
+    monkeypatch.setattr(_tools, "COMMON", ())
+    monkeypatch.setattr(_gate, "PASSED", tmp_path / "passed")
+    monkeypatch.setattr(_gate, "_run_pytest", lambda _: (_gate.Tally(), next(codes), []))
+    assert _gate.main(["--all", "-k", "name"]) == expected
+
+
+@pytest.mark.long(3)
+def test_the_skip_of_a_whole_file_has_its_reason(tmp_path):
+    tests = "import pytest\npytest.importorskip('absent', reason='not installed: it')"
+    run_pytest(tmp_path, f"--junitxml={tmp_path}/report", tests=tests)
+    assert [case.skip for case in _gate.read_cases(tmp_path / "report")] == ["not installed: it"]
+
+
+@pytest.mark.long(3)
+def test_a_released_suite_outside_ci_draws_new_examples(tmp_path):
+    answer = run_pytest(tmp_path, "--long=default,simulator", tests=SEEDED_TESTS)
+    assert passed(answer) == {"test_new"}
+
+
+@pytest.mark.long(1)
+def test_shallow_clones_of_different_commits_get_different_shares(tmp_path, monkeypatch):
+    monkeypatch.setattr(_setup, "ROOT", tmp_path)
+    commit = "git -c user.name=a -c user.email=a@b commit -q --allow-empty -m a"
+    line, shares = f"git init -q && {commit} && git rev-parse HEAD > .git/shallow", set()
+    for _ in range(6):
+        subprocess.run(["/bin/sh", "-c", line], cwd=tmp_path, check=True)
+        shares.add(_gate.share_of_commit())
+    assert len(shares) > 1
 
 
 @pytest.mark.parametrize(

@@ -43,13 +43,15 @@ class Progress:
     """Records each test that has passed, its teardown included."""
 
     def __init__(self, path):
-        self.path, self.spoiled = path, set()
+        self.path, self.called = path, set()
         path.touch()
 
     def pytest_runtest_logreport(self, report):
         if not report.passed:
-            self.spoiled.add(report.nodeid)
-        elif report.when == "teardown" and report.nodeid not in self.spoiled:
+            return
+        if report.when == "call":
+            self.called.add(report.nodeid)
+        elif report.when == "teardown" and report.nodeid in self.called:
             with self.path.open("a") as file:
                 print(report.nodeid, file=file)
 
