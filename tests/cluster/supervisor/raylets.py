@@ -42,6 +42,7 @@ class Raylets(Closing):
             "RAY_ADDRESS": f"{HEAD}:{self._port}",
             "RAY_AUTH_TOKEN": secrets.token_hex(32),
             "RAY_worker_niceness": "0",  # with the default of 15, other tests starve the nodes
+            "RAY_raylet_start_wait_time_s": "120",  # the default of 30 s fails on a busy machine
         }
 
     def disk(self, host: str) -> Path:
