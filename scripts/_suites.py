@@ -15,7 +15,7 @@ SHARED_S_MAX = 300
 ALONE_FACTOR = 3
 """While a test runs alone, the other two workers wait."""
 SHARES = 120
-CHEAP_SHARES = 24
+CHEAP_SHARES = 40
 """It divides `SHARES`. A cheap test has its turn in one of this many consecutive shares."""
 
 VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (

@@ -25,6 +25,7 @@ from tests.support.reader import (
 pytestmark = pytest.mark.process
 
 MARKS = {
+    "test-your-program.md": [pytest.mark.long(30, core=True)],  # it finds a planted bug
     "engines.md": [pytest.mark.long(300)],
     "kubernetes.md": [pytest.mark.long(100), pytest.mark.needs("kube-apiserver")],
     "benchmarks.md": [pytest.mark.long(1000), pytest.mark.alone],

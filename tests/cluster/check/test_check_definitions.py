@@ -164,7 +164,7 @@ OBJECTS: dict[str, tuple[Any, ...]] = {
 
 @pytest.mark.parametrize("way", [Method.AUTO, Method.SEARCH], ids=["auto", "wgl"])
 @pytest.mark.parametrize("model", OBJECTS)
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_judge_agrees_with_the_definition(model, way):
     draw, step, initial, look = OBJECTS[model]
     seen: Counter[Hashable] = Counter()
@@ -286,7 +286,7 @@ def transaction_step(state, op):
 
 
 @pytest.mark.parametrize("consistency", [Consistency.STRICT, Consistency.SERIALIZABLE])
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_transactions_agree_with_the_definition(consistency):
     """Exactly: appends that nobody read are traced by the transactions that made them."""
     seen: Counter[Hashable] = Counter()
@@ -304,7 +304,7 @@ def test_transactions_agree_with_the_definition(consistency):
     assert min(seen["pass"], seen["fail"]) > SEEDS / 5, seen
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_real_run_has_no_anomaly_and_one_with_a_changed_read_mostly_does():
     caught = 0
     for seed in range(60):
@@ -373,7 +373,7 @@ def without(state, taken):
     return tuple(left)
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_queues_agree_with_the_definition():
     """A failure is no bag; what is not one has no value that was doubled, invented, or out too early."""
     seen: Counter[Hashable] = Counter()

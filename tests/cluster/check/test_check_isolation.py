@@ -15,7 +15,7 @@ from cluster.check.judge import Rules, judge
 
 RU, RC, SI, SER, STRICT = Consistency
 SIZES = [
-    pytest.param(250, marks=pytest.mark.long(1)),
+    pytest.param(250, marks=pytest.mark.long(1, core=True)),
     pytest.param(8000, marks=pytest.mark.long(10)),
 ]
 

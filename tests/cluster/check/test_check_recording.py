@@ -81,7 +81,7 @@ def test_a_simulated_world_is_linearizable_by_its_revisions_and_by_search(world,
     assert judgement.verdict is Verdict.PASS, judgement.findings[0]
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_the_replicas_of_a_healed_world_are_equal_and_one_that_differs_is_named(world):
     for group in world.groups:
         replicas = replicas_of(world, group)

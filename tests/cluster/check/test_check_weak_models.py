@@ -170,7 +170,7 @@ def has_order(history, level):
 
 
 @pytest.mark.parametrize("level", [SER, STRICT])
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_the_search_agrees_with_trying_every_order(level):
     rng, verdicts = random.Random(1), []
     for _ in range(300):

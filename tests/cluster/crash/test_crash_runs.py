@@ -102,7 +102,7 @@ def test_the_model_ext4_leaves_out_what_only_the_strict_one_allows():
     assert causes(result_of(script, setup=setup)) == [("lost", ["."], "strict")]
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("flags", ["os.O_WRONLY", "os.O_WRONLY | os.O_DSYNC"])
 def test_a_torn_write_is_not_blamed_on_the_sync_that_follows_it(flags):
     def is_uniform(directory, _):
@@ -115,7 +115,7 @@ def test_a_torn_write_is_not_blamed_on_the_sync_that_follows_it(flags):
     assert result.problems[0].facts["not_stored"][0].startswith("part of #1 write")
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_a_failure_shrinks_to_the_one_file_that_matters():
     script = "for n in a b c; do echo $n > $n; done; echo new > tmp; mv tmp f; sync .; echo saved"
 

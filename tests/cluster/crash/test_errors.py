@@ -44,7 +44,7 @@ def doubt(result):
     return " ".join(one.reason for one in result.problems)
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_a_script_that_goes_on_after_a_full_disk_cuts_the_file_off():
     result = result_of("seq 4000 > t; mv t f", "full")
 

@@ -24,7 +24,7 @@ for number in range(COUNT):
 SAFE = "for n in 1 2 3; do echo $n > t; sync t; mv t f; sync .; done"
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_a_small_sample_has_the_one_dangerous_step(monkeypatch):
     monkeypatch.setattr(recording, "CUTS_MAX", 12)
 

@@ -48,7 +48,7 @@ def run_points(first: int, count: int) -> list[CrashPointWorld]:
 
 
 @pytest.mark.parametrize("first", range(0, DEFAULT_POINTS, CHUNK))
-@pytest.mark.long(30)
+@pytest.mark.long(30, core=["0"])
 def test_a_node_that_is_hit_at_an_operation_of_its_disk_loses_nothing(first: int) -> None:
     worlds = run_points(first, CHUNK)
     assert all(world.struck.startswith(world.point.directory) for world in worlds)

@@ -68,7 +68,7 @@ def reference():
         yield processes
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_schedule_of_version_1_gives_the_run_that_it_gave_when_it_was_written():
     text = (ROOT / "tests/releases/guest-schedule-1.json").read_text()
     outcome = run(decode_as(GuestPlan, text), PRIMARY, "opaque")

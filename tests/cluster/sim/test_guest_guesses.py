@@ -92,7 +92,7 @@ def test_rivals_turn_a_forgotten_vote_into_a_wrong_answer(tmp_path, edits):
         assert next(x.kind for x in failures if x) == "linearizable"
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_schedule_from_before_the_inference_is_not_aimed(tmp_path):
     document = json.loads(encode_plan(short(AT_WINNER)))
     del document["plan"]["infers_roles"]
@@ -117,7 +117,7 @@ def test_a_store_with_a_fixed_primary_has_no_leader_and_still_gets_its_faults():
     assert not any(sent.purpose for sent in messages(outcome))
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_two_inferred_leaders_of_a_term_give_a_warning_and_no_failure(tmp_path):
     edits = {"len(self.votes) >= self.majority": "True"}
     plan = short(GuestFault(0, 0, FaultKind.CUT, "one", 700 * MS))

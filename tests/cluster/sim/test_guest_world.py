@@ -100,7 +100,7 @@ def test_noise_strikes_only_the_links_of_its_victims_while_it_lasts(reference, k
     assert all(x.at_ns <= SECOND and "n1" in (x.src, x.dest) and x.dest[0] == "n" for x in struck)
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_win_without_a_campaign_is_not_blamed_on_earlier_messages(tmp_path):
     edits = {"len(self.votes) >= self.majority": "len(self.votes) > 1 or self.term > 1"}
     plan = short("lin-kv", GuestFault(0, SECOND, FaultKind.CUT, "leader", SECOND))
@@ -110,7 +110,7 @@ def test_a_win_without_a_campaign_is_not_blamed_on_earlier_messages(tmp_path):
     assert second.endswith("of term 2 on a tick, without a status as its candidate")
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_program_that_stores_nothing_is_killed_only_on_request():
     plan = short("broadcast", POWER_CUT, nodes=1)
     spared = run(plan, python(VIRTUAL, "broadcast"))
@@ -234,7 +234,7 @@ def test_a_power_cut_keeps_exactly_the_synced_changes_and_a_kill_keeps_all():
     assert ask("read")["entries"] == [1, 3, 5]
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_messages_that_go_round_end_the_wait_for_progress_early(monkeypatch):
     monkeypatch.setattr("cluster.sim.guests.world.LIVENESS_STEPS", 200)
     loop = "do=node.receive = lambda _, node=node: node.send('n0', {'type': 'again'})"

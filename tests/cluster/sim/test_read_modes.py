@@ -45,7 +45,7 @@ def test_a_read_keeps_its_promise_while_its_node_is_cut_off(mode: str, victims: 
         run(plan_with(seed, (mode,), replace(CUT, victims=victims)))
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_a_lease_read_is_old_if_the_leaders_clock_is_too_slow() -> None:
     """The assumption about clocks, broken on purpose: judged by the full promise, a run fails."""
     with patch.object(Plan, "keeps_time", PropertyMock(return_value=True)):

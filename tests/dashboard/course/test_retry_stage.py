@@ -120,7 +120,7 @@ def test_retries_that_cannot_happen_are_refused(text, words, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long(10)
+@pytest.mark.long(10, core=True)
 def test_the_simulator_names_the_retry_and_the_flag_that_repeats_it(tmp_path, capfd):
     words = ["--retries", "--bin", str(own_raft.copy("reference", tmp_path))]
     with pytest.raises(SystemExit, match="1"):

@@ -8,7 +8,7 @@ import pytest
 
 from cluster.deck import Deck
 
-pytestmark = [pytest.mark.process, pytest.mark.long(10)]
+pytestmark = [pytest.mark.process, pytest.mark.long(10, core=True)]
 
 
 def call(address, verb, timeout=20, **fields):
