@@ -63,10 +63,13 @@ def is_confirmed(reality, fault, cell):
 
 @pytest.mark.long(10)
 @pytest.mark.parametrize("fault", FAULTS)
-@pytest.mark.parametrize("name", REWRITERS)
+@pytest.mark.needs("strace", "unshare")
+@pytest.mark.parametrize(  # a marker installs its tool before `_work_here` makes npm work offline
+    "name",
+    [pytest.param(name, marks=pytest.mark.needs(x.words[0])) for name, x in REWRITERS.items()],
+)
 def test_a_program_that_rewrites_a_file_does_what_the_table_says(name, fault, tmp_path):
     rewriter, cell = REWRITERS[name], row_of(name)[fault]
-    need(rewriter.words[0], "strace", "unshare")
     rewriter.set_up(tmp_path / "files")
     code, text = crash_test(rewriter.words, 'cp -R "$RAFTDECK_CWD/files/." .', "--fault", fault)
     if cell == "passes":
