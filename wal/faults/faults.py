@@ -23,7 +23,7 @@ from typing import Final, Literal, get_args
 
 import msgspec
 
-from wal.arguments import as_number, wrong_type
+from wal.arguments import as_count, as_number, wrong_type
 from wal.common.devices import Disk
 from wal.common.quantities import MS
 from wal.common.system.clock import monotonic_ns
@@ -186,7 +186,8 @@ class FaultBoard:
             if len(self._standing) >= FAULTS_MAX:
                 raise ValueError(f"{FAULTS_MAX} disk faults are already active; heal them first")
             until = self._clock() + fault.for_ms * MS
-            quota = Quota(fault.quota if fault.kind == "full" else 0, fault.writes)
+            free = as_number("quota", fault.quota) if fault.kind == "full" else 0
+            quota = Quota(as_count("quota", max(0, free)), fault.writes)
             self._standing.append(_Standing(fault, until, quota))
             self._arm()
 
@@ -292,11 +293,10 @@ class FaultBoard:
         return min(fulls, key=lambda full: full[1], default=None)
 
     def renamed(self, source: str, target: str) -> None:
-        """Note the new path of a file whose demands name it by its path."""
+        """Note the new path of a file whose demands name it by its path. An open file keeps the old one."""
         with self._changed:
             for each in self._fulls():
                 if source in each.quota.paid:
-                    each.quota.paid.remove(source)
                     each.quota.paid.add(target)
 
     def refuses_files(self, path: str) -> bool:

@@ -52,7 +52,7 @@ class Quota:
 
     def __init__(self, left: int, writes: str) -> None:
         """With "all" for `writes`, an overwrite needs space too."""
-        self.left, self._writes = max(0, left), writes
+        self.left, self._writes = left, writes
         self.paid: set[Hashable] = set()
         """The files that may use the rest of their last block."""
 

@@ -133,6 +133,26 @@ def test_one_file_can_grow_by_exactly_the_quota(quota: int, length: int, rig: Ri
         file.pwritev([b"x"], length + quota)
 
 
+@pytest.mark.parametrize("name", ["open", "reopened"])
+def test_a_renamed_file_keeps_the_rest_of_its_block(name: str, rig: Rig) -> None:
+    rig.board.set(DiskFault("full", 1000, quota=4096))
+    file = rig.fs.open(rig.path("a"), create=True)
+    file.pwritev([b"x"], 0)
+    rig.fs.rename(rig.path("a"), rig.path("b"))
+    file = file if name == "open" else rig.fs.open(rig.path("b"))
+    file.pwritev([bytes(4095)], 1)
+    with fails(errno.ENOSPC):
+        file.pwritev([b"x"], 4096)
+
+
+def test_a_quota_may_be_a_float(rig: Rig) -> None:
+    file = rig.fs.open(rig.path("a"), create=True)
+    rig.board.set(DiskFault("full", 1000, quota=1e4))
+    with fails(errno.ENOSPC):
+        file.pwritev([bytes(20_000)], 0)
+    assert file.size() == 8192
+
+
 def test_space_returns_to_a_full_disk_by_unlink_and_truncate(rig: Rig) -> None:
     file = rig.fs.open(rig.path("a"), create=True)
     file.pwritev([bytes(4096)], 0)
