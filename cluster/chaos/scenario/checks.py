@@ -208,6 +208,8 @@ def warnings(scenario: Scenario) -> list[str]:
 
 def check_step(step: Step, known: Collection[str]) -> None:
     """Check one step. `known` are the names of earlier steps. Raises `CommandError` (usage)."""
+    if step.seed and step.seed >= 1 << 64:
+        raise UsageError(f"seed {step.seed} has more than 64 bits")
     if step.when:
         if (watched := parse_moment(step.when).selector) not in (ANY, EACH):
             _check_selectors([watched], known)

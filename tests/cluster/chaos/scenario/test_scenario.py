@@ -54,6 +54,7 @@ def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path)
     ("text", "words"),
     [
         ("[[step]", "line 4"),
+        (f'[[step]]\ndo = "node kill n1"\nseed = {1 << 64}', "step 1: seed .* 64 bits"),
         ("[[step]]\ndoo = 1", "unknown field doo.*step 1"),
         ('[[step]]\ndo = "net isolat n1"', "step 1: .*did you mean 'net isolate'"),
         ('[[step]]\ndo = "net isolate"', "needs a selector"),
