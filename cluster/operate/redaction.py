@@ -17,6 +17,7 @@ import re
 import signal
 import sys
 import sysconfig
+from collections.abc import Iterable
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -29,8 +30,8 @@ from cluster.system.paths import run_root
 GONE: Final = "[…]"
 _ROOT: Final = Path(__file__).resolve().parents[2]
 _WORD: Final = re.compile(r"\w+")
-_NUMBER: Final = re.compile(r"[cntT]?[0-9]{1,13}(ms|s)?")
-"""As n3, the transaction T7, 80ms, or a time in ms since 1970, which has 13 digits."""
+_NUMBER: Final = re.compile(r"[cnt]?[0-9]{1,13}(ms|s)?")
+"""As n3, 80ms, or a time in ms since 1970, which has 13 digits."""
 _CHAIN: Final = re.compile(r"(?<![\w:.,-])(?!\d{4}-\d\d-\d\d\b)\+?\d+(?:[ -]\d+){2,}")
 """Three or more numbers in a row, as of a card or a telephone. A date is none."""
 _ASSIGNED: Final = re.compile(r"(?<=\w=)(?!\d{1,13}\b)\S+")
@@ -45,7 +46,8 @@ _PATH: Final = re.compile(r"""(?:(?<![\w>])/|<HOME>/)[^\s"',;)]+""")
 class Redactor:
     """Cleans the texts of one cluster."""
 
-    def __init__(self, data_dir: Path) -> None:
+    def __init__(self, data_dir: Path, harmless: Iterable[str] = ()) -> None:
+        """The words in `harmless` stay too."""
         places = {
             str(Path.home()): "<HOME>",
             sys.prefix: "<PYTHON>",
@@ -55,7 +57,7 @@ class Redactor:
             str(data_dir): "<DATA>",
         }
         self._places = sorted(places.items(), key=lambda place: -len(place[0]))
-        self._words = _known_words()
+        self._words = _known_words().union(harmless)
         self.text = cache(self._text)
         """Return a text without private data. Frames repeat a few texts very often."""
 

@@ -62,10 +62,11 @@ def write_folder(folder: Path, best: Smallest, plan: Plan) -> Packer:
 
 def _page(title: str, best: Smallest, needs: Sequence[str], command: str) -> str:
     scenario, finding, installed = best.scenario, best.finding, versions()
-    clean = Redactor(best.result.directory.absolute() / "data")
     told = "\n".join([finding.reason, *explanation(finding)])
     told = told.replace("→ 'no such key'", "→ no such key")  # quoted text counts as private
     told = _HISTORY_LINE.sub("", told)
+    transactions = re.findall(r"\bT\d+\b", told)
+    clean = Redactor(best.result.directory.absolute() / "data", transactions)
     paragraphs = [
         f"# {title}",
         "\n".join(f"    {clean.text(line)}" for line in told.splitlines()),

@@ -119,6 +119,7 @@ def redactor() -> Redactor:
             "2026-12-25 22:23:19 error: password=[…] term=3",
         ),
         ("lmdb.MapFullError: limit reached", "lmdb.MapFullError: limit reached"),
+        ("key T48151623", "key […]"),
         ("key 秘密 a-b.Zq9x", "key […] […]"),
     ],
 )

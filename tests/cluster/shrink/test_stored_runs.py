@@ -40,7 +40,7 @@ def test_only_another_meaning_counts_as_an_edit(old, new, is_stored, tmp_path):
 @pytest.mark.long(3)
 def test_ctrl_c_still_gives_the_json_and_the_folder(tmp_path, monkeypatch):
     evidence = Evidence(Scenario("t", "t", seconds=3), 1)
-    reason = "add 1 (process c1, line 7, failed), read (process c2, line 8), T3 (line 9)"
+    reason = "add 1 (process c1, line 7, failed), read (process c2, line 8), T3071 (line 9)"
     evidence.found.append(Finding("set", Verdict.FAIL, reason))
     evidence.save(tmp_path)
     monkeypatch.setattr("cluster.chaos.runner.run_plan", Mock(side_effect=KeyboardInterrupt))
@@ -51,4 +51,4 @@ def test_ctrl_c_still_gives_the_json_and_the_folder(tmp_path, monkeypatch):
     assert (code, shrunk["interrupted"]) == (130, True)
     assert "before you share" not in err
     page = Path(shrunk["folder"], "README.md").read_text("utf-8")
-    assert "add 1 (process c1, failed), read (process c2), T3\n" in page
+    assert "add 1 (process c1, failed), read (process c2), T3071\n" in page
