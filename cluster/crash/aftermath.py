@@ -40,6 +40,7 @@ class Aftermath:
         copy_directory(self._scratch.directory, self._original)
         side = self._scratch.base / "aftermath-side"
         self._disk = Disk(self._scratch.directory, side, mode="mapped")
+        self._excused = 0
 
     def run(self, context: Context, targets: Sequence[Target]) -> None:
         """Add the findings of the first run that fails. Raises `UsageError`, `DoubtError` and `CopyError`."""
@@ -63,6 +64,15 @@ class Aftermath:
             f"covered: each power cut after a failed call, in {done:,} of {total:,} runs"
             " that may go on after it"
         )
+        if missed := len(targets) - total:
+            calls = "1 failed call" if missed == 1 else f"{missed:,} failed calls"
+            context.notes.append(f"not covered: power cuts after {calls} that did not come again")
+        if self._excused:
+            states = "1 state" if self._excused == 1 else f"{self._excused:,} states"
+            context.notes.append(
+                f"After a failed call and a cut, the check accepted {states} only"
+                " with an exit code. That hides a loss unless it also checks the data when it gets one."
+            )
 
     def _recorded(self, context: Context, target: Target) -> Recording:
         scratch, disk, errors = self._scratch, self._disk, self._scratch.base / "aftermath-errors"
@@ -89,6 +99,7 @@ class Aftermath:
         is_done = search.explore(
             recording.cuts, model, context.seed, lambda _: context.share < share_max
         )
+        self._excused += search.excused
         cuts = PowerCuts(context)
         self._record.cuts_possible += recording.cuts_possible
         cuts.count(search)

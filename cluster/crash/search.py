@@ -96,6 +96,8 @@ class Search:
         self._scratch, self.checker, self._printed = scratch, checker, printed
         self.appeal: Checker | None = None
         """If set, a state fails only if this check rejects it too."""
+        self.excused = 0
+        """The states that only `appeal` has accepted."""
         self._digests: dict[Inode, bytes] = {}
         self._builder = Builder(scratch, self._digests)
         self._cuts: Sequence[Cut] = ()
@@ -137,6 +139,7 @@ class Search:
         if checked.answer is Answer.PASSED or self.appeal is None:
             return checked
         second = self.appeal.run(self.build(state), self.limit_s)
+        self.excused += second.answer is Answer.PASSED
         return second if second.answer is Answer.PASSED else checked
 
     def explore(

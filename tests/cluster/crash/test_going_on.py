@@ -96,6 +96,7 @@ def test_a_check_may_accept_the_traces_of_an_error_only_with_an_exit_code(alone_
 
     assert result.verdict == "pass", result
     assert result.document()["crash_test"]["complete"]
+    assert "the check accepted 1 state only with an exit code" in " ".join(result.notes)
 
 
 def test_two_errors_with_the_same_reaction_share_their_cuts():
@@ -107,3 +108,4 @@ def test_a_call_that_does_not_come_again_leaves_the_result_complete(tmp_path):
     script = f"rm f; test -d {tmp_path}/seen || mkdir d || mkdir {tmp_path}/seen"
     result = result_of(script, "true", faults="powercut,error")
     assert result.document()["crash_test"]["complete"], result
+    assert "not covered: power cuts after 1 failed call" in " ".join(result.notes)
