@@ -47,8 +47,8 @@ from cluster.view.page import render
 from cluster.view.returns import outcome_text, phases_text
 
 PLAYED: Final = "played.toml"
-_INTERRUPTED_S: Final = 2.0
 """In the directory of a failed run: the faults that struck, as the steps of a scenario."""
+_INTERRUPTED_S: Final = 2.0
 _LEGEND: Final = {
     "leader": "leads", "follower": "follows", "warn": "has no leader, or cannot store", "frozen": "frozen",
     "down": "down", "starting": "starts", "gap": "no write succeeds",
