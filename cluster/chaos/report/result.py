@@ -244,7 +244,7 @@ def summary(result: RunResult) -> list[str]:
     elif first.at_s is not None:
         when = f"at {first.at_s:.1f} s"
     lines = [f"what: {what.removeprefix(f'{when}: ')}", f"when: {when}"]
-    if cause and (cause.is_one_rule or first.topic not in OF_PROGRAM):
+    if cause and first.topic not in OF_PROGRAM:
         lines += [f"why:  {cause.why}", f"rule: {cause.rule}", *(f"  {x}" for x in cause.proof)]
     elif more and first.topic is Topic.CRASH:
         lines.append(f"why:  its output ends with: {more[-1].strip()}")

@@ -11,7 +11,7 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.by_kind import Cause
 from cluster.chaos.judge.findings import OF_PROGRAM, leading_failure
 from cluster.check.audit.causes import Causes
-from cluster.check.audit.findings import conclusion, first_cause
+from cluster.check.audit.findings import Offence, conclusion, first_cause
 from cluster.check.audit.inquiry import Inquiry
 from cluster.check.audit.relevance import ELECTION_CHECKS, can_fail
 from cluster.check.audit.stall import Stall
@@ -32,6 +32,12 @@ _BY_ABSENCE: Final = (
     Rule.FOLLOWER_COMMIT, Rule.ANSWER, Rule.READ,
 )  # fmt: skip
 """The proof of these is that some message did not come, so it needs a complete recording."""
+_BEHIND_EXPECTATION: Final = {
+    "no leader": {Rule.ELECTED},
+    "no new leader": {Rule.ELECTED, Rule.OLDER_TERM},
+    "no writes": {Rule.ANSWER, Rule.COMMITTED},
+}
+"""The rules whose breach does what a step forbids."""
 _ENDS: Final = ("killed", "crashed", "stopped", "power cut")
 _UNREPORTED_NS: Final = 300 * MS
 """A process that dies takes its last records with it."""
@@ -93,7 +99,7 @@ def _of_messages(evidence: Evidence, findings: Sequence[Finding], data_dir: Path
         return Cause("", "", is_one_rule=False, story=story)
     if evidence.scenario.stage:
         cause = _of_stage(evidence, inquiry, failed, missing)
-        return cause and cause._replace(story=story)
+        return cause and cause._replace(story=[*story, *cause.story])
     steps = [f"at {clock(x.at_ns)} s, {x.node} {x}." for x in causes.offences]
     story += [*"\n".join(x.replace("\n", "\n  ") for x in steps).splitlines(), *causes.rule()]
     return Cause("", "", is_one_rule=False, story=story)
@@ -106,8 +112,29 @@ def _of_stage(
     if not (evidence.reported.statuses or evidence.reported.breaches):
         return None
     failure = leading_failure(failed)
-    breaches = evidence.reported.breaches
     check = next(iter(evidence.told_rules), "") if failure.topic is Topic.STEP else failure.judge
+    cause = _broken_rule(evidence, inquiry, failure, check)
+    # A crash, or a step that has waited in vain, has no wrong status or answer to trace back.
+    is_traced = failure.topic not in OF_PROGRAM and bool(check or failure.culprits)
+    if cause and is_traced:
+        return cause
+    if failure.step and not is_traced:
+        steps = evidence.scenario.step[failure.step - 1 : failure.step]
+        rules = {rule for x in steps for rule in _BEHIND_EXPECTATION.get(x.expect, ())}
+        if offence := first_cause([x for x in inquiry.offences if rules.intersection(x.rules)]):
+            return _of_offence(offence)
+    also = [f"also broken, perhaps unrelated: {cause.rule}", f"  {cause.why}"] if cause else []
+    if failure.topic not in OF_PROGRAM and any(one.is_repeated for one in evidence.found):
+        why = "a node did not recognize a request that it had executed before"
+        return Cause(why, Rule.ONCE.value, is_one_rule=True, needs_hint=True, story=also)
+    return Cause(f"unknown; {missing}", conclusion(()), is_one_rule=False, story=also)
+
+
+def _broken_rule(
+    evidence: Evidence, inquiry: Inquiry, failure: Finding, check: str
+) -> Cause | None:
+    """Return the first broken rule that the failure does not rule out."""
+    breaches = evidence.reported.breaches
     of_statuses = check in ELECTION_CHECKS or bool(Rule.behind(check))
     culprits = () if of_statuses else failure.culprits or ()
     cause = first_cause(Causes(inquiry, culprits, None, check).offences)
@@ -119,11 +146,10 @@ def _of_stage(
     if proven and (not cause or len(cause.rules) > 1 or not cause.is_proven):
         why = f"at {evidence.at(proven.at_ms):.3f} s, the statuses show that {proven.text}"
         return Cause(why, Rule.behind(proven.rule)[0].value, is_one_rule=True)
-    if cause is None and any(one.is_repeated for one in evidence.found):
-        why = "a node did not recognize a request that it had executed before"
-        return Cause(why, Rule.ONCE.value, is_one_rule=True, needs_hint=True)
-    if cause is None:
-        return Cause(f"unknown; {missing}", conclusion(()), is_one_rule=False)
+    return _of_offence(cause) if cause else None
+
+
+def _of_offence(cause: Offence) -> Cause:
     first, *more = cause.text.splitlines()
     source = "inferred from the messages" if cause.is_proven else "likely, but not proven"
     why = f"at {clock(cause.at_ns)} s, {cause.node} {first} ({source})"

@@ -74,10 +74,11 @@ def test_the_recording_of_a_stage_names_the_rule(name, rule, tmp_path):
 VOTED_TWICE = Breach(ONE_VOTE, "n1 voted twice", 0)
 
 
-def failed(directory, *findings, stage=None, breach=VOTED_TWICE):
+def failed(directory, *findings, stage=None, breach=VOTED_TWICE, told=()):
     report = GuestReport(breaches=(breach,) if breach else ())
     evidence = Evidence(stage or scenario.load("raft-election"), 1, guests=report)
     evidence.found += findings
+    evidence.told_rules += told
     return judge_evidence(evidence, directory, Budget())
 
 
@@ -91,7 +92,7 @@ def test_the_report_and_junit_begin_with_the_same_lines(tmp_path):
 
 def test_the_hint_of_a_finding_stays_and_that_of_a_step_goes_whole(tmp_path):
     lost = Finding("linearizable", Verdict.FAIL, "lost", advice="Sync!")
-    text = str(failed(tmp_path, failed_step(3, "lost", "One.\nTwo."), lost))
+    text = str(failed(tmp_path, failed_step(3, "lost", "One.\nTwo."), lost, told=[ONE_VOTE]))
     assert "hint: Sync!" in text
     assert "One." not in text
     assert "Two." not in text
@@ -103,10 +104,11 @@ def test_the_first_failure_keeps_the_operations_that_it_cannot_explain(tmp_path,
     assert "read 3 at 1.0 s" in str(result)
 
 
-def test_a_crash_gets_its_last_output_and_no_advice_on_raft(tmp_path):
+@pytest.mark.parametrize("breach", [Breach(ENTRIES_KEPT, "n1 cut its log", 0), VOTED_TWICE])
+def test_a_crash_gets_its_last_output_and_no_advice_on_raft(breach, tmp_path):
     reason = "at 8.4 s: n0 exited with code 1\nIts last lines on stderr:\n  IndexError: 7"
     crash = Finding("no crash", Verdict.FAIL, reason, at_s=8.4, topic=Topic.CRASH)
-    result = failed(tmp_path, crash, breach=Breach(ENTRIES_KEPT, "n1 cut its log", 0))
+    result = failed(tmp_path, crash, breach=breach)
     assert result.summary == [
         "what: n0 exited with code 1",
         "when: at 8.4 s",
@@ -183,3 +185,20 @@ def test_a_hasty_read_is_not_the_cause_of_a_second_vote(tmp_path, monkeypatch):
     inquiry.offences.append(Offence(0, "n0", "reads alone", (Rule.READ,), answer))
     monkeypatch.setattr("cluster.kinds.program.causes.inquire", lambda *_: inquiry)
     assert lines_after(VOTED_TWICE, tmp_path)[3] == f"rule: {Rule.ONE_VOTE}"
+
+
+def test_a_breach_is_only_listed_beside_a_step_that_waited_in_vain(tmp_path):
+    result = failed(tmp_path, failed_step(3, "no write was acknowledged", "Retry."))
+    assert result.summary[2].startswith("why:  unknown")
+    assert "also broken, perhaps unrelated: " in str(result)
+    assert Rule.ONE_VOTE in str(result)
+    assert "hint: Retry." in str(result)
+
+
+def test_a_forbidden_leader_is_explained_by_its_election(tmp_path, monkeypatch):
+    inquiry = Inquiry(3, "lin-kv", [], 0)
+    inquiry.offences += [Offence(0, "n0", "errs", (x,), None) for x in (Rule.KEEPS, Rule.ELECTED)]
+    monkeypatch.setattr("cluster.kinds.program.causes.inquire", lambda *_: inquiry)
+    number = [x.expect for x in scenario.load("raft-election").step].index("no leader") + 1
+    result = failed(tmp_path, failed_step(number, "a node leads", ""))
+    assert result.summary[3] == f"rule: {Rule.ELECTED}"
