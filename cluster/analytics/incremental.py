@@ -26,6 +26,7 @@ from cluster.analytics.depth import check_depth
 from cluster.analytics.doubts import doubts_about
 from cluster.analytics.results import coerced_schema
 from cluster.analytics.rows import schema_of
+from cluster.analytics.stack import with_stack_for
 from cluster.analytics.syntax import quoted
 from cluster.analytics.view_rows import has_json_form
 from cluster.dlog.errors import QueryError
@@ -139,11 +140,15 @@ class Incremental:
         self._query = query
         context, frame = self._planned(self.no_rows)
         steps = _steps_of(frame.logical_plan())
-        self.schema: pa.Schema = _nullable(coerced_schema(context, frame, declared))
+        self.schema: pa.Schema = _nullable(
+            with_stack_for(query, coerced_schema, context, frame, declared)
+        )
         """Of the view's rows."""
         alias = steps.get("SubqueryAlias")
         self._qualifier = alias.to_variant().alias() if alias else self._log
-        self._parts = _split(context, steps) if "Aggregate" in steps else None
+        self._parts = (
+            with_stack_for(query, _split, context, steps) if "Aggregate" in steps else None
+        )
 
     @property
     def is_grouped(self) -> bool:
@@ -161,7 +166,7 @@ class Incremental:
     def selected(self, rows: pa.Table) -> pa.Table:
         """Return the results of some rows of the log, for a query that is not grouped."""
         with _engine_errors():
-            return _collected(*self._planned(rows)).cast(self.schema)
+            return with_stack_for(self._query, _collected, *self._planned(rows)).cast(self.schema)
 
     def merged(self, groups: pa.Table | None, rows: pa.Table | None = None) -> pa.Table:
         """Return the groups after some more rows of the log. None stands for no rows."""
@@ -172,9 +177,9 @@ class Incremental:
             (below,) = _steps_of(frame.logical_plan())["Aggregate"].inputs()
             frame = context.create_dataframe_from_logical_plan(below)
             names = [*self._key_names(), *(x.schema_name() for x in parts.partials)]
-            new = _collected(context, frame.aggregate(parts.keys, parts.partials)).rename_columns(
-                names
-            )
+            new = with_stack_for(
+                self._query, _collected, context, frame.aggregate(parts.keys, parts.partials)
+            ).rename_columns(names)
             if groups is None:
                 return new
             both = _context({"both": pa.concat_tables([_widened(groups, new.schema), new])})
@@ -196,7 +201,9 @@ class Incremental:
             frame = context.table(quoted(self._qualifier))
             cells = [*parts.select, *(datafusion.col(quoted(x)) for x in names)]
             numbered = (x.alias(f"cell {n}") for n, x in enumerate(cells))
-            table = _collected(context, frame.filter(*parts.having).select(*numbered))
+            table = with_stack_for(
+                self._query, _collected, context, frame.filter(*parts.having).select(*numbered)
+            )
             own = len(self.schema)
             rows = table.select(range(own)).rename_columns(self.schema.names).cast(self.schema)
             return rows, table.select(range(own, table.num_columns))

@@ -25,6 +25,7 @@ import datafusion
 import pyarrow as pa
 from sqlglot import exp
 
+from cluster.analytics.stack import with_stack_for
 from cluster.analytics.tree import Wrap, function_of, spelling, text_of, tree_of, wrapped
 
 READING: Final = (
@@ -290,7 +291,8 @@ def types_of(
         }
         wraps = (Wrap(x, call.format(numbers[id(x)], text_of(x, query)), " END") for x in operands)
         with contextlib.suppress(Exception):  # DataFusion raises plain exceptions
-            context.sql_with_options(wrapped(query, wraps), READING).optimized_logical_plan()
+            frame = context.sql_with_options(wrapped(query, wraps), READING)
+            with_stack_for(query, frame.optimized_logical_plan)
             if all(len(x) == 1 for x in found.values()):
                 return {x: min(found[n], default="") for x, n in numbers.items()}
     raise LookupError("the types of the operands are unknown")

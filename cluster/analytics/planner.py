@@ -29,6 +29,7 @@ from cluster.analytics.listing import (
 from cluster.analytics.parquet_files import widened_table, with_every_nan
 from cluster.analytics.partitions import Keys, comparisons_of
 from cluster.analytics.s3 import is_address, s3_table
+from cluster.analytics.stack import with_stack_for
 from cluster.analytics.syntax import quoted
 from cluster.analytics.tree import ORDERINGS, Wrap, tree_of, wrapped
 from cluster.dlog.errors import QueryError
@@ -76,7 +77,7 @@ class Planner:
                 try:
                     frame = self._planned(text, dict.fromkeys(as_text, pa.string()))
                     if any(keys.types for _, keys in self.tables.values()):
-                        frame.optimized_logical_plan()  # it checks the types
+                        with_stack_for(text, frame.optimized_logical_plan)  # it checks the types
                 except Exception as error:  # DataFusion raises plain exceptions
                     errors.append(error)
                     if self._opens_missing_table(str(error)):
@@ -188,7 +189,7 @@ class Planner:
         try:
             if days:
                 types = dict.fromkeys(days, pa.float64()) | dict.fromkeys(as_text, pa.string())
-                self._planned(query, types).execution_plan()
+                with_stack_for(query, self._planned(query, types).execution_plan)
         except Exception as error:  # DataFusion raises plain exceptions
             return str(error) if "Float64" in str(error) and "Date" in str(error) else ""
         return ""

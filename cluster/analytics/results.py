@@ -15,6 +15,7 @@ from sqlglot import exp
 
 from cluster.analytics import overflow
 from cluster.analytics.doubts import doubts_about
+from cluster.analytics.stack import with_stack_for
 from cluster.analytics.syntax import quoted
 from cluster.analytics.tree import COMPARISONS, function_of, spelling, tree_of
 from cluster.dlog.errors import QueryError
@@ -72,7 +73,7 @@ def ways_to_run(
         warnings += doubts_about(query, context)
         yield from _checked_ways(query, frame.schema(), context, warnings)
         try:
-            yield _started(query, frame, frame.schema(), context)
+            yield with_stack_for(query, _started, query, frame, frame.schema(), context)
         except Exception as error:  # DataFusion raises plain exceptions
             del warnings[known:]
             failures.append((error, list(warnings)))
@@ -89,7 +90,14 @@ def _checked_ways(
     if (text := overflow.checked(query, context, warnings)) == query:
         return
     try:
-        yield _started(query, context.sql_with_options(text, overflow.READING), declared, context)
+        yield with_stack_for(
+            query,
+            _started,
+            query,
+            context.sql_with_options(text, overflow.READING),
+            declared,
+            context,
+        )
     except Exception as error:  # DataFusion raises plain exceptions
         if not overflow.is_overflow(str(error)):
             warnings.append(overflow.UNCHECKED)
@@ -97,7 +105,7 @@ def _checked_ways(
         for again in _second_checks(query, text, context):
             with contextlib.suppress(Exception):
                 frame = context.sql_with_options(again, overflow.READING)
-                yield _started(query, frame, declared, context)
+                yield with_stack_for(query, _started, query, frame, declared, context)
         raise
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import bisect
 import subprocess
 import sys
+import threading
 
 import pytest
 
@@ -106,3 +107,13 @@ def test_the_deepest_allowed_query_does_not_end_the_process(chain):
     subprocess.run(
         [sys.executable, "-c", program], input=CHAINS[chain](count), text=True, check=True
     )
+
+
+@pytest.mark.long(1)
+def test_a_long_query_keeps_its_result_its_errors_and_the_size_of_other_stacks():
+    query = f"SELECT {{}} AS x FROM {TABLE} WHERE a IN ({each('{n}', 1_500, ', ')})"
+    with Warehouse() as warehouse:
+        assert warehouse.sql(query.format("a + 1")).to_pydict() == {"x": [2]}
+        with pytest.raises(QueryError, match="Cannot cast"):
+            warehouse.sql(query.format("'one'::int"))
+    assert threading.stack_size() == 0
