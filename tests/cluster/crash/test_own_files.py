@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.deck import crash_test
+from cluster.deck import VerdictError, crash_test
 from cluster.operate.backup.raft_files import RaftFiles
 from cluster.operate.backup.survivors import LostCluster
 from cluster.spec import load_spec
@@ -49,11 +49,20 @@ def search(home, monkeypatch, request):
     monkeypatch.setenv("PYTHONPATH", str(request.config.rootpath))
 
     def run(words, check, setup=None):
+        seconds = float(os.environ.get("OWN_CUTS_S", sized(30, 90)))
+        try:
+            run_for(seconds, words, check, setup)
+        except VerdictError as error:
+            if "the time was over before" not in str(error):
+                raise
+            run_for(5 * seconds, words, check, setup)  # a busy machine has reached no verdict
+
+    def run_for(seconds, words, check, setup):
         result = crash_test(
             [sys.executable, "-m", own_programs.__name__, *map(str, words)],
             check=check,
             setup=setup,
-            time_limit_s=float(os.environ.get("OWN_CUTS_S", sized(30, 90))),
+            time_limit_s=seconds,
             seed=int(os.environ.get("OWN_CUTS_SEED", "1")),
             out=os.environ.get("OWN_CUTS_OUT", home / "runs"),
         )

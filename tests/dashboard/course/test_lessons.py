@@ -143,7 +143,15 @@ def test_a_caption_agrees_with_the_frame_beside_it(tmp_path: Path, monkeypatch) 
 
 
 @pytest.mark.long(10, core=["own-election"])
-@pytest.mark.parametrize("name", LESSONS)
+@pytest.mark.parametrize(  # the laboratory needs timely figures from seven nodes under load
+    "name",
+    [
+        pytest.param(x, marks=[pytest.mark.long(100), pytest.mark.alone])
+        if x == "laboratory"
+        else x
+        for x in LESSONS
+    ],
+)
 def test_a_lesson_runs_to_its_end_and_measures_every_answer(name: str, data: Path, capsys) -> None:
     code = main(["lesson", name, "--json", "--data", str(data)])
     output = capsys.readouterr()
