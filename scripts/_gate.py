@@ -98,12 +98,20 @@ def main(arguments: Sequence[str]) -> int:
     started, exit_code = time.monotonic(), 0
     cases: list[Case] = []
     mode, *rest = arguments or [""]
-    modes = {"": _run_default, "--ci": _run_ci, "--share": _run_share, "--all": _run_all}
+    modes = {
+        "": _run_default,
+        "--ci": _run_ci,
+        "--share": _run_share,
+        "--all": _run_all,
+        "--version-dependent": _run_version_dependent,
+    }
     if mode in modes:
         for name in TAMPERING:
             os.environ.pop(name, None)
         total = modes[mode](rest, cases)
-        total += judge_skips(cases, GUARD_SKIPS if mode else EXPECTED_SKIPS)
+        total += judge_skips(
+            cases, GUARD_SKIPS if mode in ("--ci", "--share", "--all") else EXPECTED_SKIPS
+        )
         _summarize(cases, time.monotonic() - started)
     else:
         total, exit_code, _ = _run_pytest(with_suite(arguments))
@@ -124,7 +132,7 @@ def run_with(python: str) -> Tally:
         copy = Path(directory) / "checkout"
         shutil.copytree(_setup.ROOT, copy, symlinks=True, ignore=_made_by_tools)
         last = ""
-        command = [found, "scripts/test", "-q", *workers(), *_suites.VERSION_DEPENDENT]
+        command = [found, "scripts/test", "--version-dependent"]
         with subprocess.Popen(command, cwd=copy, stdout=subprocess.PIPE, text=True) as gate:
             for last in gate.stdout or ():
                 print(f"| {last}", end="", flush=True)
@@ -253,6 +261,10 @@ def _git(*words: str) -> str:
 
 def _run_default(options: Sequence[str], cases: list[Case]) -> Tally:
     return _stage("tests", [*workers(), *options], _static_checks(STATIC_CHECKS), cases)
+
+
+def _run_version_dependent(options: Sequence[str], cases: list[Case]) -> Tally:
+    return run_tests(["-q", *workers(), *_suites.VERSION_DEPENDENT, *options], cases)
 
 
 def _run_ci(pythons: Sequence[str], cases: list[Case]) -> Tally:

@@ -1,6 +1,7 @@
 """Runs each test of `on_raylets.py` with a Ray of its own, in namespaces that have no route outside."""
 
 import sys
+from subprocess import PIPE
 
 import pytest
 
@@ -23,7 +24,10 @@ def test_on_ray(name, tmp_path):
         f"--basetemp={tmp_path}/in",
         f"{on_raylets.__file__}::{name}",
     ]
-    assert run_isolated(sys.executable, "-m", "pytest", *words, cwd=ROOT).returncode == 0
+    done = run_isolated(sys.executable, "-m", "pytest", *words, cwd=ROOT, stdout=PIPE, text=True)
+    print(done.stdout)
+    assert done.returncode == 0
+    assert "skipped" not in done.stdout.splitlines()[-1]
 
 
 def test_raylets_are_refused_in_the_network_of_the_machine(tmp_path):
