@@ -143,3 +143,17 @@ while True:
     sum(range(20_000))
     print(json.dumps({"src": "n0", "dest": "n0", "body": {"type": "beat"}}), flush=True)"""
     assert "a loop that sends in each turn" in run_source("x.py", source, timeout_s=5).failure.text
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize(
+    ("name", "source"),
+    [
+        ("x.py", "for _ in range(200): print('%s', flush=True)\nwhile True: pass"),
+        ("x.cjs", "for (let n = 0; n < 200; n++) console.log('%s');\nfor (;;);"),
+    ],
+    ids=["python", "node"],
+)
+def test_a_slow_loop_has_its_messages_counted(name, source):
+    beat = '{"src": "n0", "dest": "n0", "body": {"type": "beat"}}'
+    assert "messages in it" in run_source(name, source % beat, timeout_s=5).failure.text

@@ -33,6 +33,7 @@ const DELAY_MAX = 2 ** 31 - 1;
 const CHUNK_BYTES = 64 << 10;
 const IS_PROBE = "RAFTDECK_PROBE" in process.env; // see choice.py
 const IS_WATCHED = "RAFTDECK_WATCHED" in process.env; // see processes.py
+const HELD_BYTES_MAX = IS_WATCHED ? CHUNK_BYTES : 8 << 10; // see python/lockstep.py
 const FIRST_POLLS_MAX = "RAFTDECK_POLLS" in process.env ? LOOP_POLLS : POLLS_MAX;
 
 const { readSync, writeSync } = fs;
@@ -251,7 +252,7 @@ function replaceStreams() {
     life.output += text;
     life.polls = 0;
     life.active = life.now;
-    if (life.output.length > CHUNK_BYTES || (IS_WATCHED && canSendNow())) flush();
+    if (life.output.length > HELD_BYTES_MAX || (IS_WATCHED && canSendNow())) flush();
   };
   const writable = (fd, take) => {
     const write = (text, _encoding, done) => {

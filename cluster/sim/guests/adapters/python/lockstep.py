@@ -26,7 +26,8 @@ LOOKS_MAX: Final = 1000
 """So many looks at locks, queues and threads without a wait or output are ordinary work. Further ones are polls."""
 PAUSE_MS_MAX: Final = 8
 """It passes by a quarter of the time since the last message, and so a deadline is noticed at most this late."""
-CHUNK_BYTES: Final = 64 << 10
+CHUNK_BYTES: Final = 8 << 10
+"""Of output. With more, a slow loop that sends would run out of time before the simulator sees a message."""
 _UNSENT_BYTES: Final = 4 << 10
 _IS_PROBE: Final = "RAFTDECK_PROBE" in os.environ  # see choice.py
 _IS_WATCHED: Final = "RAFTDECK_WATCHED" in os.environ  # see processes.py
