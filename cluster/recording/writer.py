@@ -54,6 +54,9 @@ COMMANDS_MAX: Final = 1_000
 """Commands that may wait for the disk, at 200 bytes each. Later ones are dropped."""
 RETRY_S: Final = 10.0
 NEWS_MAX: Final = 20
+_IDLE_S: Final = 0.5
+_TURN_S: Final = 0.02
+"""An idle recorder lets its caller end its turn. Otherwise they wake each other for the GIL at each system call."""
 CLOSE_S: Final = 2.0
 """Maximum time for writing the last frames when the cluster stops."""
 
@@ -126,8 +129,12 @@ class Recorder:
         self._thread.join(CLOSE_S)
 
     def _work(self) -> None:
+        written_s = time.monotonic()
         while (item := self._queue.get()) is not None:
+            if time.monotonic() - written_s > _IDLE_S:
+                time.sleep(_TURN_S)
             self._writer.write(*item)
+            written_s = time.monotonic()
         self._writer.close()
 
 

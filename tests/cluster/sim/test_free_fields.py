@@ -94,7 +94,7 @@ def test_a_right_raft_with_other_voters_passes_in_the_simulator(program):
             assert (run.failure, run.unknown) == (None, "")
 
 
-@pytest.mark.long(10)
+@pytest.mark.long(30)
 @pytest.mark.process
 def test_a_right_raft_with_other_voters_passes_a_stage(program, monkeypatch):
     monkeypatch.chdir(program.parent)

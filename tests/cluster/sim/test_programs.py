@@ -278,7 +278,7 @@ def test_a_schedule_keeps_the_whole_plan():
     assert decode_as(GuestPlan, encode_plan(plan)) == plan
 
 
-@pytest.mark.long(10)
+@pytest.mark.long(30)
 @pytest.mark.needs("node")
 def test_the_javascript_raft_holds_and_a_seed_gives_the_same_history_twice():
     profile = GuestProfile(command_for([NODES / "raft.js"]), ("raft.js",))

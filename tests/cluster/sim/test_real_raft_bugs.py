@@ -37,7 +37,7 @@ def test_the_full_raft_passes(seeds, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long(300)
+@pytest.mark.long(100)
 @pytest.mark.timeout(1800)
 @pytest.mark.parametrize("name", [name for name, bug in BUGS.items() if not bug.escapes])
 def test_a_bug_is_found(name, tmp_path):

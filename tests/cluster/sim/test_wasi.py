@@ -161,7 +161,7 @@ def test_a_go_program_holds_on_real_time(name, target):
     assert answer.returncode == Exit.HELD, answer
 
 
-@pytest.mark.long(10)
+@pytest.mark.long(30)
 @pytest.mark.parametrize(
     ("flaw", "words"),
     [

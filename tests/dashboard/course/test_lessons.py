@@ -142,7 +142,7 @@ def test_a_caption_agrees_with_the_frame_beside_it(tmp_path: Path, monkeypatch) 
         assert not any("Now" in text for text, _ in show.slide.lines)
 
 
-@pytest.mark.long(10, core=["own-election"])
+@pytest.mark.long(30, core=["own-election"])
 @pytest.mark.parametrize(  # the laboratory needs timely figures from seven nodes under load
     "name",
     [

@@ -48,7 +48,7 @@ def test_a_core_input_behaves_as_in_the_last_release(name, side):
 
 
 @pytest.mark.linux
-@pytest.mark.long(10)
+@pytest.mark.long(30)
 @pytest.mark.parametrize(("release", "name"), all_inputs())
 def test_every_input_behaves_as_in_a_release(release, name, side):
     assert not (found := report(side(release), side(TREE), name)), found

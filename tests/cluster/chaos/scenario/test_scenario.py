@@ -160,7 +160,7 @@ def test_a_leader_whose_disk_alone_is_full_hands_over(tmp_path):
     assert result.verdict == "pass", str(result)
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(10)
 @pytest.mark.parametrize("name", [name for name in names() if not load(name).cluster.hold])
 def test_every_scenario_passes_in_the_simulator(name, tmp_path):
     for seed in range(1, 6):
