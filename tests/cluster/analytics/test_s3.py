@@ -124,8 +124,12 @@ def test_parquet_on_a_real_server_in_a_namespace_without_a_route():
         for x, y in os.environ.items()
         if not x.startswith(("AWS_", "PYTEST_")) and not x.lower().endswith("_proxy")
     }
-    subprocess.run(
+    ran = subprocess.run(
         [*isolated, sys.executable, "-m", "pytest", "-q", "tests/cluster/analytics/s3_isolated.py"],
         env=environment | {"AWS_EC2_METADATA_DISABLED": "true"},
-        check=True,
+        stdout=subprocess.PIPE,
+        text=True,
+        check=False,
     )
+    assert ran.returncode == 0, ran.stdout
+    assert "skipped" not in ran.stdout.splitlines()[-1], ran.stdout

@@ -9,6 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
+from contextlib import closing
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -16,7 +17,9 @@ import psutil
 import pytest
 
 from cluster.crash import cuts, recording, run
-from cluster.crash.scratch import fingerprint
+from cluster.crash.lanes import Lanes
+from cluster.crash.scratch import Scratch, fingerprint
+from cluster.crash.states import Builder
 from cluster.deck import VerdictError, crash_test
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.disk.calls import numbers
@@ -454,6 +457,25 @@ def test_the_callers_timeout_in_a_line_of_the_shell_keeps_its_error(on_signal):
     on_signal(TimeoutError)
     with pytest.raises(TimeoutError):
         result_of(UNSAFE, setup=f"sleep 0.2; kill -USR2 {os.getpid()}; sleep 60")
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize("place", ["open", "check"])
+def test_the_callers_timeout_in_a_lane_is_no_full_disk(place, monkeypatch):
+    def time_out(*_):
+        raise TimeoutError
+
+    monkeypatch.setattr(Lanes, "_obstacle", time_out if place == "open" else lambda *_: "")
+    monkeypatch.setattr(Builder, "build", time_out)
+    with Scratch() as scratch, closing(Lanes("true", scratch, b"", 60)) as lanes:
+
+        def use():
+            lanes.open(None, {})
+            assert lanes, lanes.refusal
+            lanes.check([None], (), lambda: True)
+
+        with pytest.raises(TimeoutError):
+            use()
 
 
 @pytest.mark.long(3, core=True)
