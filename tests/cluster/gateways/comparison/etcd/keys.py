@@ -148,6 +148,8 @@ def quota(cluster, rng):
     """The real etcd has a quota of 1 MiB here, in place of 2 GiB."""
     with connected(cluster) as members:
         yield "a put above it", members[1].ask("Put", key=b"k", value=bytes(1_200_000))
+        for one in members[1].must("Alarm").alarms:  # with an alarm, the member has not recovered
+            members[1].must("Alarm", action="DEACTIVATE", memberID=one.memberID, alarm=one.alarm)
 
 
 WATCHES = [
