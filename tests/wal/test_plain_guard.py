@@ -7,7 +7,14 @@ import shutil
 import pytest
 
 from tests.wal.support import SMALL
-from wal import CorruptLogError, LostLogError, OsFilesystem, open_wal
+from wal import (
+    CorruptLogError,
+    IdentityMismatchError,
+    LogIdentity,
+    LostLogError,
+    OsFilesystem,
+    open_wal,
+)
 from wal.guard import INTERVAL_NS
 from wal.policy import policy_of_text
 from wal.tools.repair import repair
@@ -104,6 +111,17 @@ def test_a_foreign_or_blank_bookmark_is_refused_and_its_repair_loses_no_record(t
     repair(OsFilesystem(), str(tmp_path / "log"))
     with open_wal(tmp_path / "log", SMALL) as log:
         assert len(log) == 9
+
+
+def test_the_bookmark_of_another_owner_is_refused_where_no_segment_can_be_compared(tmp_path):
+    with open_wal(tmp_path / "other", SMALL, owner=LogIdentity(bytes(16), 0)) as log:
+        while log.raw.head_number < 2:
+            log.append(bytes(10_000))
+    with open_wal(tmp_path / "log", SMALL) as log:
+        log.append(b"kept")
+    shutil.copy(tmp_path / "other/BOOKMARK", tmp_path / "log")
+    with pytest.raises(IdentityMismatchError, match="BOOKMARK belongs to another log"):
+        open_wal(tmp_path / "log")
 
 
 def test_a_bookmark_of_a_released_segment_trims_nothing(tmp_path):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 
@@ -35,7 +36,11 @@ next(generator)
 
 def run(place, before, after):
     command = [sys.executable, "-c", PROGRAM.format(before=before, after=after), place]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
+    # Under coverage's tracer, a program with threads does not finalize the generator.
+    untraced = {x: y for x, y in os.environ.items() if not x.startswith("COVERAGE_")}
+    done = subprocess.run(
+        command, env=untraced, capture_output=True, text=True, timeout=60, check=False
+    )
     assert done.returncode == 0, done.stderr
     return done.stdout + done.stderr
 

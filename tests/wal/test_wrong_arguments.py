@@ -146,6 +146,7 @@ WRONG_AT_START = {
     "a file system": lambda _: Log.open(MemoryDisk, "/log", OWNER),
     "a LogIdentity": lambda fs: Log.open(fs, "/log", None),
     "identity must be a LogIdentity": lambda fs: recover(fs, "/log", bytes(16)),
+    "on_progress must be a function": lambda fs: recover(fs, "/log", on_progress=True),
     "a RecordHeader": lambda _: record_of(Kind.BATCH, b"x"),
     "OpenOptions, not SyncPolicy": lambda fs: Log.open(fs, "/log", OWNER, SMALL),
     "result of clock": lambda fs: Log.open(fs, "/log", OWNER, OpenOptions(clock=float)),
