@@ -21,7 +21,7 @@ from struct import Struct
 from typing import Final, NamedTuple
 
 from wal.checksum import crc32c
-from wal.errors import CorruptLogError, FrameError, OtherFormatError
+from wal.errors import CorruptLogError, FrameError, IdentityMismatchError, OtherFormatError
 from wal.filesystem import File, Filesystem, ReadFilesystem
 from wal.frame import FRAME_BYTES_MIN, decode_prefix
 from wal.segment import LogIdentity, number_of_position, segment_name, segment_number
@@ -32,6 +32,10 @@ _CRC: Final = Struct("<I")
 _MAGIC: Final = b"RDMARK"
 _VERSION: Final = b"01"
 _COPY_BYTES: Final = 256
+
+
+class ForeignBookmarkError(IdentityMismatchError):
+    """The segments have the right owner, but the bookmark has another."""
 
 
 class Bookmark(NamedTuple):

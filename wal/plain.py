@@ -31,6 +31,7 @@ from wal.arguments import (
     as_timeout,
     check_filesystem,
 )
+from wal.bookmark import ForeignBookmarkError
 from wal.common.system.clock import monotonic_ns
 from wal.errors import (
     ClosedLogError,
@@ -96,6 +97,8 @@ def open_wal(
             raise IdentityMismatchError(f"{path} already holds a log in {inner}/; {advice}")
     try:
         log, found = Log.open(fs, path, owner, options)
+    except ForeignBookmarkError:
+        raise
     except IdentityMismatchError as error:
         raise IdentityMismatchError(
             f"{path} holds the log of a node or of another owner; {advice}"

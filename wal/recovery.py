@@ -37,7 +37,7 @@ from typing import Final
 import msgspec
 
 from wal.arguments import as_path, check_filesystem, wrong_type
-from wal.bookmark import BOOKMARK_NAME, Bookmark, read_bookmark
+from wal.bookmark import BOOKMARK_NAME, Bookmark, ForeignBookmarkError, read_bookmark
 from wal.errors import (
     CorruptLogError,
     FrameError,
@@ -406,7 +406,7 @@ class _Recovery:
         """Raise unless the log has the bookmark's owner, and reaches its position."""
         found = self._found
         if found.identity not in (None, bookmark.owner):
-            raise IdentityMismatchError(
+            raise ForeignBookmarkError(
                 f"{self._directory}: {BOOKMARK_NAME} belongs to another log; move it back to that log"
             )
         if found.end < bookmark.end:
