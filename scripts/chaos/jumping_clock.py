@@ -19,10 +19,13 @@ with Stage.open(__doc__, nodes=5) as stage:
     stage.say(
         "The colour is red. The leader's clock stops, so its lease never ends. We cut it off."
     )
+    # Without a clock it sends no heartbeats, so the others must not time out before the cut.
+    stage.step(do="clock drift followers --speed 0", name="rest")
     stage.step(do="clock drift leader --speed 0", name="old")
     (old,) = stage.result.nodes
     stage.client.get(b"story/colour", mode=LEASE)  # only a lease read acquires a lease
-    stage.step(do="net isolate old", expect="writes")
+    stage.step(do="net isolate old")
+    stage.step(do="clock heal rest", expect="writes")
 
     stage.say("The new leader sets the colour to green. We read from the old one, by its lease.")
     stage.client.put(b"story/colour", b"green")
