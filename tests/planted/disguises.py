@@ -98,6 +98,7 @@ def disguised(source: str, style: str) -> str:
     assert source.count(_MAIN) == 1
     translation = f"STYLE = {STYLES[style]!r}\n{_TRANSLATION}" if STYLES[style] else ""
     source = source.replace('if body["type"] == "init"', 'if body.get("type") == "init"')
+    source = source.replace(', "changes_members": True', "")  # that offer needs a status
     return source.replace(_MAIN, f"{_WITHOUT_STATUS}{translation}\n{_MAIN}")
 
 

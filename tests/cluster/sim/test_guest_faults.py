@@ -353,7 +353,6 @@ def test_a_lease_fails_only_with_clock_drift(tmp_path):
 
 
 @pytest.mark.long(100)
-@pytest.mark.timeout(900)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_that_needs_a_rare_fault_is_found(name, tmp_path):
     rate_min = 100 if name.startswith("commit-beyond-match") else 0

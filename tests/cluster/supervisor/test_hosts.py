@@ -15,6 +15,7 @@ pytestmark = pytest.mark.linux
 
 @pytest.mark.process
 @pytest.mark.long(100)
+@pytest.mark.alone  # Ray gives up on a host that is starved
 @pytest.mark.parametrize("name", [name for name in vars(on_raylets) if name.startswith("test_")])
 @pytest.mark.needs("ray")
 def test_on_ray(name, tmp_path):
