@@ -25,6 +25,7 @@ from cluster.chaos.runner import run_plan
 from cluster.chaos.scenario.files import load
 from cluster.chaos.workloads.catalog import located
 from cluster.check.finding import Finding, Topic, Verdict
+from cluster.crash.alarm import ended_by_alarm
 from cluster.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
 from cluster.crash.run import run_crash_test
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
@@ -217,7 +218,9 @@ class Deck:
         __tracebackhide__ = True
         plan = plan_of(command, check, setup, model, time_limit_s)
         plan = replace(plan, faults=faults_of(faults))
-        return self._demand(run_crash_test(plan, self.seed, Path(expand_home(self.out))))
+        with ended_by_alarm():
+            result = run_crash_test(plan, self.seed, Path(expand_home(self.out)))
+        return self._demand(result)
 
     def _server(
         self, apis: Sequence[str], real: bool | None, server: Program | None, bin: Program | None

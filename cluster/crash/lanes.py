@@ -72,8 +72,6 @@ class Lanes:
                 scratch.scripts = self._scratch.scripts
                 self._lanes.append(_Lane(scratch, Builder(scratch, digests)))
             reason = self._obstacle(control)
-        except TimeoutError:  # from the caller's alarm
-            raise
         except OSError as error:
             reason = f"there is no room for more: {error.strerror}"
         if reason:
@@ -130,8 +128,6 @@ class Lanes:
                 break
             try:
                 key = (one := free[-1].builder.build(state)).key
-            except TimeoutError:  # from the caller's alarm
-                raise
             except OSError as error:
                 reason = f"there is no room for more: {error.strerror}"
                 break

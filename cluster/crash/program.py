@@ -35,8 +35,6 @@ def start_program(
                 stdin=subprocess.DEVNULL if stdin is None else stdin,
                 env={**os.environ, **scratch.variables()}, process_group=0,
             )  # fmt: skip
-    except TimeoutError:  # from the caller's alarm
-        raise
     except OSError as error:
         advice = "check its path, its permissions and its #! line"
         raise UsageError(f"{words[0]} could not start: {error.strerror}; {advice}") from None

@@ -60,8 +60,6 @@ class Suspects:
             path.unlink(missing_ok=True)
             if version is not None:
                 shutil.copy2(version, path, follow_symlinks=False)
-        except TimeoutError:  # from the caller's alarm
-            raise
         except OSError:
             return False
         return True

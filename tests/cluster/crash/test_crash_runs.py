@@ -9,7 +9,7 @@ import signal
 import subprocess
 import sys
 import tempfile
-from contextlib import closing
+from contextlib import suppress
 from pathlib import Path
 from xml.etree import ElementTree
 
@@ -17,9 +17,7 @@ import psutil
 import pytest
 
 from cluster.crash import cuts, recording, run
-from cluster.crash.lanes import Lanes
-from cluster.crash.scratch import Scratch, fingerprint
-from cluster.crash.states import Builder
+from cluster.crash.scratch import fingerprint
 from cluster.deck import VerdictError, crash_test
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.disk.calls import numbers
@@ -452,30 +450,28 @@ def test_the_callers_timeout_in_a_check_ends_the_test(error, on_signal, home, mo
     assert not list(home.glob("raftdeck-runs/*/"))
 
 
+def test_the_callers_alarm_passes_code_that_tolerates_a_failed_call(home, monkeypatch, request):
+    def handler(*_):
+        raise TimeoutError
+
+    def tolerant():
+        with suppress(OSError):
+            signal.raise_signal(signal.SIGALRM)
+
+    monkeypatch.setattr(signal, "getitimer", lambda _: (60, 0))
+    before = signal.signal(signal.SIGALRM, handler)
+    request.addfinalizer(lambda: signal.signal(signal.SIGALRM, before))
+    with pytest.raises(TimeoutError):
+        result_of(UNSAFE, at_damage(tolerant))
+    assert signal.getsignal(signal.SIGALRM) is handler
+    assert not list(home.glob("raftdeck-runs/*/"))
+
+
 @pytest.mark.long(1)
 def test_the_callers_timeout_in_a_line_of_the_shell_keeps_its_error(on_signal):
     on_signal(TimeoutError)
     with pytest.raises(TimeoutError):
         result_of(UNSAFE, setup=f"sleep 0.2; kill -USR2 {os.getpid()}; sleep 60")
-
-
-@pytest.mark.long(3)
-@pytest.mark.parametrize("place", ["open", "check"])
-def test_the_callers_timeout_in_a_lane_is_no_full_disk(place, monkeypatch):
-    def time_out(*_):
-        raise TimeoutError
-
-    monkeypatch.setattr(Lanes, "_obstacle", time_out if place == "open" else lambda *_: "")
-    monkeypatch.setattr(Builder, "build", time_out)
-    with Scratch() as scratch, closing(Lanes("true", scratch, b"", 60)) as lanes:
-
-        def use():
-            lanes.open(None, {})
-            assert lanes, lanes.refusal
-            lanes.check([None], (), lambda: True)
-
-        with pytest.raises(TimeoutError):
-            use()
 
 
 @pytest.mark.long(3, core=True)
