@@ -166,7 +166,6 @@ _CONDA = {
     "mongod": ("mongodb", "mongo*"),
     "mvn": ("maven", "mvn"),
     "node": ("nodejs", "node npm npx"),
-    "postgres": ("postgresql", "initdb pg* postgres psql"),
     "valkey-server": ("valkey-server", "valkey*"),
     "weed": ("seaweedfs", "weed"),
 }
@@ -215,6 +214,10 @@ TOOLS: dict[str, Tool] = {
     "nats-server": Tool((_unpacked("nats-server"),)),
     "newest-python": Tool(
         (_conda("python", ""),), 'test -x "$NEWEST"', {"NEWEST": "env/bin/python3"}
+    ),
+    "postgres": Tool(  # some machines have only a few of its programs on PATH
+        (_conda("postgresql", "initdb pg* postgres psql"),),
+        "command -v postgres && command -v pg_controldata",
     ),
     "prettier": Tool((partial(_npm, "prettier@3.10.3"),)),
     "prometheus": Tool((_unpacked("prometheus"),)),

@@ -96,11 +96,11 @@ def test_patroni_fails_over_when_its_leader_loses_etcd(home, pinned_etcd):
     def sql(node, text):
         port = cluster.server_endpoints("db:sql")[node].rpartition(":")[2]
         words = ["psql", "-XAt", "-h", "127.0.0.1", "-p", port, "-U", "postgres", "-c", text]
-        return subprocess.run(words, capture_output=True, text=True, check=False).stdout
+        return subprocess.run(words, stdout=subprocess.PIPE, text=True, check=False).stdout
 
     with Deck(home / "out").cluster(server=EXAMPLES / "parts" / "patroni.toml") as cluster:
         old = cluster.frame().leader()
-        sql(old, "create table dishes as select 'pizza' as name")
+        assert sql(old, "create table dishes as select 'pizza' as name")
         cluster.wait_for(lambda _: all(sql(x, "table dishes") for x in (4, 5, 6)), 60)
         cluster.net.cut("db:leader", peer="etcd", seconds=300)
         fail_over(cluster, old)
