@@ -43,8 +43,8 @@ EXPECTED_SKIPS = (
     r"^no git history with the release ",  # a shallow clone, or an unpacked archive
 )
 """Patterns of what a machine may lack. Whatever else is skipped fails."""
-GUARD_SKIPS = tuple(pattern for pattern in EXPECTED_SKIPS if pattern != "^not installed: ")
-"""What a run may lack that installs its tools: a missing tool fails."""
+GUARD_SKIPS = tuple(x for x in EXPECTED_SKIPS if not x.startswith(("^not installed", "^no git")))
+"""What a run may lack that installs its tools: a missing tool or release fails."""
 PASSED = _setup.ROOT / "build" / "passed-tests.txt"
 """The progress of `--all`."""
 STATIC_CHECKS = {

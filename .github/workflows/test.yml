@@ -55,9 +55,12 @@ jobs:
           path: build/passed-tests.txt
           key: passed-${{ github.run_id }}
           restore-keys: passed-
-      - run: .ci/run --all
+      # A run that reaches its end, also a red one, empties the record and so begins the next round.
+      - run: |
+          .ci/run --all || status=$?
+          if [ "${status:-0}" -le 1 ]; then : > build/passed-tests.txt; fi
+          exit "${status:-0}"
         timeout-minutes: 345 # the next run continues
-      - run: touch build/passed-tests.txt # an empty record begins the next round
       - uses: actions/cache/save@v4
         if: always()
         with:

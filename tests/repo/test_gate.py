@@ -185,8 +185,9 @@ def test_every_former_name_leads_to_suites_that_exist():
     assert all(_suites.resolve(name) <= _suites.SUITES.keys() for name in _suites.FORMER_NAMES)
 
 
-def test_a_guard_that_lacks_its_tool_fails_in_ci():
-    cases = [_gate.Case("test_etcd", 0, "not installed: etcd")]
+@pytest.mark.parametrize("why", ["not installed: etcd", "no git history with the release b343ef3"])
+def test_a_guard_that_lacks_its_tool_fails_in_ci(why):
+    cases = [_gate.Case("test_etcd", 0, why)]
     assert _gate.judge_skips(cases).failed == 0
     assert _gate.judge_skips(cases, _gate.GUARD_SKIPS).failed == 1
 

@@ -353,7 +353,10 @@ def test_a_lease_fails_only_with_clock_drift(tmp_path):
 
 
 @pytest.mark.long(100)
-@pytest.mark.parametrize("name", MISTAKES)
+@pytest.mark.parametrize(
+    "name",
+    [pytest.param(x, marks=pytest.mark.long(300)) if "keeps-cut" in x else x for x in MISTAKES],
+)
 def test_a_mistake_that_needs_a_rare_fault_is_found(name, tmp_path):
     rate_min = 100 if name.startswith("commit-beyond-match") else 0
     assert failing_seed(
