@@ -55,7 +55,7 @@ def gaps(scratch: Path, tests: Sequence[str]) -> dict[str, str]:
     return found
 
 
-@pytest.mark.long(300)
+@pytest.mark.long(1000)
 def test_every_branch_of_frames_segments_and_recovery_is_taken(tmp_path: Path) -> None:
     found = gaps(tmp_path, ["tests/wal", "--long=default,core"])
     assert not found, "\n".join(found.values())

@@ -25,6 +25,7 @@ from cluster.check.formats.detect import read_history
 from cluster.check.recorder import HistoryRecorder
 from tests.cluster.dlog.stepped_client import ACCOUNTS, LISTS, TTL_MS, attempt, transfer
 from tests.support.dlog import WAIT_S, launched, read, write
+from tests.support.suites import sized
 
 pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 FAULTS = [
@@ -32,6 +33,11 @@ FAULTS = [
     ("client", "freeze"),
     *product(("leader", "data"), ("kill", "freeze", "cut")),
 ]
+
+
+def rounds(steps):
+    """The short form still has every step and every fault, but not every pair."""
+    return list(product(steps, FAULTS))[:: sized(3, 1)]
 
 
 @contextlib.contextmanager
@@ -83,7 +89,7 @@ def test_a_copy_between_logs_has_each_record_exactly_once(home, naming):
             with client(cluster, 0, "copy", next(names)) as other:
                 assert other.wait(WAIT_S) == 0
 
-        for number, (step, fault) in enumerate(product(range(1, 14), FAULTS)):
+        for number, (step, fault) in enumerate(rounds(range(1, 14))):
             write(admin, [Record(b"%d" % n) for n in range(4 * number, 4 * number + 4)], "in")
             with client(cluster, step, "copy", next(names)) as child:
                 strike(cluster, child, fault, f"n{admin.describe('out')[0].now.sequencer}", finish)
@@ -131,7 +137,7 @@ def test_percolator_keeps_snapshot_isolation_and_allows_write_skew(home):
             while not histories.begin(number := next(numbers))(*attempt(store, number)):
                 pass
 
-        for step, fault in 2 * list(product(range(5, 19), FAULTS)):
+        for step, fault in sized(1, 2) * rounds(range(5, 19)):
             end = histories.begin(number := next(numbers))
             with client(cluster, step, "transfer", str(number)) as child:
                 output = strike(cluster, child, fault, f"leader:{1 + step % 2}", commit_one)

@@ -23,7 +23,7 @@ def test_fixed_seeds_hold(profile):
     assert_holds(Task(1, SEEDS[profile] // 2, profile))
 
 
-@pytest.mark.long(30)
+@pytest.mark.long(100)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("profile", SEEDS)
 def test_new_seeds_hold(profile, capsys):

@@ -84,7 +84,7 @@ def test_progress_of_another_campaign_is_refused(tmp_path: Path) -> None:
         run_task(Task(1, 2, "lite"), 1, lambda *_: None, path)
 
 
-@pytest.mark.long(300)
+@pytest.mark.long(1000)
 def test_every_mark_is_reached() -> None:
     coverage = Coverage()
     seed = 1

@@ -36,7 +36,7 @@ def test_a_change_of_an_unknown_node_is_refused(keys):
 
 
 @pytest.mark.process
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("edits", [{}, AT_COMMIT, JOINT], ids=["append", "commit", "joint"])
 def test_a_right_node_passes(edits, tmp_path):
     result = play(edits, tmp_path)
@@ -44,7 +44,7 @@ def test_a_right_node_passes(edits, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", MISTAKES)
 def test_a_mistake_fails_the_stage(name, tmp_path):
     caught_by, edits = MISTAKES[name]

@@ -138,7 +138,7 @@ def play(program):
 
 
 @pytest.mark.process
-@pytest.mark.long(30)
+@pytest.mark.long(100)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_node_passes_the_simulator(name, tmp_path):
     node, edits = RIGHT[name]
@@ -147,7 +147,7 @@ def test_a_right_node_passes_the_simulator(name, tmp_path):
 
 
 @pytest.mark.process
-@pytest.mark.long(30)
+@pytest.mark.long(10)
 @pytest.mark.parametrize("name", [name for name in MISTAKES if "rare" not in name])
 def test_a_mistake_fails_the_simulator(name, tmp_path):
     node, _, edits = MISTAKES[name]
