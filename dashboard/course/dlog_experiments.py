@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.knobs.records import LOG_STEP
+from cluster.knobs.records import LOG, LOG_STEP
 from cluster.system.exits import UsageError
 from cluster.view import dlog
 from cluster.view.frames import ClusterFrame
@@ -17,6 +17,8 @@ from dashboard.presenter.view import Measured
 
 BATCHES_MIN: Final = 20
 """With a copyset for each batch, so many batches miss one of five nodes once in 10 million times."""
+ATTEMPTS: Final = 5
+"""A new sequencer spoils a measurement: until then, it stored records as the other nodes do."""
 
 
 def disks(lab: Lab, command: str) -> Iterator[str]:
@@ -31,10 +33,16 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
         raise UsageError(
             "disks needs a load of records; begin with: tune --load on --load-type records"
         )
-    first = _after(
-        lab, lab.wait_for(lambda frame: bool(sequencers(frame))), SETTLE_MS, knobs.writers
-    )
-    last = _after(lab, first, SPAN_MS, BATCHES_MIN * knobs.writers)
+    attempts = 0
+    while True:
+        start = lab.wait_for(lambda frame: bool(sequencers(frame)))
+        first = _after(lab, start, SETTLE_MS, knobs.writers)
+        last = _after(lab, first, SPAN_MS, BATCHES_MIN * knobs.writers)
+        if _terms(start) == _terms(last):
+            break
+        if (attempts := attempts + 1) == ATTEMPTS:
+            yield "the sequencers keep changing, so these figures may mislead"
+            break
     grown, leads = _written(last) - _written(first), sequencers(last)
     busy = sorted(node for node in grown if grown[node] >= knobs.value_bytes)  # a seal writes less
     idle = [part.node for part in last.nodes if part.node not in busy]
@@ -58,6 +66,11 @@ def _after(lab: Lab, start: ClusterFrame, time_ms: int, records: int) -> Cluster
         return is_whole and has_written and frame.unix_ms >= start.unix_ms + time_ms
 
     return lab.wait_for(is_due)
+
+
+def _terms(frame: ClusterFrame) -> set[tuple[int, int, int]]:
+    own = (row for row in dlog.partitions(frame) if row.log == LOG and row.phase != "ended")
+    return {(row.id, row.term, row.sequencer) for row in own}
 
 
 def _written(frame: ClusterFrame) -> Counter[int]:
