@@ -14,8 +14,8 @@ SHARED_S_MAX = 300
 """A longer test does not fit into CI. Only `--all` runs it."""
 ALONE_FACTOR = 3
 """While a test runs alone, the other two workers wait."""
-SHARES = 120
-CHEAP_SHARES = 40
+SHARES = 200
+CHEAP_SHARES = 50
 """It divides `SHARES`. A cheap test has its turn in one of this many consecutive shares."""
 
 VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
