@@ -28,6 +28,7 @@ from tests.support.dlog import WAIT_S, launched, read, write
 from tests.support.suites import sized
 
 pytestmark = [pytest.mark.process, pytest.mark.long(100)]
+COPY_STEPS = range(1, 13)  # five requests to the map, four records and three markers
 FAULTS = [
     ("client", "kill"),
     ("client", "freeze"),
@@ -89,7 +90,7 @@ def test_a_copy_between_logs_has_each_record_exactly_once(home, naming):
             with client(cluster, 0, "copy", next(names)) as other:
                 assert other.wait(WAIT_S) == 0
 
-        for number, (step, fault) in enumerate(rounds(range(1, 14))):
+        for number, (step, fault) in enumerate(rounds(COPY_STEPS)):
             write(admin, [Record(b"%d" % n) for n in range(4 * number, 4 * number + 4)], "in")
             with client(cluster, step, "copy", next(names)) as child:
                 strike(cluster, child, fault, f"n{admin.describe('out')[0].now.sequencer}", finish)
