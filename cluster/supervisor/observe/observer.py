@@ -71,9 +71,9 @@ class Observer:
         self._events = events
         self._history: dict[int, deque[Seen]] = {}
         self._last: dict[int, NodeSnapshot] = {}
+        """The newest status of each node. It outlives its process."""
         self._parting: dict[int, tuple[Seen, ...]] = {}
         """The history of each node when it last ended or froze."""
-        """The newest status of each node. It outlives its process."""
         self._views: dict[int, StatusView] = {}
         self._outstanding: dict[int, tuple[int, float]] = {}
         self._standing: dict[int, tuple[int, int]] = {}
