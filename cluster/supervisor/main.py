@@ -679,6 +679,8 @@ def main(arguments: list[str] | None = None) -> int:
             # With Ray, keepers start the nodes, and this process may get children of Ray's.
             if not spec.on and (module := options.node_program.shared_module):
                 starter.open_forker(module, options.run_dir)
+            if not spec.on and options.node_program.kind.child:
+                starter.reap_orphans()
             gc.enable()
             supervise(spec, options, starter)
     except CommandError as error:

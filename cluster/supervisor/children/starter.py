@@ -47,24 +47,20 @@ class _Forker:
     is_loading: bool
 
     def fork(self, launch: Launch) -> int:
-        """Return the pid of a new child. Raises OSError or UnicodeEncodeError."""
+        """Return the pid of a new child. The caller must adopt orphans. Raises OSError or UnicodeEncodeError."""
         assert not launch.paths, "they could replace modules that the forker has loaded"
         if self.process.poll() is not None or is_frozen(self.process.pid):
             raise ChildProcessError("it has ended or is frozen")
         ours, theirs = socket.socketpair()
         with ours, theirs:
             ours.settimeout(FORK_TIMEOUT_S)
-            adopt_orphans()
-            try:
-                descriptors = [theirs.fileno(), *launch.streams, *launch.kept]
-                socket.send_fds(self.requests, [msgspec.json.encode(launch)], descriptors)
-                theirs.close()
-                if not (answer := ours.recv(16)):
-                    raise ChildProcessError("it did not fork")
-                ours.send(b"!")
-                return int(answer)
-            finally:
-                leave_orphans()
+            descriptors = [theirs.fileno(), *launch.streams, *launch.kept]
+            socket.send_fds(self.requests, [msgspec.json.encode(launch)], descriptors)
+            theirs.close()
+            if not (answer := ours.recv(16)):
+                raise ChildProcessError("it did not fork")
+            ours.send(b"!")
+            return int(answer)
 
 
 class Starter:
@@ -75,7 +71,7 @@ class Starter:
         """By the module that they start."""
         self._children: dict[int, Child] = {}
         self._spawned: set[int] = set()
-        self._has_adopted = False
+        self._has_adopted = self._reaps_orphans = False
         self._watchdog = Watchdog()
 
     def open_forker(self, module: str, run_dir: Path) -> None:
@@ -97,6 +93,14 @@ class Starter:
                 serve(theirs, supervisor, run_dir, module)
         self._children[pid] = process = Child(pid)
         self._forkers[_ANY_MODULE] = _Forker(process, ours, is_loading=False)
+
+    def reap_orphans(self) -> None:
+        """From now on, also reap what a dead child leaves behind. All children must then come from `start`.
+
+        An init may reap late or never. PostgreSQL does not start while its pid file names a zombie.
+        """
+        self._has_adopted = self._reaps_orphans = kernel_ends_orphans()
+        adopt_orphans()
 
     def preload(self, module: str, run_dir: Path, variables: Mapping[str, str]) -> None:
         """Start a forker for one module whose imports are slow, and which the other children must not have."""
@@ -132,11 +136,15 @@ class Starter:
         for module in (launch.module, _ANY_MODULE):
             if (forker := self._forkers.get(module)) is not None and not forker.is_loading:
                 self._has_adopted = True
+                adopt_orphans()
                 try:
                     return forker.fork(launch)
                 except (OSError, UnicodeEncodeError) as error:
                     say(f"ended the forker ({error}); processes start more slowly without it")
                     self._end_forker(module)
+                finally:
+                    if not self._reaps_orphans:
+                        leave_orphans()
         return None
 
     def _spawn(self, launch: Launch) -> int:

@@ -17,6 +17,7 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import OperationFailedError, WaitTimeoutError
 from cluster.view.servers import why_not_ready
+from node.system.orphans import adopt_orphans, leave_orphans
 from tests.support.commands import call_raftdeck
 from tests.support.servers import TOY, ask, servers, toy_recipe
 from tests.support.waiting import has_ended, until
@@ -46,6 +47,21 @@ def test_the_leader_of_a_recipe_is_paused_killed_and_started_again(home):
             ask(address, "role")
         cluster.node.start("n1")
         assert ask(address, "role") == "boss"
+
+
+@pytest.mark.long(3, core=True)
+@pytest.mark.linux
+def test_a_killed_server_leaves_no_zombie_that_its_pid_file_would_name(home):
+    adopt_orphans()  # this process plays an init that does not reap, as in many containers
+    try:
+        with servers(home, toy_recipe(home), nodes=1) as cluster:
+            for _ in range(2):
+                (toy,) = processes_of(cluster, 1)
+                cluster.node.kill("n1")
+                cluster.node.start("n1")
+                until(lambda pid=toy.pid: not psutil.pid_exists(pid))
+    finally:
+        leave_orphans()
 
 
 @pytest.mark.long(3)
