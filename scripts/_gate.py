@@ -38,7 +38,7 @@ EXPECTED_SKIPS = (
     r"^(there is no|needs|no) /dev/(full|shm)",
     r"^no network namespaces: ",
     r"^less than 5 GiB are free",
-    r"^rocksdict has no build for this Python",
+    r"^(rocksdict|Ray) has no build for this Python",
     r"^this test is process 1 itself",
     r"^no git history with the release ",  # a shallow clone, or an unpacked archive
 )

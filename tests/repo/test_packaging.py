@@ -194,5 +194,10 @@ def test_a_cluster_runs_from_the_wheel(installed: Path):
 
 @pytest.mark.parametrize("extra", PROJECT["optional-dependencies"])
 def test_an_extra_installs_and_imports(installed: Path, wheel: Path, extra: str):
+    modules = MODULES[extra]
+    if (installed / "lib" / "python3.15").exists():  # see docs/how-to/install.md
+        modules = modules.replace("node.engines.lsm, ", "")
+        if extra == "ray":
+            pytest.skip("Ray has no build for this Python")
     install(installed, f"{wheel}[{extra}]")
-    run(installed / "bin" / "python", "-I", "-c", f"import {MODULES[extra]}", cwd=installed)
+    run(installed / "bin" / "python", "-I", "-c", f"import {modules}", cwd=installed)
