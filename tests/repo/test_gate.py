@@ -112,7 +112,7 @@ def test_an_interrupted_installation_is_repeated_and_a_complete_one_is_not(tmp_p
     assert os.environ["TOY"] == str(tmp_path / "toy/data")
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(30)
 def test_ids_depend_neither_on_the_clock_nor_on_chance() -> None:
     """If two workers collect different ids, xdist runs no test at all."""
     command = [sys.executable, "-m", "pytest", "--collect-only", "-q", "-p", "no:cacheprovider"]

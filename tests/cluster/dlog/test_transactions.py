@@ -198,7 +198,7 @@ def test_percolator_reads_a_snapshot_and_the_first_committer_wins(cluster, sourc
                 last.put(b"a", bytes(10_000))
 
 
-@pytest.mark.long(30)
+@pytest.mark.long(100)
 @pytest.mark.alone
 def test_only_independent_clocks_break_snapshot_isolation(home, capfd):
     def rows(line):

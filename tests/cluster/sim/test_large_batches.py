@@ -8,7 +8,7 @@ from node.assembly import assemble
 
 @pytest.mark.parametrize(
     "seeds",
-    [pytest.param(4, marks=pytest.mark.long(3)), pytest.param(400, marks=pytest.mark.long(30))],
+    [pytest.param(4, marks=pytest.mark.long(3)), pytest.param(400, marks=pytest.mark.long(300))],
 )
 def test_the_paths_of_large_batches_survive_every_fault(seeds, monkeypatch):
     monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 0)

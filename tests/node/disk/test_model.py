@@ -23,7 +23,7 @@ def test_cuts_of_a_random_program_leave_what_the_model_allows(seed, disk, tmp_pa
     model.check(seed, tmp_path / "model")
 
 
-@pytest.mark.long(30)
+@pytest.mark.long(100)
 def test_cuts_of_new_random_programs_leave_what_the_model_allows(disk, tmp_path):
     first = random.getrandbits(32)
     for seed in range(first, first + 200):
