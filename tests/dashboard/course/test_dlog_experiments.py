@@ -12,12 +12,13 @@ from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from tests.support.frames import frame_of, node_frame
 
 
-def frames(handover_s):
-    """Only the node that is not the sequencer stores records. n2 takes over from n1."""
+def frames(term_at):
+    """Only the node that is not the sequencer stores records. n1 and n2 take turns."""
     written = {1: 0, 2: 0}
     knobs = SimpleNamespace(load=True, writes_records=True, writers=1, value_bytes=10)
     for second in count():
-        term = sequencer = 1 if second < handover_s else 2
+        term = term_at(second)
+        sequencer = 2 - term % 2
         written[3 - sequencer] += 1_000
         row, nodes = PartitionSnapshot(1, LOG, 0, "active", term, sequencer), []
         for node, size in written.items():
@@ -28,15 +29,24 @@ def frames(handover_s):
         yield replace(frame_of(*nodes), unix_ms=1_000 * second, knobs=knobs, load=load)
 
 
-@pytest.mark.parametrize("handover_s", range(8))
-def test_a_new_sequencer_is_not_blamed_for_what_it_stored_before(handover_s):
-    played = frames(handover_s)
+def said(term_at):
+    played = frames(term_at)
     lab = SimpleNamespace(
         must=lambda command: None,
         cluster=SimpleNamespace(frame=lambda: next(played)),
         wait_for=lambda condition: next(filter(condition, played)),
         measured=[],
     )
-    *_, line = disks(lab, "tune --coordinator on")
+    return list(disks(lab, "tune --coordinator on"))
+
+
+def test_sequencers_that_keep_changing_end_the_measurement_with_a_warning():
+    assert "the sequencers keep changing, so these figures may mislead" in said(lambda s: s + 1)
+
+
+@pytest.mark.parametrize("handover_s", range(8))
+def test_a_new_sequencer_is_not_blamed_for_what_it_stored_before(handover_s):
+    *before, line = said(lambda second: 1 if second < handover_s else 2)
+    assert "mislead" not in "".join(before)
     assert line.startswith("busy disks: 1 ")
     assert line.endswith("the sequencer's disk is idle")
