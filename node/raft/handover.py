@@ -44,6 +44,8 @@ def gives_up_for_disk(
     index = leadership.stalled_at(now - state.timeouts.high)
     if index is None:
         return False
+    if leadership.shares_stall(now):
+        behind_ns = 0
     if behind_ns >= state.timeouts.high + state.queue_ns:
         heir = successor(leadership.progress, heard_voters(state, now))
         if heir == NO_NODE or failed is Reason.DISK:

@@ -208,6 +208,20 @@ class Leadership:
             self._level_at = now
         return now - self._level_at
 
+    def shares_stall(self, now: int) -> bool:
+        """Tell whether the disks that are ahead of our stalled one wait too. If so, they count as level.
+
+        They do if a quorum has lacked a later entry for a quarter of our wait. So a disk that hangs for good
+        still gives way to slow ones.
+        """
+        due = now - (now - self._unsynced[0][1]) // 4
+        wanted = max(index for index, asked_at in self._unsynced if asked_at <= due)
+        holders = [peer for peer, progress in self.progress.items() if progress.match >= wanted]
+        if is_quorum(self._membership, holders):
+            return False
+        self._level_at = now
+        return True
+
     def take_heir_with_space(self, now: int, wait_ns: int, *, full: bool) -> NodeId:
         """Return the node to hand over to, if our disk is `full` and a quorum has space; else NO_NODE.
 

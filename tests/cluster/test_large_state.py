@@ -54,8 +54,7 @@ def test_a_large_state_causes_no_election_and_is_written_at_most_twice(cluster, 
     written = sum(node.io_counters().write_bytes for node in nodes) - before
     per_byte = written / len(nodes) / (large.acked * VALUE_BYTES)
     elections = highest(cluster.frame(), "term") - term
-    for node in cluster.spec.node_ids:  # their stalls explain an election
-        print(f"n{node}:", (cluster.spec.node_dir(node) / "node.log").read_text())
+    print(*cluster.events(), sep="\n")  # they explain an election
     cluster.act("kill", "all")
     began = time.monotonic()
     cluster.act("start", "all")

@@ -259,13 +259,35 @@ def test_a_leader_stays_if_its_disk_leaves_a_shared_stall_a_moment_after_the_oth
     assert leads(lone)
 
 
-def test_later_unsynced_entries_do_not_excuse_the_oldest():
-    lone = lone_leader()
+@pytest.mark.parametrize("ahead_ms", [0, 150])
+def test_a_leader_stays_if_the_others_enter_a_shared_stall_one_entry_later(ahead_ms):
+    lone = stall(3, 2, 3, ns=ahead_ms * MS)
     lone.propose()
-    lone.propose()
+    run(lone, lone.now + 3000 * MS)
+    assert (lone.core.role, lone.core.shared_stalls) == (Role.LEADER, 1)
     for peer in (2, 3):
-        lone.step(ack((peer, 1), 1, 2))
-    run(lone, lone.now + 400 * MS)
+        lone.step(ack((peer, 1), 1, 3))
+    run(lone, lone.now + 100 * MS)
+    assert leads(lone), "its disk may be the last to leave the stall"
+    run(lone, lone.now + 300 * MS)
+    assert not leads(lone)
+
+
+def test_a_disk_that_hangs_gives_way_to_slow_ones_that_always_have_a_backlog():
+    lone = lone_leader()
+    for number in range(2, 22):
+        if leads(lone):
+            lone.propose()
+            for peer in (2, 3):
+                lone.step(ack((peer, 1), 1, max(1, number - 2)))
+            run(lone, lone.now + 100 * MS)
+    assert not leads(lone)
+
+
+def test_later_unsynced_entries_do_not_excuse_the_oldest():
+    lone = stall(3, 2, 3, ns=280 * MS)
+    lone.propose()
+    run(lone, lone.now + 120 * MS)
     assert (lone.core.role, lone.core.shared_stalls) == (Role.FOLLOWER, 0)
 
 
