@@ -393,3 +393,10 @@ def test_every_tool_that_a_test_needs_has_a_source():
     needed = set(re.findall(r'"([\w.+-]+)"', " ".join(re.findall(r"\bneeds?\(([^)]*)", text))))
     sources = {_tools.COMES_WITH.get(name, name) for name in needed}
     assert sources - _tools.TOOLS.keys() == {"no-such-tool", "nsenter", "unshare"}  # util-linux
+
+
+@pytest.mark.long(3)
+def test_the_marker_of_a_parameter_adds_it_to_the_core(tmp_path):
+    values = '["a", "b", pytest.param("c", marks=pytest.mark.long(1, core=True))]'
+    answer = run_pytest(tmp_path, "--long=core", tests=LONG_TESTS.replace('"ab"', values))
+    assert passed(answer) == {"test_long[a]", "test_long[c]"}

@@ -111,7 +111,8 @@ def _select(name, items, costs):
 
 def _core_of(item):
     """Return True, or the ids of the parameters that are in the core."""
-    return next((x.kwargs["core"] for x in item.iter_markers("long") if x.kwargs.get("core")), ())
+    cores = [x.kwargs.get("core") or () for x in item.iter_markers("long")]
+    return True in cores or [name for core in cores for name in core]
 
 
 def _is_core(item):

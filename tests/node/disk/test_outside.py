@@ -52,7 +52,7 @@ def cases(table):
     ]
 
 
-@pytest.mark.long(1, core=["renamed", "after many others"])
+@pytest.mark.long(1)
 @pytest.mark.parametrize("case", cases(DATA))
 def test_a_file_that_the_next_life_reads_is_named(disk, case):
     assert outside_after(disk, *DATA[case]) == str(disk.root.parent / "f")
