@@ -75,7 +75,7 @@ def test_the_admin_verb_stop_is_answered_and_then_done(start: Start) -> None:
     assert hand.sockets == []
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_the_end_of_the_lifeline_stops_a_node_cleanly(start: Start) -> None:
     hand = start().ready()
     hand.cut_lifeline()

@@ -8,9 +8,11 @@ import sys
 
 import pytest
 
-from wal import OsFilesystem, open_wal, recover
+from wal import OsFilesystem, open_wal, recover, shutdown
 from wal.cwal.format import CwalStop
 from wal.cwal.reader import read_file
+from wal.faults.faults import DiskFault, FaultBoard
+from wal.faults.filesystem import FaultFilesystem
 
 pytestmark = pytest.mark.process
 
@@ -98,3 +100,16 @@ def test_a_finalizer_can_close_the_lower_level_writers(tmp_path):
 @pytest.mark.long(1, core=True)
 def test_a_read_does_not_wait_for_a_record_while_python_exits(tmp_path):
     assert "no record can arrive" in run(tmp_path, "log = wal.open_wal(place)", "log.read_next()")
+
+
+@pytest.mark.parametrize("driver", ["thread", "pipeline"])
+def test_an_exit_waits_for_a_write_that_is_under_way(tmp_path, monkeypatch, driver):
+    monkeypatch.setattr(shutdown, "_writers", set())
+    monkeypatch.setattr(shutdown, "SETTLE_S", 60)
+    board = FaultBoard()
+    with open_wal(tmp_path, f"driver={driver}", fs=FaultFilesystem(OsFilesystem(), board)) as log:
+        board.set(DiskFault("stall", 100))
+        pending = log.submit([b"a"])
+        shutdown._settle()
+        pending.wait(0)
+        assert list(log.replay()) == [(1, b"a")]

@@ -11,7 +11,7 @@ from tests.support.dlog import WAIT_S, launched, numbered, read, write
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.long(10)
+@pytest.mark.long(10, core=["record"])
 @pytest.mark.parametrize("rule", ["record", "cidon"])
 def test_records_from_before_the_regions_and_from_an_outage_survive_a_region(home, rule):
     with launched(home, 5) as (cluster, admin):

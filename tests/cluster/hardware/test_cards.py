@@ -65,7 +65,7 @@ def test_a_large_put_crosses_each_card_once_and_causes_no_election(home, nic, se
         assert frame.node(leader).group(0).term == term
 
 
-@pytest.mark.long(10)
+@pytest.mark.long(10, core=True)
 def test_a_large_answer_passes_the_card_once(home, monkeypatch):
     monkeypatch.setenv("RAFTDECK_REGION", "unused")
     with own(home) as (cluster, leader), cluster.client() as client:
@@ -77,7 +77,7 @@ def test_a_large_answer_passes_the_card_once(home, monkeypatch):
         assert round(cluster.frame().node(leader).snapshot.hardware.sent.bytes / len(value)) == 1
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_removing_a_card_releases_what_waits_for_it(home):
     with own(home) as (cluster, leader), cluster.client() as client:
         cluster.tune(nic="out:10kB/s")
@@ -87,7 +87,7 @@ def test_removing_a_card_releases_what_waits_for_it(home):
         put.result()
 
 
-@pytest.mark.long(10)
+@pytest.mark.long(10, core=True)
 def test_a_client_pays_the_distance_from_its_own_region(home, monkeypatch):
     trips = "200ms,moon:a=600ms,moon:b=600ms,moon:c=600ms"
     with own(home, regions="a:1,b:1,c:1,moon:0", round_trips=trips) as (cluster, _):
@@ -130,7 +130,7 @@ def test_a_record_that_takes_longer_than_every_timeout_is_written_and_read(home)
         )
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_a_program_gets_cards_and_regions_while_it_runs(tmp_path):
     with running(tmp_path, 2) as (cluster, client):
         cluster.tune(nic="100kB/s", regions="a,b", round_trips="200ms")

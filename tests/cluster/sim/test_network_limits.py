@@ -128,7 +128,7 @@ def test_many_requests_in_flight_break_no_promise_under_faults(seed, monkeypatch
     assert not isinstance(outcome, campaign.SeedFailure), outcome.text
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=["False-3"])
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("by_snapshot", [False, True])
 def test_a_follower_catches_up_behind_a_full_card(nodes, by_snapshot):

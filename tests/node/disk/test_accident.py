@@ -245,7 +245,7 @@ def test_a_failed_sync_drops_nothing_of_a_file_with_a_name_outside(call, disk):
     assert not accident.has_dropped
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_short_vectored_write_leaves_the_programs_vectors_as_they_were(disk):
     disk.let_decide(Accident(disk, Target("full", "write", 0)).decide)
 

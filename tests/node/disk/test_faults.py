@@ -144,7 +144,7 @@ def test_a_stalled_sync_holds_only_its_own_thread(end, disk):
         assert disk.cut().size == (3 if end == "cut" else 0)
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_an_emulated_disk_charges_each_kind_of_sync_and_a_fault_adds_to_that(disk):
     disk.board.emulate(Disk(409_600, sync_ns=20_000_000))
     disk.board.set(DiskFault("slow", LONG_MS, delay_ms=50))

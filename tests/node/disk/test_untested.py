@@ -19,7 +19,7 @@ def _old_file(disk):
     (disk.root / "f").write_text("old")
 
 
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("call", ["io_setup", "io_uring_setup"])
 def test_a_refused_call_is_in_the_figures(disk, call):
     output = run(disk, f"{OPENED}print(libc.syscall({numbers()[call]}, 8, 0), ctypes.get_errno())")

@@ -104,7 +104,7 @@ def test_guests_talk_to_each_other_to_clients_and_to_services(tmp_path, monkeypa
     assert not any(b"puppet" in p.read_bytes() for p in (tmp_path / "data").glob("*.json"))
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_messages_are_held_delivered_dropped_and_recorded(tmp_path):
     with running(tmp_path, 2, latency_ms=50) as (cluster, client):
         began = time.monotonic()
@@ -133,7 +133,7 @@ def test_messages_are_held_delivered_dropped_and_recorded(tmp_path):
         assert all(fault.strikes for fault in cluster.faults())
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(3, core=True)
 def test_a_power_cut_keeps_what_was_synced_and_the_directory(tmp_path):
     with running(tmp_path, power_loss=True) as (cluster, client):
         (Path(look(client, 1)["files"]) / "vote").write_text("n0")
