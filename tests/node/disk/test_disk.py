@@ -351,3 +351,17 @@ def test_the_fast_mode_counts_a_sync_and_keeps_its_errors(tmp_path):
 def test_a_side_directory_inside_the_watched_one_is_refused(tmp_path):
     with pytest.raises(ValueError, match="may contain the other"):
         Disk(tmp_path, tmp_path / "side")
+
+
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("has_happened", [True, False])
+def test_a_cut_handles_a_call_whose_end_the_watcher_did_not_note(disk, has_happened):
+    run(disk, "os.mkdir('new')")
+    disk.close()
+    journal = disk.side / "journal"
+    journal.write_bytes(journal.read_bytes()[:-1])
+    if not has_happened:
+        (disk.root / "new").rmdir()
+    assert len(disk.pending().changes) == has_happened
+    disk.cut()
+    assert contents(disk.root) == {}
