@@ -310,10 +310,11 @@ class Committer:
             under_way.append(job)
             return job
         found: Job | None = None
+        retired_last = self._retired_last
         if self._may_retire and not under_way:
             # Release one segment at a time, with appends in between, so that many releases do not delay
             # them.
-            appends_next = self._retired_last and self._queue and not self.reserve.cramped
+            appends_next = retired_last and self._queue and not self.reserve.cramped
             found = None if appends_next else self._retirement()
             self._retired_last = found is not None
         reserve = self.reserve
@@ -321,6 +322,7 @@ class Committer:
             if under_way:
                 return None  # a file grows alone
             found = self._job([*reserve.grow(self.policy)], self.head.durable, alone=True)
+            self._retired_last = retired_last  # the appends have not had their turn yet
         if found is None and self._queue and (not self.policy.gather_us or self._is_due(now_ns)):
             if reserve.cramped and not reserve.admit(self._unbuilt_bytes):
                 self.state = CommitterState.FULL

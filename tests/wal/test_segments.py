@@ -330,3 +330,19 @@ def test_creating_an_existing_file_empties_it(fs: MemoryDisk) -> None:
     assert wal_names(fs) == []
     io.close()
     assert not fs.handles
+
+
+def test_an_append_waits_for_one_release_at_most_although_its_file_must_grow(fs):
+    policy = SyncPolicy(segment_bytes=1 << 20, fill_step_bytes=4096, spare_segments_max=2)
+    log, driver = step_log(fs, policy)
+    for index in range(1, 8):
+        log.append([batch(index, size=900_000 if index < 7 else 200_000)])
+    driver.drain()
+    log.release(0, 7, 1)
+    waiting = {}  # by the number of the release during which it arrived
+    while driver.pump():
+        released = 7 - log.stats().segments
+        if released and released not in waiting:
+            assert all(handle.durable for handle in waiting.values())
+            waiting[released] = log.append([batch(7 + released, size=50_000)])
+    assert len(waiting) == 6
