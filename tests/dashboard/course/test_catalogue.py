@@ -89,7 +89,7 @@ def test_each_track_shows_its_next_lesson_and_all_parts_finish_a_lesson(capsys, 
     assert following() == ["one-write", "durable-writes", "quorums"]
     done.add("cwal")
     assert following() == ["one-write", "log-optimisations", "quorums"]
-    assert "bug hunt (2 of 13 done)" in listed(capsys)
+    assert "bug hunt (2 of 14 done)" in listed(capsys)
     assert "* has a cluster" in listed(capsys)
     rows = json.loads(listed(capsys, "--json"))["tracks"]
     assert [row["next"] for row in rows] == [*following(), None]
