@@ -84,7 +84,7 @@ _POSTGRES = "--server postgres.toml --client postgres_client.py -n 1 -w txn-list
 
 REAL = [
     real("ZooKeeper", "plain", WRONG, "plain reads", _ZOOKEEPER),
-    real("ZooKeeper", "sync", RIGHT, "`sync()` before each read", f"{_ZOOKEEPER} --client-option sync=true"),
+    real("ZooKeeper", "write", RIGHT, "a write before each read", f"{_ZOOKEEPER} --client-option sync=write"),
     real("etcd", "serializable", WRONG, "serializable reads", f"{_ETCD} --client-option serializable=true"),
     real("etcd", "default", RIGHT, "linearizable reads", _ETCD),
     real("MongoDB", "w1", WRONG, "`w=1`", f"{_MONGO}1"),

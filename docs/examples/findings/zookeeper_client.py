@@ -1,4 +1,4 @@
-"""Registers in ZooKeeper, for the workload lin-kv. With the option sync, a read first calls sync()."""
+"""Registers in ZooKeeper, for the workload lin-kv. Before a read, sync=true calls sync() and sync=write writes."""
 
 from kazoo.client import KazooClient
 from kazoo.exceptions import BadVersionError
@@ -13,7 +13,7 @@ class Client:
 
     def read(self, key):
         if self.sync:
-            self.zk.sync("/")
+            self.zk.set("/", b"") if self.sync == "write" else self.zk.sync("/")
         value = self.zk.exists(f"/{key}") and self.zk.get(f"/{key}")[0]
         return int(value) if value else None
 
@@ -23,7 +23,7 @@ class Client:
 
     def cas(self, key, old, new):
         self.zk.ensure_path(f"/{key}")
-        self.zk.sync("/")  # a mismatch is a read too
+        self.zk.set("/", b"")  # a mismatch is a read too
         value, stat = self.zk.get(f"/{key}")
         return value == b"%d" % old and bool(self.zk.set(f"/{key}", b"%d" % new, stat.version))
 
