@@ -1122,6 +1122,7 @@ _RETURN_FINDINGS: Final = {
     "check.log": "check_log check_recorded_log",
     "check.replicas": "check_replicas",
     "kinds.built_in.audit": "check_audit",
+    "kinds.built_in.demo.compat": "judge_demo",
     "kinds.built_in.demo.tour": "check_steps",
     "kinds.built_in.lost_records": "count_lost",
     "kinds.program.judges": "judge_history judge_nodes check_protocol check_leaders check_answered",

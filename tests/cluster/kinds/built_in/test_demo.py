@@ -439,7 +439,7 @@ def test_a_kill_from_outside_is_only_a_note_if_a_person_attends(writing_demo, is
 
 
 @pytest.mark.process
-@pytest.mark.long(1)
+@pytest.mark.long(1, core=True)
 def test_a_program_for_the_demo_that_was_an_inspector_runs(writing_demo):
     from cluster.chaos.demo.judges import judge_demo
     from cluster.chaos.demo.report import Report
