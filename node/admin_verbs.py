@@ -21,6 +21,7 @@ from node.lanes.peers import PeerTransport
 from node.lanes.relay import RelayingLane
 from node.multiraft import MultiRaft
 from node.raft.cause import Reason
+from node.raft.transfer import TransferRefusal
 from node.raft.types import GroupId, NodeId, Role
 from node.runtime import GroupRuntime
 from node.sockets import Socket
@@ -131,17 +132,22 @@ class AdminVerbs:
         return True
 
     def _transfer(self, args: Mapping[str, Any], _: int) -> str:
-        """Begin to hand the `groups` that we lead over to the node `to`. By default, those with keys."""
+        """Begin to hand the `groups` that we lead over to the node `to`. By default, those with keys.
+
+        The answer is "behind" if that node must first catch up. The caller then repeats the request.
+        """
         target = args.get("to")
         if type(target) is not int:
             raise AdminError("transfer: `to` must be the number of a node")
-        chosen = args.get("groups", range(self._node.key_groups))
+        chosen, answer = args.get("groups", range(self._node.key_groups)), "transferring"
         for number, group in self._node.groups.items():
             if group.core.role is Role.LEADER and number in chosen:
                 refusal = group.transfer(NodeId(target), Reason.REQUEST, self._clock.now_ns())
-                if refusal is not None:
+                if refusal is TransferRefusal.BEHIND:
+                    answer = "behind"
+                elif refusal is not None:
                     raise AdminError(f"transfer of group {number} to n{target}: {refusal.value}")
-        return "transferring"
+        return answer
 
     def _stay(self, args: Mapping[str, Any], _: int) -> str:
         """Keep the lead of `group` from its preferred node, or with a false `stays` give it back."""

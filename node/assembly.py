@@ -114,6 +114,8 @@ class Member:
             pre_vote=self.pre_vote,
             timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
             message_batches_max=self.append_batches,
+            leader_nodes=(self.preferred_leader,) if is_chosen and group < self.groups else (),
+            is_chosen=is_chosen and group < self.groups,
         )
 
 

@@ -157,7 +157,7 @@ class NodeSettings:
     )
     preferred_leader: int = _setting(
         0,
-        "Node that leads when the cluster is idle and this node is up. 0: no preference.",
+        "Node that leads whenever it is ready. Partitions of logs return to it only when idle. 0: no preference.",
         "N",
     )
     retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")
@@ -392,6 +392,8 @@ class NodeConfig(NodeSettings):
     """Whether the knob `stretch` is off."""
     kept_bytes: int = field(default=0, kw_only=True)
     """The knob of this name; 0: its default."""
+    leader_nodes: tuple[int, ...] = field(default=(), kw_only=True)
+    """The nodes that the knob `leader_region` names."""
 
     def __post_init__(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
@@ -409,6 +411,9 @@ class NodeConfig(NodeSettings):
             raise ConfigError(f"tempo: {self.tempo!r:.40} is none of {', '.join(get_args(Tempo))}")
         _require_int("kept_bytes", self.kept_bytes, 0, RETAIN_BYTES_MAX)
         object.__setattr__(self, "tuned_timers", tuple(self.tuned_timers))  # JSON has a list
+        object.__setattr__(self, "leader_nodes", tuple(self.leader_nodes))
+        for node in self.leader_nodes:
+            _require_int("leader_nodes", node, 1, NODE_NUMBER_MAX)
         if self.tuned_timers:
             if len(self.tuned_timers) != len(Timers._fields):
                 raise ConfigError(f"tuned_timers: expected {', '.join(Timers._fields)}")
@@ -454,6 +459,7 @@ class NodeConfig(NodeSettings):
             "tuned_timers",
             "exact_timeouts",
             "kept_bytes",
+            "leader_nodes",
             *notation.SETTINGS,
         ):
             if not document[name]:
@@ -525,6 +531,7 @@ _JSON_TYPES: Final[dict[str, type]] = {
     "voters": list,
     "tuned_timers": list,
     "exact_timeouts": bool,
+    "leader_nodes": list,
     "run_dir": str,
     "data_dir": str,
     "wal": dict,

@@ -229,8 +229,10 @@ ASK_ALL_NS: Final = 5_000_000_000
 """After a crash without syncs, elections wait so long for all nodes. Reading a log takes seconds."""
 FORGET_SPREAD_NS: Final = 30_000_000
 """Followers of a dead leader campaign within this time, at different moments, so that they rarely
-collide.
+collide. Distant ones do collide, and then one gives way (`node.raft.voter`).
 """
+EMULATED_DRAIN_NS_MAX: Final = 30_000_000_000
+"""On emulated hardware, a clean stop may take so much longer, because a saturated NIC delays the handover."""
 
 DISK_FULL_RETRY_NS: Final = 500_000_000
 """How often the log tries again after the disk was full."""

@@ -120,6 +120,9 @@ def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int
                 code = _run_guarded(config, parsed, disk, guard, wake=wake, signals=signals)
             except LostLogError as error:
                 raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {guard.remedy}") from None
+            except CorruptLogError as error:
+                remedy = f"if the other nodes are intact: raftdeck node replace n{config.node}"
+                raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {remedy}") from None
             if code is not None:
                 return code
             assert signals.process is not None

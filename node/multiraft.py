@@ -146,6 +146,7 @@ class MultiRaft:
         self._transport = transport
         self.is_crossing = is_crossing
         self._uplink = Uplink(dict(self.groups), unsent)
+        self._uplink.round_trip_ns = self.pulse.emulated_round_trip_ns
         self._clock = clock
         self._in_flight: deque[_Stored] = deque()
         self._last_turn_ns: int | None = None
@@ -323,6 +324,8 @@ class MultiRaft:
             if group.core.leader == peer:
                 group.core.forget_leader(now, spread_ns)
                 self._awake[number] = group
+            elif group.core.leadership and (its := group.core.leadership.progress.get(peer)):
+                its.readiness.note_contact(answers=False)
 
     def turn(self, now: int, messages: Sequence[Message], apply_ns: int) -> None:  # noqa: PLR0912 - a flat list of steps
         """Run one turn (see the module text). `apply_ns` limits the time for applying batches."""

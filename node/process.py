@@ -193,8 +193,11 @@ class NodeProcess:
         found = self._recovered
         if self._config.wal.commit == "buffered" and found.number and not found.sealed:
             pace = SLOW_PACE if self._transport.faulty.latency_ns else 1
+            wait_ns = (
+                ASK_ALL_NS * pace + self._start.recovery_ns
+            )  # a longer log takes longer to read
             for group in self._node.groups.values():
-                group.core.asks_all_until = self._clock.now_ns() + ASK_ALL_NS * pace
+                group.core.asks_all_until = self._clock.now_ns() + wait_ns
         self._start.disk.emulated.warm()
         self._start.returns.started()
         try:
@@ -310,7 +313,7 @@ class NodeProcess:
             return True
         if self._drain is None:
             self._clock.clock_rules.clear()  # with a clock that stands, the drain would never end
-            self._drain = Drain(self._node, now)
+            self._drain = Drain(self._node, now, self.tuner.config.hardware)
         return self._drain.is_over(now)
 
     def close(self) -> None:

@@ -162,6 +162,10 @@ class Pulse:
                 del self._questions[message.sender]
                 self._round_trips[message.sender] = (now, now - asked_at)
 
+    def emulated_round_trip_ns(self, node: NodeId) -> int:
+        """Return what the distance to a peer adds to each answer."""
+        return 2 * self.distance_ns(node) if self.distance_ns else 0
+
     def round_trip(self, node: NodeId, now: int) -> int | None:
         """Return the latest round trip to a peer in ns, with its turn; None if there is no recent one.
 

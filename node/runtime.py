@@ -138,7 +138,7 @@ class GroupRuntime:
         shared, start = shared or Shared(), start or GroupStart()
         self.core = core
         self.machine = machine
-        self.applied = core.log.start.index
+        self.applied = self.core.applied = core.log.start.index
         self.batches_proposed = 0
         self.entries_applied = 0
         self.entries_acked = 0
@@ -197,13 +197,13 @@ class GroupRuntime:
     def restored(self, snapshot: Loaded) -> None:
         """Set the applied index at start. The machine was loaded from `snapshot`."""
         self.core.restored(snapshot.place, snapshot.membership)
-        self.applied = snapshot.place.index
+        self.applied = self.core.applied = snapshot.place.index
 
     def resumed(self, index: Index) -> None:
         """Set the applied index at start. The machine has kept its state on disk up to `index`."""
         self.core.resumed(index)
         self.bytes_at_snapshot = -self.core.log.bytes_between(self.applied, index)
-        self.applied = index
+        self.applied = self.core.applied = index
 
     def install(self, snapshot: Loaded) -> bool:
         """Take over a snapshot of another node. `apply_next` loads it, one chunk per call.
@@ -456,7 +456,7 @@ class GroupRuntime:
             raise SnapshotError(snapshot.path, str(error)) from None
         self._loading = None
         self._has_leases = bool(self.machine.state.leases)
-        self.applied = snapshot.place.index
+        self.applied = self.core.applied = snapshot.place.index
         if self.waits.parked:
             self.waits.notice(self.machine.state)
 
@@ -469,7 +469,7 @@ class GroupRuntime:
         outcomes = yield from self.machine.apply_in_steps(batch.meta, batch.leader_time_ms, body)
         for place in () if outcomes.run else outcomes.places_of(OutcomeCode.BAD_OPERATION):
             self._note_skipped(base + place)
-        self.applied = last_index
+        self.applied = self.core.applied = last_index
         self._has_leases = bool(self.machine.state.leases)
         self.entries_applied += batch.meta.count
         self.bytes_applied += batch.meta.size

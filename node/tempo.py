@@ -33,6 +33,8 @@ class Rules(NamedTuple):
 
     stretches: bool = True
     silent_bytes_max: int = HOLD_BYTES_MAX
+    leader_nodes: tuple[int, ...] = ()
+    """Empty: those with which the group began."""
 
 
 def latency_ns(tempo: Tempo) -> int:
@@ -70,4 +72,5 @@ def _retimed(
         timers_only=tempo != "fast" or (elects_as_etcd and config.group == 0),
         stretches=rules.stretches,
         silent_bytes_max=rules.silent_bytes_max,
+        leader_nodes=rules.leader_nodes or ((config.preferred,) if config.is_chosen else ()),
     )

@@ -29,9 +29,10 @@ _TYPES = {
     "tuned_timers": list,
     "exact_timeouts": bool,
     "kept_bytes": int,
+    "leader_nodes": list,
     **dict.fromkeys(notation.SETTINGS, str),
 }
-_of_cores = attrgetter("tempo", "tuned_timers", "exact_timeouts", "kept_bytes")
+_of_cores = attrgetter("tempo", "tuned_timers", "exact_timeouts", "kept_bytes", "leader_nodes")
 
 
 class RecordLog(Protocol):
@@ -87,7 +88,9 @@ class Tuner:
         if config.tuned_timers:
             fast = Timers(*config.tuned_timers)
             slow = fast.slowed()
-        rules = Rules(not config.exact_timeouts, config.kept_bytes or HOLD_BYTES_MAX)
+        rules = Rules(
+            not config.exact_timeouts, config.kept_bytes or HOLD_BYTES_MAX, config.leader_nodes
+        )
         set_tempo(self.node, tempo, fast, slow, elects_as_etcd=config.elects_as_etcd, rules=rules)
         self.delay(latency_ns(tempo))
 

@@ -32,7 +32,7 @@ _GATHERED_BYTES_MAX: Final = 16 * KIB
 """The headers of an Append are about 1 % of this."""
 _BATCHES_QUEUED: Final = 8
 _LAG_BYTES_MIN: Final = 32 * KIB
-"""More than the headers of a full window, and less than the lag with which a learner may vote."""
+"""More than the headers of a full window."""
 _STORED_NS_MAX: Final = SECOND
 """A follower that needs longer to acknowledge what has left this node would gain nothing from a pause."""
 _BUSY_PER_PAUSE: Final = 2
@@ -54,6 +54,8 @@ class Uplink:
         """Set this when frames may be waiting. While it stays set, call `look` in each turn."""
         self.has_lagging = False
         """While this is set, also call `look` after a turn has sent its messages."""
+        self.round_trip_ns: Callable[[NodeId], int] = lambda _: 0
+        """Returns the emulated round trip to a peer."""
         self._groups, self._unsent = groups, unsent
         self._holding: list[GroupRuntime] = []
         self._departed: dict[tuple[GroupId, NodeId], tuple[Index, int]] = {}
@@ -106,7 +108,7 @@ class Uplink:
                     break
                 waiting -= size
             self._departed[group, peer] = index, since
-        return peer in unsent.slow_peers or now - since > _STORED_NS_MAX
+        return peer in unsent.slow_peers or now - since > _STORED_NS_MAX + self.round_trip_ns(peer)
 
     def _count_time(self, now: int) -> None:
         passed_ns, self._looked_at = max(0, now - self._looked_at), now

@@ -184,14 +184,16 @@ class Watchdog:
 
     async def _recheck_preferred(self) -> None:
         groups = [group for group in self._led() if group.core.is_preferred_unfit]
-        if not {group.core.config.preferred for group in groups} & self._host.up():
+        if not {node for group in groups for node in group.core.preferred_nodes} & self._host.up():
             return
         canvass = Canvass(0, self._wait_ns)
         reaches = await self._canvass(canvass, await self.reach(canvass))
         for group in groups:
-            if (node := group.core.config.preferred) in reaches:
+            if nodes := [node for node in group.core.preferred_nodes if node in reaches]:
                 ours = self._fitness(group, self._host.node, reaches)
-                group.core.is_preferred_unfit = self._fitness(group, node, reaches) < ours
+                group.core.is_preferred_unfit = any(
+                    self._fitness(group, x, reaches) < ours for x in nodes
+                )
 
     async def _canvass(self, canvass: Canvass, own: Reach) -> dict[int, Reach]:
         peers = set(own.storing) - {self._host.node}

@@ -7,7 +7,7 @@
     message         [type number, group, term, the type's remaining fields …]
 
 `sender` stands in the envelope, `to` in the seal (0 where there is no message); an Append's
-`batches` field travels as their number. A Heartbeat's last field, `lease`, is left out unless it is
+`batches` field travels as their number. The last field of a heartbeat and of its reply is left out unless it is
 set, so that nodes without that field can read it. Anything malformed raises `WireError`: the
 transport drops and counts it.
 
@@ -50,6 +50,7 @@ from node.raft.messages import (
     Append,
     Bulk,
     Heartbeat,
+    HeartbeatReply,
     Message,
     NodeBeat,
     Parcel,
@@ -92,7 +93,7 @@ body in the cache would keep its whole block."""
 
 _NUMBERS: Final = {kind: number for number, kind in MESSAGE_TYPES.items()}
 _BULK: Final = frozenset(kind for kind in _NUMBERS if issubclass(kind, Bulk))
-_WITH_OPTIONAL_FIELD: Final = frozenset({Heartbeat, NodeBeat})
+_WITH_OPTIONAL_FIELD: Final = frozenset({Heartbeat, HeartbeatReply, NodeBeat})
 _HEAD_FIELDS: Final = 4
 """Every message begins with group, sender, to, term."""
 _TAKE: Final = {
@@ -106,7 +107,7 @@ def _body_type(number: int, kind: type[Message]) -> type[msgspec.Struct]:
     """Return the form of a message in an envelope. Batches and parts appear as their count or CRC."""
     specs: list[Any] = [("group", _Number), ("term", _Number)]
     specs += [(x.name, bool if x.type is bool else _Number) for x in fields(kind)[_HEAD_FIELDS:]]
-    if kind in (Heartbeat, NodeBeat, SnapshotFetch):  # earlier releases do not send the last field
+    if kind in (*_WITH_OPTIONAL_FIELD, SnapshotFetch):  # earlier releases lack the last field
         specs[-1] += (fields(kind)[-1].default,)
     return msgspec.defstruct(
         kind.__name__, specs, tag=number, array_like=True, forbid_unknown_fields=True, gc=False

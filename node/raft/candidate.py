@@ -65,9 +65,7 @@ def take_over(state: State, reason: Reason, now: int) -> None:
     """Campaign at the leader's wish, if we are a voter. This needs no PreVote (thesis §3.10)."""
     if state.membership.may_vote(state.config.node):
         state.elections_started += 1
-        state.is_preferred_unfit |= (
-            reason is Reason.UNFIT and state.leader == state.config.preferred
-        )
+        state.is_preferred_unfit |= reason is Reason.UNFIT and state.leader in state.preferred_nodes
         lose_leader(state, reason, now)
         _become_candidate(state, Event.TAKE_OVER, now)
 

@@ -41,6 +41,8 @@ class Reason(IntEnum):
     """The leader handed over, because another node reached what the group's partitions need."""
     CHANGE = 14
     """The leader handed over, because a change of the voters needed nodes that did not work for it."""
+    REPLAY = 15
+    """The leader handed over, because it was still applying its log and another node was ready."""
 
 
 class Cause(msgspec.Struct, frozen=True):

@@ -207,7 +207,7 @@ class Core(State):
     def transfer(self, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
         """Begin to hand the leadership over (see `transfer`). Return why not, if that is impossible.
 
-        A transfer to another node replaces a running one.
+        A transfer to another node replaces a running one. While the target is `BEHIND`, the caller repeats this.
         """
         return handover.begin(self, target, reason, now)
 
@@ -298,12 +298,19 @@ class Core(State):
     def change_timers(self, config: CoreConfig, timeouts: Timeouts, now: int) -> None:
         """Take a configuration with other timers, and begin them anew. A leader sends its heartbeat at once.
 
-        If only the stretching or the kept log changes, the timers run on.
+        If only the stretching, the kept log or the preferred nodes change, the timers run on.
         """
         old, self.config, self.timeouts = self.config, config, timeouts
         if self.leadership is not None:
             self.leadership.change_config(config)
-        untimed = replace(old, stretches=config.stretches, silent_bytes_max=config.silent_bytes_max)
+        if config.leader_nodes != old.leader_nodes:
+            self.preferred_offers, self.is_preferred_unfit = 0, False
+        untimed = replace(
+            old,
+            stretches=config.stretches,
+            silent_bytes_max=config.silent_bytes_max,
+            leader_nodes=config.leader_nodes,
+        )
         if config != old and config == untimed:
             return
         self.wake(now)
@@ -358,5 +365,5 @@ class Core(State):
                 self.rested_until = self.heard_at
         elif not is_quorum(self.membership, {self.config.node, *heard_peers(self, now)}):
             leader.step_down(self, Reason.NO_QUORUM, now, self.timeouts.high)
-        elif handover.is_offer_due(self, now):
+        elif handover.preferred_heir(self, now):
             self.wake(now)

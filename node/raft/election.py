@@ -96,10 +96,14 @@ def forget_delay_ns(
     needed then. So there is rarely a split vote, and nobody waits for a random time. All groups of a
     dead node go to the same successor in the same turn, and share one frame per peer and one fsync.
     """
+    return spread_ns * place_after(members, node, leader) // len({*members, node})
+
+
+def place_after(members: Collection[NodeId], node: NodeId, leader: NodeId) -> int:
+    """Return a node's place in the line of succession; 0 is the node after the leader."""
     order = sorted({*members, node})
     first = order.index(leader) + 1 if leader in order else 0
-    place = (order.index(node) - first) % len(order)
-    return spread_ns * place // len(order)
+    return (order.index(node) - first) % len(order)
 
 
 def is_up_to_date(log: LogView, last_index: Index, last_term: Term) -> bool:

@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from node.raft import candidate
+from node.raft import candidate, lag
 from node.raft.all_roles import (
     commit_up_to,
     enter_term,
@@ -110,7 +110,9 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
     state.release_limit = max(state.release_limit, min(message.release, state.commit))
     if message.lease:
         state.promise(now)
-    has_all = state.commit == message.commit == state.verified
+    apply_ns = lag.apply_ns(state, message.commit, now)
+    apply_ms = apply_ns // 1_000_000 if apply_ns > state.config.heartbeat_ns else 0
+    has_all = state.commit == message.commit == state.verified and not apply_ms
     state.quiescent = message.quiesce and has_all and is_idle(state)
     reply = HeartbeatReply(
         *head(state, message.sender),
@@ -119,6 +121,7 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
         state.verified,
         state.quiescent,
         state.disk_full,
+        apply_ms,
     )
     durable = state.durable_hard_state.term == state.term
     outbox = state.outbox

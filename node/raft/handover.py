@@ -1,4 +1,4 @@
-"""When a leader hands over to another node (thesis §3.10): on request, for its disk, or by preference.
+"""When a leader hands over to another node (thesis §3.10): on request, for its disk or its lag, or by preference.
 
 `transfer` describes the steps of a transfer, and `Leadership.replicate` takes them.
 """
@@ -23,6 +23,8 @@ _LASTED_FACTOR = 24
 _PASS_CHANGE_TIMEOUTS = 200
 """The nodes may really be gone, so each leader passes a change on only once a minute, with the default timers."""
 _NO_FAILURES = (Reason.CONNECTION, Reason.REQUEST, Reason.STOP)
+_URGENT = (Reason.DISK, Reason.DISK_FULL, Reason.UNFIT)
+"""This leader cannot serve, so a pause costs nothing."""
 
 
 def begin(state: State, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
@@ -34,12 +36,34 @@ def begin(state: State, target: NodeId, reason: Reason, now: int) -> TransferRef
     if target not in state.membership.voters:
         return TransferRefusal.NO_VOTER
     wake(state, now)
+    lag, running = state.leadership.progress[target].readiness.lag, state.leadership.transfer
+    is_planned = reason not in _URGENT
+    if is_planned and not lag.is_caught_up and not (running and running.target == target):
+        return TransferRefusal.BEHIND
     # A failing disk may be the reason why the work does not end.
-    waits = state.is_busy and reason not in (Reason.DISK, Reason.DISK_FULL, Reason.UNFIT)
-    wait_ns = state.timeouts.high if waits else 0
-    wanted = Transfer(target, reason, now + wait_ns + state.timeouts.high, wait_until=now + wait_ns)
-    state.leadership.transfer = begin_transfer(state.leadership.transfer, wanted)
+    wait_ns = state.timeouts.high if state.is_busy and is_planned else 0
+    wanted = Transfer(
+        target, reason, now + wait_ns + state.timeouts.high, wait_until=now + wait_ns, commit=state.commit,
+        patience_ns=state.timeouts.high + lag.ns if is_planned else 0,
+    )  # fmt: skip
+    wanted.deadline = max(wanted.deadline, now + wanted.patience_ns)
+    state.leadership.transfer = begin_transfer(running, wanted)
     return None
+
+
+def make_way_while_replaying(state: State, leadership: Leadership, now: int) -> None:
+    """Hand over to a ready voter if we were elected long before we can have applied the earlier terms."""
+    if state.hands_over or state.log.term_at(state.applied) == state.term:
+        return
+    ready = [
+        peer
+        for peer in state.membership.voters
+        if (its := leadership.progress.get(peer)) and its.works and not its.full
+        # Its commit index proves that it has reported its own lag for this log.
+        if state.log.term_at(its.commit) == state.term and not its.failed_transfers
+    ]
+    if heir := successor(leadership.progress, ready, state.config.leader_nodes):
+        begin(state, heir, Reason.REPLAY, now)
 
 
 def gives_up_for_disk(
@@ -96,17 +120,20 @@ def pass_change_on(state: State, now: int) -> None:
     if state.contacts is not None:  # a quiescent leader has checked no follower
         working &= heard_peers(state, now)
     heirs = [x for x in state.membership.voters if x in working and not leadership.progress[x].full]
-    if heirs:
+    if heirs := [x for x in heirs if leadership.progress[x].readiness.lag.is_caught_up]:
         state.passes_change_at = now + _PASS_CHANGE_TIMEOUTS * state.timeouts.high
         begin(state, min(heirs, key=lambda x: (x < state.config.node, x)), Reason.CHANGE, now)
 
 
 def forgive_preferred(state: State, now: int) -> None:
     """End the backoff if the preferred node has led, and then has vanished or given the group up on purpose."""
-    preferred, cause = state.config.preferred, state.cause
-    if cause.leader != preferred or cause.at <= state.preferred_at - state.config.transfer_ns:
+    cause = state.cause
+    if (
+        cause.leader not in state.preferred_nodes
+        or cause.at <= state.preferred_at - state.config.transfer_ns
+    ):
         return
-    has_vanished = cause.reason is Reason.SILENCE and preferred not in heard_peers(state, now)
+    has_vanished = cause.reason is Reason.SILENCE and cause.leader not in heard_peers(state, now)
     if has_vanished or cause.reason in _NO_FAILURES:
         state.preferred_offers = 0
 
@@ -116,32 +143,48 @@ def _next_offer_at(state: State) -> int:
     return state.preferred_at + (factor - 1) * state.config.transfer_ns
 
 
-def prefers(state: State, now: int) -> bool:
-    """Hand an idle group over to its preferred node, if that node is alive.
+def prefers(state: State, now: int, *, is_idle: bool = True) -> bool:
+    """Hand the group over to a preferred node, if one is ready.
 
     The node may fail to win, or to serve. So the attempts back off.
     """
-    if not is_offer_due(state, now):
+    heir = preferred_heir(state, now, is_idle=is_idle)
+    if not heir or begin(state, heir, Reason.PREFERENCE, now) is not None:
         return False
     if now > _next_offer_at(state) + _LASTED_FACTOR * state.config.transfer_ns:
         state.preferred_offers = 0
     state.preferred_offers = min(state.preferred_offers + 1, len(_BACKOFF_FACTORS))
     state.preferred_at = now + state.config.transfer_ns
-    return begin(state, state.config.preferred, Reason.PREFERENCE, now) is None
+    return True
 
 
-def is_offer_due(state: State, now: int) -> bool:
-    """Tell whether the preferred node is alive, has a working disk, and was not asked recently."""
-    preferred = state.config.preferred
-    if state.stays or state.is_busy or state.is_preferred_unfit:
-        return False
-    if now < _next_offer_at(state) or preferred not in state.peers:
-        return False
-    assert state.leadership is not None
-    its = state.leadership.progress[preferred]
-    has_given_up = (state.cause.reason, state.cause.leader) == (Reason.DISK, preferred)
+def preferred_heir(state: State, now: int, *, is_idle: bool = True) -> NodeId:
+    """Return the preferred node that should be asked now, or NO_NODE. The groups spread over several.
+
+    Under load, a node must have been ready for `transfer_ns`. So one that keeps failing costs no pause.
+    """
+    preferred, leadership = state.preferred_nodes, state.leadership
+    assert leadership is not None
+    if state.stays or (is_idle and state.is_busy) or state.is_preferred_unfit:
+        return NO_NODE
+    if not preferred or state.config.node in preferred or now < _next_offer_at(state):
+        return NO_NODE
+    first, progress = state.config.group % len(preferred), leadership.progress
+    ready = [
+        node
+        for node in (*preferred[first:], *preferred[:first])
+        if node in heard_voters(state, now) and _is_fit(state, leadership, node, now)
+        if is_idle or progress[node].readiness.ready_since <= now - state.config.transfer_ns
+    ]
+    return min(ready, key=lambda node: progress[node].failed_transfers, default=NO_NODE)
+
+
+def _is_fit(state: State, leadership: Leadership, node: NodeId, now: int) -> bool:
+    """Tell whether a node has caught up, and would not give the group back for its disk."""
+    its = leadership.progress[node]
+    has_given_up = (state.cause.reason, state.cause.leader) == (Reason.DISK, node)
     # Its disk delays all its answers at the beginning of a term, so the first entry shows no speed.
     is_slow = its.is_slow or (has_given_up and state.log.term_at(its.match - 1) != state.term)
-    if is_slow and now < state.leadership.since + _SLOW_FACTOR * state.config.transfer_ns:
+    if is_slow and now < leadership.since + _SLOW_FACTOR * state.config.transfer_ns:
         return False
-    return preferred in heard_peers(state, now) and not its.full
+    return its.readiness.lag.is_caught_up and not its.full

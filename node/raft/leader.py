@@ -11,7 +11,7 @@
 
 from __future__ import annotations
 
-from node.raft import handover
+from node.raft import handover, lag
 from node.raft.all_roles import (
     change_role,
     commit_up_to,
@@ -128,6 +128,7 @@ def tick(state: State, leadership: Leadership, now: int) -> None:
 
 def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None:
     """Go on with transfers and changes of voters. Then send heartbeats, or become quiescent."""
+    lag.measure(state, leadership, now)
     failed = leadership.end_late_transfer(now)
     if failed is Reason.CHANGE:  # nobody else has tried yet
         failures = sum(its.failed_transfers for its in leadership.progress.values())
@@ -146,8 +147,15 @@ def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None
     if leadership.has_waiting_change:
         leadership.has_waiting_change = False
         handover.pass_change_on(state, now)
+    own = leadership.readiness.lag
+    if own.can_vote and not own.can_lead:
+        handover.make_way_while_replaying(state, leadership, now)
+    if state.config.leader_nodes and not (
+        state.hands_over or state.config.timers_only or state.membership.outgoing
+    ):
+        handover.prefers(state, now, is_idle=False)
     idle = is_idle(state) and not (leadership.reads or state.hands_over or state.disk_full)
-    idle = idle and not leadership.aside.is_silent
+    idle = idle and not (leadership.aside.is_silent or own.ns)
     if (
         idle
         and leadership.all_quiescent(heard_peers(state, now))
@@ -219,4 +227,5 @@ def _step_membership(state: State, leadership: Leadership, now: int) -> None:
         _propose_step(state, following)
     elif not state.membership.may_vote(state.config.node):
         voters = heard_voters(state, now) or state.membership.voters
-        handover.begin(state, successor(leadership.progress, voters), Reason.REMOVAL, now)
+        heir = successor(leadership.progress, voters, state.config.leader_nodes)
+        handover.begin(state, heir, Reason.REMOVAL, now)

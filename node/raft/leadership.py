@@ -29,6 +29,7 @@ from node.raft.messages import (
 from node.raft.progress import PROBE_BYTES, Progress, ProgressState, releasable
 from node.raft.quiescence import QuiescenceOffer
 from node.raft.quorum import is_quorum, quorum_reached
+from node.raft.readiness import Readiness
 from node.raft.reads import PendingReads
 from node.raft.ready import Outbox, ReadGrant
 from node.raft.transfer import Transfer, may_take_over
@@ -50,8 +51,6 @@ _FETCH_FACTOR = 4
 """While a follower fetches a snapshot, four times as much log is kept: 1 GiB. Fetching 1 GiB takes about 10 s,
 and the log may grow by 50 MiB/s meanwhile. With less, the follower might need a snapshot again.
 """
-_PROMOTED_LAG_BYTES = 64 << 10
-"""A learner that lacks no more of the committed log may vote. That takes less than a second at 100 kB/s."""
 _size_of = attrgetter("size")
 
 
@@ -81,6 +80,8 @@ class Leadership:
         self._membership = membership
         self.progress: dict[NodeId, Progress] = {}
         """Every other member, also learners."""
+        self.readiness = Readiness()
+        """That of the leader itself."""
         self.reads = PendingReads(life=config.life)
         self.set_membership(membership, Index(log.last_index + 1))
         self.uncommitted_bytes = log.bytes_after(commit)
@@ -135,16 +136,11 @@ class Leadership:
         ]
 
     def promotable(self) -> list[NodeId]:
-        """Return the peers that would not delay commits as voters (thesis §4.2.1).
-
-        On a narrow link, the window of a peer that is `caught_up` may be under way for minutes.
-        """
-        allowed = self.uncommitted_bytes + _PROMOTED_LAG_BYTES
-        peers = ((peer, self.progress[peer]) for peer in self.caught_up())
+        """Return the peers that would not delay commits as voters (thesis §4.2.1)."""
         return [
             peer
-            for peer, its in peers
-            if its.works and (its.received >= self._recent_end or its.inflight_bytes <= allowed)
+            for peer, its in self.progress.items()
+            if its.works and its.match and its.readiness.lag.is_caught_up
         ]
 
     def working(self) -> set[NodeId]:
@@ -183,6 +179,8 @@ class Leadership:
         """Note, before a peer's heartbeat reply, that a narrow link is still delivering our Appends to it."""
         if peer in self.progress:
             self.progress[peer].crossing(now)
+            if self.transfer is not None and self.uncommitted_bytes:
+                self.transfer.extend(now)
 
     def all_quiescent(self, heard: set[NodeId]) -> bool:
         """Tell whether all live peers agreed to be quiescent. With us they must be a quorum.
@@ -296,6 +294,7 @@ class Leadership:
         progress.has_received(message.received)
         progress.restarted = message.received < progress.match
         progress.full, progress.commit = message.full, message.commit
+        progress.readiness.apply_ns = message.apply_ms * 1_000_000
         self.offer.take_answer(message)
         if progress.round < message.round <= self.reads.round:
             progress.round = message.round
@@ -387,6 +386,9 @@ class Leadership:
         if self._outbox.append:
             self._unsynced.append((last, now))
         transfer = self.transfer
+        if transfer is not None and commit > transfer.commit:
+            transfer.commit = commit
+            transfer.extend(now)
         if transfer is not None and not (transfer.asked or (is_busy and now < transfer.wait_until)):
             transfer.asked = may_take_over(self.progress[transfer.target], last, commit)
             if transfer.asked:

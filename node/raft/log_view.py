@@ -172,9 +172,10 @@ class LogView:
 
     def bytes_between(self, low: int, high: int) -> int:
         """Return the bytes of the batches behind the batch end `low`, up to the batch end `high`."""
-        return max(0, self._total_at(high) - self._total_at(low))
+        return max(0, self.bytes_up_to(high) - self.bytes_up_to(low))
 
-    def _total_at(self, index: int) -> int:
+    def bytes_up_to(self, index: int) -> int:
+        """Return the position of the batch end `index`. Compaction does not move it."""
         position = self._position(index)
         return self._totals[position] if position >= 0 else self._released_bytes
 

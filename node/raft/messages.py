@@ -118,7 +118,8 @@ class HeartbeatReply(msgspec.Struct, frozen=True):
     `commit` is the sender's commit index. If it is lower than its match, the follower has
     restarted, and the leader must show it again that the logs match. `received`: the sender's log
     matches the leader's up to this index, durable or not. `quiesce` agrees to quiescence.
-    `full`: the sender's disk has no space for clients' writes.
+    `full`: the sender's disk has no space for clients' writes. `apply_ms`: how long it needs to apply its log
+    (`node.raft.readiness`).
     """
 
     group: GroupId
@@ -130,6 +131,7 @@ class HeartbeatReply(msgspec.Struct, frozen=True):
     received: Index = NO_INDEX
     quiesce: bool = False
     full: bool = False
+    apply_ms: int = 0
 
 
 class TimeoutNow(msgspec.Struct, frozen=True):

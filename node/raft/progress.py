@@ -13,6 +13,7 @@ from collections.abc import Sequence
 from enum import Enum
 
 from node.raft.log_view import LogView
+from node.raft.readiness import Readiness
 from node.raft.types import NEVER, NO_INDEX, Index
 
 PROBE_BYTES = 64 << 10
@@ -59,6 +60,7 @@ class Progress:
         "paused",
         "probe_waits",
         "probes",
+        "readiness",
         "received",
         "restarted",
         "round",
@@ -80,6 +82,7 @@ class Progress:
         self.stuck_checks = 0
         """The quorum checks in a row at which it lacked entries, and had stored none."""
         self.failed_transfers = 0
+        self.readiness = Readiness()
         self.active = False
         """Whether any message arrived since the last quorum check."""
         self.answered = False

@@ -3,7 +3,7 @@
 currentTerm, votedFor, log[]    `term`, `vote`, `log`
 commitIndex                     `commit`
 nextIndex[], matchIndex[]       `leadership.progress`
-lastApplied                     kept by the caller, which applies what a `Ready` reports as committed
+lastApplied                     `applied`, set by the caller, which applies what a `Ready` reports as committed
 """
 
 from __future__ import annotations
@@ -21,9 +21,11 @@ from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.quorum import Tally
+from node.raft.readiness import StageMeter
 from node.raft.reads import PendingReads
 from node.raft.ready import Outbox
 from node.raft.types import (
+    FOREVER,
     NEVER,
     NO_INDEX,
     NO_NODE,
@@ -138,6 +140,9 @@ class State:
         """The current election timeouts. The caller raises them if its loop is slow."""
         self.promise_ns = self.config.election_ns_min
         """How long a promise lasts. A leader's lease relies on it, so `Core.change_timers` leaves it alone."""
+        self.applied = Index(FOREVER)
+        """How far the state machine is. Only `applying` and the leader's handovers read it."""
+        self.applying = StageMeter(keeps_up=False)
         self.queue_ns = 0
         """How long the settings make a write wait for the disk (`Core.note_queue`). Elections allow for that."""
         self.asks_all_until = NEVER
@@ -203,6 +208,14 @@ class State:
     def peers(self) -> tuple[NodeId, ...]:
         """The other members, also learners."""
         return tuple(node for node in self.membership.members if node != self.config.node)
+
+    @property
+    def preferred_nodes(self) -> tuple[NodeId, ...]:
+        """The voters to which the leadership returns: the chosen ones, or else that of an idle group."""
+        config = self.config
+        if not config.leader_nodes:
+            return (config.preferred,) if config.preferred else ()
+        return tuple(node for node in self.membership.voters if node in config.leader_nodes)
 
     @property
     def may_campaign(self) -> bool:

@@ -2,19 +2,20 @@
 
 Theory of operation
 -------------------
-1. The leader accepts no new entries. The runtime keeps the writes of its clients meanwhile.
+1. Writes go on until the target has caught up (`readiness`). Only a leader that cannot serve does not wait for that.
+   Then the leader accepts no new entries. The runtime keeps the writes of its clients meanwhile.
 2. It waits until the target has the whole log, and until that log is committed. So the clients get
    their answers from the old leader. For up to an election timeout, it also waits for its work outside Raft
    (`Core.is_busy`).
 3. It sends `TimeoutNow`. The target campaigns at once, without PreVote. The others vote for it although
    they hear a leader, because its vote requests say that the leader wants this (`Vote.transfer`).
-4. The old leader steps down when it sees the later term. If that has not happened after an election
-   timeout, it gives up and accepts entries again.
+4. The old leader steps down when it sees the later term. If that has not happened an election
+   timeout after the last commit, it gives up and accepts entries again.
 
 Nothing here is needed for safety: the target wins only with the votes of a quorum, like any candidate.
 
 Everything that moves a leadership on purpose uses this: `raftdeck node lead`, a planned stop
-(`node.drain`), a stalled or full disk, and the handover of an idle group to its preferred node.
+(`node.drain`), a stalled or full disk, and the return to a preferred node.
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from enum import Enum
 
 from node.raft.cause import Reason
 from node.raft.progress import Progress
-from node.raft.types import NO_NODE, Index, NodeId
+from node.raft.types import NEVER, NO_NODE, Index, NodeId
 
 
 class TransferRefusal(Enum):
@@ -34,6 +35,7 @@ class TransferRefusal(Enum):
     NOT_LEADER = "not the leader"
     LEADS_ALREADY = "it is the leader already"
     NO_VOTER = "not a voter of this group"
+    BEHIND = "it has not caught up"
 
 
 @dataclass(slots=True)
@@ -47,6 +49,14 @@ class Transfer:
     """Whether `TimeoutNow` was sent."""
     wait_until: int = field(default=0, kw_only=True)
     """Until then, a busy leader does not send it (ns)."""
+    patience_ns: int = field(default=0, kw_only=True)
+    commit: int = field(default=0, kw_only=True)
+    moved_at: int = field(default=NEVER, kw_only=True)
+    """When the writes from before the pause last made progress."""
+
+    def extend(self, now: int) -> None:
+        """Allow `patience_ns` from now. New writes would wait behind the earlier ones even without a transfer."""
+        self.moved_at, self.deadline = now, max(self.deadline, now + self.patience_ns)
 
 
 def begin_transfer(running: Transfer | None, wanted: Transfer) -> Transfer:
@@ -61,15 +71,18 @@ def may_take_over(progress: Progress, last_index: Index, commit: Index) -> bool:
     return progress.match == last_index == commit
 
 
-def successor(progress: Mapping[NodeId, Progress], alive: Collection[NodeId]) -> NodeId:
-    """Return the live follower with space and the longest log; NO_NODE if no follower is alive.
+def successor(
+    progress: Mapping[NodeId, Progress], alive: Collection[NodeId], preferred: Collection[int] = ()
+) -> NodeId:
+    """Return the live follower with space that can lead soonest; NO_NODE if no follower is alive.
 
     After a transfer has failed, the other followers come first.
     """
 
-    def rank(node: NodeId) -> tuple[bool, int, int]:
-        its = progress[node]
-        return not its.full, -its.failed_transfers, its.match
+    def rank(node: NodeId) -> tuple[int, ...]:
+        its, lag = progress[node], progress[node].readiness.lag
+        is_preferred = node in preferred and lag.is_caught_up
+        return not its.full, lag.can_lead, -its.failed_transfers, is_preferred, -lag.ns, its.match
 
     return max((node for node in sorted(progress) if node in alive), key=rank, default=NO_NODE)
 

@@ -190,6 +190,10 @@ class CoreConfig:
     silent_bytes_max: int = field(default=HOLD_BYTES_MAX, kw_only=True)
     """A lower `hold_bytes_max` for a voter that does not answer. One that answers keeps the full limit, or else it
     could need one snapshot after the other."""
+    leader_nodes: tuple[int, ...] = field(default=(), kw_only=True)
+    """One of these nodes should lead, also under load. They take the place of `preferred`."""
+    is_chosen: bool = field(default=False, kw_only=True)
+    """Whether the user has chosen `preferred`. It is then the default of `leader_nodes`."""
 
     def __post_init__(self) -> None:
         """Check that the timers do not contradict each other."""

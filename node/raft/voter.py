@@ -9,11 +9,12 @@ Because of the last two, a node that was cut off cannot depose a working leader 
 
 from __future__ import annotations
 
-from node.raft.all_roles import explained, head, heard_of, lose_leader, remark
+from node.raft.all_roles import change_role, explained, head, heard_of, lose_leader, remark
 from node.raft.cause import Reason
-from node.raft.election import is_up_to_date, may_grant_vote
+from node.raft.election import is_up_to_date, may_grant_vote, place_after
 from node.raft.messages import PreVote, PreVoteReply, Vote, VoteReply
 from node.raft.remarks import compare_logs
+from node.raft.roles import Event
 from node.raft.state import State
 from node.raft.types import NEVER, NO_NODE, Role
 
@@ -55,6 +56,23 @@ def on_pre_vote(state: State, message: PreVote, now: int) -> None:
     term = message.term if grant else state.term
     reply = PreVoteReply(state.config.group, state.config.node, message.sender, term, grant)
     state.outbox.send_now.append(explained(state, reply, reason))
+    if grant and state.role is Role.PRE_CANDIDATE and _gives_way(state, message, now):
+        change_role(state, Event.CAMPAIGN_LOST, now)
+
+
+def _gives_way(state: State, rival: PreVote, now: int) -> bool:
+    """Break the tie between two campaigns after a leader's death: the newer log goes on, or else the next in line.
+
+    All survivors notice a death at once, so distant ones campaign before they hear each other. Later campaigns have
+    random timers and never give way, because the rival may be unable to win (ADR 51).
+    """
+    cause, voters = state.cause, state.membership.voters
+    if cause.reason is not Reason.CONNECTION or now - cause.at >= state.timeouts.low:
+        return False
+    if (rival.last_term, rival.last_index) != (state.log.last_term, state.log.last_index):
+        return True
+    its, ours = (place_after(voters, x, cause.leader) for x in (rival.sender, state.config.node))
+    return its < ours
 
 
 def _judge_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:

@@ -210,6 +210,24 @@ class PeerSnapshot:
 
 
 @dataclass(frozen=True, slots=True)
+class LagSnapshot:
+    """How long a node needs to catch up, as its leader estimates it. See docs/reference/availability.md."""
+
+    node: int
+    ms: int
+    cause: str
+    """One of "network", "disk", "apply" or "snapshot". With a snapshot, `ms` is a lower bound."""
+    can_vote: bool
+    can_lead: bool
+    is_caught_up: bool
+
+    def __str__(self) -> str:
+        seconds = self.ms / 1000
+        time = f"{seconds:.{int(seconds < 2)}f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
+        return f"{time} behind: {self.cause}"
+
+
+@dataclass(frozen=True, slots=True)
 class LinkSnapshot:
     """What a node knows about its connection to one peer; -1 is unknown.
 
@@ -276,6 +294,8 @@ class GroupSnapshot:
     """The votes that a leader had when it won."""
     contents: tuple[str, ...] = field(default=(), kw_only=True)
     """What the entries up to `last` do, such as "x←3" (`node.status.entries`). An empty text is unknown."""
+    lags: tuple[LagSnapshot, ...] | None = field(default=None, kw_only=True)
+    """The members that are behind. Only a leader of raftdeck's own nodes reports them."""
     peers: tuple[PeerSnapshot, ...] = ()
 
 

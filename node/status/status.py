@@ -20,12 +20,15 @@ from node.lanes.peers import PEER_LANES, PeerTransport
 from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
 from node.pulse import Pulse
-from node.raft.types import NO_NODE, GroupId
+from node.raft.leadership import Leadership
+from node.raft.readiness import NO_LAG
+from node.raft.types import NO_NODE, GroupId, NodeId
 from node.runtime import GroupRuntime
 from node.status.log import log_snapshot
 from node.status.metrics import (
     CompressionSnapshot,
     GroupSnapshot,
+    LagSnapshot,
     LaneSnapshot,
     LinkSnapshot,
     MapSnapshot,
@@ -38,6 +41,7 @@ from node.status.metrics import (
 from node.status.return_meter import ReturnMeter
 from node.storage.store import WalStore
 from wal import Recovered
+from wal.common.quantities import MS
 from wal.zeros import ZEROS_WRITTEN
 
 RUNS_MAX: Final = 16
@@ -186,11 +190,21 @@ def group_row(
         leaders_seen=core.leaders_seen,
         elected_by=core.elected_by,
         contents=contents,
+        lags=None if leadership is None else _lags(core.config.node, leadership),
         peers=tuple(
             PeerSnapshot(peer, progress.match, progress.next, progress.state.value)
             for peer, progress in (leadership.progress.items() if leadership else ())
         ),
     )
+
+
+def _lags(leader: NodeId, leadership: Leadership) -> tuple[LagSnapshot, ...]:
+    found = []
+    for node in (leader, *leadership.progress):
+        if (lag := leadership.progress.get(node, leadership).readiness.lag) is not NO_LAG:
+            verdicts = lag.can_vote, lag.can_lead, lag.is_caught_up
+            found.append(LagSnapshot(node, lag.ns // MS, lag.cause, *verdicts))
+    return tuple(found)
 
 
 def wal_snapshot(store: WalStore, source: StatusSource | None = None) -> WalSnapshot:

@@ -18,7 +18,7 @@ The supervisor decodes the answers with `cluster.supervisor.observe.status_view`
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from dataclasses import dataclass, fields
+from dataclasses import asdict, dataclass, fields
 from operator import attrgetter
 from typing import Any, Final
 
@@ -77,6 +77,8 @@ class RowTable:
 def _encoded(group: GroupSnapshot) -> list[Any]:
     values = list(_row_values(group))
     values[-1] = [_peer_values(peer) for peer in group.peers]
+    if group.lags:
+        values[ROW_FIELDS.index("lags")] = [asdict(lag) for lag in group.lags]
     return values
 
 

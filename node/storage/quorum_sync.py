@@ -22,7 +22,7 @@ from wal.common.quantities import MS, SECOND
 REPEAT_NS: Final = 100 * MS
 """A peer may get the entry only after the question."""
 GIVE_UP_NS: Final = 5 * SECOND
-"""Meanwhile no other group can take a snapshot."""
+"""Meanwhile no other group can take a snapshot. Long timers and slow disks add to this."""
 
 
 @dataclass(slots=True)
@@ -54,7 +54,8 @@ class QuorumSync:
         """Ask for the entries up to `place`, unless syncs are on. The snapshot will be this node's own copy."""
         own = {core.config.node}
         if self._store.is_buffered and not is_quorum(core.membership, own):
-            self._question = _Question(core, place, own, now, now + GIVE_UP_NS)
+            wait_ns = max(GIVE_UP_NS, 4 * core.timeouts.high) + core.queue_ns
+            self._question = _Question(core, place, own, now, now + wait_ns)
 
     def step(self, now: int) -> bool:
         """Repeat the question when that is due. Return False if it has taken too long."""

@@ -25,7 +25,7 @@ BUGS = {
         (Watchdog._free, "if not stuck:", "if True:"),
     ]),
     "the preferred node always gets its group back": ("dlog", Clue(43, r"began \d+ terms"), [
-        (handover.is_offer_due, " or state.is_preferred_unfit", ""),
+        (handover.preferred_heir, " or state.is_preferred_unfit", ""),
         (handover._next_offer_at, "(factor - 1)", "0"),
     ]),
     "a probe that has arrived is sent again": ("failover", Clue(39, "which had arrived"), [

@@ -1,0 +1,47 @@
+"""Feeds `readiness` from the state of a group, once per heartbeat."""
+
+from __future__ import annotations
+
+from node.raft.leadership import Leadership
+from node.raft.progress import Progress, ProgressState
+from node.raft.readiness import LagCause, lag_limit_ns
+from node.raft.state import State
+
+
+def apply_ns(state: State, commit: int, now: int) -> int:
+    """Estimate how long this node needs to apply what it has stored of the log up to `commit`."""
+    log, end = state.log, min(commit, state.durable_index)
+    if state.applied >= end:
+        state.applying.rest()
+        return 0
+    # A snapshot that is being loaded has no bytes in the log, but must count as unfinished work.
+    goal = log.bytes_up_to(end) + (state.applied < log.start.index)
+    limit_ns = lag_limit_ns(state.timeouts.high)
+    return state.applying.estimate(log.bytes_up_to(state.applied), goal, now, limit_ns)
+
+
+def measure(state: State, leadership: Leadership, now: int) -> None:
+    """Update the readiness of every member."""
+    log, own = state.log, leadership.readiness
+    goal = log.bytes_up_to(state.commit)
+    beat_ns, limit_ns = state.config.heartbeat_ns, lag_limit_ns(state.timeouts.high)
+    own.apply_ns = apply_ns(state, state.commit, now)
+    store_ns = own.storing.estimate(log.bytes_up_to(state.durable_index), goal, now, limit_ns)
+    own.judge(store_ns, "disk", now, beat_ns=beat_ns, limit_ns=limit_ns)
+    for its in leadership.progress.values():
+        readiness, done = its.readiness, goal
+        readiness.note_contact(answers=its.answers)
+        cause: LagCause = "network"
+        if its.match < state.commit:
+            # A new leader knows no match index yet, so what it has not had to send counts as stored.
+            done = log.bytes_up_to(its.next - 1) - its.inflight_bytes
+            cause = _cause(its, log.bytes_up_to(its.received) - done)
+        store_ns = readiness.storing.estimate(done, goal, now, limit_ns)
+        readiness.judge(store_ns, cause, now, beat_ns=beat_ns, limit_ns=limit_ns)
+
+
+def _cause(its: Progress, unsynced_bytes: int) -> LagCause:
+    """Name the place where most of the window waits."""
+    if its.state is ProgressState.COMPACTED:
+        return "snapshot"
+    return "disk" if 2 * unsynced_bytes > its.inflight_bytes else "network"

@@ -1,0 +1,155 @@
+"""How long a node needs before it can do its job, and what follows from that. Pure; times are in ns.
+
+Theory of operation
+-------------------
+A committed entry passes three stages on each node: it is received, made durable, and applied. The *lag* is the time
+that the node needs for the committed bytes that it still lacks, at its recent rate. Uncommitted entries do not count,
+because a write waits for those in any case.
+
+The leader estimates the time to store from the acknowledgements. Each node estimates its own time to apply, and a
+follower reports it with its heartbeat replies. Health, promotions, transfers and rolling restarts all use the result:
+
+    can vote     it would delay a commit by at most `lag_limit_ns`
+    can lead     it would also have applied the log within that time
+    caught up    it can lead, and waiting longer would gain nothing
+
+A rate under light load shows only the latency, so it predicts far too long a time for a burst. Therefore the estimate
+exceeds the limit only for a node that has just returned, or that has lacked a committed entry for that long.
+No rule of safety reads any of this.
+"""
+
+from __future__ import annotations
+
+from typing import Final, Literal
+
+import msgspec
+
+from node.raft.types import FOREVER
+
+_LIMIT_NS_MIN: Final = 2_000_000_000
+"""On a busy host, a node that keeps up can trail by a second."""
+_MARKS: Final = 8
+_FIRST_NS_PER_BYTE: Final = 100
+"""10 MB/s is assumed until the first progress, so that a node does not return as ready with a long backlog."""
+
+LagCause = Literal["network", "disk", "apply", "snapshot"]
+
+
+def lag_limit_ns(election_ns_max: int) -> int:
+    """Return the longest lag of a ready node. The election timeout already allows for distances and devices."""
+    return max(_LIMIT_NS_MIN, election_ns_max)
+
+
+class Lag(msgspec.Struct, frozen=True):
+    """The readiness of one node in one group. The time is a lower bound while it needs a snapshot."""
+
+    ns: int = 0
+    cause: LagCause = "network"
+    can_vote: bool = True
+    can_lead: bool = True
+    is_caught_up: bool = True
+
+
+NO_LAG: Final = Lag()
+
+
+class StageMeter(msgspec.Struct):
+    """Estimates the remaining time of one stage. Positions are bytes of the log."""
+
+    keeps_up: bool = True
+    """Whether it has reached its recent goals within the limit."""
+    is_busy: bool = False
+    done: int = 0
+    looked_at: int = 0
+    moved_at: int = 0
+    marks: tuple[tuple[int, int], ...] = ()
+    """Goals that it has not reached yet, each with the time at which it was set."""
+    recent_bytes: int = 0
+    recent_ns: int = 0
+
+    def rest(self) -> None:
+        """Note that nothing is left to do."""
+        self.keeps_up, self.is_busy = True, False
+
+    def forget(self) -> None:
+        """Note an absence. It says nothing about the rate."""
+        self.keeps_up = self.is_busy = False
+
+    def estimate(self, done: int, goal: int, now: int, limit_ns: int) -> int:
+        """Return the time until `goal` is reached. It is at least the time since the last progress."""
+        if done >= goal:
+            self.keeps_up, self.is_busy, self.done = True, False, goal
+            return 0
+        if done < self.done or (self.is_busy and not 0 <= now - self.looked_at <= limit_ns):
+            self.forget()
+        if not self.is_busy:
+            self.is_busy, self.marks, self.moved_at = True, (), now
+            self.recent_bytes = self.recent_ns = 0
+        elif done > self.done:
+            self._count(done - self.done, now, limit_ns)
+        self.done, self.looked_at = done, now
+        self._check_marks(goal, now, limit_ns)
+        quiet_ns, needed_ns = now - self.moved_at, (goal - done) * _FIRST_NS_PER_BYTE
+        if self.recent_bytes:
+            needed_ns = (goal - done) * self.recent_ns // self.recent_bytes - quiet_ns
+        return max(quiet_ns, min(needed_ns, limit_ns) if self.keeps_up else needed_ns)
+
+    def _check_marks(self, goal: int, now: int, limit_ns: int) -> None:
+        marks = self.marks
+        while marks and (marks[0][0] <= self.done or now - marks[0][1] > limit_ns):
+            self.keeps_up, marks = marks[0][0] <= self.done, marks[1:]
+        is_due = not marks or now - marks[-1][1] >= limit_ns // _MARKS
+        self.marks = (*marks, (goal, now)) if is_due else marks
+
+    def _count(self, size: int, now: int, window_ns: int) -> None:
+        if self.recent_ns > window_ns:
+            self.recent_bytes = self.recent_bytes * window_ns // self.recent_ns
+            self.recent_ns = window_ns
+        self.recent_bytes += size
+        self.recent_ns += now - self.moved_at
+        self.moved_at = now
+
+
+class Readiness(msgspec.Struct):
+    """What a leader knows about the lag of one node, which may be itself."""
+
+    lag: Lag = NO_LAG
+    storing: StageMeter = msgspec.field(default_factory=StageMeter)
+    apply_ns: int = 0
+    """As the node last reported it."""
+    is_silent: bool = False
+    ready_since: int = FOREVER
+    """Since when it has answered and could lead, without a break."""
+    trails_since: int = FOREVER
+    """Since when it could lead, but was never level with the others."""
+
+    def note_contact(self, *, answers: bool) -> None:
+        """Call this before each estimate. A node that returns is measured anew."""
+        if answers and self.is_silent:
+            self.storing.forget()
+            self.trails_since = FOREVER
+        self.is_silent = not answers
+        if self.is_silent:
+            self.ready_since = FOREVER
+
+    def judge(
+        self, store_ns: int, cause: LagCause, now: int, *, beat_ns: int, limit_ns: int
+    ) -> None:
+        """Set `lag`. The stages run in parallel, so the slower one decides. `beat_ns` is the heartbeat interval."""
+        lag_ns = max(store_ns, self.apply_ns)
+        can_vote = store_ns <= limit_ns and cause != "snapshot"
+        can_lead = can_vote and lag_ns <= limit_ns
+        is_level = lag_ns <= beat_ns and self.storing.keeps_up
+        self.ready_since = (
+            min(self.ready_since, now) if can_lead and not self.is_silent else FOREVER
+        )
+        trails = (
+            can_lead and not is_level and lag_ns < limit_ns
+        )  # at the limit, the estimate is capped
+        self.trails_since = min(self.trails_since, now) if trails else FOREVER
+        is_caught_up = can_lead and (is_level or now - self.trails_since > limit_ns)
+        if is_level and can_lead:
+            self.lag = NO_LAG
+        else:
+            cause = "apply" if can_vote and self.apply_ns > store_ns else cause
+            self.lag = Lag(lag_ns, cause, can_vote, can_lead, is_caught_up)
