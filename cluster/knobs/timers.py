@@ -57,7 +57,7 @@ def with_fitting_timers(
 
 def fitting_timers(hardware: Hardware) -> Timers:
     """Return the default timers for emulated machines."""
-    needed_ns = _VOTES * (_vote_ns(hardware) + _queue_ns(hardware))
+    needed_ns = _VOTES * (vote_ns(hardware) + _queue_ns(hardware))
     low = max(ELECTION_MS[0], -(-needed_ns // (_STEP_MS * MS)) * _STEP_MS)
     return Timers(max(Knobs().heartbeat_ms, low // 6), low, 2 * low)
 
@@ -78,7 +78,7 @@ def names_timeouts(given: Mapping[str, Any]) -> bool:
 
 def timer_warning(timers: Timers, hardware: Hardware) -> str:
     """Say why timers cannot work on emulated machines; "" if they can."""
-    vote_ms = round(_vote_ns(hardware) / MS)
+    vote_ms = round(vote_ns(hardware) / MS)
     if not vote_ms or vote_ms + timers.heartbeat_ms < timers.election_ms_min:
         return ""
     return (
@@ -90,7 +90,7 @@ def timer_warning(timers: Timers, hardware: Hardware) -> str:
 def answer_s(hardware: Hardware) -> float:
     """Return how long emulated machines may need for a write, with the worst leader; 0 without emulation."""
     trips = (hardware.round_trip_ns(hardware.client_region, x) for x in hardware.regions)
-    return (max(trips, default=0) + _vote_ns(hardware) + _queue_ns(hardware)) / SECOND
+    return (max(trips, default=0) + vote_ns(hardware) + _queue_ns(hardware)) / SECOND
 
 
 def _queue_ns(hardware: Hardware) -> int:
@@ -103,7 +103,7 @@ def _queue_ns(hardware: Hardware) -> int:
     return min(card_ns + disk_ns, SECOND)
 
 
-def _vote_ns(hardware: Hardware) -> int:
+def vote_ns(hardware: Hardware) -> int:
     """Return the longest round trip between nodes, with a sync at each end."""
     regions = {*hardware.seats, *hardware.placed.values()}
     trip = max((hardware.round_trip_ns(a, b) for a in regions for b in regions), default=0)

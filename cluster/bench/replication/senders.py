@@ -6,6 +6,7 @@ import contextlib
 import os
 import threading
 from collections.abc import Callable, Iterator, Mapping
+from functools import partial
 from typing import Any, Final
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
@@ -34,19 +35,22 @@ def _native(cluster: LocalCluster, load: Load) -> Iterator[Send]:
 
 
 @contextlib.contextmanager
-def _channel(cluster: LocalCluster, node: int) -> Iterator[Any]:
+def _channel(cluster: LocalCluster, node: int, *others: int) -> Iterator[Any]:
+    """Connect to the first of these nodes that is up."""
     import grpc
 
     options = [("grpc.enable_http_proxy", 0)]
+    endpoints = cluster.etcd_endpoints()
+    target = "ipv4:" + ",".join(endpoints[x] for x in (node, *others))
     try:
-        with grpc.insecure_channel(cluster.etcd_endpoints()[node], options) as channel:
+        with grpc.insecure_channel(target, options) as channel:
             yield channel
     except grpc.RpcError as error:
         raise ChildError(f"the etcd port of n{node}: {error.details()}") from None
 
 
 @contextlib.contextmanager
-def _etcd(cluster: LocalCluster, load: Load) -> Iterator[Send]:
+def _etcd(cluster: LocalCluster, load: Load, others: tuple[int, ...] = ()) -> Iterator[Send]:
     """Use gRPC on one connection, as etcd's own client does. Its JSON gateway would add a third to each value."""
     from aetcd import rpc
 
@@ -59,18 +63,18 @@ def _etcd(cluster: LocalCluster, load: Load) -> Iterator[Send]:
             future = stub.Put.future(rpc.PutRequest(key=key, value=value))
         future.add_done_callback(lambda _: done(future.exception()))
 
-    with _channel(cluster, LEADER) as channel:
+    with _channel(cluster, LEADER, *others) as channel:
         stub = rpc.KVStub(channel)
         for number in range(load.keys if load.reads else 1):
             stub.Put(rpc.PutRequest(key=load.key(number), value=value), ANSWER_TIMEOUT_S)
         yield send
 
 
-def move_etcd_leader(cluster: LocalCluster, leader: int) -> None:
-    """Ask the leader of a real etcd to hand over to `LEADER`."""
+def move_etcd_leader(cluster: LocalCluster, leader: int, target: int = LEADER) -> None:
+    """Ask the leader of a real etcd to hand over."""
     from aetcd import rpc
 
-    with _channel(cluster, LEADER) as channel:
+    with _channel(cluster, target) as channel:
         status = rpc.MaintenanceStub(channel).Status(rpc.StatusRequest(), ANSWER_TIMEOUT_S)
     with _channel(cluster, leader) as channel:
         request = rpc.MoveLeaderRequest(targetID=status.header.member_id)
@@ -133,4 +137,10 @@ def _create_log(cluster: LocalCluster) -> None:
 
 SENDERS: Final[
     Mapping[str, Callable[[LocalCluster, Load], contextlib.AbstractContextManager[Send]]]
-] = {"native": _native, "etcd": _etcd, "log": _log, "kafka": _kafka}
+] = {
+    "native": _native,
+    "etcd": _etcd,
+    "etcd-any": partial(_etcd, others=(2, 3)),
+    "log": _log,
+    "kafka": _kafka,
+}

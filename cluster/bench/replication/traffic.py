@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import queue
+import threading
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -62,6 +63,15 @@ class Traffic:
         drive = self._paced if self._load.per_s else self._closed
         return [x for x in drive(until_s) if x.ended_s > from_s and x.began_s < until_s]
 
+    def until(self, ending: threading.Event) -> tuple[list[Sample], int]:
+        """Keep the fixed rate until `ending` is set. Return all operations, and how many of them have failed."""
+        first_s, total = time.monotonic(), 0
+        while not ending.wait((due_s := first_s + total / self._load.per_s) - time.monotonic()):
+            self._start(0, due_s)
+            total += 1
+        answers = [self._answer() for _ in range(total)]
+        return [sample for sample, _ in answers], sum(error is not None for _, error in answers)
+
     def _paced(self, until_s: float) -> list[Sample]:
         first_s, per_s = time.monotonic(), self._load.per_s
         total = int((until_s - first_s) * per_s) + 1
@@ -89,11 +99,14 @@ class Traffic:
     def _done(self, caller: int, due_s: float, error: object) -> None:
         self._answers.put((Sample(caller, due_s, time.monotonic()), error))
 
-    def _next(self) -> Sample:
+    def _answer(self) -> tuple[Sample, object]:
         try:
-            sample, error = self._answers.get(timeout=ANSWER_TIMEOUT_S)
+            return self._answers.get(timeout=ANSWER_TIMEOUT_S)
         except queue.Empty:
             raise ChildError(f"no answer within {ANSWER_TIMEOUT_S:g} s") from None
+
+    def _next(self) -> Sample:
+        sample, error = self._answer()
         if error is not None:
             raise ChildError(f"an operation failed: {' '.join(str(error).split()):.200}")
         return sample

@@ -564,8 +564,12 @@ def dashboard_command(*, lab: bool, **options: Any) -> int:
     "--thesis",
     "Instead, repeat the experiment on elections of Raft's thesis, on emulated hardware (10 minutes).",
 )
+@flag(
+    "--planned",
+    "Instead, measure a transfer, a clean stop and a rolling restart under load, on emulated hardware, in 3 rounds.",
+)
 @report_options
-def failover_command(*, thesis: bool = False, **options: Any) -> int:
+def failover_command(*, thesis: bool = False, planned: bool = False, **options: Any) -> int:
     """Kill, freeze, stall and replace the leader of three nodes, again and again.
 
     Prints the time from each event to the next acknowledged write, split into detection, election and
@@ -574,6 +578,12 @@ def failover_command(*, thesis: bool = False, **options: Any) -> int:
     """
     from cluster.bench.failover.run import FailoverBench, sections
 
+    if planned and thesis:
+        raise UsageError("choose either --planned or --thesis")
+    if planned:
+        from cluster.bench.failover import planned as work
+
+        return execute(work.PlannedBench, work.sections, options)
     if thesis:
         from cluster.bench.failover import thesis as experiment
 
