@@ -445,7 +445,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             seed = self.seeds.randrange(1 << 32)
         if seed is not None:
             args["seed"] = seed
-        done = self._control.request("act", args, ACT_TIMEOUT_S + LOAD_S_MAX)
+        turns = len(self.frame().nodes) if options.get("rolling") else 1
+        done = self._control.request("act", args, turns * (ACT_TIMEOUT_S + LOAD_S_MAX))
         return ActionResult(
             verb,
             selector,

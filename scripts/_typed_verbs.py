@@ -84,5 +84,11 @@ def _annotation(option: Option) -> str:
     if option.flag == "NAME":
         return "str"
     words = _literal(option)
-    by_kind = {"TIME": "Time", "SELECTOR": "Selector", "WORD": words, "WORDS": "Collection[str]"}
+    by_kind = {
+        "FLAG": "bool",
+        "TIME": "Time",
+        "SELECTOR": "Selector",
+        "WORD": words,
+        "WORDS": "Collection[str]",
+    }
     return by_kind.get(option.kind, "str | bytes" if option.kind == "TEXT" else "int | str")

@@ -37,13 +37,26 @@ from cluster.system.exits import UnfitEnvironmentError
 from node.exits import StartError
 from node.storage.guard import LOG_ENDS, read_end
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
-from wal import BatchRef, FrameError, GroupLog, OsFilesystem, RecordHeader, Recovered, WalError
+from wal import (
+    BatchRef,
+    CorruptLogError,
+    FrameError,
+    GroupLog,
+    OsFilesystem,
+    RecordHeader,
+    Recovered,
+    WalError,
+)
 from wal.filesystem import ReadFilesystem
 from wal.frame import HEADER_BYTES, PREFIX_BYTES
 from wal.recovery import refuse_lost
 from wal.segment import number_of_position, offset_of_position, segment_name
 from wal.tools.survey import recovered
 
+REPLACE: Final = (
+    "start the other nodes (raftdeck up --most), then: raftdeck node replace {};"
+    " if most nodes are damaged, restore a backup or use raftdeck recover"
+)
 _SHOWN_MAX: Final = 10
 _ATTEMPTS_MAX: Final = 3
 """A running node may delete a segment while it is being read."""
@@ -124,6 +137,8 @@ def check_logs(places: Sequence[LogPlace], *, lagging: bool = False) -> list[Fin
             node = _read(place)
         except WalError as error:
             findings.append(Finding(name, Verdict.FAIL, str(error)))
+            if isinstance(error, CorruptLogError) and places[1:]:
+                findings[-1] = findings[-1].changed(lines=[f"remedy: {REPLACE.format(place.name)}"])
             continue
         nodes.append(node)
         lines = list(_falling_terms(node))

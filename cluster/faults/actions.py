@@ -126,7 +126,11 @@ class Action:
         """Return the command that a person would type, without `raftdeck`."""
         words = [self.command, selector, *(str(given[name]) for name in self.arguments)]
         flags = [name for name in given if name not in self.arguments]
-        words += [f"{OPTIONS[name].flag} {OPTIONS[name].show(given[name])}" for name in flags]
+        for name in flags:
+            if (option := OPTIONS[name]).kind != "FLAG":
+                words += [option.flag, option.show(given[name])]
+            elif given[name]:
+                words.append(option.flag)
         return " ".join(words)
 
     def simulated_differences(self, given: Options) -> list[str]:
@@ -309,6 +313,7 @@ _NODES_AND_DISKS: Final = (
         frozenset(ProcessState),
         key="r",
         effect="SIGTERM, then a new process on the same log",
+        options={"rolling": None},
         counts="processes restarted",
         simulation=Simulation(differs=_UNCLEAN),
     ),

@@ -32,7 +32,7 @@ class Option:
     """One option. Without dashes in its `flag`, it is an argument that follows the selector."""
 
     flag: str
-    kind: Literal["TIME", "N", "WORD", "WORDS", "SELECTOR", "TEXT"]
+    kind: Literal["TIME", "N", "WORD", "WORDS", "SELECTOR", "TEXT", "FLAG"]
     help: str
     limits: tuple[int, int] = (0, 0)
     words: tuple[str, ...] = ()
@@ -41,6 +41,10 @@ class Option:
 
     def read(self, value: object) -> int | str:
         """Return the value for a person's text or a program's number. Raises `CommandError` (usage)."""
+        if self.kind == "FLAG":
+            if (word := str(value).lower()) not in ("true", "false", "1", "0"):
+                raise self._refusal(value, "neither true nor false")
+            return int(word in ("true", "1"))
         if self.kind in ("TIME", "N"):
             return self._number(value)
         if self.kind == "TEXT":
@@ -91,6 +95,7 @@ class Option:
 OPTIONS: Final[Mapping[str, Option]] = {
     "for_ms": Option("--for", "TIME", "The fault ends by itself after this time.", NUMBERS["for_ms"]),
     "delay_ms": Option("--by", "TIME", "How long the delay or the jump is.", NUMBERS["delay_ms"]),
+    "rolling": Option("--rolling", "FLAG", "One node at a time, the leader last. Each waits until all nodes are ready."),
     "every_ms": Option("--every", "TIME", "Time between two changes.", (10, 60_000)),
     "odds": Option("--odds", "N", "Percent of the operations, messages or requests that it affects.", NUMBERS["odds"], unit="%"),
     "peer": Option("--peer", "SELECTOR", "Only the links with these nodes; in a partition, the second side. [all]"),

@@ -151,7 +151,9 @@ class NodeVerbs(Verbs):
         def start(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
             """Start nodes that are killed, stopped or crashed."""
 
-        def restart(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
+        def restart(
+            self, selector: Selector, *, rolling: bool = ..., seed: int | None = None
+        ) -> ActionResult:
             """Stop nodes cleanly, then start them."""
 
         def pause(

@@ -43,6 +43,9 @@ def read_setting(name: str, given: object) -> str:
     if (text := given.strip()).lower() in ("", NONE):
         return ""
     try:
+        if name == "leader_region":
+            text = text.removeprefix(REGION).lower()
+            return text if _NODE.fullmatch(text) else notation.read_name(text)
         if name == "client_region":
             return notation.read_name(text)
         if name == "round_trips":

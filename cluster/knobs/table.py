@@ -44,7 +44,7 @@ class Knob:
 
     name: str
     label: str
-    part: Literal["load", "records", "log", "members", "pace", "timers", "hardware"]
+    part: Literal["load", "records", "log", "members", "pace", "timers", "leader", "hardware"]
     kind: Literal["SWITCH", "WORD", "N", "RATE", "BYTES", "MS", "PERCENT", "POLICY", "TEXT"]
     help: str
     steps: tuple[Value, ...]
@@ -61,7 +61,7 @@ class Knob:
     @property
     def is_sweepable(self) -> bool:
         """Whether the load can be measured at each of its values."""
-        return self.name != "load" and self.part != "pace"
+        return self.name != "load" and self.part not in ("pace", "leader")
 
     @property
     def takes_long(self) -> bool:
@@ -79,6 +79,7 @@ class Knob:
         return self.name in ("sync", "batch", "wait_ms", "nodes") or self.part in (
             "pace",
             "timers",
+            "leader",
             "hardware",
         )
 
@@ -159,7 +160,7 @@ class Knob:
             return ""
         reasons, part = (
             kind.refused_knobs,
-            {"records": "load", "timers": "log"}.get(self.part, self.part),
+            {"records": "load", "timers": "log", "leader": "log"}.get(self.part, self.part),
         )
         return reasons.get(self.name) or reasons.get(part) or kind.not_offered
 
@@ -248,6 +249,7 @@ _ROWS: Final = (
     Knob("election_ms_min", "timeout from", "timers", "MS", "Shortest election timeout. The longest one and the heartbeat follow it.", (3, 5, 10, 30, 75, 150, 300, 1_000, 3_000), (2, TIMER_MS_MAX), swept=(3, 10, 30, 150, 500)),
     Knob("election_ms_max", "timeout up to", "timers", "MS", "Longest election timeout. A narrow range causes split votes.", (10, 20, 60, 150, 200, 300, 600, 2_000, 6_000), (2, TIMER_MS_MAX), swept=(150, 300, 1_000)),
     Knob("stretch", "stretching", "timers", "SWITCH", "A node that lacks CPU makes its election timeouts longer, up to 2 s.", (False, True)),
+    Knob("leader_region", "leader region", "leader", "TEXT", "A region, or a node such as n2, that leads whenever it is ready, also under load.", ("", "us", "eu", "asia")),
     Knob("hardware", "hardware", "hardware", "TEXT", "A preset or a TOML file, which sets disks, cards and regions at once.", tuple(PRESETS), swept=("classroom", "slow", "global")),
     Knob("disk", "disk", "hardware", "TEXT", "Each node's emulated disk, as in 10MB/s,500iops,2ms. For one node: n3=1MB/s.", ("500kB/s", "1MB/s", "2MB/s", "10MB/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
     Knob("nic", "network card", "hardware", "TEXT", "Each node's emulated card, which its links and clients share.", ("500kB/s", "1MB/s", "2MB/s", "100Mbit/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),

@@ -61,6 +61,8 @@ class KnobValues(TypedDict, total=False):
     """Longest election timeout. A narrow range causes split votes."""
     stretch: bool
     """A node that lacks CPU makes its election timeouts longer, up to 2 s."""
+    leader_region: str
+    """A region, or a node such as n2, that leads whenever it is ready, also under load."""
     hardware: str
     """A preset or a TOML file, which sets disks, cards and regions at once."""
     disk: str

@@ -10,7 +10,7 @@ from typing import Final, TypeVar
 
 from cluster.analytics.catalog import DIRECTORY
 from cluster.check.finding import Finding, Verdict
-from cluster.check.fsck import node_directories
+from cluster.check.fsck import REPLACE, node_directories
 from cluster.local import LocalCluster
 from cluster.operate.backup.own_keys import OwnKeys, chunks_of
 from cluster.operate.backup.raft_files import RaftFiles
@@ -32,10 +32,6 @@ from wal.tools.survey import recovered
 T = TypeVar("T")
 _ATTEMPTS: Final = 3
 _DAMAGE: Final = (WalError, StartError, FileNotFoundError)
-_REPLACE: Final = (
-    "start the other nodes (raftdeck up --most), then: raftdeck node replace {};"
-    " if most nodes are damaged, restore a backup or use raftdeck recover"
-)
 _REBUILD: Final = "start the node; it rebuilds the engine from its snapshot and log"
 _COPY_BACK: Final = (
     "extract the file from a backup (a tar file); without one, raftdeck snapshot save and restore"
@@ -84,7 +80,7 @@ def _check_node(
             if summary := _repeated(partial(read, files)):
                 yield Finding(f"{store} of {node.name}", Verdict.PASS, summary)
         except _DAMAGE as error:
-            remedy = _REPLACE.format(node.name)
+            remedy = REPLACE.format(node.name)
             yield _judged(f"{store} of {node.name}", [str(error)], "", remedy)
     if spec and spec.engine in DISK_ENGINES:
         name = f"engine of {node.name}"

@@ -31,6 +31,7 @@ from cluster.check.formats.exports import export_history
 from cluster.faults.fault import ActiveFault
 from cluster.faults.rounds import churn, storm
 from cluster.knobs.hardware import check_named_nodes, with_selected
+from cluster.knobs.leader import check_leader_region, leader_nodes
 from cluster.knobs.nodes import (
     changed,
     check_vote_delay,
@@ -349,6 +350,8 @@ class _SimulatedSystem(SteppedSystem):
         changes = with_selected(changes, lambda text: select(text, self.frame()).nodes)
         knobs = changed(before, changes, plan.policy)
         check_vote_delay(knobs, knobs.election_ms_min)
+        if "leader_region" in changes:
+            check_leader_region(knobs, wish)
         if (texts := texts_of(knobs)) != texts_of(before):
             check_named_nodes(texts, max(self._world.nodes))
             if knobs.regions != before.regions:
@@ -362,7 +365,7 @@ class _SimulatedSystem(SteppedSystem):
             )
         self._knobs = knobs
         self._share_policy()
-        if knobs.stretch != before.stretch:
+        if (knobs.stretch, knobs.leader_region) != (before.stretch, before.leader_region):
             self._set_tempo(self._tempo or "fast")
         if knobs.slow != before.slow or timers_of(knobs) != timers_of(before):
             self._timers = self._timers.bridge_to(timers_of(knobs))
@@ -379,7 +382,8 @@ class _SimulatedSystem(SteppedSystem):
 
     def _share_policy(self) -> None:
         policy = policy_of(self._knobs, self._world.plan.policy)
-        rules = Rules(self._knobs.stretch)
+        leaders = leader_nodes(self._in_force(), self._world.operator.wish)
+        rules = Rules(self._knobs.stretch, leader_nodes=leaders)
         for node in self._world.present():
             if node.policy != policy:
                 node.change_policy(policy)
@@ -398,6 +402,8 @@ class _SimulatedSystem(SteppedSystem):
             "remove": self._remove, "replace": self._remove, "lead": self._lead,
         }  # fmt: skip
         procedure = procedures.get(verb.name) or procedures.get(verb.group)
+        if fault.given.get("rolling"):
+            procedure = self._rolling
         if verb.simulation.impossible or (procedure is None and not verb.simulation.kinds):
             raise UsageError(
                 f"the simulator cannot play {verb.command}: {verb.simulation.impossible}"
@@ -445,6 +451,22 @@ class _SimulatedSystem(SteppedSystem):
             if fault.verb.name == "restart":
                 return
             yield from fault.pause((share or fault.option("every_ms")) / 1000)
+
+    def _rolling(self, fault: ActiveFault) -> Iterator[None]:
+        world = self._world
+        for node in sorted(self._nodes(fault), key=lambda x: (x.up, x.node == world.leader())):
+            while (
+                node.up
+                and len((frame := self.frame()).healthy()) < len(frame.nodes)
+                and not fault.is_over
+            ):
+                yield
+            if fault.is_over:
+                return
+            hit, repair = world.play.strike(self._own(FaultKind.CRASH), (node.node,))
+            fault.struck(len(hit))
+            yield from fault.pause(0.2)
+            repair()
 
     def _ruled(self, fault: ActiveFault) -> Iterator[None]:
         self._publish()
@@ -514,13 +536,13 @@ class _SimulatedSystem(SteppedSystem):
             raise OperationFailedError(
                 "the change would leave too many nodes or too few good disks"
             )
-        self._share_policy()
         new: list[int] = [node for node in operator.wish if node not in before]
         if (machines := self._world.machines).regions:
             hardware, staying = machines.hardware, [x for x in before if x not in leaving]
             places = {int(node): hardware.region(node) for node in before}
             places |= places_of_new(hardware, new, staying, leaving)
             self._world.use_machines(replace(machines, regions=pinned(machines.regions, places)))
+        self._share_policy()
         return new
 
     def _until_settled(self, _: str = "") -> Iterator[None]:

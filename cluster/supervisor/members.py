@@ -177,7 +177,7 @@ class Members:
         frame = self._operations.observer.newest_frame(os.getpid())
         if count and (lost := lost_quorum(frame)):
             raise UnavailableError(
-                f"no node can join, because {lost}; if their data is lost: raftdeck recover --help",
+                f"no node can join, because {lost}",
             )
         if leaving:
             _check_quorum(frame, sorted(left), count, leaving)
@@ -190,7 +190,8 @@ class Members:
                 raise UnavailableError(
                     f"{what}, but the change is not complete after {WAIT_S:.0f} s; it continues:"
                     " see raftdeck status. If logs wait for nodes that are down or frozen, start"
-                    " or resume these; if their data is gone, run node remove or replace with --logs stop",
+                    " or resume these; if their data is gone, run node remove or replace with --logs stop."
+                    " If a majority is lost for good: raftdeck recover --help",
                 )
             yield
 

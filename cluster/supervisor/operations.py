@@ -26,6 +26,8 @@ from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.events import EventLog
+from cluster.supervisor.lead import LEAD_TIMEOUT_S as LEAD_TIMEOUT_S  # noqa: PLC0414 - its earlier home
+from cluster.supervisor.lead import lead
 from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.replay import until_replayed
 from cluster.supervisor.supervision import Supervision
@@ -43,10 +45,11 @@ from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.system.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
 from cluster.view.events import EXITED, Cause
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
 from node.exits import NodeExit
 from node.faults import RELEASE_SIGNAL
+from node.limits import EMULATED_DRAIN_NS_MAX
 from node.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
@@ -67,8 +70,6 @@ RELEASE_S: Final = 0.2
 """Time between two signals to a node that may wait in a stalled disk operation."""
 ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
-LEAD_TIMEOUT_S: Final = 2.0
-"""A transfer takes about 10 ms, or fails after an election timeout."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -98,6 +99,8 @@ class Operations:
     """For some verbs, a check of all selected nodes together, before anything is done."""
     faults: Callable[[Action, tuple[int, ...], ActionRequest], Operation] = field(init=False)
     """Begins or heals a fault (`cluster.supervisor.inject.faults`)."""
+    roll: Callable[[tuple[int, ...], str], Operation] = field(init=False)
+    """Restarts nodes one by one for a step (`cluster.supervisor.rolling`)."""
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files a fault has damaged, or is cutting. Only that fault may start or stop them."""
     program: NodeProgram | None = field(default=None, kw_only=True)
@@ -180,24 +183,10 @@ class Operations:
             )
 
     def act(self, request: ActionRequest) -> Operation:
-        """Run a verb on all selected nodes at the same time."""
-        action = request.action
-        verb = ACTIONS_BY_NAME.get(action)
-        if verb is None:
-            raise UsageError(
-                f"unknown action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}"
-            )
-        if verb.group == "file" and verb.word != "heal" and self.spec.on:
-            self.spec.require_local(verb.command)
-        if verb.command in FEATURES:
-            require(verb.command)
-        options = verb.checked(request.options)
-        check_fits(verb, options, self.spec.kind)
-        if action == DECLARED:
-            declared_named(self.spec.declared, str(options["name"]))
-        if not self.spec.kafka:
-            for selector in (request.selector, *(options.get(name, "") for name in SELECTING)):
-                refuse_coordinators(str(selector))
+        """Run a verb on all selected nodes at the same time, or with `rolling` one by one."""
+        action, (verb, options) = request.action, _checked(self.spec, request)
+        if options.get("rolling"):
+            return (yield from self._roll(verb, request))
         if action in self.checks:
             yield from self.replayed()
         frame, selection = yield from self._select(request, verb)
@@ -247,6 +236,13 @@ class Operations:
         told = [*told, self.spec.kind.caveats.get(action, "")]
         outcome["notes"] += [text for text in told if text]
         return outcome | {"fault": fault}
+
+    def _roll(self, verb: Action, request: ActionRequest) -> Operation:
+        """Each restart is a request of its own, so other verbs work on the nodes meanwhile."""
+        _, selection = yield from self._select(request, verb)
+        notes = yield from self.roll(selection.nodes, request.step)
+        outcome = self._outcome(verb.name, selection, list(selection.nodes), [])
+        return outcome | {"notes": [*outcome["notes"], *notes], "fault": 0}
 
     def _run(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
         """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
@@ -319,6 +315,8 @@ class Operations:
         life = process.starts
         process.ask_to_stop()
         timeout_ms = self.spec.stop_timeout_ms + writing_allowance_ms(self.spec.hardware.disk(node))
+        if self.spec.hardware and self.spec.kind.runs_raft:
+            timeout_ms += EMULATED_DRAIN_NS_MAX // 1_000_000
         deadline = time.monotonic() + timeout_ms / 1000
         while process.lives(life) and time.monotonic() < deadline:
             yield
@@ -428,31 +426,8 @@ class Operations:
         yield from self._until_state(node, ProcessState.RUNNING)
 
     def lead(self, node: int) -> Operation:
-        """Let every leader hand over to a node, and wait until that node leads all groups.
-
-        The first leaders may be cut off or missing, so there is time for an election, and its winner is asked too.
-        A leader gives a transfer up after an election timeout. It is asked again while the node is healthy.
-        """
-        election_s = self.spec.timers.election_ms_max / 1000
-        deadline = time.monotonic() + LEAD_TIMEOUT_S + 2 * election_s
-        asked: set[tuple[int, int | None]] = set()
-        outcome = "led already"
-        while True:
-            frame: ClusterFrame = yield from self.fresh_frame()
-            leads = {(group, frame.leader(group)) for group in range(frame.groups)}
-            if all(leader == node for _, leader in leads):
-                return f"{self.spec.names(node)} {outcome}"
-            if time.monotonic() > deadline:
-                hint = "messages are held" if frame.held() else "see: raftdeck leader why"
-                raise OperationFailedError(f"{self.spec.names(node)} did not take over; {hint}")
-            # One group of each leader is enough. Checking a thousand would block the supervisor.
-            sample = {old: group for group, old in leads & asked}
-            asked -= {(one, old) for old, one in sample.items() if _may_ask_again(frame, one, node)}
-            for leader in {leader for _, leader in leads - asked} - {None, node}:
-                assert leader is not None
-                yield from self.asked(leader, "transfer", {"to": node})
-            asked, outcome = leads, "leads now"
-            yield
+        """Let every leader hand over to a node, and wait until that node leads all groups."""
+        return (yield from lead(self.spec, node, self.fresh_frame, self.asked))
 
     def _until_state(self, node: int, state: ProcessState) -> Operation:
         process = self.processes[node]
@@ -538,16 +513,24 @@ class Operations:
         return {"stopped": alive}
 
 
-def _may_ask_again(frame: ClusterFrame, group: int, node: int) -> bool:
-    """Tell whether no transfer of a group is running, and a node is healthy enough to take it over.
-
-    Writes wait during a transfer, so one that cannot succeed is not repeated.
-    """
-    leader = frame.leader(group)
-    if leader is None or leader == node:
-        return False
-    leading = frame.node(leader).group(group)
-    return leading is not None and not leading.transfer and node in frame.healthy(group)
+def _checked(spec: ClusterSpec, request: ActionRequest) -> tuple[Action, Options]:
+    """Return the verb and its options, if this cluster has them. Raises `CommandError`."""
+    action = request.action
+    verb = ACTIONS_BY_NAME.get(action)
+    if verb is None:
+        raise UsageError(f"unknown action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
+    if verb.group == "file" and verb.word != "heal" and spec.on:
+        spec.require_local(verb.command)
+    if verb.command in FEATURES:
+        require(verb.command)
+    options = verb.checked(request.options)
+    check_fits(verb, options, spec.kind)
+    if action == DECLARED:
+        declared_named(spec.declared, str(options["name"]))
+    if not spec.kafka:
+        for selector in (request.selector, *(options.get(name, "") for name in SELECTING)):
+            refuse_coordinators(str(selector))
+    return verb, options
 
 
 def _until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final
 
 from cluster.knobs.table import (
@@ -18,10 +18,16 @@ from cluster.system.exits import (
     UsageError,
 )
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.readiness import lag_text
+from cluster.view.signs import has_roles
+from node.status.metrics import LagSnapshot
 from wal.policy import fixed_changes
 
 HEALTHY_TIMEOUT_S: Final = 30.0
 """How long a rolling restart waits until all nodes are healthy: before it begins, and after each node."""
+_GAIN: Final = 0.8
+_CATCH_UP_S_MAX: Final = 120.0
+"""The wait begins anew whenever the lag has fallen to `_GAIN` of what it was, up to this time."""
 LOOK_S: Final = 0.05
 
 
@@ -56,13 +62,83 @@ def restart(operations: Operations, node: int, by: str) -> Operation:
     yield from operations.act(ActionRequest("restart", operations.spec.names(node), step=by))
 
 
+def roll(
+    operations: Operations,
+    nodes: Collection[int],
+    by: str,
+    before: Callable[[int], object] = lambda _: None,
+) -> Operation:
+    """Restart nodes one by one: those that are down first, and the leader last. Return lines for the user.
+
+    `before` is told of each node before it stops. Raises `CommandError`.
+    """
+    left, done = set(nodes), list[int]()
+    names, processes = operations.spec.names, operations.processes
+    try:
+        while left := left & processes.keys():
+            leaders = (yield from operations.fresh_frame()).leaders()
+            down = {
+                x for x in left if x in processes and processes[x].state is not ProcessState.RUNNING
+            }
+            node = min(left, key=lambda x: (x not in down, x in leaders, x))
+            if node not in down:
+                yield from until_healthy(operations)
+            before(node)
+            yield from restart(operations, node, by)
+            left.remove(node)
+            done.append(node)
+        yield from until_healthy(operations)
+    except CommandError as error:
+        rest = f"; not restarted: {names.join(sorted(left), ', ')}" if left else ""
+        raise CommandError(error.exit_code, f"{error}{rest}") from None
+    return [f"restarted one by one: {', '.join(map(names, done))}"]
+
+
 def until_healthy(operations: Operations, but: int = 0) -> Operation:
-    """Wait until all nodes except one are healthy. Raises `UnavailableError`."""
-    deadline = time.monotonic() + HEALTHY_TIMEOUT_S
-    while names := _unhealthy((yield from operations.fresh_frame()), but):
-        if time.monotonic() > deadline:
-            raise UnavailableError(f"not healthy after {HEALTHY_TIMEOUT_S:.0f} s: {names}")
+    """Wait until all nodes except one are healthy and have caught up in every group. Raises `UnavailableError`."""
+    began = gained_at = time.monotonic()
+    trailing: set[tuple[int, int]] | None = None
+    """Group and node. Under load they are never all level at the same moment, so once is enough for each."""
+    worst_ms = 0
+    while True:
+        frame, now = (yield from operations.fresh_frame()), time.monotonic()
+        lags = {key: lag for key, lag in _lags(operations, frame).items() if lag.node != but}
+        names = _unhealthy(frame, but) or frame.names.join(frame.late_brokers(), ", ")
+        trailing = {
+            key
+            for key, lag in lags.items()
+            if names or trailing is None or key in trailing or not lag.can_lead
+        }
+        if not (names or trailing):
+            return
+        lag_ms = max((lag.ms for lag in lags.values()), default=0)
+        if lag_ms < _GAIN * worst_ms:
+            gained_at, worst_ms = now, lag_ms
+        worst_ms = max(worst_ms, lag_ms)
+        if now > min(gained_at + HEALTHY_TIMEOUT_S, began + _CATCH_UP_S_MAX):
+            names = names or ", ".join(
+                sorted({f"{frame.names(x.node)} ({x})" for x in lags.values()})
+            )
+            raise UnavailableError(f"not healthy after {now - began:.0f} s: {names}")
         yield from sleep(LOOK_S)
+
+
+def _lags(operations: Operations, frame: ClusterFrame) -> dict[tuple[int, int], LagSnapshot]:
+    """Return who has not caught up, by group and node. A frame lacks the groups of logs."""
+    rows = (row for x in frame.nodes if x.fresh for row in operations.observer.groups_of(x.node))
+    return {(row.group, x.node): x for row in rows for x in row.lags or () if not x.is_caught_up}
+
+
+def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
+    """Raise `UnavailableError` if a node is down that the restart would not start. Return warnings."""
+    down = [x.node for x in frame.nodes if x.process.state is not ProcessState.RUNNING]
+    if names := frame.names.join([node for node in down if node not in nodes], ", "):
+        raise UnavailableError(
+            f"a rolling restart needs all nodes healthy; first start or heal {names}"
+        )
+    if frame.kind.runs_raft and len(frame.voters()) == frame.quorum():
+        return ["writes waited during each restart, because the quorum needs every voter"]
+    return []
 
 
 def restart_reasons(old: ClusterSpec, new: ClusterSpec) -> list[str]:
@@ -91,8 +167,10 @@ def _needs_repair(frame: ClusterFrame) -> bool:
 
 
 def _unhealthy(frame: ClusterFrame, but: int = 0) -> str:
-    healthy = (*frame.healthy(), but)
-    return frame.names.join([x.node for x in frame.nodes if x.node not in healthy], ", ")
+    is_judged = has_roles(frame) or frame.kind.is_polled
+    healthy = frame.healthy() if is_judged else [x.node for x in frame.nodes if x.fresh]
+    lags = {x.node: lag_text(frame, x.node) for x in frame.nodes if x.node not in (*healthy, but)}
+    return ", ".join(frame.names(node) + (f" ({lag})" if lag else "") for node, lag in lags.items())
 
 
 def is_recovering(frame: ClusterFrame) -> bool:

@@ -21,6 +21,7 @@ from typing import Any, Final
 
 from cluster.faults.guests import check_watchable
 from cluster.knobs.hardware import check_named_nodes, check_size, with_selected
+from cluster.knobs.leader import check_leader_region, leader_nodes
 from cluster.knobs.nodes import (
     changed,
     check_vote_delay,
@@ -53,11 +54,11 @@ from cluster.supervisor.rolling import (
     HEALTHY_TIMEOUT_S,
     LOOK_S,
     check_restart,
+    check_roll,
     is_recovering,
-    restart,
     restart_again,
     restart_reasons,
-    until_healthy,
+    roll,
 )
 from cluster.supervisor.sweeper import Sweeper
 from cluster.supervisor.unmetered import unmetered
@@ -108,6 +109,7 @@ class Tuning:
         self._run_dir = run_dir
         self._tempo = ""
         """See `NodeConfig.tempo`."""
+        self._leader_nodes: tuple[int, ...] = ()
         self._pacing: Operation | None = None
         self._load = OwnLoad(operations, run_dir, starter)
         self._deliveries: dict[int, Operation] = {}
@@ -128,6 +130,7 @@ class Tuning:
         self._unmetered = ""
         self._tell_unmetered()
         operations.observer.with_knobs = self._with_knobs
+        operations.roll = self._roll
 
     @property
     def knobs(self) -> Knobs:
@@ -153,6 +156,7 @@ class Tuning:
             "tuned_timers": [] if self._timers == self._first_timers else [*self._timers],
             "exact_timeouts": not knobs.stretch,
             "kept_bytes": 0 if knobs.kept_bytes == HOLD_BYTES_MAX else knobs.kept_bytes,
+            "leader_nodes": [*self._leader_nodes],
             **texts_of(self._members.spec),
             **({"disk": "", "nic": ""} if self._are_limits_lifted else {}),
         }
@@ -178,7 +182,8 @@ class Tuning:
         """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
         if (failure := self._load.step()) and self._knobs.load:
             self._stop_load(failure)
-        if self._knobs.regions != self._members.spec.regions:
+        has_moved = self._leader_nodes != leader_nodes(self._knobs, self._members.wanted)
+        if has_moved or self._knobs.regions != self._members.spec.regions:
             self._send_settings()
         self.sweeper.step()
         self._times.step()
@@ -243,6 +248,12 @@ class Tuning:
         check_named_nodes(texts_of(after), max(stored.last_node, *stored.node_ids))
         if any(KNOBS[name].part in ("records", "members") for name in changes):
             check_nodes(after)
+        if changes.get("leader_region"):
+            check_leader_region(after, self._members.wanted)
+            if self._first.elects_as_etcd:
+                raise UsageError(
+                    "leader region: with --realistic, etcd's leader does not move by itself; use: raftdeck node lead"
+                )
         if after.writes_records and not self._first.dlog_groups:
             raise UsageError("load type: this cluster has no groups for logs (up --dlog-groups)")
         if self._knobs.is_durable and not after.is_durable and args.get("unsafe") is not True:
@@ -388,6 +399,7 @@ class Tuning:
     def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
         """Make knobs the ones with which nodes start, and which frames show."""
         self._knobs, self._operations.spec = after, self._spec_of(after)
+        self._leader_nodes = leader_nodes(after, self._members.wanted)
         if after.read_mode != before.read_mode:
             self._load.forget_reads()
         if _changes_pace(before, after):
@@ -546,6 +558,18 @@ class Tuning:
 
     # --- rolling restart --------------------------------------------------------------
 
+    def _roll(self, nodes: tuple[int, ...], by: str) -> Operation:
+        """Carry out `node restart --rolling`. Two at once would stop two nodes."""
+        if self._is_restarting:
+            raise OperationFailedError("a rolling restart is in progress; try again after it")
+        self._is_restarting = True
+        try:
+            yield from self._members.until_settled("the membership is changing")
+            warnings = check_roll((yield from self._operations.fresh_frame()), nodes)
+            return (yield from roll(self._operations, nodes, by)) + warnings
+        finally:
+            self._is_restarting = False
+
     def _needs_restart(self, changes: Mapping[str, Any]) -> bool:
         after = self._spec_of(self._changed(changes))
         return bool(restart_reasons(self._operations.spec, after))
@@ -575,12 +599,8 @@ class Tuning:
         self._is_restarting = True
         try:
             yield from self._members.until_settled("the membership is changing")
-            leader = operations.observer.newest_frame(os.getpid()).leader()
-            yield from until_healthy(operations)
-            for node in sorted(self._members.wanted, key=lambda node: node == leader):
-                lives[node] = 0  # it needs the undo even if it only stops
-                yield from restart(operations, node, by)
-                yield from until_healthy(operations)
+            # A node needs the undo even if it only stops.
+            yield from roll(operations, self._members.wanted, by, lambda node: lives.pop(node, 0))
         except CommandError as error:
             old: dict[str, Any] = {
                 name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")

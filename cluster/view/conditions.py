@@ -48,7 +48,7 @@ def _caught_up(frame: ClusterFrame) -> int:
 QUANTITIES: Final[Mapping[str, tuple[str, Callable[[ClusterFrame], int]]]] = {
     "leader": ("groups that have a leader (one group: 0 or 1)", _leaders),
     "healthy": (
-        "nodes that follow the leader and can store entries",
+        "nodes that follow the leader, can store entries and are not far behind",
         lambda frame: len(frame.healthy()),
     ),
     "caughtup": (

@@ -34,11 +34,12 @@ REASONS: Final[Mapping[str, str]] = {
     "removal": "{leader} handed over: it was removed from the cluster",
     "unfit": "{leader} handed over: its partitions were stuck",
     "change": "{leader} handed over: a membership change was stuck",
+    "replay": "{leader} handed over: it was replaying its log",
 }
 """Text for each `node.raft.cause.Reason`, by its name in lower case."""
 
 TRANSFERS: Final = frozenset(
-    {"disk", "disk_full", "request", "stop", "preference", "removal", "unfit", "change"}
+    {"disk", "disk_full", "request", "stop", "preference", "removal", "unfit", "change", "replay"}
 )
 """With these reasons, the old leader chose the new one."""
 

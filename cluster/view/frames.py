@@ -40,7 +40,7 @@ from node.hardware.machines import Hardware
 from node.hardware.notation import read_hardware, texts_of
 from node.raft.progress import ProgressState
 from node.raft.quorum import quorum_size
-from node.status.metrics import GroupSnapshot
+from node.status.metrics import GroupSnapshot, LagSnapshot
 
 LATE_MS_MAX: Final = 30_000
 UNANSWERED_MS_MAX: Final = 10_000
@@ -406,7 +406,7 @@ class ClusterFrame:
         return self._needed(len(self.deciding(group)))
 
     def healthy(self, group: int = 0) -> tuple[int, ...]:
-        """Return the nodes that could save the quorum: they follow the leader (or lead), and can store entries."""
+        """Return the nodes that are ready: they follow the leader (or lead), can store entries, and are not far behind."""
         if self.parts[1:]:
             return tuple(node for own in self.by_part() for node in own.healthy(group))
         if any(part.server and not part.server.has_roles for part in self.nodes):
@@ -420,6 +420,13 @@ class ClusterFrame:
     def obstacle(self, node: int, group: int = 0) -> Obstacle | None:
         """Return what keeps a running node from voting or storing entries; None if nothing is known."""
         return _obstacle_of(self.around(node), node, group)
+
+    def lag(self, node: int, group: int = 0) -> LagSnapshot | None:
+        """Return the leader's estimate of a node's lag; None if the node is level with the others, or nobody knows."""
+        leader = self.leader(group)
+        leading = None if leader is None else self.node(leader).group(group)
+        lags = leading.lags if leading else None
+        return next((lag for lag in lags or () if lag.node == node), None)
 
     def cut_stores(self, row: PartitionSnapshot) -> set[int]:
         """Return the storage nodes of an active partition to which a fault lets no record travel, or no answer."""
@@ -560,13 +567,15 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
         return Obstacle.DISK_FULL
     if part.snapshot.wal.stalled_ns > STALLED_NS:
         return Obstacle.DISK_STALLED
-    state = part.group(group)
+    state, lag = part.group(group), frame.lag(node, group)
     if state is not None and state.applied < state.start:
         return Obstacle.NEEDS_SNAPSHOT  # it is being loaded
     late = _late_peers(frame, group).get(node)  # after the disk, which may be the cause of it
     if late is not None:
         return late
     if not part.stuck:
+        if lag and not lag.can_lead and state and state.leader == frame.leader(group):
+            return Obstacle.FAR_BEHIND
         return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
     leader = frame.leader(part.stuck[0])
     is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
@@ -592,6 +601,6 @@ def _late_peers(frame: ClusterFrame, group: int) -> dict[int, Obstacle]:
         end = ends.get(peer.node, -1)
         if peer.state == ProgressState.COMPACTED.value and end < leading.start:
             late[peer.node] = Obstacle.NEEDS_SNAPSHOT
-        elif leading.last - max(peer.next, end) >= FAR_BEHIND_ENTRIES:
+        elif leading.lags is None and leading.last - max(peer.next, end) >= FAR_BEHIND_ENTRIES:
             late[peer.node] = Obstacle.FAR_BEHIND
     return late

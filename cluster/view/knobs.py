@@ -50,6 +50,7 @@ class Knobs:
     election_ms_max: int = 300
     """Slow motion multiplies these three."""
     stretch: bool = True
+    leader_region: str = ""
     hardware: str = "none"
     """The preset that has the next five values, or "custom"."""
     disk: str = ""

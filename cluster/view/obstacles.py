@@ -8,7 +8,7 @@ from typing import Final
 STALLED_NS: Final = 1_000_000_000
 """If a write to the log takes longer than this, the disk counts as stalled."""
 FAR_BEHIND_ENTRIES: Final = 20_000
-"""So many entries are not sent to a node yet. The window of 16 MiB that is under way holds 16,000 of 1 KiB."""
+"""Only for a leader that reports no lags, as in older recordings: so many entries are not sent to a node yet."""
 
 
 class Obstacle(Enum):

@@ -7,16 +7,13 @@ from typing import Final
 
 from cluster.view.dlog import reports
 from cluster.view.frames import ClusterFrame
-from cluster.view.obstacles import Obstacle
 from cluster.view.parts import is_plain
+from cluster.view.readiness import spare_nodes
 from cluster.view.signs import has_roles
 from node.dlog.quorums import Placement
 from node.dlog.status import ROWS_MAX, placed_sets, placement_of
-from node.raft.quorum import quorum_size
 
 OUT: Final = "already out:"
-_LASTING: Final = (Obstacle.DISK_FULL, Obstacle.DISK_STALLED, Obstacle.NOT_READY)
-"""With other obstacles, a node catches up and then completes a quorum."""
 
 
 def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
@@ -24,19 +21,18 @@ def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
     if not (has_roles(frame) and is_plain(frame)) or not all(x.needs_majority for x in frame.parts):
         return {}
     connected, found = set(frame.connected(group)), {}
-    able = {x for x in connected if frame.obstacle(x, group) not in _LASTING}
+    healthy = {x for x in connected if frame.obstacle(x, group) is None}
     for name, nodes in frame.hardware.by_region(x.node for x in frame.nodes).items():
         rest = tuple(sorted(connected.difference(nodes)))
-        left = able.intersection(frame._connected(group, rest, rest))
-        voters = frame.deciding(group, left)
+        left = frame._connected(group, rest, rest)
         if connected.isdisjoint(nodes):
             found[name] = OUT
-        elif len(left.intersection(voters)) < quorum_size(len(voters)):
+        elif spare_nodes(frame, group, left) < 0:
             found[name] = "the quorum needs"
         elif frame.as_last_reported().leader(group) is None:
             found[name] = "the election may need"
         else:
-            found[name] = _danger_to_logs(frame, left)
+            found[name] = _danger_to_logs(frame, healthy.intersection(left))
     return found
 
 

@@ -13,6 +13,7 @@ _REFUSALS: Final = (
     NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, NodeExit.OTHER_FORMAT, NodeExit.FOREIGN_IDENTITY,
 )  # fmt: skip
 """A node that has ended with one of these will do so again on the same files."""
+_IF_LOST: Final = "only for lost data, see raftdeck recover --help; "
 _PREFERRED: Final = ("resume", "start", "heal", None)
 
 
@@ -44,4 +45,5 @@ def advice(frame: ClusterFrame, away: Sequence[NodeFrame], count: int) -> str:
             " if the files are lost: raftdeck recover --help"
         )
     commands = (f"raftdeck node {verb} {','.join(names)}" for verb, names in chosen.items())
-    return f"next: {' && '.join(commands)}"
+    lost = _IF_LOST if "start" in chosen and frame.kind.runs_raft else ""
+    return f"{lost}next: {' && '.join(commands)}"

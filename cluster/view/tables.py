@@ -17,6 +17,7 @@ from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.parts import has_parts, is_plain, part_of, summary
+from cluster.view.readiness import obstacle_text
 from cluster.view.rescue import advice
 from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import (
@@ -128,6 +129,8 @@ def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) ->
         lines.append(f"sync policy: {knobs.policy}{slower}{risk}")
     elif knobs is not None and knobs.sync_ms:
         lines.append(f"syncs take {knobs.sync_ms:g} ms longer")
+    if knobs is not None and knobs.leader_region:
+        lines.append(f"leader region: {knobs.leader_region}")
     if knobs is not None and load is not None:
         state = f"{load.writes_per_s:,.0f} writes/s" if knobs.load else "off"
         if knobs.load and load.p50_ms is not None:
@@ -143,7 +146,7 @@ def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) ->
 def obstacles(frame: ClusterFrame) -> list[str]:
     """Say of each hindered node what keeps it from its work."""
     return [
-        f"{frame.names(part.node)}{':' if obstacle is Obstacle.NO_PROGRESS else ''} {obstacle.value}{fetched(part)}"
+        f"{frame.names(part.node)}{':' if obstacle is Obstacle.NO_PROGRESS else ''} {obstacle_text(frame, part.node)}{fetched(part)}"
         for part in frame.nodes
         if (obstacle := frame.obstacle(part.node)) is not None
     ]
@@ -293,7 +296,7 @@ def _row(reading: Reading, note: str) -> dict[Column, str]:
 def _remarks(reading: Reading) -> Iterator[str]:
     frame, part, group = reading
     if (obstacle := frame.obstacle(part.node, group)) and obstacle is not Obstacle.NOT_READY:
-        yield f"{obstacle.value}{fetched(part)}"
+        yield f"{obstacle_text(frame, part.node, group)}{fetched(part)}"
     if part.fresh and part.snapshot and part.snapshot.snapshot_problem:
         yield part.snapshot.snapshot_problem
     if part.server and part.server.bypasses:

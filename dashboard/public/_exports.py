@@ -46,7 +46,10 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("cluster.view.messages", "MessageRecord"),
         ("cluster.view.knobs", "LoadFigures"),
         ("cluster.view.write_time", "WriteTime"),
-        ("node.status.metrics", "NodeSnapshot GroupSnapshot PeerSnapshot WalSnapshot MapSnapshot"),
+        (
+            "node.status.metrics",
+            "NodeSnapshot GroupSnapshot LagSnapshot PeerSnapshot WalSnapshot MapSnapshot",
+        ),
         ("node.status.metrics", "WritesSnapshot LinkSnapshot TrafficSnapshot LaneSnapshot"),
         ("node.status.metrics", "CompressionSnapshot"),
         ("node.dlog.status", "DlogSnapshot PartitionSnapshot ConsumerGroupSnapshot NodeSet"),

@@ -203,6 +203,7 @@ from node.raft.types import NodeId
 from node.status.disk import DiskSnapshot
 from node.status.metrics import CompressionSnapshot
 from node.status.metrics import GroupSnapshot
+from node.status.metrics import LagSnapshot
 from node.status.metrics import LaneSnapshot
 from node.status.metrics import LinkSnapshot
 from node.status.metrics import MapSnapshot
@@ -370,6 +371,7 @@ __all__ = [
     "LEASE",
     "LINEARIZABLE",
     "LOCAL",
+    "LagSnapshot",
     "LaneSnapshot",
     "LedgerEntry",
     "LinkSnapshot",

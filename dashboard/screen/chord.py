@@ -12,6 +12,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import lacks_wal
 from cluster.view.nodes import NodeFrame
 from cluster.view.parts import part_of
+from cluster.view.readiness import spare_nodes
 from cluster.view.regions import dangers
 from cluster.view.signs import has_roles, standings
 from dashboard.presenter.chrome.fault_menu import Choice, ChordView
@@ -161,5 +162,7 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     words = f"without {frame.names(node)}: {counts}"
     if left < needed:
         return f"{words}: NO QUORUM"
+    if (spare := spare_nodes(frame, group, others)) < 0:
+        return f"{words}: TOO FEW ARE READY"
     falls = ", and an election" if frame.leader(group) == node else ""
-    return f"{words}: {left - needed or 'no'} more may fail{falls}"
+    return f"{words}: {spare or 'no'} more may fail{falls}"

@@ -38,6 +38,8 @@ def parse_command(line: str) -> Command:
     if command == "net partition" and rest and not rest[0].startswith("-"):
         rest.insert(0, "--peer")
     flags = {OPTIONS[name].flag: name for name in verb.options}
+    for switch in (x for x in flags if OPTIONS[flags[x]].kind == "FLAG" and x in rest):
+        rest.insert(rest.index(switch) + 1, "true")
     for typed, value in zip(rest[::2], [*rest[1::2], ""], strict=False):
         flag = "--for" if typed in ("--seconds", "--duration") else typed
         if flag not in flags:

@@ -49,6 +49,7 @@ STATE: Final = Family("raftdeck_node_state", "gauge", "1 for the state of the no
 STARTS: Final = Family("raftdeck_node_starts_total", "counter", "Starts of the node's process by this supervisor.")
 MEMORY: Final = Family("raftdeck_node_memory_bytes", "gauge", "Resident memory of the node's process.")
 HEALTHY: Final = Family("raftdeck_node_healthy", "gauge", "1 if the node follows the leader or leads, votes, and can store entries.")
+LAG: Final = Family("raftdeck_node_lag_seconds", "gauge", "Estimated time that the node needs to catch up.")
 OBSTACLE: Final = Family("raftdeck_node_obstacle", "gauge", "1 while this reason keeps a running node from voting or storing entries.")
 LED: Final = Family("raftdeck_group_has_leader", "gauge", "1 if a node is known to lead the group.")
 VOTERS: Final = Family("raftdeck_group_voters", "gauge", "Nodes that vote in the group.")
@@ -134,6 +135,8 @@ def _of_group(frame: ClusterFrame, group: int) -> Iterator[Point]:
     for part in frame.nodes:
         of_node = labels | {"node": f"n{part.node}"}
         yield Point(HEALTHY, of_node, part.node in healthy)
+        if frame.kind.runs_raft and part.fresh and frame.leader(group):
+            yield Point(LAG, of_node, lag.ms / 1000 if (lag := frame.lag(part.node, group)) else 0)
         if (obstacle := frame.obstacle(part.node, group)) is not None:
             yield Point(OBSTACLE, of_node | {"reason": obstacle.value}, 1)
 

@@ -23,6 +23,8 @@ class TimerChange:
     node: int
     timers: Timers
     stretches: bool = True
+    leader_nodes: tuple[int, ...] = ()
+    """Whom this node prefers as the leader (the knob `leader_region`)."""
 
 
 def draw_timer_changes(
@@ -33,7 +35,9 @@ def draw_timer_changes(
     One node first gets long timeouts and the others short ones. If that node leads, its lease is most at risk.
     """
     stream, changes = Stream(seed, "timers"), []
+    places = Stream(seed, "leaders")
     for lost_ns in losses_ns:
+        leaders = tuple(node for node in range(1, nodes + 1) if places.chance(250))
         patient = stream.between(1, nodes)
         for node in range(1, nodes + 1):
             before = (
@@ -44,6 +48,6 @@ def draw_timer_changes(
             for offset_ms, low in (before, after):
                 timers = Timers(stream.pick((10, 10, low // 3)), low, 2 * low)
                 changes.append(
-                    TimerChange(lost_ns + offset_ms * MS, node, timers, stream.chance(500))
+                    TimerChange(lost_ns + offset_ms * MS, node, timers, stream.chance(500), leaders)
                 )
     return tuple(sorted(changes, key=lambda change: change.at_ns))

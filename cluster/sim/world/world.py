@@ -248,7 +248,9 @@ class World:
             self.note(
                 f"node {node.node} gets a heartbeat of {beat} ms and timeouts of {low} to {high} ms"
             )
-            node.change_timers(change.timers, Rules(change.stretches))
+            node.change_timers(
+                change.timers, Rules(change.stretches, leader_nodes=change.leader_nodes)
+            )
 
     def _ask_for_snapshots(self) -> None:
         if (leader := self.leader()) is not None:

@@ -78,7 +78,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "tune": {
         COMMON: "--load --sync --nodes --value-bytes --rate",
         "The load": "--writers --read-percent --read-mode --load-type --partitions --write-quorum --copysets --coordinator",
-        "Raft": "--heartbeat-ms --election-ms-min --election-ms-max --stretch --kept-bytes",
+        "Raft": "--heartbeat-ms --election-ms-min --election-ms-max --stretch --kept-bytes --leader-region",
         "The disk": "--batch --wait-ms --sync-ms --compression --engine --power-loss --wal",
         **_HARDWARE,
         "A sweep": "--sweep --rounds --svg",

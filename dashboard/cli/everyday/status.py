@@ -165,8 +165,11 @@ def _terminal_size() -> os.terminal_size:
 
 def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
     """Return what the JSON document has beside the frame."""
+    from dataclasses import asdict
+
     from cluster.view.dlog import stopped
     from cluster.view.parts import leaders_by_part
+    from cluster.view.readiness import spare_nodes
 
     found = ((part.node, frame.obstacle(part.node, group)) for part in frame.nodes)
     emulated = {}
@@ -181,6 +184,8 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
         "leaders_by_part": leaders_by_part(frame),
         "healthy": frame.healthy(group),
         "obstacles": [{"node": node, "reason": why.value} for node, why in found if why],
+        "may_fail": max(0, spare_nodes(frame, group)) if frame.kind.runs_raft else None,
+        "lags": [asdict(lag) for part in frame.nodes if (lag := frame.lag(part.node, group))],
         "late": frame.late(group),
         "returns": [part.way_back.document() for part in frame.nodes if part.way_back],
         "stopped_logs": stopped(frame),

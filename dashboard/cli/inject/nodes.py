@@ -148,6 +148,8 @@ def _parameter(action: Action, name: str) -> Decorator:
     option, default = OPTIONS[name], action.options[name]
     if name in action.arguments:
         return click.argument(name, metavar=option.flag)
+    if option.kind == "FLAG":
+        return click.option(option.flag, name, is_flag=True, default=None, help=option.help)
     words = f" One of: {', '.join(option.words)}." if option.words and name not in _BY_API else ""
     shown = "" if default is None else f" [{option.show(default)}]"
     return click.option(option.flag, name, metavar=option.kind, help=option.help + words + shown)

@@ -8,6 +8,7 @@ from cluster.view.dlog import lacks_catalog
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.parts import is_plain, lacks_quorum, missing_leaders, rivals
+from cluster.view.readiness import spare_nodes
 from cluster.view.servers import title_of
 from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles, why_no_roles
 from cluster.view.tables import stopped_partitions
@@ -150,7 +151,7 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
     if stuck := [x for x in map(frame.node, frame.present(group)) if group in x.stuck]:
         word = "CATCHING UP" if all(map(_gets_snapshot, stuck)) else "STUCK"
         return [(f"{len(stuck)} {word}", "bad" if len(stuck) > margin else "headwarn")]
-    if not margin:
+    if (margin := spare_nodes(frame, group)) <= 0:
         return [("NONE MAY FAIL", "headwarn")]
     return [(f"{margin} may fail", "head")]
 

@@ -20,6 +20,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates
 from cluster.view.parts import part_of
 from cluster.view.progress import answer_ms
+from cluster.view.readiness import lag_text
 from cluster.view.returns import progress_text
 from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
 from dashboard.presenter.history import Lag
@@ -85,8 +86,15 @@ class Seen(NamedTuple):
         return bool(self.rates and self.rates.shown_fsyncs_per_s)
 
     @property
+    def lag_text(self) -> str:
+        """Such as "40 s behind: disk"; empty for a node that is ready."""
+        return lag_text(self.frame, self.part.node, self.view.group)
+
+    @property
     def lags(self) -> bool:
         """Whether the node has lacked committed entries for longer than replication takes."""
+        if self.lag_text:
+            return True
         if self.state is None or self.lag is None or self.state.last >= self.committed:
             return False
         limit_ms = LAGGING_MS + self.late_ms
@@ -172,12 +180,14 @@ def note(seen: Seen) -> str:
     if (way := seen.part.returning) and way.phase != WAITING and seen.standing.role == "follower":
         return "catching up" if words in ("", "behind", "snapshot") else words
     is_writing = seen.rates is not None and seen.rates.wal_bytes_per_s > 0
-    return "catching up" if follows and seen.lags and is_writing else words
+    return "catching up" if follows and seen.lags and is_writing and not seen.lag_text else words
 
 
 def noted_role(seen: Seen) -> Span:
     """The role and its note."""
     words, style = role(seen)
+    if seen.lag_text and seen.standing.role == "follower":
+        return seen.lag_text, style
     return f"{words} {note(seen)}".rstrip(), style
 
 
@@ -185,7 +195,7 @@ def notes(seen: Seen) -> Span:
     """The note, and a candidate's votes or the phase of a return."""
     if (way := seen.part.returning) and note(seen) in ("", "catching up") and way.phase != WAITING:
         return progress_text(way, RETURN_NOTE_CELLS), "warn"
-    both = note(seen), columns.votes_note(seen.reading)
+    both = seen.lag_text or note(seen), columns.votes_note(seen.reading)
     return ", ".join(filter(None, both)), "warn"
 
 
@@ -223,6 +233,8 @@ def behind(seen: Seen) -> Span:
 
 def behind_time(seen: Seen) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
+    if seen.lag_text:  # it may know the commit index, and yet need long to store or apply it
+        return "".join(seen.lag_text.split()[:2]), "warn"
     if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
     if columns.BEHIND.of(seen.reading) == 0:

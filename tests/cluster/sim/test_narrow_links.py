@@ -8,22 +8,15 @@ import pytest
 
 from cluster.dlog.reader import Reader
 from cluster.sim.world.network import LinkProfile
-from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import World
 from node.dlog import copies
 from node.dlog.loop import Loop
 from node.kv import commands
 from node.raft.messages import Append, Bulk, Parcel
 from node.storage.compaction import CompactionPolicy
-from node.storage.transfer import PIECE_BYTES
-from wal import SyncPolicy
+from tests.cluster.sim.loaded import QUIET
 from wal.common.quantities import MS, SECOND
 
-SEGMENTS = SyncPolicy(segment_bytes=4 << 20, fill_step_bytes=1 << 16)
-QUIET = replace(
-    draw_plan(1), nodes=3, faults=(), codec=False, leases=False, policy=SEGMENTS, heartbeat_ms=50,
-    election_ms_min=150, election_ms_max=300, compaction=CompactionPolicy(), piece_bytes=PIECE_BYTES,
-)  # fmt: skip
 LOG = replace(QUIET, seed=2, dlog_groups=1, clients=1)
 """This seed draws three copies and a write quorum of two."""
 COMPACTING = replace(QUIET, compaction=CompactionPolicy(1 << 30, 0), hold_bytes_max=0)

@@ -20,7 +20,7 @@ def with_groups(part):
 
 @pytest.mark.parametrize(
     ("transfer", "state", "requests"),
-    [(0, "running", ROUNDS), (2, "running", 1), (0, "frozen", 1)],
+    [(0, "running", ROUNDS), (2, "running", 1), (0, "frozen", 0)],
     ids=["given up", "still running", "the target is frozen"],
 )
 def test_a_transfer_is_repeated_only_if_it_has_ended_and_can_succeed(

@@ -5,6 +5,7 @@ from copy import copy
 
 from cluster.knobs.table import KNOBS
 from cluster.system.kinds.protocol import OF_HARDWARE
+from cluster.view.readiness import spare_nodes
 from node.config import Timers
 from tests.cluster.walk import checks, key_steps, log_steps, power_steps
 from tests.cluster.walk.model import Log
@@ -126,6 +127,41 @@ def change_hardware(desk, rng):
     desk.knobs |= {name: shown[name] for name in (*OF_HARDWARE, *Timers._fields)}
     assert (shown["disk"] or "none", shown["nic"] or "none") == (changes["disk"], changes["nic"])
     checks.check_knobs(desk)
+    if len(desk.members) >= 3 and not desk.model.durable:
+        lose_what_may_fail(desk, copy(rng))
+        place_leader(desk, copy(rng))
+
+
+def lose_what_may_fail(desk, rng):
+    """One follower's disk falls behind. Without the nodes that may fail, a write must still succeed in time."""
+    leader, disk = desk.cluster.wait_for("leader=all,healthy=all", 120).leader(), desk.knobs["disk"]
+    slow = rng.choice([node for node in desk.members if node != leader])
+    timers = words_for({name: desk.knobs[name] for name in Timers._fields})
+    desk.call("tune", "--disk", f"n{slow}={rng.choice(['30kB/s', '3MB/s'])}", *timers)
+    key_steps.put(desk, [(b"lag", rng.randbytes(100_000)) for _ in range(12)])
+    timeout_s = desk.knobs["election_ms_max"] / 1000
+    noticed_ms = desk.cluster.frame().unix_ms + 2000 * max(2, timeout_s)
+    frame = desk.cluster.wait_for(lambda x: x.unix_ms > noticed_ms, 120)
+    spare = max(0, min(spare_nodes(frame, group) for group in range(frame.groups)))
+    victims = rng.sample([node for node in desk.members if node != slow], spare)
+    for node in victims:
+        desk.call("node", "kill", node)
+    with desk.client() as client:
+        client.put(b"lag", b"served", timeout=20 * timeout_s + 5 + max(2, timeout_s))
+    desk.model.write([(b"lag", b"served")])
+    for text in ("none", disk or "none"):
+        desk.call("tune", "--disk", text, *timers)
+    for node in victims:
+        desk.call("node", "start", node)
+
+
+def place_leader(desk, rng):
+    """The preference outlasts a rolling restart."""
+    node = rng.choice(desk.members)
+    tune(desk, {"leader_region": f"n{node}"})
+    desk.call("node", "restart", "all", "--rolling")
+    desk.cluster.wait_for(lambda x: x.leader() == node, 120)
+    tune(desk, {"leader_region": ""})
 
 
 def stop_a_sweep(desk, rng):

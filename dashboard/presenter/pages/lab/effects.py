@@ -118,6 +118,7 @@ _CHARTED: Final = {
     "regions": 1,
     "round_trips": 1,
     "client_region": 1,
+    "leader_region": 1,
     "compression": 5,
     "engine": 5,
     "kept_bytes": 5,

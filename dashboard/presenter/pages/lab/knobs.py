@@ -39,6 +39,7 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
             *names("members"),
             POWER,
             *(names("pace") if knobs.slow else ()),
+            *(names("leader") if knobs.regions or knobs.leader_region else ()),
             *(knob.name for knob in live if knob.name in _OF_RAFT),
             *names("timers"),
         ],

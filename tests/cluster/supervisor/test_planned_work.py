@@ -1,0 +1,112 @@
+"""Transfers, clean stops, rolling restarts and the leader's region, on real processes."""
+
+import json
+
+import pytest
+
+from cluster.chaos.scenario.commands import parse_command
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.system.exits import CommandError, UsageError
+from cluster.view.tables import status_table
+from dashboard.presenter.chrome.header import quorum_spans
+from tests.support.commands import call_raftdeck
+from tests.support.hand import PATIENT
+
+pytestmark = pytest.mark.process
+
+
+def launched(home, **settings):
+    return LocalCluster.launch(ClusterSpec("deck", home / "data", 3, **PATIENT, **settings))
+
+
+def test_a_scenario_takes_rolling_without_a_value():
+    verb, selector, options = parse_command(line := "node restart all --rolling")
+    assert (options, verb.line(selector, options)) == ({"rolling": 1}, line)
+    with pytest.raises(CommandError, match="neither true nor false"):
+        verb.checked({"rolling": "perhaps"})
+
+
+@pytest.mark.long(3, core=True)
+def test_a_rolling_restart_takes_one_node_at_a_time_and_the_leader_last(home):
+    with launched(home) as cluster:
+        cluster.wait_ready()
+        cluster.node.lead(1)
+        cluster.node.kill(3)
+        with pytest.raises(CommandError, match="first start or heal n3"):
+            cluster.node.restart("n1,n2", rolling=True)
+        assert "one by one: n3, n2, n1" in cluster.node.restart("all", rolling=True).notes[-1]
+        frame = cluster.frame()
+        changes = [(x.kind, x.node) for x in frame.events if x.kind in ("started", "stopped")]
+        assert changes[-5:] == [
+            ("started", 3),
+            ("stopped", 2),
+            ("started", 2),
+            ("stopped", 1),
+            ("started", 1),
+        ]
+        assert frame.healthy() == (1, 2, 3)
+
+
+@pytest.mark.long(3, core=True)
+def test_the_leader_moves_to_its_region_and_the_preference_outlasts_restarts(home):
+    with launched(home, regions="us,eu,asia", round_trips="2ms") as cluster:
+        cluster.wait_ready()
+        with pytest.raises(UsageError, match=r"'aisa' has no voting node.*asia"):
+            cluster.tune(leader_region="aisa")
+        cluster.node.lead(1)
+        cluster.tune(leader_region="asia")
+        cluster.wait_for(lambda x: x.leader() == 3, 30)
+        cluster.node.restart("all", rolling=True)
+        cluster.wait_for(lambda x: x.leader() == 3, 30)
+
+
+@pytest.mark.long(10)
+def test_a_node_that_is_far_behind_is_shown_so_and_gets_no_leadership(home):
+    with launched(home, nic="10MB/s;n3=30kB/s") as cluster:
+        cluster.wait_ready()
+        cluster.node.lead(1)
+        with cluster.client() as client:
+            for _ in range(300):
+                client.put(b"key", bytes(16_000))
+        frame = cluster.wait_for(lambda x: (lag := x.lag(3)) and lag.ms > 60_000, 60)
+        assert " behind: network" in status_table(frame).splitlines()[3]
+        assert quorum_spans(frame, 0)[0][1] == "headwarn"
+        shown = json.loads(call_raftdeck("status", "--json").stdout)
+        assert (shown["healthy"], shown["may_fail"], shown["lags"][-1]["can_vote"]) == (
+            [1, 2],
+            0,
+            False,
+        )
+        with pytest.raises(CommandError, match=r"n3 did not take over.*behind: network"):
+            cluster.node.lead(3)
+        cluster.tune(nic="none")
+
+
+@pytest.mark.long(30)
+def test_a_leader_with_a_saturated_nic_hands_over_before_it_stops(home):
+    with launched(home, nic="300kB/s") as cluster:
+        cluster.wait_ready()
+        cluster.node.lead(1)
+        with cluster.client() as client:
+            client.put(b"key", b"")
+            last = cluster.frame().node(1).group(0).last
+            write = client.put_nowait(b"key", bytes(600_000), timeout=60)
+            cluster.wait_for(lambda x: x.node(1).group(0).last > last, 30)
+            cluster.node.stop(1)
+            write.result()
+        frame = cluster.wait_for("leader=1", 30)
+        assert frame.node(frame.leader()).group(0).lost_reason == "stop"
+
+
+@pytest.mark.long(3)
+def test_a_corrupt_log_names_node_replace(home):
+    with launched(home) as cluster:
+        cluster.wait_ready()
+        with cluster.client() as client:
+            client.put_many([(b"%d" % x, bytes(1000)) for x in range(200)])
+        cluster.wait_for("caughtup=all")
+        cluster.disk.flip(3, seed=1)
+        with pytest.raises(CommandError, match="raftdeck node replace n3"):
+            cluster.node.restart(3)
+        assert "raftdeck node replace n3" in call_raftdeck("check", home / "data").stdout
