@@ -123,7 +123,7 @@ class _Look(NamedTuple):
             return wait
         follows = part is not lead and (state.leader, state.term) == (lead.node, leading.term)
         if follows and not wait.is_stuck:
-            if _is_writing(part, state) and not lead.misses(part.node):
+            if _is_writing(part, state, leading) and not lead.misses(part.node):
                 return None  # a slow disk has its own obstacle
             # Only the time counts in which both nodes ran, as their statuses prove.
             waited_ms = self.now_ms - max(member.age_ms, leader.age_ms) - wait.since_ms
@@ -191,9 +191,11 @@ def _awaited_match(
     return None if match >= leading.last else match
 
 
-def _is_writing(part: NodeFrame, state: GroupSnapshot) -> bool:
+def _is_writing(part: NodeFrame, state: GroupSnapshot, leading: GroupSnapshot) -> bool:
+    """The time that an emulated disk needs is no stall, but it shows as lag."""
     assert part.snapshot is not None
-    return state.last > state.durable and part.snapshot.wal.stalled_ns > 0
+    is_slow = any((x.node, x.cause) == (part.node, "disk") for x in leading.lags or ())
+    return state.last > state.durable and (part.snapshot.wal.stalled_ns > 0 or is_slow)
 
 
 def _has_moved(before: _Wait, now: _Wait, commit: int) -> bool:

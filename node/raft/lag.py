@@ -16,7 +16,7 @@ def apply_ns(state: State, commit: int, now: int) -> int:
         return 0
     # A snapshot that is being loaded has no bytes in the log, but must count as unfinished work.
     goal = log.bytes_up_to(end) + (state.applied < log.start.index)
-    limit_ns = lag_limit_ns(state.timeouts.high)
+    limit_ns = lag_limit_ns(state.timeouts.low)
     return state.applying.estimate(log.bytes_up_to(state.applied), goal, now, limit_ns)
 
 
@@ -24,7 +24,7 @@ def measure(state: State, leadership: Leadership, now: int) -> None:
     """Update the readiness of every member."""
     log, own = state.log, leadership.readiness
     goal = log.bytes_up_to(state.commit)
-    beat_ns, limit_ns = state.config.heartbeat_ns, lag_limit_ns(state.timeouts.high)
+    beat_ns, limit_ns = state.config.heartbeat_ns, lag_limit_ns(state.timeouts.low)
     own.apply_ns = apply_ns(state, state.commit, now)
     store_ns = own.storing.estimate(log.bytes_up_to(state.durable_index), goal, now, limit_ns)
     own.judge(store_ns, "disk", now, beat_ns=beat_ns, limit_ns=limit_ns)

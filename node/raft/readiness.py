@@ -35,9 +35,9 @@ _FIRST_NS_PER_BYTE: Final = 100
 LagCause = Literal["network", "disk", "apply", "snapshot"]
 
 
-def lag_limit_ns(election_ns_max: int) -> int:
+def lag_limit_ns(election_ns_min: int) -> int:
     """Return the longest lag of a ready node. The election timeout already allows for distances and devices."""
-    return max(_LIMIT_NS_MIN, election_ns_max)
+    return max(_LIMIT_NS_MIN, election_ns_min)
 
 
 class Lag(msgspec.Struct, frozen=True):

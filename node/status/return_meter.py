@@ -6,7 +6,7 @@ A return begins with the process. A later one begins if the node learns after an
 entries: from the first Append after a silence, or from any message just after a freeze. An offered snapshot always
 begins one. A follower that merely trails under load was not absent.
 
-It ends when each group has applied the commit index that its leader has named. Under load, a slow node never reaches
+It ends when each group has stored and applied the commit index that its leader has named. Under load, a slow node never reaches
 the newest index. So it also ends after ten rounds, as for a new member in the thesis (§4.2.1): each round applies what
 was committed when it began, and the last one must be short.
 
@@ -60,6 +60,11 @@ class _Group:
     def commit(self) -> int:
         core = self.runtime.core
         return max(core.commit, self.named[1] if self.named[0] >= core.term else 0)
+
+    @property
+    def done(self) -> int:
+        """A node with a slow disk applies entries long before it has stored them."""
+        return min(self.runtime.applied, self.runtime.core.durable_index)
 
     @property
     def is_led(self) -> bool:
@@ -236,7 +241,7 @@ class ReturnMeter:
         ):
             self._enter_with(returns.REPLAYING_WAL, left)
         else:
-            left = sum(x.commit - x.runtime.applied for x in groups if x.runtime.core.leader)
+            left = sum(x.commit - x.done for x in groups if x.runtime.core.leader)
             is_led = all(self._groups[number].is_led for number in range(node.key_groups))
             if is_led and (not left or self._ends_last_round()):
                 self.enter(self._phase, 1)
@@ -278,7 +283,7 @@ class ReturnMeter:
         return fetch
 
     def _ends_last_round(self) -> bool:
-        if any(x.runtime.applied < min(x.goal, x.commit) for x in self._groups.values()):
+        if any(x.done < min(x.goal, x.commit) for x in self._groups.values()):
             return False
         began_at, self._round_at = self._round_at, self._clock()
         self._rounds += 1

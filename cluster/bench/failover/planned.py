@@ -28,7 +28,7 @@ from cluster.bench.report import BenchReport, Ratio, limit, rounded
 from cluster.knobs.presets import PRESETS
 from cluster.knobs.timers import vote_ns
 from cluster.local import LocalCluster
-from cluster.system.exits import MissingExtraError
+from cluster.system.exits import MissingExtraError, UnavailableError
 from node.hardware.notation import read_hardware
 from node.limits import KIB
 from wal.common.extras import install_hint, require
@@ -70,7 +70,15 @@ class PlannedBench(Bench):
                 with emulated(self.directory, 3, etcd, **PRESETS[machines]) as cluster:
                     side = _Side(cluster)
                     for case in CASES:
-                        taken = [side.measure(case) for _ in range(self.rounds)]
+                        try:
+                            taken = [side.measure(case) for _ in range(self.rounds)]
+                        except UnavailableError as error:
+                            if etcd is None:
+                                raise
+                            rows.append(
+                                {"case": case, "who": who, "machines": machines, "note": str(error)}
+                            )
+                            continue
                         rows.append({"case": case, "who": who, **_row(machines, side.load, taken)})
                         say(f"{case} on {machines}, {who}: {rows[-1]['longest_ms']:.0f} ms")
         return Results(rows, [x for row in rows if row["who"] == "ours" for x in _ratios(row)])
@@ -145,7 +153,7 @@ def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
     columns = {
         "CASE": "case", "MACHINES": "machines", "WHO": "who", "WRITES/S": "writes_per_s", "USUAL": "usual_ms",
-        "LONGEST": "longest_ms", "GOAL": "goal_ms", "FAILED": "failed",
+        "LONGEST": "longest_ms", "GOAL": "goal_ms", "FAILED": "failed", "NOTE": "note",
     }  # fmt: skip
     return table(
         "The time of a write during planned work, in ms; the worst round", report.rows, columns
