@@ -119,9 +119,12 @@ class AdminVerbs:
         """Change the voters of all groups that this node leads. The supervisor repeats it until done."""
         leaving = _numbers(args.get("leaving", []), "members: a list of node numbers")
         voters = _voters(args, "members")
+        learners = _voters(args, "members", "learners") if args.get("learners") else ()
+        if not set(voters).isdisjoint(learners):
+            raise AdminError("members: a node cannot be both a voter and a learner")
         if self._node.service is not None:
             self._node.service.note_leaving(leaving[:NODES_MAX])
-        self._node.change_voters(voters, self._clock.now_ns())
+        self._node.change_voters(voters, self._clock.now_ns(), learners)
         return True
 
     def _begin(self, args: Mapping[str, Any], _: int) -> bool:
@@ -195,8 +198,8 @@ def _numbers(value: object, needed: str) -> tuple[int, ...]:
     return tuple(value)
 
 
-def _voters(args: Mapping[str, Any], verb: str) -> tuple[NodeId, ...]:
-    voters = _numbers(args.get("voters"), f"{verb}: a list of node numbers")
+def _voters(args: Mapping[str, Any], verb: str, key: str = "voters") -> tuple[NodeId, ...]:
+    voters = _numbers(args.get(key), f"{verb}: a list of node numbers")
     try:
         check_members(voters)
     except ConfigError as error:

@@ -247,13 +247,15 @@ class MultiRaft:
             self.is_in_use |= not request.local
             self.groups[request.group].read(request)
 
-    def change_voters(self, voters: tuple[NodeId, ...], now: int) -> None:
+    def change_voters(
+        self, voters: tuple[NodeId, ...], now: int, learners: tuple[NodeId, ...] = ()
+    ) -> None:
         """Let every group that we lead change its voters (see `Core.change_voters`). Repeat it until done.
 
         If too many of them are silent, nothing begins. Otherwise the group would lose its quorum by the
         change, and could not go back.
         """
-        wanted = Membership(voters)
+        wanted = Membership(voters, permanent_learners=learners)
         for number, group in self.groups.items():
             core = group.core
             if core.leadership is None or core.membership == wanted:
@@ -263,7 +265,7 @@ class MultiRaft:
             core.wanted_may_run = is_quorum(wanted, set(voters) - self.pulse.ended())
             silent = set(core.membership.members) - self.pulse.alive(now) - {core.config.node}
             if is_quorum(wanted, set(voters) - silent):
-                core.change_voters(voters)
+                core.change_voters(voters, learners)
             else:
                 core.leadership.has_waiting_change = True
 

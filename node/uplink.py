@@ -118,11 +118,13 @@ class Uplink:
 
 
 def _lagging(core: Core, unsent: Unsent) -> list[NodeId]:
-    """Return the followers for which a snapshot or committed entries wait."""
+    """Return the followers for which a snapshot or committed entries wait. Writes never pause for a permanent learner."""
     assert core.leadership is not None
     group, usual = core.config.group, core.uncommitted_bytes + _LAG_BYTES_MIN
     found = []
     for peer, progress in core.leadership.progress.items():
+        if peer in core.membership.permanent_learners:
+            continue
         size = unsent.sizes[peer, (Append, group)]
         lacks_entries = size and size + core.log.bytes_after(progress.next - 1) > usual
         if lacks_entries or unsent.sizes[peer, (SnapshotPart, group)]:

@@ -296,8 +296,13 @@ def membership_in(body: Buffer) -> Membership:
 
 
 def pack_membership(membership: Membership) -> bytes:
-    """Return a membership as bytes: three times a u16 count and u32 node numbers."""
-    parts = (membership.voters, membership.outgoing, membership.incoming)
+    """Return a membership as bytes: three times a u16 count and u32 node numbers.
+
+    A fourth part follows only if there are permanent learners (`cluster.spec.LEARNERS_FORMAT`).
+    """
+    parts = [membership.voters, membership.outgoing, membership.incoming]
+    if membership.permanent_learners:
+        parts.append(membership.permanent_learners)
     return b"".join(struct.pack(f"<H{len(part)}I", len(part), *part) for part in parts)
 
 
@@ -305,14 +310,16 @@ def unpack_membership(packed: bytes) -> Membership:
     """Decode the result of `pack_membership`. ValueError if it is malformed."""
     parts, offset = [], 0
     try:
-        for _ in range(3):
+        for number in range(4):
+            if number == 3 and offset == len(packed):
+                break
             (count,) = struct.unpack_from("<H", packed, offset)
             nodes = struct.unpack_from(f"<{count}I", packed, offset + 2)
             parts.append(tuple(NodeId(node) for node in nodes))
             offset += 2 + 4 * count
     except struct.error as error:
         raise ValueError(f"a malformed membership: {error}") from None
-    if offset != len(packed) or not parts[0]:
+    if offset != len(packed) or not parts[0] or not all(parts[3:]):
         raise ValueError("a malformed membership")
     return Membership(*parts)
 

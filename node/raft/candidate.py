@@ -75,6 +75,9 @@ def take_over(state: State, reason: Reason, now: int) -> None:
 def _become_pre_candidate(state: State, now: int) -> None:
     if not state.may_campaign:
         state.reset_election_timer(now)  # a learner, or removed: it waits to be told more
+        if state.config.node in state.membership.permanent_learners:
+            lose_leader(state, Reason.SILENCE, now)  # so that it refuses reads at once
+            _ask_for_pre_votes(state)  # only to wake a quiescent leader; it ignores the answers
         return
     assert now >= state.promised_until, "a node does not campaign against a lease"
     state.elections_started += 1
@@ -92,9 +95,14 @@ def _become_pre_candidate(state: State, now: int) -> None:
         _ask_for_pre_votes(state)
 
 
+def _electors(state: State) -> list[NodeId]:
+    """Return the peers to ask. A permanent learner would campaign after a few refusals (`State.may_campaign`)."""
+    return [peer for peer in state.peers if peer not in state.membership.permanent_learners]
+
+
 def _ask_for_pre_votes(state: State) -> None:
     log = state.log
-    for peer in state.peers:
+    for peer in _electors(state):
         fields = (state.config.group, state.config.node, peer, Term(state.term + 1))
         state.outbox.send_now.append(PreVote(*fields, log.last_index, log.last_term))
 
@@ -104,7 +112,7 @@ def _become_candidate(state: State, event: Event, now: int) -> None:
     enter_term(state, Term(state.term + 1), state.config.node)
     change_role(state, event, now)
     log, transfer = state.log, event is Event.TAKE_OVER
-    for peer in state.peers:
+    for peer in _electors(state):
         vote = Vote(*head(state, peer), log.last_index, log.last_term, transfer)
         state.outbox.send_after_sync.append(vote)
 

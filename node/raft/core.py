@@ -197,12 +197,12 @@ class Core(State):
             # We have waited for a leader already, so only the random part of the timeout is left.
             self.reset_election_timer(max(now, self.promised_until) - self.timeouts.low)
 
-    def change_voters(self, voters: tuple[NodeId, ...]) -> None:
-        """Begin to change the voters to `voters` (sorted), if we lead and no other change is under way.
+    def change_voters(self, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...] = ()) -> None:
+        """Begin to change to these `voters` and permanent `learners` (sorted), if we lead and no other change is under way.
 
         The caller repeats it until `membership` shows the result, because the leader may change.
         """
-        leader.change_voters(self, voters)
+        leader.change_voters(self, voters, learners)
 
     def transfer(self, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
         """Begin to hand the leadership over (see `transfer`). Return why not, if that is impossible.

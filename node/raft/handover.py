@@ -137,6 +137,8 @@ def is_offer_due(state: State, now: int) -> bool:
         return False
     if now < _next_offer_at(state) or preferred not in state.peers:
         return False
+    if preferred in state.membership.permanent_learners:
+        return False
     assert state.leadership is not None
     its = state.leadership.progress[preferred]
     has_given_up = (state.cause.reason, state.cause.leader) == (Reason.DISK, preferred)

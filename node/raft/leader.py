@@ -11,6 +11,8 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
+
 from node.raft import handover
 from node.raft.all_roles import (
     change_role,
@@ -186,13 +188,17 @@ def start_read_round(state: State, leadership: Leadership, now: int) -> None:
 # ---- changes of the voters (§6) --------------------------------------------------------------
 
 
-def change_voters(state: State, voters: tuple[NodeId, ...]) -> None:
-    """Append the first step towards `voters`, unless a change or a transfer is under way."""
+def change_voters(
+    state: State, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...] = ()
+) -> None:
+    """Append the first step towards `voters` and permanent `learners`, unless a change or a transfer is under way."""
     assert voters
-    if state.hands_over or not state.is_settled:
+    assert set(voters).isdisjoint(learners)
+    if state.hands_over or not state.is_settled or state.membership.outgoing:
         return
-    first = first_step(state.membership, voters)
-    if first is not None:
+    first = first_step(state.membership, voters) or state.membership
+    first = replace(first, permanent_learners=learners)
+    if first != state.membership:
         _propose_step(state, first)
 
 

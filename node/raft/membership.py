@@ -91,9 +91,9 @@ def next_step(now: Membership, caught_up: Collection[NodeId]) -> Membership | No
     `caught_up` are the nodes that have, or are being sent, the leader's whole log.
     """
     if now.outgoing:
-        return Membership(now.voters)
+        return Membership(now.voters, permanent_learners=now.permanent_learners)
     if now.incoming and all(node in caught_up for node in now.learners):
-        return Membership(now.incoming, outgoing=now.voters)
+        return Membership(now.incoming, now.voters, permanent_learners=now.permanent_learners)
     return None
 
 

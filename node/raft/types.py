@@ -85,15 +85,20 @@ class Membership(msgspec.Struct, frozen=True):
     voters: tuple[NodeId, ...]
     outgoing: tuple[NodeId, ...] = ()
     incoming: tuple[NodeId, ...] = ()
+    permanent_learners: tuple[NodeId, ...] = ()
+    """They get the log, and no step gives them a vote. No quorum depends on them, so one entry changes them.
+    A promotion moves a node from here to `incoming`."""
 
     @property
     def members(self) -> tuple[NodeId, ...]:
         """Every node that gets the log, sorted."""
-        return tuple(sorted({*self.voters, *self.outgoing, *self.incoming}))
+        return tuple(
+            sorted({*self.voters, *self.outgoing, *self.incoming, *self.permanent_learners})
+        )
 
     @property
     def learners(self) -> tuple[NodeId, ...]:
-        """The nodes that get the log and do not vote yet."""
+        """The nodes that get the log, and will vote when they have caught up."""
         return tuple(node for node in self.incoming if node not in self.voters)
 
     @property

@@ -265,6 +265,8 @@ class GroupSnapshot:
     voters: tuple[int, ...] = ()
     outgoing: tuple[int, ...] = ()
     incoming: tuple[int, ...] = ()
+    learners: tuple[int, ...] = field(default=(), kw_only=True)
+    """The permanent learners."""
     settled: bool = False
     transfer: int = 0
     lost_reason: str = ""

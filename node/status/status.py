@@ -177,6 +177,7 @@ def group_row(
         voters=core.membership.voters,
         outgoing=core.membership.outgoing,
         incoming=core.membership.incoming,
+        learners=core.membership.permanent_learners,
         settled=core.is_settled,
         transfer=leadership.transfer.target if leadership and leadership.transfer else NO_NODE,
         lost_reason=cause.reason.name.lower(),

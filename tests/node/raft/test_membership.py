@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections import Counter
+from types import SimpleNamespace
+
 import pytest
 
 from node.raft.membership import first_step
-from node.raft.messages import Append, Vote
+from node.raft.messages import Append, SnapshotPart, Vote
 from node.raft.quorum import is_quorum, quorum_reached
 from node.raft.types import Membership, NodeId, Role
+from node.uplink import _lagging
 from tests.node.raft.kit import MS, Cluster
 
 
@@ -177,3 +181,73 @@ def test_a_change_that_waits_for_a_dead_learner_can_be_cancelled(cluster: Cluste
 def test_nothing_to_do_is_no_step() -> None:
     assert first_step(Membership(ids(1, 2)), ids(1, 2)) is None
     assert first_step(Membership(ids(1, 2), incoming=ids(1, 3)), ids(1, 3)) is None
+
+
+def with_learner(cluster: Cluster, *voters: int) -> None:
+    """Change to these voters, with n4 as a permanent learner."""
+    if 4 not in cluster.nodes:
+        cluster.join(4)
+    cluster.core(1).change_voters(ids(*voters), ids(4))
+    cluster.turn(1)
+    for _ in range(8):
+        cluster.heartbeat(1)
+
+
+def test_a_permanent_learner_stays_one_while_the_voters_change(cluster: Cluster) -> None:
+    with_learner(cluster, 1, 2, 3)
+    cluster.join(5)
+    with_learner(cluster, 1, 2, 5)
+    assert cluster.core(4).membership == Membership(ids(1, 2, 5), permanent_learners=ids(4))
+    assert cluster.core(4).commit == cluster.core(1).commit
+
+
+def test_a_permanent_learner_does_not_complete_a_quorum(cluster: Cluster) -> None:
+    with_learner(cluster, 1, 2)
+    cluster.isolate(2)
+    cluster.propose(1)
+    cluster.settle()
+    assert cluster.core(1).commit < cluster.core(4).log.last_index
+
+
+def test_a_candidate_does_not_ask_a_permanent_learner(cluster: Cluster) -> None:
+    with_learner(cluster, 1, 2, 3)
+    cluster.isolate(1)
+    cluster.now += 1000 * MS
+    cluster.elect(2)
+    assert cluster.core(4).leader == 2
+    assert not cluster.core(4).vote
+
+
+def test_a_promotion_waits_until_the_learner_has_caught_up(cluster: Cluster) -> None:
+    with_learner(cluster, 1, 2, 3)
+    cluster.isolate(4)
+    cluster.propose(1)
+    for _ in range(20):
+        cluster.heartbeat(1)
+    cluster.core(1).change_voters(ids(1, 2, 3, 4))
+    for _ in range(5):
+        cluster.heartbeat(1)
+    assert cluster.core(1).membership == Membership(ids(1, 2, 3), incoming=ids(1, 2, 3, 4))
+    cluster.heal()
+    change(cluster, 1, 1, 2, 3, 4)
+
+
+def test_writes_never_pause_for_a_permanent_learner(cluster: Cluster) -> None:
+    with_learner(cluster, 1, 2, 3)
+    flow = SnapshotPart, cluster.core(1).config.group
+    unsent = SimpleNamespace(sizes=Counter({(3, flow): 1 << 20, (4, flow): 1 << 20}))
+    assert _lagging(cluster.core(1), unsent) == [3]
+
+
+def test_a_learner_without_heartbeats_calls_the_voters_and_stays_a_follower(
+    cluster: Cluster,
+) -> None:
+    with_learner(cluster, 1, 2, 3)
+    learner = cluster.core(4)
+    learner.wake(cluster.now)
+    cluster.now += 1000 * MS
+    learner.tick(cluster.now)
+    assert ([x.to for x in learner.outbox.send_now], learner.leader) == ([1, 2, 3], 0)
+    cluster.turn(4)
+    cluster.settle()
+    assert (learner.role, learner.term) == (Role.FOLLOWER, cluster.core(1).term)
