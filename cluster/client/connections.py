@@ -16,7 +16,7 @@ from cluster.client.types import (
     DefiniteError,
 )
 from cluster.system.arguments import check_has, check_number, check_type
-from cluster.system.network import read_allowance
+from cluster.system.network import read_allowance, read_round_trips
 from cluster.system.paths import nodes_of
 from node.lanes.client_wire import REGION_MARK, TARGET
 from node.lanes.tcp import connect
@@ -99,6 +99,8 @@ class Connections:
         """When `follow_members` is due."""
         self.allowance_ns: Callable[[int], int] | None = None
         """On emulated hardware: how much longer an answer may take, with so many bytes under way."""
+        self.round_trips: Mapping[NodeId, int] = {}
+        """In a cluster with regions: the round trip to each node, in ns."""
         self._region = endpoints.region.encode()
         self._run_dir, self._messages_max = endpoints.run_dir, messages_max
         self._via = None if endpoints.via is None else endpoints.nodes[NodeId(endpoints.via)]
@@ -177,6 +179,10 @@ class Connections:
         if self._run_dir is None or not (members := [*map(NodeId, nodes_of(self._run_dir))]):
             return None  # the cluster may be down, and come back
         self.allowance_ns = read_allowance(self._run_dir, len(members))
+        is_placed = self.allowance_ns is not None and self._via is None
+        self.round_trips = (
+            read_round_trips(self._run_dir, members, self._region.decode()) if is_placed else {}
+        )
         gone = self.sockets.keys() - members
         for node in gone:
             self._disconnect(node)

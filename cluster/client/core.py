@@ -15,7 +15,7 @@ A key belongs to group CRC-32C(key) mod G. Each group has its own session, windo
 from __future__ import annotations
 
 import itertools
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, cast
 
 from cluster.client.bulk import Bulk, BulkPart, Listed
@@ -108,6 +108,10 @@ class ClientCore:
     def allow(self, allowance_ns: Callable[[int], int] | None) -> None:
         """Wait longer before a retry: see `Connections.allowance_ns`."""
         self._shared.allowance_ns = allowance_ns
+
+    def set_round_trips(self, round_trips: Mapping[NodeId, int]) -> None:
+        """Send follower and stale reads to the nearest ready node: see `Connections.round_trips`."""
+        self._shared.round_trips = round_trips
 
     def set_nodes(self, nodes: Sequence[NodeId]) -> None:
         """Say which nodes the cluster has now; at least one. The client also learns of nodes from hints."""

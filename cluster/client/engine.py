@@ -294,6 +294,7 @@ class Engine:
         if gone is not None:
             self._core.set_nodes(list(self._connections.sockets))
             self._core.allow(self._connections.allowance_ns)
+            self._core.set_round_trips(self._connections.round_trips)
             for node in gone:
                 self._core.peer_lost(node, now)
 

@@ -105,7 +105,7 @@ class Lane:
         self.group = group
         self.route: Route
         if not mode.needs_leader and not pinned:
-            self.route = FollowerRoute(shared.nodes, shared.config, shared.first)
+            self.route = FollowerRoute(shared)
         else:
             self.route = Route(shared.nodes, shared.config, pinned)
         self._mode = mode
@@ -164,7 +164,9 @@ class Lane:
             if flight.current and flight.timeout_at <= now:
                 node = flight.attempts[flight.current].node
                 self._give_up_on(node)
-                self.route.timed_out(node, now)
+                self.route.timed_out(node, now, self._shared.answer_ns_max())
+        if self._shared.round_trips:
+            self.route.choose_nearest(now)
         if now < self.route.resume_at:
             return
         for flight in self._flights:
@@ -328,7 +330,7 @@ class Lane:
         self._shared.requests.pop(request_id, None)
         if flight.current == request_id:
             flight.current = 0
-        self.route.failed(node, now, "not connected")
+        self.route.not_connected(node, now)
 
     def peer_lost(self, node: NodeId, now: int) -> None:
         """The connection to a node broke. No more answers are expected from it."""
@@ -353,7 +355,7 @@ class Lane:
         if isinstance(reply, Refusal):
             self._refused(flight, (request_id, node), reply, now)
             return
-        self._learn_service(flight, request_id, attempt.since, now)
+        self._learn_service(flight, request_id, attempt, now)
         self.route.succeeded(node, reply.origin, now)
         if type(flight) is OpenFlight:  # `isinstance` of an abstract class costs a call
             self._opened(flight, reply)
@@ -362,12 +364,16 @@ class Lane:
         else:
             self._read(flight, reply)
 
-    def _learn_service(self, answered: Flight, request_id: int, since: int, now: int) -> None:
+    def _learn_service(self, answered: Flight, request_id: int, attempt: Attempt, now: int) -> None:
         """Update the average answer time. The clocks of the requests sent after this one start now.
 
         Reads can overtake writes, so each kind has its own average.
         """
-        is_read, service_ns, latency_ns = answered.is_read, now - since, now - answered.sent_at
+        is_read = answered.is_read
+        service_ns, latency_ns = now - attempt.since, now - answered.sent_at
+        if self._shared.round_trips:
+            is_repeated = answered.current != request_id
+            self.route.note_latency(attempt.node, service_ns if is_repeated else latency_ns, now)
         flights, window = self._flights, self._shared.config.requests_in_flight
         if len(flights) > window and [*map(_is_read, flights)].count(is_read) > window:
             # A wider window brings answers closer together, which must not shorten the timeout.

@@ -14,17 +14,22 @@ events lead to the same choices.
 
 from __future__ import annotations
 
-from typing import Final
+from typing import Any, Final
 
+from cluster.client.shared import Shared
 from cluster.client.types import ClientConfig
 from node.lanes.client_wire import ReplyOrigin
-from node.raft.types import NO_NODE, NO_TERM, NodeId
+from node.raft.types import FOREVER, NO_NODE, NO_TERM, NodeId
 
 _HINTS_IN_A_ROW: Final = 3
 _AVOIDED_TIMEOUTS: Final = 2
 """For so many request timeouts a silent node is not asked again. By then, the others have replaced a frozen
 leader.
 """
+_STRIKES_MAX: Final = 5
+"""A near node that stays late is tried again after 2^5 request timeouts, so it delays reads for 3 % of the time."""
+_CONNECT_ATTEMPTS: Final = 4
+"""With the default backoff, they take 2 + 4 + 8 + 16 ms."""
 
 
 class Route:
@@ -123,9 +128,19 @@ class Route:
         names = f"redirects to node {origin.leader}" if origin.leader else "and knows no leader"
         self.failed(node, now, f"not the leader, {names}")
 
-    def timed_out(self, node: NodeId, now: int) -> None:
-        """`node` did not answer in time."""
-        self._silent[node] = now + _AVOIDED_TIMEOUTS * self._config.request_timeout_ns
+    def choose_nearest(self, now: int) -> None:
+        """In a cluster with regions, turn to the nearest ready node, if any node may answer."""
+
+    def note_latency(self, node: NodeId, latency_ns: int, now: int) -> None:
+        """In a cluster with regions, take the time of an answer."""
+
+    def not_connected(self, node: NodeId, now: int) -> None:
+        """A request could not be sent to `node`."""
+        self.failed(node, now, "not connected")
+
+    def timed_out(self, node: NodeId, now: int, timeout_ns: int) -> None:
+        """`node` did not answer in time. `timeout_ns` is the request timeout on the cluster's hardware."""
+        self._silent[node] = now + _AVOIDED_TIMEOUTS * timeout_ns
         self.failed(node, now, "no answer in time")
 
     def _avoids(self, node: NodeId, now: int) -> bool:
@@ -141,9 +156,14 @@ class Route:
         failures = 0 if self._misses % self._config.attempts_per_backoff else 1
         self._back_off(now, f"node {node}: {reason}", failures)
 
+    def _order(self) -> list[NodeId]:
+        """Return the nodes in the order of a search."""
+        return self._nodes
+
     def _try_next(self, node: NodeId, now: int) -> None:
-        place = self._nodes.index(node) + 1 if node in self._nodes else 0
-        order = self._nodes[place:] + self._nodes[:place]
+        nodes = self._order()
+        place = nodes.index(node) + 1 if node in nodes else 0
+        order = nodes[place:] + nodes[:place]
         self._leader = NO_NODE
         self._guess = next((each for each in order if not self._avoids(each, now)), order[0])
         self.confirmed = False
@@ -156,18 +176,57 @@ class Route:
 
 
 class FollowerRoute(Route):
-    """Finds a node for reads that any node may answer. It stays with the node that answers."""
+    """Finds a node for reads that any node may answer. Without regions, it stays with the node that answers.
 
-    __slots__ = ("_left_in",)
+    With regions, it uses the nearest ready node, and of equally near ones not the leader. A node that lags holds a
+    read until it has applied enough, so a late answer counts like none. Each return to such a node may delay reads
+    by a timeout. Therefore the route stays away twice as long each time.
+    """
 
-    def __init__(self, nodes: list[NodeId], config: ClientConfig, first: int) -> None:
-        super().__init__(nodes, config)
-        self._guess = nodes[first % len(nodes)]
+    __slots__ = ("_known_leader", "_left_in", "_shared", "_strikes", "_unready")
+
+    def __init__(self, shared: Shared[Any]) -> None:
+        super().__init__(shared.nodes, shared.config)
+        self._shared = shared
+        self._guess = shared.nodes[shared.first % len(shared.nodes)]
         self._left_in = NO_TERM
         """In this term, the route has already turned away from the leader."""
+        self._known_leader = NO_NODE
+        self._unready: dict[NodeId, int] = {}
+        """Until when `choose_nearest` skips a node."""
+        self._strikes: dict[NodeId, int] = {}
+        """How often in a row a node was late."""
+
+    def choose_nearest(self, now: int) -> None:
+        """See `Route`. A search first runs to its end, so that it also reaches the distant nodes."""
+        if not self._misses:
+            ready = (node for node in self._order() if self._unready.get(node, 0) <= now)
+            self._guess = next(ready, self._guess)
+
+    def _order(self) -> list[NodeId]:
+        if not (trips := self._shared.round_trips):
+            return self._nodes
+        order: list[NodeId] = []
+        for trip in sorted({trips.get(node, FOREVER) for node in self._nodes}):
+            equal = [node for node in self._nodes if trips.get(node, FOREVER) == trip]
+            first = self._shared.first % len(equal)
+            order += sorted(equal[first:] + equal[:first], key=lambda x: x == self._known_leader)
+        return order
+
+    def note_latency(self, node: NodeId, latency_ns: int, now: int) -> None:
+        """See `Route`."""
+        if latency_ns > (limit_ns := self._shared.answer_ns_max()):
+            self._leave(node, now, limit_ns)
+        elif self._unready.get(node, 0) <= now:
+            self._strikes.pop(node, None)
+
+    def _leave(self, node: NodeId, now: int, timeout_ns: int) -> None:
+        if self._unready.get(node, 0) <= now:
+            strikes = self._strikes[node] = min(self._strikes.get(node, 0) + 1, _STRIKES_MAX)
+            self._unready[node] = now + (timeout_ns << strikes)
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` answered. If it is the leader, try the next node, but only once in each term.
+        """`node` answered. Without regions, turn away from the leader, but only once in each term.
 
         So a leader keeps these reads if no follower answers.
         """
@@ -175,7 +234,9 @@ class FollowerRoute(Route):
         self._failures = self._misses = self.resume_at = 0
         self.confirmed = True
         self.heard_at = now
-        if node == origin.leader == self.target and origin.term > self._left_in:
+        if self._shared.round_trips:
+            self._known_leader = origin.leader
+        elif node == origin.leader == self.target and origin.term > self._left_in:
             self._left_in = origin.term
             self._try_next(node, now)
 
@@ -183,3 +244,21 @@ class FollowerRoute(Route):
         """`node` has lost its leader or knows none."""
         self._silent.pop(node, None)
         self.failed(node, now, "knows no leader")
+
+    def timed_out(self, node: NodeId, now: int, timeout_ns: int) -> None:
+        """See `Route`."""
+        self._leave(node, now, timeout_ns)
+        super().timed_out(node, now, timeout_ns)
+
+    def not_connected(self, node: NodeId, now: int) -> None:
+        """A new client waits briefly for its connection to the nearest node."""
+        if self._shared.round_trips and self.heard_at < 0 and self._failures < _CONNECT_ATTEMPTS:
+            self._back_off(now, f"node {node}: not connected")
+        else:
+            super().not_connected(node, now)
+
+    def failed(self, node: NodeId, now: int, reason: str) -> None:
+        """See `Route`. A refusal costs little, so the route soon returns to such a node."""
+        until = now + self._shared.answer_ns_max()
+        self._unready[node] = max(self._unready.get(node, 0), until)
+        super().failed(node, now, reason)

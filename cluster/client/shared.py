@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from typing import Generic, TypeVar
 
 from cluster.client.request import Flight
@@ -29,6 +29,7 @@ class Shared(Generic[LaneT]):
         "pending",
         "pending_bytes",
         "requests",
+        "round_trips",
     )
 
     def __init__(
@@ -50,6 +51,8 @@ class Shared(Generic[LaneT]):
         self.config = config
         self.allowance_ns: Callable[[int], int] | None = None
         """See `Connections.allowance_ns`."""
+        self.round_trips: Mapping[NodeId, int] = {}
+        """See `Connections.round_trips`."""
         self.requests: dict[int, tuple[LaneT, Flight]] = {}
         """Every unanswered attempt, by request id."""
         self.outgoing: list[Outgoing] = []
@@ -57,6 +60,10 @@ class Shared(Generic[LaneT]):
         self.pending = 0
         self.pending_bytes = 0
         self._next_request_id = 1
+
+    def answer_ns_max(self) -> int:
+        """Return the time in which a ready node answers a small request, at any distance."""
+        return self.config.request_timeout_ns + (self.allowance_ns(0) if self.allowance_ns else 0)
 
     def take_request_id(self) -> int:
         """Return an id that this core has not used before."""

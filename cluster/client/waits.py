@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.client.lane import Lane
-from cluster.client.request import Flight, Pending, ReadFlight
+from cluster.client.request import Attempt, Flight, Pending, ReadFlight
 from cluster.client.types import ModelQuery
 from node.kv.model import waiting_query
 from wal.common.quantities import MS
@@ -59,5 +59,5 @@ class WaitLane(Lane):
         waits = (wait_ns(one.subject) for one in flight.live() if isinstance(one, Pending))
         return max(waits, default=0) + super()._timeout(flight)
 
-    def _learn_service(self, answered: Flight, request_id: int, since: int, now: int) -> None:
+    def _learn_service(self, answered: Flight, request_id: int, attempt: Attempt, now: int) -> None:
         """Learn nothing: the time of an answer says nothing about the node."""

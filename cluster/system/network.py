@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import json
 import os
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
@@ -13,6 +13,7 @@ from cluster.system.exits import UsageError
 
 if TYPE_CHECKING:
     from node.hardware.machines import Hardware
+    from node.raft.types import NodeId
 
 REGION_VARIABLE: Final = "RAFTDECK_REGION"
 _FILE: Final = "hardware.json"
@@ -53,6 +54,13 @@ def read_allowance(run_dir: Path, nodes: int) -> Callable[[int], int] | None:
     from node.hardware.machines import hardware_allowance_ns  # most clients never need it
 
     return partial(hardware_allowance_ns, hardware, nodes)
+
+
+def read_round_trips(run_dir: Path, nodes: Iterable[NodeId], region: str) -> dict[NodeId, int]:
+    """Return the round trip in ns from a client in `region` to each node; nothing without regions."""
+    if not (hardware := read_machines(run_dir)) or not hardware.regions:
+        return {}
+    return {node: 2 * hardware.client_one_way_ns(node, region) for node in nodes}
 
 
 def region_of_client(run_dir: Path, given: str) -> str:
