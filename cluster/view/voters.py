@@ -16,8 +16,12 @@ from collections.abc import Mapping, Sequence
 from node.status.metrics import GroupSnapshot
 
 
-def groups_with(voters: tuple[int, ...], rows: Mapping[int, Sequence[GroupSnapshot]]) -> set[int]:
-    """Return the groups that have exactly these voters for good (see the module text).
+def groups_with(
+    voters: tuple[int, ...],
+    rows: Mapping[int, Sequence[GroupSnapshot]],
+    learners: tuple[int, ...] = (),
+) -> set[int]:
+    """Return the groups that have exactly these voters and permanent learners for good (see the module text).
 
     `rows`: what each node says about its groups.
     """
@@ -27,6 +31,6 @@ def groups_with(voters: tuple[int, ...], rows: Mapping[int, Sequence[GroupSnapsh
         for node in voters
         for row in rows.get(node, ())
         if row.settled
-        and (row.voters, row.outgoing, row.incoming) == (voters, (), ())
+        and (row.voters, row.outgoing, row.incoming, row.learners) == (voters, (), (), learners)
         and 2 * in_term[row.group, row.term] > len(voters)
     }

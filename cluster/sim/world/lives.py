@@ -222,7 +222,8 @@ class LifePlay:
         world, atlas = self._world, self._world.play.atlas
         if atlas.swapped or not world.operator.settled:
             return None
-        return len(world.nodes), world.operator.wish, set(atlas.wiped), deepcopy(atlas.flips)
+        members = world.operator.wish, world.operator.learners
+        return len(world.nodes), members, set(atlas.wiped), deepcopy(atlas.flips)
 
     def _go_back(self, timeline: Timeline, copied_at: int) -> None:
         """End the present timeline, which is judged by itself, and continue that of the copy."""

@@ -11,6 +11,8 @@ Until a change is complete, a group may need a majority of the old voters, of th
 `cluster.view.voters` tells when a change is complete, as for a real cluster. With `Plan.moves_records`, the leaving nodes
 also run until `cluster.view.departures` lets them go, so any number of them may leave. Otherwise a log treats them
 like lost disks.
+
+With `Plan.learners`, each such fault also adds a permanent learner. Later that one is promoted or removed, or it stays.
 """
 
 from __future__ import annotations
@@ -69,6 +71,8 @@ class Operator:
         self._atlas = atlas
         self.wish = tuple(world.nodes)
         """The nodes that shall vote, sorted."""
+        self.learners: tuple[NodeId, ...] = ()
+        """The nodes that shall be permanent learners, sorted."""
         self.settled = True
         """Whether all groups have the wish, and will keep it."""
         self.has_voters = True
@@ -80,13 +84,44 @@ class Operator:
 
     def change(self, fault: ScheduledFault, victims: Sequence[NodeId]) -> bool:
         """Remove `victims` and add `fault.amount` nodes. False if that would leave too few good disks."""
-        nodes = self._world.nodes
-        if self._departures and not all(nodes[node].up or nodes[node].out for node in self.wish):
-            return (
-                False  # the supervisor refuses many such changes (`cluster.supervisor.log_guard`)
-            )
+        if self._endangers_records():
+            return False
         self._linger_ns = fault.duration_ns
-        return self.replace(victims, fault.amount)
+        if not self.replace(victims, fault.amount):
+            return False
+        if self._world.plan.learners:
+            self._draw_learner(Stream(self._world.plan.seed, "learners", fault.number))
+        return True
+
+    def _endangers_records(self) -> bool:
+        """The supervisor refuses many changes while a voter is down (`cluster.supervisor.log_guard`)."""
+        voters = (self._world.nodes[node] for node in self.wish)
+        return self._departures is not None and not all(x.up or x.out for x in voters)
+
+    def _draw_learner(self, stream: Stream) -> None:
+        heap, learner = self._world.heap, self.add_learner()
+        fate = stream.pick((None, self.promote, self.promote, self.remove_learner))
+        if fate is not None and (left_ns := self._world.plan.safety_ns - heap.now) > 0:
+            heap.after(stream.below(left_ns), fate, learner)
+
+    def add_learner(self) -> NodeId:
+        """Start a permanent learner, and return its number."""
+        self.learners = (*self.learners, new := self._world.join())
+        self._begin()
+        return new
+
+    def remove_learner(self, node: NodeId) -> None:
+        """Remove a node, if it is still a learner."""
+        if node in self.learners:
+            self.replace([node], 0)
+
+    def promote(self, node: NodeId) -> None:
+        """Make a node a voter, if it is a learner with an intact disk, and the cluster can take another voter."""
+        is_fit = node in self.learners and not self._atlas.is_hurt(node)
+        if is_fit and len(self.wish) < VOTERS_MAX and not self._endangers_records():
+            self.learners = tuple(x for x in self.learners if x != node)
+            self.wish = tuple(sorted((*self.wish, node)))
+            self._begin()
 
     def replace_lost(self) -> None:
         """In some seeds, replace the nodes that can't start because they have lost their data."""
@@ -108,15 +143,21 @@ class Operator:
         if not 0 < count <= VOTERS_MAX or not self._atlas.is_sound(kept, count):
             return False
         self.wish = (*kept, *(self._world.join() for _ in range(new)))
+        self.learners = tuple(node for node in self.learners if node not in removed)
+        self._begin()
+        return True
+
+    def _begin(self) -> None:
         self._atlas.voters.append(self.wish)
         self.has_voters = False
         self._world.note(f"the members shall be {list(self.wish)}")
+        if self.learners:
+            self._world.note(f"the learners shall be {list(self.learners)}")
         if self._departures:
             self._departures.begin()
         if self.settled:
             self.settled = False
             self._repeat()
-        return True
 
     def _repeat(self) -> None:
         """Tell the wish to all leaders, until every group has it."""
@@ -126,14 +167,16 @@ class Operator:
             for node in self._world.nodes.values()
             if node.up
         }
-        self.has_voters = len(groups_with(self.wish, rows)) == len(self._world.groups)
+        self.has_voters = len(groups_with(self.wish, rows, self.learners)) == len(
+            self._world.groups
+        )
         if self._may_leave(rows, has_voters=self.has_voters):
             self._finish()
             return
         new = [node for node in self.wish if node not in self.last_voters]
         self._replace_all(self._lost(new))  # the change would wait until they have caught up
         for node in self._world.nodes.values():
-            node.change_voters(self.wish)
+            node.change_voters(self.wish, self.learners)
         self._world.heap.after(_REPEAT_NS, self._repeat)
 
     def _may_leave(self, rows: Mapping[int, Sequence[GroupSnapshot]], *, has_voters: bool) -> bool:
@@ -141,7 +184,7 @@ class Operator:
         if (departures := self._departures) is None:
             return has_voters
         nodes = self._world.nodes
-        leaving = tuple(n for n, node in nodes.items() if n not in self.wish and not node.retired)
+        leaving = self._leaving()
         answering = {number for number in rows if not nodes[NodeId(number)].paused}
         logs = {}
         for number in sorted(answering):
@@ -162,6 +205,9 @@ class Operator:
         self.last_voters = self.wish
         self._atlas.voters[:] = [self.wish]
         self._world.note(f"the members are {list(self.wish)}")
-        for node in self._world.nodes.values():
-            if node.node not in self.wish and not node.retired:
-                self._world.heap.after(self._linger_ns, self._world.retire, node.node)
+        for node in self._leaving():
+            self._world.heap.after(self._linger_ns, self._world.retire, node)
+
+    def _leaving(self) -> tuple[NodeId, ...]:
+        staying = (*self.wish, *self.learners)
+        return tuple(n for n, x in self._world.nodes.items() if n not in staying and not x.retired)

@@ -70,6 +70,7 @@ _SOAK_FAULTS = (30, 60)
 _SHORT_HOLD_PERMILLE = 600
 _SOAK_RARE = (2, 3, 4, 5)
 _MODES_PERMILLE = 250
+_LEARNERS_PERMILLE = 400
 _LEASES_PERMILLE = 200
 _NARROW_PERMILLE = 150
 READS = ("linearizable", "lease", "lease", "follower", "stale:0.2")
@@ -147,6 +148,8 @@ class Plan:
     """When the leader of the first group, or of the first partition, is asked for snapshots."""
     moves_records: bool = field(default=False, kw_only=True)
     """Whether leaving nodes run until others have their records (`cluster.sim.world.members`)."""
+    learners: bool = field(default=False, kw_only=True)
+    """Whether each membership change also adds a permanent learner (`cluster.sim.world.members`)."""
     cuts_after_retiring: bool = field(default=False, kw_only=True)
     """Whether all nodes lose power as soon as a node has left while syncs are off."""
     rings: Rings = field(default="neighbours", kw_only=True)
@@ -186,6 +189,8 @@ def draw_plan(seed: int, profile: Profile = DEFAULT_PROFILE) -> Plan:
     plan = replace(plan, lasting=lasting)
     if plan.groups == 1 and not plan.dlog_groups:
         plan = replace(plan, leases=Stream(seed, "leases").chance(_LEASES_PERMILLE))
+    if any(fault.kind is FaultKind.MEMBERS for fault in plan.faults):
+        plan = replace(plan, learners=Stream(seed, "learners").chance(_LEARNERS_PERMILLE))
     hold = Stream(seed, "hold")
     if hold.chance(_SHORT_HOLD_PERMILLE):
         # A node that was down for a while needs a snapshot.

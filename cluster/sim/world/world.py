@@ -277,7 +277,8 @@ class World:
             return False
         if self.exposure.current or (self.log is not None and self.log.missing()):
             return False
-        members = self.members()
+        learners = (self.nodes[node] for node in self.operator.learners)
+        members = [*self.members(), *(node for node in learners if not node.out)]
         if not all(node.up for node in members):
             return False
         for group in self.groups:

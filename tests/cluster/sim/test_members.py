@@ -152,3 +152,15 @@ def test_a_change_goes_on_when_leaders_die() -> None:
     ]
     world, _ = ran(*deaths, members(4, 1100, "minority", 2), members(5, 2300, "leader", 1))
     assert len(world.operator.wish) == 5
+
+
+def test_drawn_learners_stay_or_are_promoted_or_removed() -> None:
+    fates = set()
+    for number in range(1, 20):
+        world, _ = ran(members(number, 500, "one"), plan=replace(QUIET, learners=True))
+        membership = world.nodes[world.leader()].multi.groups[0].core.membership
+        new = QUIET.nodes + 1
+        fates.add((new in membership.voters, new in membership.permanent_learners))
+        if len(fates) == 3:
+            break
+    assert fates == {(True, False), (False, True), (False, False)}
