@@ -65,6 +65,7 @@ from cluster.system.paths import (
     Holder,
     holder_of_data,
     how_to_end,
+    learners_of,
     list_runs,
     nodes_of,
     remove_leftover,
@@ -367,8 +368,9 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         def ready(frame: view.frames.ClusterFrame) -> bool:
             ended = [part for part in frame.nodes if not part.process.state.alive]
-            if ended and not (most and 2 * len(ended) < len(frame.nodes)):
-                raise self._not_ready(ended, len(frame.nodes))
+            voters = {part.node for part in frame.nodes} - learners_of(self.run_dir)
+            if ended and not (most and 2 * sum(x.node in voters for x in ended) < len(voters)):
+                raise self._not_ready(ended, voters)
             if not self.spec.kind.runs_raft or (self.spec.hold and frame.held()):
                 return all(part.fresh for part in frame.nodes if part not in ended)
             groups = range(frame.groups)
@@ -411,7 +413,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         self.wait_for(has_started, timeout_s, f"{name} has not started; see supervisor.log")
 
-    def _not_ready(self, ended: list[view.nodes.NodeFrame], nodes: int) -> CommandError:
+    def _not_ready(self, ended: list[view.nodes.NodeFrame], voters: set[int]) -> CommandError:
         """Give the reason and, if only a minority is damaged, the way to go on without it."""
         if (code := ended[0].process.exit_code) in PROGRAM_ENDS:
             own = [one for one in self.guest_report().mistakes if one.node == ended[0].node]
@@ -419,7 +421,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             is_excused = code == NodeExit.CALL_REFUSED
             return InconclusiveError(text) if is_excused else OperationFailedError(text)
         error = node_error(ended[0], names=self.spec.names)
-        if ended[0].process.exit_code in _DAMAGED and 2 * len(ended) < nodes:
+        is_minority = 2 * sum(part.node in voters for part in ended) < len(voters)
+        if ended[0].process.exit_code in _DAMAGED and is_minority:
             where = shlex.quote(str(self.spec.data_dir))
             hint = f"To start the others: raftdeck up --most --data {where}"
             return CommandError(error.exit_code, f"{error}. {hint}")
@@ -459,13 +462,18 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """End only the fault with this `ActionResult.fault`, and return its proof. Raises `CommandError`."""
         return str(self._control.request("end_fault", {"number": number}, ACT_TIMEOUT_S)["proof"])
 
-    def add_nodes(self, count: int = 1, *, logs: str = "protect") -> tuple[int, ...]:
+    def add_nodes(
+        self, count: int = 1, *, logs: str = "protect", learner: bool = False, region: str = ""
+    ) -> tuple[int, ...]:
         """Add new nodes, and return their numbers when they have the data and vote. Raises `CommandError`.
 
+        A `learner` serves reads, and gets no vote until `node.promote`. `region` is one of the cluster's regions.
         A change that would stop a distributed log is refused, unless `logs` is "stop".
         """
         args = {"count": count, "logs": logs, "step": self._step}
-        done = self._control.request("add", args, ACT_TIMEOUT_S)
+        args |= {"learner": learner, "region": region}
+        # An earlier supervisor would ignore these two and add a voter. It refuses the verb `join`.
+        done = self._control.request("join" if learner or region else "add", args, ACT_TIMEOUT_S)
         return tuple(done["added"])
 
     def tune(
@@ -617,7 +625,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
                 raise UnfitEnvironmentError(
                     f"{published.problem}; choose another --{api}-port, or 0"
                 )
-            if published.ports.keys() == {part.node for part in frame.nodes}:
+            without = learners_of(self.run_dir) if api == "kafka" else set()
+            if published.ports.keys() == {part.node for part in frame.nodes} - without:
                 return True
             self._raise_failure_of(api)
             return False

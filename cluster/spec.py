@@ -51,6 +51,8 @@ HOSTS_FILE: Final = "hosts.json"
 SPEC_FORMAT: Final = 5
 """The version of the whole data directory. Every release checks it before it starts a node, so it must rise with
 any stored format that an earlier release would misread (`tests/releases/test_mark.py`)."""
+LEARNERS_FORMAT: Final = 6
+"""The version of a directory that has ever had a permanent learner, because its logs keep such memberships."""
 SPEC_BYTES_MAX: Final = 64 << 10
 STOP_TIMEOUT_MS_MAX: Final = 60_000
 RECORDING_BYTES_MAX: Final = 16 << 30
@@ -61,13 +63,15 @@ _OF_GUESTS: Final = ("guests", "latency_ms", "latency_dist", "workload", "worklo
 """Stored only for a cluster of guests."""
 _OF_SERVERS: Final = ("server", "start_timeout_ms")
 """Stored only for real servers. Earlier releases refuse these keys, and so leave such a directory alone."""
-_OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters")
+_OF_LEARNERS: Final = ("learners", "has_had_learners")
+"""Stored only in `LEARNERS_FORMAT`."""
+_OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters", *_OF_LEARNERS)
 _FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
 _TYPES: Final = (
     (("name", "cluster_id", "compression", "metrics", "workload", "kind_name"), str, "a text"),
     (("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS), bool, "true or false"),
-    (SERVICES, bool, "true or false"),
-    (("members", "leaving", "last_voters"), (tuple, list), "a list of node numbers"),
+    ((*SERVICES, "has_had_learners"), bool, "true or false"),
+    (("members", "leaving", "last_voters", "learners"), (tuple, list), "a list of node numbers"),
     (("data_dir",), (str, os.PathLike), "a path"),
     (("wal",), SyncPolicy, "a SyncPolicy"),
 )
@@ -121,6 +125,10 @@ class ClusterSpec(NodeSettings):
     last_voters: tuple[int, ...] = ()
     """The voters after the last complete change, with which a new group for logs begins. Empty: the first nodes.
     Only the supervisor writes this."""
+    learners: tuple[int, ...] = ()
+    """The members that get the log and do not vote. Only the supervisor writes this and the next."""
+    has_had_learners: bool = False
+    """Whether the directory needs `LEARNERS_FORMAT`."""
     registry: bool = False
     """Whether the cluster serves Confluent's REST API for its schemas."""
     registry_port: int = SERVICE_PORTS["registry"]
@@ -143,6 +151,7 @@ class ClusterSpec(NodeSettings):
         self._check_types()
         if not self.members:  # as in a restored cluster
             object.__setattr__(self, "last_voters", ())
+        self._check_learners()
         check_name(self.name)
         _require("nodes", self.nodes, 1, self.kind.nodes_max)
         _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
@@ -179,6 +188,16 @@ class ClusterSpec(NodeSettings):
         self._check_kind()
         self._check_services()
 
+    def _check_learners(self) -> None:
+        if not self.learners:
+            return
+        if not all(node in self.members for node in self.learners) or not self.wanted_voters:
+            raise UsageError(
+                "learners: each must be a member, and one member must vote; to add a learner, use"
+                " raftdeck node add --learner (in Python: add_nodes(learner=True))"
+            )
+        object.__setattr__(self, "has_had_learners", True)
+
     def _check_services(self) -> None:
         for name in SERVICES:
             _require(f"{name}_port", getattr(self, f"{name}_port"), 0, 65_535)
@@ -210,6 +229,20 @@ class ClusterSpec(NodeSettings):
     def node_ids(self) -> tuple[int, ...]:
         """Return the numbers of the present nodes."""
         return self.members or tuple(range(1, self.nodes + 1))
+
+    @property
+    def wanted_voters(self) -> tuple[int, ...]:
+        """The nodes that vote when the present membership change is complete."""
+        return tuple(x for x in self.node_ids if x not in self.leaving and x not in self.learners)
+
+    @property
+    def wanted_learners(self) -> tuple[int, ...]:
+        """The learners that are not leaving."""
+        return tuple(node for node in self.learners if node not in self.leaving)
+
+    @property
+    def _format(self) -> int:
+        return LEARNERS_FORMAT if self.has_had_learners else SPEC_FORMAT
 
     @property
     def apis(self) -> list[Api]:
@@ -267,8 +300,11 @@ class ClusterSpec(NodeSettings):
 
     def to_json(self) -> str:
         """Return the content of `CLUSTER.json`. It does not contain its own place."""
-        document = asdict(self) | {"format": SPEC_FORMAT}
+        document = asdict(self) | {"format": self._format}
         unused = (() if self.guests else _OF_GUESTS) + (() if self.server else _OF_SERVERS)
+        if not self.has_had_learners:
+            for name in _OF_LEARNERS:
+                del document[name]
         for name in ("data_dir", "keeps_timers", *_IGNORED, *unused):
             del document[name]
         # Earlier releases refuse this key. They would begin new groups with nodes that have left.
@@ -294,9 +330,9 @@ class ClusterSpec(NodeSettings):
                 raise ValueError(f"more than {SPEC_BYTES_MAX} bytes")
             document = json.loads(text)
             version = document.pop("format")
-            if type(version) is int and version > SPEC_FORMAT:
+            if type(version) is int and version > LEARNERS_FORMAT:
                 raise UnfitEnvironmentError(
-                    f"format {version} is newer than {SPEC_FORMAT}, the newest this version reads;"
+                    f"format {version} is newer than {LEARNERS_FORMAT}, the newest this version reads;"
                     " update raftdeck",
                 )
             return cls(data_dir=data_dir, **_typed(document))
@@ -402,7 +438,7 @@ def _store(spec: ClusterSpec, found: ClusterSpec | None) -> None:
     from node.identity import write_atomically
 
     path = spec.data_dir / SPEC_FILE
-    if found != spec or json.loads(path.read_bytes())["format"] != SPEC_FORMAT:
+    if found != spec or json.loads(path.read_bytes())["format"] != spec._format:
         write_atomically(path, spec.to_json())
     if found is None and spec.on:  # so a missing file always means a lost one
         write_atomically(spec.data_dir / HOSTS_FILE, "{}\n")
@@ -413,7 +449,7 @@ def _typed(document: dict[str, Any]) -> dict[str, Any]:
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise UsageError(f"unknown key {unknown[0]!r}")
     typed = {name: value for name, value in document.items() if name in known}
-    for name in ("members", "leaving", "last_voters"):
+    for name in ("members", "leaving", "last_voters", "learners"):
         if name in typed:
             typed[name] = _node_numbers(name, typed[name])
     if typed.get("members"):  # in an earlier version, the groups for logs have missed that change

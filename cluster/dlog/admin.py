@@ -30,7 +30,7 @@ from cluster.system.arguments import (
     check_type,
 )
 from cluster.system.closing import Closing
-from cluster.system.paths import nodes_of
+from cluster.system.paths import learners_of, nodes_of
 from node.dlog.catalog import CATALOG_KEY, REMOVED_MAX, UNLISTED, Catalog, LogSpec
 from node.dlog.loop import only
 from node.dlog.messages import (
@@ -126,9 +126,10 @@ class Admin(Closing):
         return monotonic_ns() + int(self.timeout * SECOND)
 
     def members(self) -> list[int]:
-        """Return the nodes of the cluster."""
+        """Return the nodes that can store records: all but the permanent learners."""
         run_dir = self.endpoints.run_dir
-        return sorted((run_dir and nodes_of(run_dir)) or self.endpoints.nodes)
+        nodes = run_dir and set(nodes_of(run_dir)) - learners_of(run_dir)
+        return sorted(nodes or self.endpoints.nodes)
 
     # ---- the catalog ----------------------------------------------------------------------
 

@@ -362,6 +362,18 @@ _NODES_AND_DISKS: Final = (
         asks=True,
     ),
     Action(
+        "promote",
+        "Make learners voters, as soon as they have caught up.",
+        "raftdeck node promote n4",
+        "node",
+        None,
+        _RUNNING,
+        effect="the learner gets a vote, and counts for the quorum",
+        counts="learners promoted",
+        options={"logs": None},
+        asks=True,
+    ),
+    Action(
         "lead",
         "Transfer the leadership of all groups to one node.",
         "raftdeck node lead n2",

@@ -29,7 +29,8 @@ def storm(
     draws = Stream(fault.seed, "storm")
     while not fault.is_over:
         frame = yield from fresh_frame()
-        targets = [n for n in frame.healthy() if n in fault.nodes and n != frame.leader()]
+        excluded = (frame.leader(), *frame.learners())
+        targets = [n for n in frame.healthy() if n in fault.nodes and n not in excluded]
         if targets:
             with contextlib.suppress(CommandError):  # another fault may be in the way
                 yield from lead(draws.pick(targets))

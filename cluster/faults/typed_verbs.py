@@ -180,6 +180,15 @@ class NodeVerbs(Verbs):
         ) -> ActionResult:
             """Put a new node, with a new number, in the place of a lost one. It gets the data from the others."""
 
+        def promote(
+            self,
+            selector: Selector,
+            *,
+            logs: Literal["protect", "stop"] = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Make learners voters, as soon as they have caught up."""
+
         def lead(self, selector: Selector, *, seed: int | None = None) -> ActionResult:
             """Transfer the leadership of all groups to one node."""
 

@@ -126,12 +126,14 @@ def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
         return spec
     texts, members = merged(texts_of(NodeSettings()), texts_of(spec)), stored or spec
     check_named_nodes(texts, max(members.last_node, *members.node_ids))
+    learners = {node: members.hardware.region(node) for node in members.learners}
+    voters = [node for node in members.node_ids if node not in learners]
     general = split_clauses(stored.regions).get(ALL) if stored else None
     if split_clauses(texts["regions"]).get(ALL) != general:
-        check_size(texts["regions"], len(members.node_ids))
+        check_size(texts["regions"], len(voters))
     elif texts["regions"] == general:  # the same command again must not move a node that has joined
         texts["regions"] = members.regions
-    changes: dict[str, Any] = {**texts, "regions": seated(texts["regions"], members.node_ids)}
+    changes: dict[str, Any] = {**texts, "regions": seated(texts["regions"], voters, learners)}
     timers = refitted(timers_of(spec), Hardware(), spec.hardware)
     may_follow = spec.kind.runs_raft and not spec.keeps_timers
     if may_follow and timers.election_ms_min > spec.timers_at(slow=False).election_ms_min:
@@ -146,10 +148,17 @@ def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
     return replace(spec, **refitted(timers_of(spec), spec.hardware, Hardware())._asdict())
 
 
-def renumbered(spec: ClusterSpec, nodes: int) -> dict[str, Any]:
-    """Return the texts for a restored cluster. With as many nodes, n1, n2 and so on get the machines of the members."""
-    same = spec.node_ids if nodes == len(spec.node_ids) else ()
-    names = {NUMBERED(old): NUMBERED(new) for new, old in enumerate(sorted(same), 1)}
+def renumbered(spec: ClusterSpec, nodes: int, learners: tuple[int, ...] = ()) -> dict[str, Any]:
+    """Return the texts for a restored cluster. With as many nodes, n1, n2 and so on get the machines of the members.
+
+    `learners` keep their machines, and get the numbers after `nodes`.
+    """
+    voters = [node for node in spec.node_ids if node not in learners]
+    same = voters if nodes == len(voters) else []
+    moved = dict(enumerate(learners, nodes + 1))
+    names = {
+        NUMBERED(old): NUMBERED(new) for new, old in (*enumerate(sorted(same), 1), *moved.items())
+    }
     texts = texts_of(spec)
     for name in ("disk", "nic"):
         kept = (
@@ -161,7 +170,8 @@ def renumbered(spec: ClusterSpec, nodes: int) -> dict[str, Any]:
             {names.get(selector, selector): value for selector, value in kept}
         )
     places = places_of_new(spec.hardware, range(1, nodes + 1), (), sorted(same))
-    return texts | {"regions": pinned(spec.regions, places)}
+    places |= {new: spec.hardware.region(old) for new, old in moved.items()}
+    return texts | {"regions": pinned(spec.regions, places, moved)}
 
 
 def _over(before: str, given: str) -> str:

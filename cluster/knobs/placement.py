@@ -2,15 +2,16 @@
 
 A node finds its region by its number (`Hardware.region`). But a user who writes "us:2,eu:1" means the present
 members in their order, and numbers are never used again. So the stored text names every node for which either rule
-would be wrong. Giving that text again then moves nobody.
+would be wrong. Giving that text again then moves nobody. The counts leave permanent learners out, so these are always named.
 """
 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from itertools import cycle
 
+from cluster.system.exits import UsageError
 from cluster.system.names import NUMBERED
 from node.hardware.machines import ALL, Hardware
 from node.hardware.notation import join_clauses, read_regions, seats_of, split_clauses
@@ -21,27 +22,42 @@ def size_of(regions: str) -> int:
     return sum(count or 0 for count in read_regions(regions)[0].values())
 
 
-def seated(regions: str, members: Sequence[int]) -> str:
-    """Return the text to store for one that a user has given."""
+def seated(regions: str, members: Sequence[int], learners: Mapping[int, str] | None = None) -> str:
+    """Return the text to store for one that a user has given. `learners` keep their regions, if these remain."""
     counts, placed = read_regions(regions)
     in_order = zip(sorted(members), cycle(seats_of(counts)))
-    return pinned(regions, {node: placed.get(node, seat) for node, seat in in_order})
+    places = {node: placed.get(node, seat) for node, seat in in_order}
+    for node, region in (learners or {}).items():
+        places[node] = placed.get(node, region if region in counts else next(iter(counts), ""))
+    return pinned(regions, places, learners or ())
 
 
-def pinned(regions: str, places: Mapping[int, str]) -> str:
+def pinned(regions: str, places: Mapping[int, str], learners: Collection[int] = ()) -> str:
     """Return the text to store for members that are in these regions."""
     if not (seats := seats_of(read_regions(regions)[0])):
         return ""
+    voters = sorted(x for x in places.items() if x[0] not in learners)
     pins = {
         NUMBERED(node): region
-        for position, (node, region) in enumerate(sorted(places.items()))
+        for position, (node, region) in enumerate(voters)
         if {seats[position % len(seats)], seats[(node - 1) % len(seats)]} != {region}
     }
+    pins |= {NUMBERED(node): places[node] for node in learners}
     if not pins and size_of(regions) not in (0, len(places)):
         pins = {
             NUMBERED(max(places)): places[max(places)]
         }  # without a name, the counts must be exact
     return join_clauses({ALL: split_clauses(regions)[ALL], **pins})
+
+
+def check_region(hardware: Hardware, region: str) -> None:
+    """Raise `UsageError` unless a new node can be put in this region. An empty name leaves the choice open."""
+    if region and region not in hardware.regions:
+        known = f"choose from: {', '.join(hardware.regions)}; or " if hardware.regions else ""
+        raise UsageError(
+            f"the cluster has no region {region!r:.40}; {known}first add it without nodes, as in:"
+            " raftdeck tune --regions us:3,asia:0"
+        )
 
 
 def places_of_new(

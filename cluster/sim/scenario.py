@@ -39,7 +39,7 @@ from cluster.knobs.nodes import (
     with_texts,
 )
 from cluster.knobs.pace import PATIENT_S, final_tempo
-from cluster.knobs.placement import pinned, places_of_new, seated
+from cluster.knobs.placement import check_region, pinned, places_of_new, seated
 from cluster.knobs.table import KNOBS, Changes, describe_change
 from cluster.knobs.timers import fitting_timers, timers_of
 from cluster.sim.campaigns.campaign import SeedFailure, outcome_of
@@ -63,7 +63,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED, Knobs
 from cluster.view.messages import MessageRecord
 from cluster.view.selectors import select
-from node.config import Tempo
+from node.config import NODES_MAX, Tempo
 from node.fault_rules import FaultRules, Transit
 from node.hardware.notation import texts_of
 from node.lanes.codec import decode_peer_frame
@@ -268,7 +268,7 @@ class _ScenarioWorld(NotingWorld):
     def retire(self, node: NodeId) -> None:
         super().retire(node)
         for client in self.clients:
-            client.learn(self.operator.wish)
+            client.learn((*self.operator.wish, *self.operator.learners))
 
     def _run_faults(self) -> None:
         heap, system, evidence = self.heap, self.system, self._evidence
@@ -352,7 +352,9 @@ class _SimulatedSystem(SteppedSystem):
         if (texts := texts_of(knobs)) != texts_of(before):
             check_named_nodes(texts, max(self._world.nodes))
             if knobs.regions != before.regions:
-                texts["regions"] = seated(knobs.regions, wish)
+                region_of = self._world.machines.hardware.region
+                learners = {int(node): region_of(node) for node in self._world.operator.learners}
+                texts["regions"] = seated(knobs.regions, wish, learners)
             self._world.use_machines(Machines(self.now_ns(), **texts))
         if (nodes := knobs.nodes) != len(wish):
             self._change(max(0, nodes - len(wish)), leavers(self.frame(), wish, nodes))
@@ -395,7 +397,7 @@ class _SimulatedSystem(SteppedSystem):
         procedures = {
             "net": self._ruled, "clock": self._ruled, "storm": self._storm, "churn": self._churn,
             "restart": self._repeated, "crashloop": self._repeated, "throttle": self._repeated,
-            "remove": self._remove, "replace": self._remove, "lead": self._lead,
+            "remove": self._remove, "replace": self._remove, "lead": self._lead, "promote": self._promote,
         }  # fmt: skip
         procedure = procedures.get(verb.name) or procedures.get(verb.group)
         if verb.simulation.impossible or (procedure is None and not verb.simulation.kinds):
@@ -498,15 +500,43 @@ class _SimulatedSystem(SteppedSystem):
                 return
         raise OperationFailedError(f"n{node} did not take over")
 
+    def add_nodes(
+        self, count: int = 1, *, learner: bool = False, region: str = ""
+    ) -> tuple[int, ...]:
+        check_region(self._world.machines.hardware, region)
+        if len(self._world.present()) + count > NODES_MAX:
+            raise UsageError(f"the cluster would have more than {NODES_MAX} nodes")
+        if not learner:
+            return tuple(self._change(count, (), region))
+        new = [self._world.operator.add_learner() for _ in range(count)]
+        self._set_up(new, (), region)
+        return tuple(new)
+
+    def _promote(self, fault: ActiveFault) -> Iterator[None]:
+        operator = self._world.operator
+        for node in map(NodeId, fault.nodes):
+            if node not in operator.learners:
+                raise OperationFailedError(f"promote: n{node} is not a learner")
+            operator.promote(node)
+        yield from self._until_settled()
+        fault.struck(sum(node in operator.wish for node in fault.nodes))
+
     def _remove(self, fault: ActiveFault) -> Iterator[None]:
-        self._change(len(fault.nodes) if fault.verb.name == "replace" else 0, fault.nodes)
+        operator, replaces = self._world.operator, fault.verb.name == "replace"
+        voters = [node for node in fault.nodes if node not in operator.learners]
+        for node in [x for x in operator.learners if x in fault.nodes]:
+            if replaces:
+                self._set_up([operator.add_learner()], [node])
+            operator.remove_learner(node)
+        if voters:
+            self._change(len(voters) if replaces else 0, voters)
         yield from self._until_settled()
         fault.struck(len(fault.nodes))
 
     def _churn(self, fault: ActiveFault) -> Iterator[None]:
         return churn(fault, lambda: self._world.operator.wish, self._change, self._until_settled)
 
-    def _change(self, count: int, leaving: Sequence[int]) -> list[int]:
+    def _change(self, count: int, leaving: Sequence[int], region: str = "") -> list[int]:
         """Begin to change the members, and return the new nodes."""
         operator = self._world.operator
         before = operator.wish
@@ -514,14 +544,25 @@ class _SimulatedSystem(SteppedSystem):
             raise OperationFailedError(
                 "the change would leave too many nodes or too few good disks"
             )
-        self._share_policy()
         new: list[int] = [node for node in operator.wish if node not in before]
-        if (machines := self._world.machines).regions:
-            hardware, staying = machines.hardware, [x for x in before if x not in leaving]
-            places = {int(node): hardware.region(node) for node in before}
-            places |= places_of_new(hardware, new, staying, leaving)
-            self._world.use_machines(replace(machines, regions=pinned(machines.regions, places)))
+        self._set_up(new, leaving, region)
         return new
+
+    def _set_up(self, new: Sequence[int], leaving: Sequence[int], region: str = "") -> None:
+        """Give new nodes the policy in force, and their regions."""
+        operator = self._world.operator
+        self._share_policy()
+        if (machines := self._world.machines).regions:
+            hardware, staying = machines.hardware, [x for x in operator.wish if x not in new]
+            places = {
+                int(node): hardware.region(node)
+                for node in (*staying, *leaving, *operator.learners)
+            }
+            places |= places_of_new(hardware, new, staying, leaving)
+            if region:
+                places |= dict.fromkeys(new, region)
+            regions = pinned(machines.regions, places, operator.learners)
+            self._world.use_machines(replace(machines, regions=regions))
 
     def _until_settled(self, _: str = "") -> Iterator[None]:
         while not self._world.operator.settled:

@@ -25,6 +25,8 @@ from __future__ import annotations
 
 import gc
 
+from cluster.knobs.joining import Joining
+
 if __name__ == "__main__":
     gc.disable()  # until the code is loaded, a collection finds next to nothing
 
@@ -327,7 +329,7 @@ class Supervisor:
         self._faults.step()
         self._tuning.step()
         self._step()
-        self._ports.step(ready)
+        self._ports.step(ready, self._members.spec.learners)
         self._publisher.publish_events()
         return self._step_leaving()
 
@@ -447,7 +449,7 @@ class Supervisor:
         if request.has_expired:
             raise UnfitEnvironmentError(TOO_LATE)
         self._changes += bool(
-            request.verb in ("act", "add", "end_fault")
+            request.verb in ("act", "add", "join", "end_fault")
             or args.get("options")
             or args.get("do") == "start"
         )
@@ -495,12 +497,10 @@ class Supervisor:
                 return self._messages.serve(args)
             case "tune":
                 return self._tuning.tune(args)
-            case "add" if why := self._spec.kind.lacks_verb("add"):
+            case "add" | "join" if why := self._spec.kind.lacks_verb("add"):
                 raise UnsupportedFaultError(f"node add: {why}")
-            case "add":
-                count = integer(args, "count", None)
-                logs = text({"logs": "protect", **args}, "logs")
-                return self._members.add(1 if count is None else count, logs=logs, step=step(args))
+            case "add" | "join":
+                return self._add({"logs": "protect", "learner": False, "region": "", **args})
             case "end_fault":
                 return self._end_fault(integer(args, "number", None))
             case "frame":
@@ -512,6 +512,17 @@ class Supervisor:
                 return self._act(wanted)
             case other:
                 raise UsageError(f"unknown control verb {other!r}")
+
+    def _add(self, args: Mapping[str, Any]) -> Operation:
+        count, unix_ms = integer(args, "count", None), time.time_ns() // 1_000_000
+        if type(args["learner"]) is not bool:
+            raise UsageError("learner: expected true or false")
+        joining = Joining(1 if count is None else count, args["learner"], text(args, "region"))
+        outcome = yield from self._members.add(joining, logs=text(args, "logs"), step=step(args))
+        if joining.learner or joining.region:  # the knob `nodes` records the other cases
+            nodes = self._spec.names.join(outcome["added"])
+            self._publisher.note(RecordedCommand(unix_ms, joining.line, nodes))
+        return outcome
 
     def _act(self, request: ActionRequest) -> Operation:
         unix_ms = time.time_ns() // 1_000_000

@@ -1,4 +1,4 @@
-"""Adds, removes and replaces the nodes of a running cluster.
+"""Adds, promotes, removes and replaces the nodes of a running cluster.
 
 Theory of operation. `CLUSTER.json` says which nodes there are and which of them shall leave. `step`
 compares this wish with what the groups report, and repeats it to the nodes until every group has the
@@ -19,6 +19,9 @@ already has the group's log and refuses an empty one. The supervisor knows of a 
 * or because the catalog named it before the change (`_has_applied`),
 * or because a node stores it (`_sees_all_groups`). Earlier releases began all groups at the first change.
 
+Permanent learners are a part of the same wish. A group for logs begins without them, and gets them as a change. A
+promotion only moves a node to the wanted voters, so Raft waits for it as for any new node.
+
 A number is never used again. So a replaced node can never vote as the one that took its place, whatever
 its old directory still says.
 """
@@ -33,11 +36,18 @@ from typing import Any, Final
 
 from cluster.faults.options import OPTIONS, Options
 from cluster.knobs.hardware import unfitted_spec
-from cluster.knobs.placement import pinned, places_of_new, seated
+from cluster.knobs.joining import Joining
+from cluster.knobs.placement import check_region, pinned, places_of_new, seated
 from cluster.spec import ClusterSpec
 from cluster.supervisor.log_guard import check_logs
-from cluster.supervisor.operations import Operation, Operations
-from cluster.system.exits import CommandError, UnavailableError, UnfitEnvironmentError, UsageError
+from cluster.supervisor.operations import Operation, Operations, sleep
+from cluster.system.exits import (
+    CommandError,
+    OperationFailedError,
+    UnavailableError,
+    UnfitEnvironmentError,
+    UsageError,
+)
 from cluster.system.paths import SPEC_FILE
 from cluster.view.departures import Departures
 from cluster.view.dlog import troubles
@@ -82,23 +92,33 @@ class Members:
         """The step that has asked a node to leave; empty for a person."""
         self._hindrances: dict[int, str] = {}
         """Why a node could not leave, or (0) the change could not end, as last reported."""
-        operations.further |= {"remove": self.leave, "replace": self.replace}
+        operations.further |= {
+            "remove": self.leave,
+            "replace": self.replace,
+            "promote": self.promote,
+        }
         operations.checks |= {
             "remove": lambda nodes, options: self.check(0, nodes, options),
-            "replace": lambda nodes, options: self.check(len(nodes), nodes, options),
+            "replace": lambda nodes, options: self.check(
+                len(self._voters_of(nodes)), nodes, options
+            ),
+            "promote": self._check_promotion,
         }
 
     # --- commands ---------------------------------------------------------------------
 
-    def add(self, count: int, *, logs: str = "protect", step: str = "") -> Operation:
-        """Add new nodes, and wait until they vote."""
-        if count < 1:
+    def add(self, joining: Joining, *, logs: str = "protect", step: str = "") -> Operation:
+        """Add new nodes, and wait until they vote, or as learners until they have the data."""
+        if (count := joining.nodes) < 1:
             raise UsageError(f"count must be at least 1, not {count}")
         options = {"logs": OPTIONS["logs"].read(logs)}
         yield from self._operations.replayed()
-        self.check(count, (), options)
-        new = self.change(count, (), step)
+        check_region(self.spec.hardware, joining.region)
+        if not joining.learner:
+            self.check(count, (), options)
+        new = self._change(joining, (), step)
         yield from self.until_settled(f"{_names(new)} started")
+        yield from self._until_caught_up(new)
         return {"added": list(new), "removed": []}
 
     def leave(self, node: int) -> Operation:
@@ -110,9 +130,50 @@ class Members:
 
     def replace(self, node: int) -> Operation:
         """Put a new node in the place of one, in a single change, and wait for it."""
-        (new,) = self.change(1, (node,))
+        (new,) = self._change(Joining(learner=node in self.spec.learners), (node,))
         yield from self.until_settled(f"n{new} takes the place of n{node}")
+        yield from self._until_caught_up((new,))
         return f"n{new} took the place of n{node}, whose data stays in {self._place(node)}{self._warning()}"
+
+    def promote(self, node: int) -> Operation:
+        """Make a learner a voter, and wait until it votes."""
+        self._write(replace(self.spec, learners=tuple(x for x in self.spec.learners if x != node)))
+        self._settled = False
+        self._departures.begin()
+        yield from self.until_settled(f"n{node} is being promoted")
+        return f"n{node} votes now{self._warning()}"
+
+    def _check_promotion(self, nodes: tuple[int, ...], options: Options) -> None:
+        learners = self.spec.wanted_learners
+        if others := [node for node in nodes if node not in learners]:
+            advice = f"the learners are: {_names(learners)}"
+            advice = advice if learners else "add one with: raftdeck node add --learner"
+            raise OperationFailedError(f"promote: n{others[0]} is not a learner; {advice}")
+        frame = self._operations.observer.newest_frame(os.getpid())
+        if lost := lost_quorum(frame):
+            raise UnavailableError(f"no learner can be promoted, because {lost}")
+        if options.get("logs") != "stop":
+            check_logs(frame, set(self.wanted), set(), len(nodes))
+
+    def _until_caught_up(self, new: tuple[int, ...]) -> Operation:
+        """Wait until the learners among new nodes have applied what is committed now. Raft does not wait for them."""
+        observer, deadline = self._operations.observer, time.monotonic() + WAIT_S
+        rows = (row for node in self.wanted for row in observer.groups_of(node))
+        commits = dict(sorted((row.group, row.commit) for row in rows))  # the highest of each group
+        for node in new:
+            while node in self.spec.wanted_learners:
+                applied = {row.group: row.applied for row in observer.groups_of(node)}
+                if all(applied.get(group, 0) >= index for group, index in commits.items()):
+                    break
+                if time.monotonic() > deadline or not self._operations.processes[node].state.alive:
+                    raise UnavailableError(
+                        f"n{node} is a learner now, but has not caught up; see raftdeck status"
+                    )
+                observer.poll()
+                yield from sleep(LOOK_S)
+
+    def _voters_of(self, nodes: tuple[int, ...]) -> tuple[int, ...]:
+        return tuple(node for node in nodes if node not in self.spec.learners)
 
     def _place(self, node: int) -> str:
         """Name the directory of a node that has left."""
@@ -130,6 +191,12 @@ class Members:
 
         `step` is the cause of the change's events. By default it is the one that acts on the leaving nodes.
         """
+        return self._change(Joining(count), leaving, step)
+
+    def _change(
+        self, joining: Joining, leaving: tuple[int, ...], step: str = ""
+    ) -> tuple[int, ...]:
+        count = joining.nodes
         self._check(count, leaving)
         events = self._operations.events
         step = step or max(map(events.step_of, leaving), default="")
@@ -137,16 +204,17 @@ class Members:
         spec = self.spec
         last = max(spec.last_node, *spec.node_ids)
         new = tuple(range(last + 1, last + 1 + count))
+        staying = [node for node in self.wanted if node not in leaving]
+        places = places_of_new(spec.hardware, new, staying, leaving)
         self._write(
             replace(
                 spec,
                 members=(*spec.node_ids, *new),
                 leaving=tuple(sorted({*spec.leaving, *leaving})),
                 last_node=last + count,
+                learners=(*spec.learners, *new) if joining.learner else spec.learners,
             ),
-            places_of_new(
-                spec.hardware, new, [x for x in self.wanted if x not in leaving], leaving
-            ),
+            dict.fromkeys(new, joining.region) if joining.region else places,
         )
         with events.credited(new, step):
             for node in new:
@@ -159,9 +227,11 @@ class Members:
     def check(self, count: int, leaving: tuple[int, ...], options: Options) -> None:
         """Check a whole change of `node add`, `remove`, `replace` or `churn`, before anything is changed."""
         self._check(count, leaving)
+        if leaving and not count and not self._voters_of(leaving):
+            return  # a learner stores no records
         if options.get("logs") != "stop":
             frame = self._operations.observer.newest_frame(os.getpid())
-            check_logs(frame, set(self.wanted), set(leaving), count)
+            check_logs(frame, set(self.wanted), set(self._voters_of(leaving)), count)
         else:
             self._departures.forget(leaving)
 
@@ -169,18 +239,18 @@ class Members:
         """Refuse a change that would leave no cluster, or too large a one."""
         left = set(self.wanted) - set(leaving)
         if not left and not count:
+            if self.spec.wanted_learners:
+                raise UsageError("the last voter cannot be removed; see: raftdeck node promote")
             raise UsageError("the last node cannot be removed; see: raftdeck down")
-        if len(left) + count > NODES_MAX:
-            raise UsageError(
-                f"the cluster would have {len(left) + count} nodes; the limit is {NODES_MAX}"
-            )
+        if (size := len(left.union(self.spec.wanted_learners) - set(leaving)) + count) > NODES_MAX:
+            raise UsageError(f"the cluster would have {size} nodes; the limit is {NODES_MAX}")
         frame = self._operations.observer.newest_frame(os.getpid())
         if count and (lost := lost_quorum(frame)):
             raise UnavailableError(
                 f"no node can join, because {lost}; if their data is lost: raftdeck recover --help",
             )
         if leaving:
-            _check_quorum(frame, sorted(left), count, leaving)
+            _check_quorum(frame, sorted(left), count if self._voters_of(leaving) else 0, leaving)
 
     def until_settled(self, what: str) -> Operation:
         """Wait until all groups have the wanted voters. `what` begins the error if that takes too long."""
@@ -199,7 +269,7 @@ class Members:
     @property
     def wanted(self) -> tuple[int, ...]:
         """The nodes that shall vote."""
-        return tuple(node for node in self.spec.node_ids if node not in self.spec.leaving)
+        return self.spec.wanted_voters
 
     @property
     def _last_voters(self) -> tuple[int, ...]:
@@ -216,6 +286,9 @@ class Members:
         self._look_at = time.monotonic() + LOOK_S
         rows = {node: observer.groups_of(node) for node in self.spec.node_ids}
         self._begin_groups(rows)
+        learners = self.spec.wanted_learners
+        if learners and any(x.settled and not x.learners for own in rows.values() for x in own):
+            self._settled = False  # a group for logs has begun
         if self._settled:
             return
         seen = (x.group for own in rows.values() for x in own)
@@ -223,7 +296,7 @@ class Members:
         answering = {node for node, own in rows.items() if own}
         self._note_leaving()
         if (
-            groups_with(self.wanted, rows) == groups
+            groups_with(self.wanted, rows, learners) == groups
             and self._has_applied(rows)
             and self._sees_all_groups(groups, answering)
             and self._keep_last_voters()
@@ -232,6 +305,8 @@ class Members:
             self._finish()
         else:
             wish = {"voters": list(self.wanted), "leaving": list(self.spec.leaving)}
+            if learners:
+                wish["learners"] = list(learners)
             for node in sorted(answering):
                 observer.tell(node, "members", wish)
         observer.poll()
@@ -316,7 +391,8 @@ class Members:
             yield from self._operations.stop(node)
         members = tuple(each for each in self.spec.node_ids if each != node)
         leaving = tuple(each for each in self.spec.leaving if each != node)
-        self._write(replace(self.spec, members=members, leaving=leaving))
+        learners = tuple(each for each in self.spec.learners if each != node)
+        self._write(replace(self.spec, members=members, leaving=leaving, learners=learners))
         self._remove(node)
         self._departures.forget([node])
         self._removed_by.pop(node, None)
@@ -330,13 +406,16 @@ class Members:
     def store_hardware(self, texts: Mapping[str, Any]) -> None:
         """Make these machines the cluster's, also after a new start. Raises `CommandError`."""
         if texts["regions"] != self.spec.regions:
-            texts = {**texts, "regions": seated(texts["regions"], self.wanted)}
+            learners = {node: self.spec.hardware.region(node) for node in self.spec.learners}
+            texts = {**texts, "regions": seated(texts["regions"], self.wanted, learners)}
         if texts != texts_of(self.spec):
             self._write(replace(unfitted_spec(self.spec), **texts))
 
     def _write(self, spec: ClusterSpec, new_places: Mapping[int, str] | None = None) -> None:
         places = {node: spec.hardware.region(node) for node in spec.node_ids}
-        spec = replace(spec, regions=pinned(spec.regions, {**places, **(new_places or {})}))
+        spec = replace(
+            spec, regions=pinned(spec.regions, {**places, **(new_places or {})}, spec.learners)
+        )
         try:
             write_atomically(spec.data_dir / SPEC_FILE, spec.to_json())
             self._operations.supervision.follow_network(spec)

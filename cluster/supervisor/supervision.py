@@ -15,6 +15,7 @@ from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
 from cluster.system.exits import CommandError, UsageError, exit_of_node
 from cluster.system.network import write_network
+from cluster.system.paths import mark_learners
 from cluster.view import raft_messages
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame
@@ -48,7 +49,8 @@ class Supervision:
         """Prepare for the first start of a node. Raises `CommandError`."""
 
     def follow_network(self, spec: ClusterSpec) -> None:
-        """Publish the hardware, before the nodes start and after each change. Raises OSError."""
+        """Publish the hardware and the learners, before the nodes start and after each change. Raises OSError."""
+        mark_learners(self._run_dir, spec.learners)
         has_network = spec.hardware.has_network
         write_network(self._run_dir, texts_of(spec) if spec.hardware else None)
         if has_network and not self._has_network and (text := self.unmetered_traffic()):

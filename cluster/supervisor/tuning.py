@@ -577,7 +577,8 @@ class Tuning:
             yield from self._members.until_settled("the membership is changing")
             leader = operations.observer.newest_frame(os.getpid()).leader()
             yield from until_healthy(operations)
-            for node in sorted(self._members.wanted, key=lambda node: node == leader):
+            nodes = (*self._members.spec.wanted_learners, *self._members.wanted)
+            for node in sorted(nodes, key=lambda node: node == leader):
                 lives[node] = 0  # it needs the undo even if it only stops
                 yield from restart(operations, node, by)
                 yield from until_healthy(operations)

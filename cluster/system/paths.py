@@ -324,7 +324,7 @@ def how_to_end(holder: Holder | None) -> str:
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
-    r"|n[0-9]+\.(acks|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|paused|awaits-client|slow"
+    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|paused|awaits-client|slow"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
     r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )
@@ -340,6 +340,23 @@ def nodes_of(run_dir: Path) -> list[int]:
     except OSError:
         return []
     return sorted(int(found[1]) for name in names if (found := re.fullmatch(r"n(\d+)\.json", name)))
+
+
+def learners_of(run_dir: Path) -> set[int]:
+    """Return the permanent learners among `nodes_of`. Each has an empty file, which `mark_learners` makes."""
+    try:
+        names = os.listdir(run_dir)
+    except OSError:
+        return set()
+    return {int(found[1]) for name in names if (found := re.fullmatch(r"n(\d+)\.learner", name))}
+
+
+def mark_learners(run_dir: Path, learners: tuple[int, ...]) -> None:
+    """Publish the permanent learners. Raises OSError."""
+    for node in learners_of(run_dir).difference(learners):
+        (run_dir / f"n{node}.learner").unlink()
+    for node in learners:
+        (run_dir / f"n{node}.learner").touch()
 
 
 def remove_run_files(run_dir: Path, *, keep: frozenset[str] = frozenset()) -> list[str]:

@@ -310,6 +310,7 @@ class ClusterFrame:
         if self.brokers is None:
             return ()
         serving = set(self.brokers.registered) - set(self.brokers.silent)
+        serving.update(self.learners())  # they need no session
         return tuple(x.node for x in self.nodes if x.process.state.alive and x.node not in serving)
 
     def connected(self, group: int = 0, without: int | None = None) -> tuple[int, ...]:
@@ -374,6 +375,11 @@ class ClusterFrame:
         state = None if self.parts else self._newest(group)
         return tuple(part.node for part in self.serving().nodes) if state is None else state.voters
 
+    def learners(self, group: int = 0) -> tuple[int, ...]:
+        """Return the permanent learners of a group. They can be `healthy`, but count for no quorum."""
+        state = self._newest(group)
+        return () if state is None else state.learners
+
     def deciding(self, group: int = 0, among: Iterable[int] | None = None) -> tuple[int, ...]:
         """Return the voters that `present` and `quorum` count.
 
@@ -406,7 +412,7 @@ class ClusterFrame:
         return self._needed(len(self.deciding(group)))
 
     def healthy(self, group: int = 0) -> tuple[int, ...]:
-        """Return the nodes that could save the quorum: they follow the leader (or lead), and can store entries."""
+        """Return the voters and permanent learners that follow the leader (or lead), and can store entries."""
         if self.parts[1:]:
             return tuple(node for own in self.by_part() for node in own.healthy(group))
         if any(part.server and not part.server.has_roles for part in self.nodes):
@@ -554,7 +560,7 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
         return None
     if part.server and part.server.is_failing:
         return Obstacle.NOT_READY
-    if node not in frame.voters(group):
+    if node not in frame.voters(group) and node not in frame.learners(group):
         return Obstacle.NO_VOTE
     if part.snapshot.wal.disk_full:
         return Obstacle.DISK_FULL

@@ -48,8 +48,8 @@ def _in_state(*states: ProcessState) -> Callable[[view.frames.ClusterFrame], lis
 
 
 def _followers(frame: view.frames.ClusterFrame) -> list[int]:
-    leaders = _leaders(frame.serving())
-    return [node for node in _UP(frame.serving()) if node not in leaders]
+    others = {*_leaders(frame.serving()), *frame.learners()}
+    return [node for node in _UP(frame.serving()) if node not in others]
 
 
 def _leaders(frame: view.frames.ClusterFrame) -> list[int]:
@@ -57,13 +57,14 @@ def _leaders(frame: view.frames.ClusterFrame) -> list[int]:
 
 
 def _majority(frame: view.frames.ClusterFrame) -> list[int]:
-    nodes = _all(frame.serving())
+    learners = frame.learners()
+    nodes = [node for node in _all(frame.serving()) if node not in learners]
     return nodes[: len(nodes) // 2 + 1]
 
 
 def _minority(frame: view.frames.ClusterFrame) -> list[int]:
-    nodes = _all(frame.serving())
-    return nodes[len(nodes) // 2 + 1 :]
+    majority = _majority(frame)
+    return [node for node in _all(frame.serving()) if node not in majority]
 
 
 _UP = _in_state(ProcessState.RUNNING)
@@ -92,7 +93,7 @@ SELECTORS: Final[Mapping[str, str]] = {
     "leader:orders/2": "the leader of this partition of a topic or log; without /2: of its only one",
     "coordinator:billing": "the coordinator of this Kafka consumer group or transactional id",
     "leaders": "all leaders of a sharded server (`leader` is one of them), or of all parts",
-    "followers": "the running nodes that do not lead group 0",
+    "followers": "the running nodes that do not lead group 0, without learners",
     "follower": "one of them, chosen with --seed",
     "majority": "the smallest majority: the nodes with the lowest numbers",
     "minority": "all nodes that are not in `majority`",

@@ -121,6 +121,8 @@ PROCESSES: Final[Mapping[ProcessState, Standing]] = {
 STARTING: Final = Standing("↻", "STARTING", "starting")
 RUNNING: Final = Standing("○", "running", "follower")
 """A user's program that has not told its role."""
+LEARNER: Final = Standing("○", "LEARNER", "follower")
+"""A permanent learner that is healthy."""
 NOT_READY: Final = Standing("?", "NOT READY", "warn")
 """A real server that was ready, and fails its checks now."""
 _SIGNALS: Final = {int(number): number.name for number in Signals}
@@ -266,6 +268,7 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
         )
         for part in frame.nodes
     }
+    found |= {x: LEARNER for x in frame.learners(group) if found.get(x) == ROLES["follower"]}
     for node in frame.late(group):
         word = f"LATE {_age(frame.node(node).snapshot_age_ms or 0)}"
         found[node] = (

@@ -33,6 +33,10 @@ def _refusal(action: Action, part: NodeFrame | None, frame: ClusterFrame | None)
         return ""
     if part.process.state not in states_for(action, frame.kind):
         return f"{frame.names(part.node)} is {part.process.state.value}"
+    if action.name == "promote" and part.node not in frame.learners():
+        return f"{frame.names(part.node)} is not a learner"
+    if action.name == "lead" and part.node in frame.learners():
+        return f"{frame.names(part.node)} is a learner"
     if action.group != "disk" or action.word == "heal" or part.disk is not None:
         return ""
     is_watched = frame.knobs is not None and frame.knobs.power_loss

@@ -9,7 +9,9 @@ from typing import Final
 
 from cluster.faults.actions import Action
 from cluster.faults.guests import effect_of
+from cluster.knobs.joining import parse_add
 from cluster.system.declared import DECLARED
+from cluster.system.exits import UsageError
 from dashboard.presenter.chrome.fault_menu import ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import (
@@ -187,19 +189,23 @@ class Faults:
         else:
             self.act(last.opposite, self._deck.names.join(last.nodes), "you (u)", undoing=True)
 
-    def add_nodes(self, count: str = "1") -> None:
-        """Add as many nodes as the user has typed."""
+    def add_nodes(self, typed: str = "1") -> None:
+        """Add the nodes that the user has typed, such as "2" or "--learner --region asia"."""
         deck = self._deck
-        if not count.isdecimal() or len(count) > 2 or not int(count):
-            deck.say(f"node add: {count!r} is not a number of nodes, as in: node add 2")
-        elif self.undo_list is not None:
+        try:
+            joining = parse_add(f"node add {typed}")
+        except UsageError as error:
+            deck.say(str(error))
+            return
+        if self.undo_list is not None:
             if deck.tour is not None:
                 deck.tour.take_over()
-            self.undo_list.add_nodes(int(count))
-            deck.say("node add: a new node gets the data first, and then votes …")
+            self.undo_list.add_nodes(joining)
+            job = "serves reads" if joining.learner else "votes"
+            deck.say(f"node add: a new node gets the data first, and then {job} …")
 
 
-ADD: Final = Key("", "node add", "add a node to the cluster (:node add 2 adds two)", lambda deck: deck.part(Faults).add_nodes(), when="act")  # fmt: skip
+ADD: Final = Key("", "node add", "add a node (:node add 2, :node add --learner)", lambda deck: deck.part(Faults).add_nodes(), when="act")  # fmt: skip
 KEYS: Final = (
     Key("x", "fault menu", "cause a fault: x, then a verb", lambda deck: deck.part(Faults).open_menu(), "fault", "act"),
     Key("u", "undo", "undo the newest fault that stands", lambda deck: deck.part(Faults).undo(), "undo", "act"),

@@ -144,7 +144,7 @@ def _with_value(deck: Controller, typed: str) -> list[Entry]:
     first, rest = first.lower(), rest.strip()
     if found := re.fullmatch(r"(?:node +)?add +(.+)", typed.strip().lower()):
         add = replace(ADD, run=lambda _: deck.faults.add_nodes(found[1]))
-        return [Entry(f"node add {found[1]}", "add this many nodes", partial(deck.run, add))]
+        return [Entry(f"node add {found[1]}", "add these nodes", partial(deck.run, add))]
     if key := lab.typed_key(typed):
         return [Entry(typed.strip(), key.help, partial(deck.run, key), acts=True)]
     if first == "group" and rest.isdecimal() and len(rest) < 10:

@@ -62,8 +62,8 @@ class FakeRunner:
         self.held.append(Future())
         return self.held[-1]
 
-    def add_nodes(self, count):
-        return self._note("add", count)
+    def add_nodes(self, joining):
+        return self._note("add", *joining)
 
     def _note(self, *what):
         self.did.append(what)

@@ -21,11 +21,10 @@ from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.exposure import ENDING, Exposure, has_sides, label_of, nemesis_of
 from cluster.chaos.evidence.own_files import unreached
 from cluster.chaos.evidence.record import SIMULATED, Evidence, Scope
-from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.commands import is_fault, parse_command
 from cluster.chaos.scenario.kinds import OF_LINKS
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.actions import Action
-from cluster.knobs.steps import is_tune
 from cluster.view.faults import FaultTruth, without_duration
 from node.system.features import lacking
 
@@ -219,7 +218,7 @@ def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
 
 def unseen_mix(evidence: Evidence, exposure: Exposure) -> list[str]:
     """Return one command for each verb of a small mix that has tested nothing, and that can be played here."""
-    commands = {x: parse_command(x) for x in evidence.scenario.mix if not is_tune(x)}
+    commands = {x: parse_command(x) for x in evidence.scenario.mix if is_fault(x)}
     verbs = {
         f"{x.verb.command} {x.options.get('name', '')}".strip(): line
         for line, x in commands.items()

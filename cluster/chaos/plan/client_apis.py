@@ -2,11 +2,10 @@
 
 from __future__ import annotations
 
-from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.commands import is_fault, parse_command
 from cluster.chaos.scenario.nemesis import sample_command
 from cluster.chaos.scenario.script import Scenario
 from cluster.faults.apis import apis_for
-from cluster.knobs.steps import is_tune
 from cluster.system.endpoints import APIS
 from cluster.system.exits import UsageError
 
@@ -19,7 +18,7 @@ def check_apis(scenario: Scenario) -> None:
     if shape.failover_ms and not shape.realistic:
         raise UsageError(f"{scenario.name}: cluster.failover_ms needs cluster.realistic = true")
     lines = [(f"step {n}", step.do) for n, step in enumerate(scenario.step, 1) if step.fault]
-    lines += [("mix", line) for line in scenario.mix if not is_tune(line)]
+    lines += [("mix", line) for line in scenario.mix if is_fault(line)]
     lines += [(f"nemesis {x}", sample_command(x, scenario.kind)) for x in scenario.nemesis.faults]
     for place, line in lines:
         verb, _, options = parse_command(line)

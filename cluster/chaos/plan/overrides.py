@@ -38,7 +38,7 @@ def resized(scenario: Scenario, given: Overrides, cluster: LocalCluster | None =
     own = "so it needs a cluster of its own"
     if any(parse_command(step.do).verb.name == "remove" for step in scenario.step if step.fault):
         raise UsageError(f"{scenario.name} removes nodes permanently, {own}")
-    if any("nodes" in tune.changes for tune in scenario.tunes):
+    if scenario.adds_nodes or any("nodes" in tune.changes for tune in scenario.tunes):
         raise UsageError(f"{scenario.name} changes the number of nodes, {own}")
     sizes = {"nodes": len(cluster.frame().nodes), "groups": cluster.spec.groups}
     changes = [
@@ -61,7 +61,9 @@ def _machines_of(spec: ClusterSpec) -> dict[str, str]:
 
 def missing_regions(scenario: Scenario) -> list[str]:
     """Return the regions that steps select, but in which the cluster has no node."""
-    if any(x.changes.keys() & {"hardware", "regions", "nodes"} for x in scenario.tunes):
+    if scenario.adds_nodes or any(
+        x.changes.keys() & {"hardware", "regions", "nodes"} for x in scenario.tunes
+    ):
         return []
     lines = " ".join([*scenario.faults, scenario.nemesis.on, scenario.nemesis.peer])
     present = hardware_of(scenario.cluster).by_region(range(1, scenario.cluster.nodes + 1))

@@ -27,12 +27,11 @@ from cluster.chaos.plan.plan import Plan, for_outside_clients
 from cluster.chaos.plan.programs import program_for, server_of
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.checks import check, check_watched, warnings
-from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.commands import is_fault, parse_command
 from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.chaos.scenario.traffic import unused_keys
 from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.knobs.steps import is_tune
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError, UnsupportedFaultError, UsageError
@@ -222,7 +221,7 @@ def _is_remote(request: TestRequest) -> bool:
 
 
 def _needs_files(line: str) -> bool:
-    return bool(line) and not is_tune(line) and parse_command(line).verb.group == "file"
+    return bool(line) and is_fault(line) and parse_command(line).verb.group == "file"
 
 
 def for_nodes(

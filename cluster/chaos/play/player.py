@@ -29,6 +29,7 @@ from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step, TimedStep
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options
+from cluster.knobs.joining import is_add, parse_add
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.knobs.typed import KnobValues
 from cluster.system.declared import DECLARED, is_declared_for
@@ -91,6 +92,11 @@ class System(Protocol):
         self, *, unsafe: bool = False, restart: bool = False, **changes: Unpack[KnobValues]
     ) -> object:
         """Turn knobs. Raises `CommandError`."""
+
+    def add_nodes(
+        self, count: int = 1, *, learner: bool = False, region: str = ""
+    ) -> tuple[int, ...]:
+        """Add nodes, and return their numbers. Raises `CommandError`."""
 
 
 @dataclass(slots=True)
@@ -238,6 +244,12 @@ class Player:
             self.system.tune(unsafe=tune.unsafe, restart=tune.restart, **changes)
             played.command = step.do
             self._announce(f"  {step.do}")
+            return
+        if is_add(step.do):
+            count, learner, region = parse_add(step.do)
+            added = self.system.add_nodes(count, learner=learner, region=region)
+            played.command, self._names[step.name] = step.do, self.evidence.names.join(added)
+            self._announce(f"  {step.do}: {self._names[step.name]}")
             return
         verb, selector, options = parse_command(step.do)
         options = {

@@ -43,6 +43,12 @@ class SteppedSystem(ABC):
         """See `LocalCluster.tune`. A system with knobs overrides this."""
         raise UsageError(f"this system has no knob {', '.join(changes)}")
 
+    def add_nodes(
+        self, count: int = 1, *, learner: bool = False, region: str = ""
+    ) -> tuple[int, ...]:
+        """See `LocalCluster.add_nodes`. A system whose members can change overrides this."""
+        raise UsageError("this system cannot add nodes")
+
     def act(
         self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
     ) -> ActionResult:

@@ -24,6 +24,7 @@ from cluster.chaos.workloads.catalog import CLIENT_API
 from cluster.faults.guests import check_fits
 from cluster.faults.options import SELECTING
 from cluster.knobs.hardware import hardware_of
+from cluster.knobs.joining import is_add, parse_add
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.knobs.timers import timer_warning
 from cluster.system.declared import DECLARED
@@ -167,6 +168,10 @@ def check_commands(scenario: Scenario) -> None:
     """Refuse the faults and knobs that the scenario's kind of node lacks. Raises `UsageError`."""
     for line in filter(is_tune, scenario.commands):
         parse_tune(line, scenario.kind)
+    if any(map(is_add, scenario.mix)):
+        raise UsageError("mix: node add can only be a step; for random changes, use node churn")
+    if scenario.adds_nodes and (why := scenario.kind.lacks_verb("add")):
+        raise UsageError(f"node add: {why}")
     drawn = (sample_command(kind, scenario.kind) for kind in scenario.nemesis.faults)
     for line in (*scenario.faults, *drawn):
         verb, _, options = parse_command(line)
@@ -176,8 +181,10 @@ def check_commands(scenario: Scenario) -> None:
 
 def check_watched(scenario: Scenario) -> None:
     """Refuse a moment of a node that cannot exist. The size must be the final one. Raises `UsageError`."""
-    if any("nodes" in one.changes for one in scenario.tunes) or any(
-        parse_command(line).verb.name == "replace" for line in scenario.faults
+    if (
+        scenario.adds_nodes
+        or any("nodes" in one.changes for one in scenario.tunes)
+        or any(parse_command(line).verb.name == "replace" for line in scenario.faults)
     ):
         return
     nodes = scenario.cluster.nodes
@@ -226,6 +233,8 @@ def check_step(step: Step, known: Collection[str]) -> None:
     _check_selectors(selectors, [*known, step.name] if step.name else known)  # these follow `do`
     if is_tune(step.do):
         parse_tune(step.do)
+    elif is_add(step.do):
+        parse_add(step.do)
     elif step.do:
         _, selector, options = parse_command(step.do)
         peers = [str(options[name]) for name in SELECTING if name in options]

@@ -7,6 +7,7 @@ from typing import NamedTuple
 
 from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.faults.options import OPTIONS, Options
+from cluster.knobs.joining import is_add
 from cluster.knobs.steps import is_tune
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import did_you_mean
@@ -20,6 +21,11 @@ class Command(NamedTuple):
     verb: Action
     selector: str
     options: Options
+
+
+def is_fault(line: str) -> bool:
+    """Tell whether a command is for `parse_command`. The others turn knobs or add nodes."""
+    return not (is_tune(line) or is_add(line))
 
 
 def parse_command(line: str) -> Command:
@@ -104,7 +110,7 @@ def ended_after(line: str, lasted_ms: int) -> str:
 
 def stretched(line: str, factor: float) -> str:
     """Return a command whose `--for` is longer by a factor."""
-    if not line or is_tune(line) or "for_ms" not in parse_command(line).options:
+    if not line or not is_fault(line) or "for_ms" not in parse_command(line).options:
         return line
     verb, selector, options = parse_command(line)
     for_ms = min(FOR_MS_MAX, max(1, round(int(options["for_ms"]) * factor)))

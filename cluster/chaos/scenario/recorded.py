@@ -22,6 +22,7 @@ from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import SECONDS_MAX, Scenario, ScenarioCluster, Step, Traffic
 from cluster.faults.actions import Action
 from cluster.faults.apis import api_of
+from cluster.knobs.joining import is_add
 from cluster.knobs.nodes import changes_to, with_policy
 from cluster.knobs.steps import tune_line
 from cluster.knobs.table import KNOBS
@@ -124,6 +125,9 @@ def _fault_steps(
             check_step(Step(do=command.line), ())
         except UsageError:
             notes.append(f"left out, as a step cannot express it: {command.line}")
+            continue
+        if is_add(command.line):
+            drafts.append(_Draft(command.unix_ms, Step(do=command.line)))
             continue
         verb, selector, options = parse_command(_limited(command, ends.get(command.fault), end_ms))
         nodes = frozenset(command.nodes.split(","))

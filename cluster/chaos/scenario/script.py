@@ -26,7 +26,7 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.chaos.scenario.commands import parse_command, stretched
+from cluster.chaos.scenario.commands import is_fault, parse_command, stretched
 from cluster.chaos.scenario.kinds import SECONDS_MAX as SECONDS_MAX  # noqa: PLC0414
 from cluster.chaos.scenario.kinds import GuestKind as GuestKind  # noqa: PLC0414
 from cluster.chaos.scenario.kinds import LatencyDist, WorkloadName
@@ -35,6 +35,7 @@ from cluster.chaos.scenario.nemesis import draw_faults
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.catalog import CLIENT_API
 from cluster.knobs.hardware import check_named_nodes, check_size, hardware_of, merged
+from cluster.knobs.joining import is_add
 from cluster.knobs.presets import texts_in
 from cluster.knobs.steps import Tune, is_tune, parse_tune
 from cluster.knobs.timers import answer_s
@@ -265,8 +266,8 @@ class Step(_Table, frozen=True):
 
     @property
     def fault(self) -> str:
-        """`do`, unless that turns knobs."""
-        return "" if is_tune(self.do) else self.do
+        """`do`, unless that turns knobs or adds nodes."""
+        return self.do if is_fault(self.do) else ""
 
     @property
     def is_directed(self) -> bool:
@@ -328,8 +329,13 @@ class Scenario(_Table, frozen=True):
 
     @property
     def faults(self) -> list[str]:
-        """The commands that do not turn knobs."""
-        return [line for line in self.commands if not is_tune(line)]
+        """The commands that neither turn knobs nor add nodes."""
+        return [line for line in self.commands if is_fault(line)]
+
+    @property
+    def adds_nodes(self) -> bool:
+        """Whether it has the command `node add`."""
+        return any(map(is_add, self.commands))
 
     @property
     def tunes(self) -> list[Tune]:
@@ -415,7 +421,7 @@ class Scenario(_Table, frozen=True):
         weighted = [line for line, weight in self.mix.items() for _ in range(weight)]
         draws, at = Stream(seed, "mix"), 0.5
         while weighted and at < self.seconds - 0.4:
-            if not is_tune(line := draws.pick(weighted)):
+            if is_fault(line := draws.pick(weighted)):
                 verb, selector, options = parse_command(line)
                 lasts = {"for_ms": draws.between(5, 20) * 100} if "for_ms" in verb.options else {}
                 line = verb.line(selector, {**lasts, **options})

@@ -21,7 +21,8 @@ class Peers:
     def see(self, frame: ClusterFrame, now: float) -> None:
         """Take the newest state of the cluster."""
         self._voters, serving = set(frame.voters()), frame.in_service()
-        serving = tuple(node for node in serving if node in self._voters)
+        members = self._voters.union(frame.learners())
+        serving = tuple(node for node in serving if node in members)
         reached = serving if self._node in serving else ()
         self._since = {peer: self._since.get(peer, now) for peer in reached}
 

@@ -34,6 +34,7 @@ from cluster.gateways.etcd.reading import read_txn
 from cluster.gateways.etcd.watches import Stream, Watches
 from cluster.local import LocalCluster
 from cluster.system.endpoints import HOST, Published
+from cluster.view.frames import ClusterFrame
 from cluster.view.voters import groups_with
 from node.config import lane_path
 from node.kv import model
@@ -182,14 +183,12 @@ class Services:
         return pb.MemberListResponse(header=self._member.header(), members=members)
 
     async def MemberAdd(self, request: Any) -> Any:
-        """Start a new node, and wait until it votes. The URLs of the request are not used."""
+        """Start a new node, and wait until it votes, or as a learner until it has the data. The URLs of the request are not used."""
         if self._strict:
             limits.check_peer_urls(request.peerURLs)
-        if request.isLearner:
-            raise CallError(StatusCode.UNIMPLEMENTED, "raftdeck does not support learner members")
         await self._check_health(Peers.allows_adding)
-        (added,) = await self._with_cluster(LocalCluster.add_nodes)
-        members = {node: self._described(node) for node in (*self._member.frame.voters(), added)}
+        (added,) = await self._with_cluster(lambda x: x.add_nodes(learner=request.isLearner))
+        members = {node: self._described(node) for node in (*_members(self._member.frame), added)}
         header = self._member.header()
         return pb.MemberAddResponse(header=header, member=members[added], members=members.values())
 
@@ -197,11 +196,11 @@ class Services:
         """Remove a node for good."""
         nodes = self._nodes_with(request.ID)
         await self._check_health(lambda peers, now: peers.allows_removing(request.ID, now))
-        is_own = self._member.node == request.ID and request.ID in self._member.frame.voters()
+        is_own = self._member.node == request.ID and request.ID in _members(self._member.frame)
         removal = asyncio.create_task(
             self._with_cluster(lambda cluster: cluster.act("remove", f"n{request.ID}"))
         )
-        # This port ends before the verb returns, so it answers as soon as its node no longer votes.
+        # This port ends before the verb returns, so it answers as soon as its node is no member.
         while is_own and not removal.done():
             await asyncio.wait([removal], timeout=_LOOK_S)
             if await self._has_left():
@@ -212,10 +211,16 @@ class Services:
         return pb.MemberRemoveResponse(header=self._member.header(), members=members)
 
     async def MemberPromote(self, request: Any) -> Any:
-        """Refuse, as etcd does. A new node is a learner only until it has caught up."""
-        self._nodes_with(request.ID)
-        which = "" if request.ID in self._member.frame.voters() else " which is in sync with leader"
-        raise CallError(StatusCode.FAILED_PRECONDITION, f"can only promote a learner member{which}")
+        """Make a learner a voter. As etcd does, refuse one that lags."""
+        nodes, frame = self._nodes_with(request.ID), await self._with_cluster(LocalCluster.frame)
+        if request.ID not in frame.learners() or request.ID not in frame.healthy():
+            which = "" if request.ID in frame.voters() else " which is in sync with leader"
+            raise CallError(
+                StatusCode.FAILED_PRECONDITION, f"can only promote a learner member{which}"
+            )
+        await self._with_cluster(lambda cluster: cluster.act("promote", f"n{request.ID}"))
+        members = map(self._described, nodes)
+        return pb.MemberPromoteResponse(header=self._member.header(), members=members)
 
     async def _check_health(self, allows: Callable[[Peers, float], bool]) -> None:
         """With `--realistic`, refuse a change of members that endangers the quorum, or that finds none."""
@@ -227,7 +232,8 @@ class Services:
     async def _has_left(self) -> bool:
         frame = await self._with_cluster(LocalCluster.frame)
         rows = {part.node: part.snapshot.groups for part in frame.nodes if part.snapshot}
-        return self._member.node not in frame.voters() and 0 in groups_with(frame.voters(), rows)
+        settled = groups_with(frame.voters(), rows, frame.learners())
+        return self._member.node not in _members(frame) and 0 in settled
 
     def _nodes_with(self, node: int) -> list[int]:
         nodes: list[int] = [part.node for part in self._member.frame.nodes]
@@ -349,3 +355,7 @@ class Services:
                 return work(cluster)
 
         return await asyncio.to_thread(run)
+
+
+def _members(frame: ClusterFrame) -> list[int]:
+    return sorted({*frame.voters(), *frame.learners()})

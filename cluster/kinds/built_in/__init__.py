@@ -31,7 +31,7 @@ KIND: Final = NodeKind(
     ),
     words=Words(nodes="raftdeck's own nodes"),
     verbs=OF_PROCESSES | OF_LINKS | verbs_of(
-        node="add remove replace churn lead storm burst timeout descriptors memory",
+        node="add remove replace promote churn lead storm burst timeout descriptors memory",
         disk="slow stall fail full short flip torn powercut at lie show",
         net="jam delay jitter bandwidth"
             " loss duplicate replay reorder corrupt hold release deliver drop copy step",

@@ -67,7 +67,7 @@ KIND: Final = NodeKind(
     refused_verbs={
         "fault": "only the recipe of a real server (--server) declares faults",
         **dict.fromkeys(("lead", "storm"), _NO_TRANSFER),
-        **dict.fromkeys(("add", "remove", "replace", "churn"), FIXED_MEMBERS),
+        **dict.fromkeys(("add", "remove", "replace", "promote", "churn"), FIXED_MEMBERS),
         "burst": "it writes to raftdeck's own map; raise the workload's --rate instead",
         "net-step": "raftdeck cannot reach the timers of a program; use: raftdeck net deliver all --count 0",
         "timeout": "raftdeck cannot reach the timers of a program; isolate the node instead",

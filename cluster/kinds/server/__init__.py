@@ -76,7 +76,7 @@ _ALONE: Final = NodeKind(
     needs_power_loss=OF_WATCHED_DISKS,
     refused_verbs={
         **dict.fromkeys(("lead", "storm"), "raftdeck cannot ask a server to hand over its leadership; stop or isolate the leader"),
-        **dict.fromkeys(("add", "remove", "replace", "churn"), _FIXED_MEMBERS),
+        **dict.fromkeys(("add", "remove", "replace", "promote", "churn"), _FIXED_MEMBERS),
         "burst": "it writes to raftdeck's own map",
         "timeout": "raftdeck cannot reach the timers of a server; isolate the node instead",
         **dict.fromkeys(("descriptors", "memory"), "raftdeck cannot prove from outside that the limit has affected the server"),

@@ -15,13 +15,14 @@ from msgspec.structs import replace
 
 from cluster.chaos.plan.by_kind import STRETCH as STRETCH  # noqa: PLC0414
 from cluster.chaos.scenario.checks import check
-from cluster.chaos.scenario.commands import parse_command
+from cluster.chaos.scenario.commands import is_fault, parse_command
 from cluster.chaos.scenario.files import is_shipped
 from cluster.chaos.scenario.nemesis import sample_command
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.chaos.workloads import WORKLOADS
 from cluster.faults.guests import check_fits, check_watchable
 from cluster.kinds.server import KIND
+from cluster.knobs.joining import is_add
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.endpoints import Api
 from cluster.system.exits import UnsupportedFaultError, UsageError
@@ -65,7 +66,7 @@ def unsuited(scenario: Scenario, api: Api | None) -> str:
 
 
 def _why_unsuited(line: str, api: Api | None) -> str:
-    if is_tune(line):
+    if not is_fault(line):
         return ""
     verb, _, options = parse_command(line)
     if verb.group == "file":
@@ -138,6 +139,8 @@ def _obstacles(
 
 
 def _refusal(line: str, *, kind: NodeKind, may_watch: bool) -> str:
+    if is_add(line):
+        return f"node add: {kind.lacks_verb('add')}"
     try:
         if is_tune(line):
             parse_tune(line, kind)

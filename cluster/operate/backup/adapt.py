@@ -32,9 +32,8 @@ class Adaptation:
         self.changes: Changes = {}
         self.losses: list[Loss] = []
         self._new, self._own, self._kept = new, own, logs.manifest
-        self._members = members = tuple(new.node_ids)
-        staying = [node for node in old.node_ids if node not in old.leaving]
-        self._numbers = dict(zip(staying, members, strict=False))
+        self._members = members = new.wanted_voters
+        self._numbers = dict(zip(old.wanted_voters, members, strict=False))
         self._logs = tuple(map(self._fitted, own.catalog.logs))
         if not logs.has_current_settings:
             self._logs = tuple(map(self._without_retention, self._logs))

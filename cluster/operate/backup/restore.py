@@ -36,6 +36,7 @@ from cluster.operate.backup.unfinished import temporary_name
 from cluster.spec import ClusterSpec
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.paths import SPEC_FILE
+from node.config import NODES_MAX
 from node.identity import IDENTITY_FILE, Identity, encode_identity, write_atomically
 from node.raft.types import GroupId, LogStart, Membership, NodeId, Term
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, Done, SnapshotStore, SnapshotWriter
@@ -65,7 +66,12 @@ class _AtOnce:
 
 
 def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> ClusterSpec:
-    """Return the settings of a cluster that gets the state of `old`. Its id and its nodes are new."""
+    """Return the settings of a cluster that gets the state of `old`. Its id and its nodes are new.
+
+    It has `nodes` voters. The learners of `old` get the next numbers, as far as `NODES_MAX` allows.
+    """
+    kept = old.wanted_learners[: NODES_MAX - nodes] if 0 < nodes < NODES_MAX else ()
+    members = tuple(range(1, nodes + len(kept) + 1)) if kept else ()
     return replace(
         old,
         metrics="",  # a file from somebody else must not open a port to the network
@@ -73,11 +79,14 @@ def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> Clus
         data_dir=data_dir,
         nodes=nodes,
         cluster_id=secrets.token_hex(16),
-        members=(),
+        members=members,
+        learners=members[nodes:],
+        has_had_learners=False,
+        last_voters=(),
         leaving=(),
         last_node=0,
         preferred_leader=0,
-        **renumbered(old, nodes),
+        **renumbered(old, nodes, kept),
     )
 
 
@@ -103,7 +112,7 @@ def _restore(source: Source, states: Iterable[GroupState], spec: ClusterSpec, sh
             _write_group(spec, directory, replace(state, chunks=chunks))
         for state in adapted.partition_groups():
             _write_group(spec, directory, state)
-        for node in spec.node_ids if logs.manifest.batches else ():
+        for node in spec.wanted_voters if logs.manifest.batches else ():
             owner = LogIdentity(bytes.fromhex(spec.cluster_id), node)
             batches = logs.shown_batches(show, f"writing the records of n{node}")
             write_store(directory / f"n{node}", owner, adapted.batches_of(node, batches))
@@ -169,18 +178,19 @@ def _new_directory(spec: ClusterSpec) -> Iterator[Path]:
 
 def _write_group(spec: ClusterSpec, data_dir: Path, state: GroupState) -> None:
     """Write the snapshot of a group for every node. The state is read once."""
-    voters = tuple(NodeId(node) for node in spec.node_ids)
+    voters, learners = (tuple(map(NodeId, x)) for x in (spec.wanted_voters, spec.learners))
+    membership = Membership(voters, permanent_learners=learners)
     place = LogStart(state.place.index, FIRST_TERM) if state.group < spec.groups else state.place
     fs = OsFilesystem()
     with ExitStack() as opened:
         writers: list[SnapshotWriter] = []
-        for node in voters:
+        for node in membership.members:
             directory = str(data_dir / f"n{node}" / SNAPSHOT_DIRECTORY)
             fs.mkdirs(directory)
             runner = opened.enter_context(closing(_AtOnce(SegmentIO(fs, directory))))
             owner = LogIdentity(bytes.fromhex(spec.cluster_id), node)
             store = SnapshotStore(fs, directory, owner, runner, lambda: None)
-            writers.append(store.begin(GroupId(state.group), place, Membership(voters)))
+            writers.append(store.begin(GroupId(state.group), place, membership))
         for chunk in state.chunks:
             for writer in writers:
                 writer.write(chunk)

@@ -363,11 +363,17 @@ class Ports:
         if essence != self._essence:
             self._essence, self._frame = essence, replace(frame.slimmed(1), events=())
 
-    def step(self, ready: Container[object] = ()) -> None:
-        """Make the ports match the nodes. `ready` has the `descriptors` that are readable."""
+    def step(self, ready: Container[object] = (), learners: Container[int] = ()) -> None:
+        """Make the ports match the nodes. `ready` has the `descriptors` that are readable.
+
+        `learners` are no brokers, so they have no Kafka port.
+        """
         if self._frame is not None:
             for gateway in self._gateways:
-                gateway.step(self._nodes, self._frame, ready)
+                nodes = self._nodes
+                if learners and gateway.api == "kafka":
+                    nodes = {node: x for node, x in nodes.items() if node not in learners}
+                gateway.step(nodes, self._frame, ready)
 
     def share(self, rules: Iterable[ClientRule]) -> None:
         """Set the standing faults. A port that starts or thaws later gets them first. Then call `settle`."""
@@ -405,6 +411,6 @@ def _silent(api: Api, port: _Port) -> str:
 def _essence(part: NodeFrame) -> object:
     """Return what a port must know of a node without delay."""
     state, process = part.group(), part.process
-    raft = state and (state.leader, state.term, state.voters)
+    raft = state and (state.leader, state.term, state.voters, state.learners)
     is_full = part.snapshot and part.snapshot.wal.disk_full
     return part.node, process.state, process.starts, process.since_unix_ms, raft, is_full

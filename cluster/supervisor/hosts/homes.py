@@ -106,7 +106,7 @@ class Hosts:
                 lost = {home.host for home in homes if home.is_suspect}
                 lost -= {home.host for home in homes if home.pid and not home.is_suspect}
                 hosts = [host for host in self._alive if host not in lost] or self._alive
-                staying = [each for each in spec.node_ids if each not in spec.leaving]
+                staying = list(spec.wanted_voters)
                 placement.hosts[node] = placement.emptiest(hosts, staying)
                 with contextlib.suppress(OSError):  # `open_keeper` tries again, and reports it
                     placement.write(spec.data_dir)

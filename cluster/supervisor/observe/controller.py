@@ -73,8 +73,11 @@ class Controller:
         """Renew and end sessions. Return the frame with them."""
         if not self._session_s:
             return frame
+        learners = frame.learners()
         brokers = self._brokers = {
-            x.node: self._brokers.get(x.node, _Broker()) for x in frame.nodes
+            x.node: self._brokers.get(x.node, _Broker())
+            for x in frame.nodes
+            if x.node not in learners
         }
         heard = self._heard(frame)
         self._changes += 1
@@ -112,7 +115,7 @@ class Controller:
 
     def _heard(self, frame: ClusterFrame) -> set[int]:
         heard, following = set(frame.in_service()), frame.following()
-        for part in frame.nodes:
+        for part in map(frame.node, self._brokers):
             broker = self._brokers[part.node]
             broker.is_new &= part.node not in following and not frame.faults
             if broker.is_new and part.process.state is ProcessState.RUNNING:

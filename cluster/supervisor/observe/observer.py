@@ -431,6 +431,7 @@ class Observer:
             kind, text = "healed", f"{self._spec.names(part.node)} is healthy again"
             if Obstacle.NO_VOTE in (obstacle, before):
                 votes = "votes now" if obstacle is None else "does not vote"
+                votes = "is a learner" if part.node in frame.learners() else votes
                 kind, text = "voter", f"{self._spec.names(part.node)} {votes}"
             elif obstacle is not None:
                 kind, text = (

@@ -180,6 +180,7 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
         "leaders": frame.leaders(group),
         "leaders_by_part": leaders_by_part(frame),
         "healthy": frame.healthy(group),
+        "learners": frame.learners(group),
         "obstacles": [{"node": node, "reason": why.value} for node, why in found if why],
         "late": frame.late(group),
         "returns": [part.way_back.document() for part in frame.nodes if part.way_back],

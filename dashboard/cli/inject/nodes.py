@@ -77,7 +77,7 @@ def _command(action: Action) -> Verb:
         options = action.checked({name: text for name, text in given.items() if text is not None})
         found = attach(cluster)
         seed = _seed_of_run(found) if seed is None else seed
-        if action.name in ("remove", "replace"):
+        if action.name in ("remove", "replace", "promote"):
             result = with_news(
                 found, lambda own: own.act(action.name, selector, seed=seed, **options)
             )
@@ -225,19 +225,28 @@ def print_result(result: ActionResult, names: NodeNames = NUMBERED, *, as_json: 
 
 node = group_of(
     "node",
-    "Kill, stop, start, pause or slow down nodes; add, remove or replace them; let one lead.",
+    "Kill, stop, start, pause or slow down nodes; add, promote, remove or replace them; let one lead.",
 )
 
 
-@verb("add", example="raftdeck node add\nraftdeck node add 2")
+@verb(
+    "add",
+    example="raftdeck node add\nraftdeck node add 2\nraftdeck node add --learner --region asia",
+)
 @click.argument("count", type=click.IntRange(1, NODES_MAX), default=1)
+@click.option(
+    "--learner", is_flag=True, help="They serve reads, and do not vote until: node promote."
+)
+@click.option(
+    "--region", default="", metavar="NAME", help="Their region. [the one furthest below its share]"
+)
 @click.option("--logs", default="protect", metavar="WORD", help=OPTIONS["logs"].help)
 @cluster_option
 @json_option
-def add(count: int, cluster: str | None, as_json: bool, *, logs: str) -> None:
+def add(count: int, cluster: str | None, as_json: bool, **options: Any) -> None:
     """Add COUNT new nodes to a cluster [1]. They receive the data before they vote."""
     found = attach(cluster)
-    added = with_news(found, lambda own: own.add_nodes(count, logs=logs))
+    added = with_news(found, lambda own: own.add_nodes(count, **options))
     if as_json:
         print_json({"schema": "raftdeck.members/1", "added": list(added)})
     else:

@@ -83,7 +83,7 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
     from dataclasses import asdict
 
     spec, manifest = backup.spec, backup.logs.manifest
-    nodes = len(spec.node_ids) - len(spec.leaving)
+    nodes = len(spec.wanted_voters)
     if as_json:
         document = {
             "schema": "raftdeck.snapshot/1",
@@ -161,7 +161,7 @@ def restore(
         backup = Backup(file, fs)
         name = name or backup.spec.name
         place = data.expanduser().absolute() if data else default_data_dir(name)
-        count = len(backup.spec.node_ids) - len(backup.spec.leaving) if nodes is None else nodes
+        count = len(backup.spec.wanted_voters) if nodes is None else nodes
         spec = new_cluster(backup.spec, name, place, count)
         restore_cluster(backup, spec, show=fs.phase)
     _print_made(spec, "restored", backup.logs.manifest, losses_of(backup, spec), as_json=as_json)
@@ -193,6 +193,8 @@ def _print_made(
     click.echo(
         f"cluster {spec.name}: {what}, {_counted(spec.nodes, 'node')}, new id {spec.cluster_id}"
     )
+    if spec.learners:
+        click.echo(f"learners: {spec.names.join(spec.learners, ', ')}")
     click.echo(f"data: {spec.data_dir}")
     _print_logs(manifest, losses)
     note(f"start it: raftdeck up {where}")
@@ -238,7 +240,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
                 f"{len(lost.able)} of {len(members)} nodes can start, so no recovery is needed:"
                 f" raftdeck up --most --data {shlex.quote(str(place))}",
             )
-        count = len(members) - len(lost.spec.leaving) if nodes is None else nodes
+        count = len(lost.spec.wanted_voters) if nodes is None else nodes
         losses = losses_of(lost, new_cluster(lost.spec, lost.spec.name, place, count))
         keys = lost.keys
         fs.clear()

@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import contextlib
 import time
+from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
 
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.kinds.built_in.faults import BuiltInInjector
+from cluster.knobs.joining import Joining
+from cluster.spec import ClusterSpec
 from cluster.supervisor.inject.faults import Running
 from cluster.supervisor.log_guard import check_logs, danger_to
 from cluster.supervisor.members import Members
@@ -135,18 +138,16 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     monkeypatch.setattr("cluster.supervisor.members.lost_quorum", lambda _: "")
     observer = SimpleNamespace(newest_frame=lambda _: frame)
     operations = SimpleNamespace(further={}, checks={}, observer=observer, replayed=replayed)
-    spec = SimpleNamespace(
-        node_ids=report.members, leaving=(), kind=SimpleNamespace(runs_raft=True)
-    )
+    spec = ClusterSpec("deck", "data", members=report.members)
     members = Members(spec, operations, None, None)
     changes = []
-    members.change = lambda count, leaving, step="": changes.append((count, leaving)) or (6,)
+    members._change = lambda new, leaving, step="": changes.append((new.nodes, leaving)) or (6,)
     fault = Running(1, ACTIONS_BY_NAME["churn"], (1, 4, 5), given, 0, time.monotonic_ns(), 0)
     faults = SimpleNamespace(
         members=members, operations=operations, announced=lambda _, procedure: procedure
     )
     procedure = (
-        members.add(1, **given)
+        members.add(Joining(1), **given)
         if verb == "add"
         else BuiltInInjector.procedures["churn"](faults, fault)
     )
@@ -167,7 +168,7 @@ def test_the_only_records_stay_until_the_new_node_reports_on_logs(has_records, d
     processes = {1: SimpleNamespace(state=ProcessState.RUNNING)}
     operations = SimpleNamespace(further={}, checks={}, observer=observer, processes=processes)
     members = Members(
-        SimpleNamespace(node_ids=(1, 2), leaving=(1,), kind=SimpleNamespace(runs_raft=True)),
+        ClusterSpec("deck", "data", members=(1, 2), leaving=(1,)),
         operations,
         None,
         None,
@@ -176,3 +177,20 @@ def test_the_only_records_stay_until_the_new_node_reports_on_logs(has_records, d
     if dies:
         snapshots.pop()
     assert members._records_have_moved({x.node for x in snapshots}) != has_records
+
+
+def test_a_group_for_logs_that_begins_later_gets_the_learners():
+    rows = [replace(row(1, 1, settled=True), learners=(2,)), row(1, 1, settled=True, group=1)]
+    told = []
+    observer = SimpleNamespace(
+        snapshots=lambda: [SimpleNamespace(node=1, dlog=DlogSnapshot())],
+        groups_of=lambda node: rows if node == 1 else [],
+        tell=lambda *request: told.append(request),
+        poll=lambda: None,
+    )
+    operations = SimpleNamespace(further={}, checks={}, observer=observer, processes={})
+    spec = ClusterSpec("deck", "data", members=(1, 2), learners=(2,))
+    members = Members(spec, operations, None, None)
+    members._settled = True
+    members.step()
+    assert told == [(1, "members", {"voters": [1], "leaving": [], "learners": [2]})]

@@ -48,8 +48,14 @@ def test_a_command_does_not_open_a_page_that_a_browser_refuses(rig):
 def test_node_add_takes_a_count_and_refuses_other_words(rig):
     for typed in ("node add", "add 2", "node add 0", "node add n7"):
         rig.press(":", *typed, "enter")
-    assert rig.runner.did == [("add", 1), ("add", 2)]
+    assert rig.runner.did == [("add", 1, False, ""), ("add", 2, False, "")]
     assert "'n7' is not a number of nodes" in rig.controller.view.notice
+
+
+def test_the_palette_adds_a_learner_in_a_region_and_promotes_it(rig):
+    rig.press(":", *"node add --learner --region asia", "enter")
+    rig.press(":", *"promote n2", "enter", "y")
+    assert rig.runner.did == [("add", 1, True, "asia"), ("promote", "n2")]
 
 
 def test_the_faults_of_a_recipe_are_verbs_and_one_without_an_end_asks_first(rig):

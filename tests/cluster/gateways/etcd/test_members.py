@@ -78,3 +78,24 @@ def test_a_member_answers_the_request_that_removes_it(cluster, node):
         left = stubs.ClusterStub(channel).MemberRemove(request, timeout=WAIT_S).members
     assert {member.ID for member in left} == set(cluster.frame().voters()) == {1, 2, 3} - {node}
     cluster.wait_for(lambda frame: len(frame.nodes) == 2, WAIT_S)
+
+
+def test_a_learner_is_listed_serves_reads_and_is_promoted_only_in_sync(cluster):
+    def learners(answer):
+        return [member.ID for member in answer.members if member.isLearner]
+
+    with connect(cluster, 1) as channel:
+        put(channel, b"key")
+        stub, promotion = stubs.ClusterStub(channel), pb.MemberPromoteRequest(ID=4)
+        request = pb.MemberAddRequest(peerURLs=["unix://new:0"], isLearner=True)
+        assert learners(stub.MemberAdd(request, timeout=WAIT_S)) == [4]
+        assert learners(stub.MemberList(pb.MemberListRequest(), timeout=WAIT_S)) == [4]
+        with connect(cluster, 4) as own:
+            assert stubs.KVStub(own).Range(pb.RangeRequest(key=b"key"), timeout=WAIT_S).count == 1
+        cluster.node.kill(4)
+        with pytest.raises(grpc.RpcError, match="in sync with leader"):
+            stub.MemberPromote(promotion, timeout=WAIT_S)
+        cluster.node.start(4)
+        cluster.wait_for(lambda frame: 4 in frame.caught_up(), WAIT_S)
+        assert learners(stub.MemberPromote(promotion, timeout=WAIT_S)) == []
+    assert cluster.frame().voters() == (1, 2, 3, 4)

@@ -46,6 +46,5 @@ KNOWN = [
     _other("Unknown compare targets", "^limits: Txn .*'target': 7", port="INVALID_ARGUMENT"),
     _other("a leader without a quorum renews no lease", "^failover: a leader that was just cut off", "TTL", "UNAVAILABLE"),
     _other("`snapshot save` needs a quorum", "^offline: no leader: snapshot", port="nothing was saved"),
-    _other("Learners,", "^members: one is dead: add a learner", "6", "UNIMPLEMENTED"),
 ]  # fmt: skip
 SYSTEM = System("etcd", ETCD_VERSION, etcd_on_path, EPISODES, KNOWN)
