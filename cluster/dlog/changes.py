@@ -77,7 +77,7 @@ def check(log: LogSpec, members: Sequence[int] | None) -> None:
             f"W = {how.w} and R = {how.r} must not exceed N = {how.n}, the number of copies"
         )
     if unknown := nodes - set(members):
-        raise LogError(f"there is no {names(unknown)}; the cluster has {names(members)}")
+        raise LogError(f"there is no {names(unknown)} among the voters, which are {names(members)}")
     if len(nodes) < len(log.nodes):
         raise LogError("the list of storage nodes names a node twice")
     needed = how.n + (not log.sequencer_stores)
