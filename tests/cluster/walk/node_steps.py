@@ -71,3 +71,23 @@ def replace_nodes(desk, rng):
     desk.settle()
     count = rng.choice([1, 2, len(desk.members), len(desk.members)])
     replace(desk, sorted(rng.sample(desk.members, count)))
+
+
+def try_learner(desk, rng):
+    """A learner joins, meets other steps, and is then promoted or removed."""
+    desk.settle()
+    voters = list(desk.members)
+    change_members(desk, ("node", "add", "--learner"), len(voters) + 1, [])
+    key_steps.put_keys(desk, rng)
+    if rng.random() < 0.5:
+        restart(desk, rng)
+        desk.settle()
+    if rng.random() < 0.3:
+        replace(desk, desk.members[-1:])
+    checks.check_all(desk)
+    frame, learner = desk.cluster.frame(), desk.members[-1]
+    assert (list(frame.voters()), frame.learners()) == (voters, (learner,))
+    if len(voters) < 4 and rng.random() < 0.5:
+        change_members(desk, ("node", "promote", learner), len(voters) + 1, [])
+    else:
+        change_members(desk, ("node", "remove", learner), len(voters), [learner])

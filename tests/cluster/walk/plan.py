@@ -82,6 +82,9 @@ SQL = "sql"
 HARDWARE = "hardware"
 """Every sixth seed has it, and begins with it."""
 
+LEARNERS = "learners"
+"""Every seventh seed has it."""
+
 STEPS = (
     Step(compare_with_model, 1),
     Step(key_steps.put_keys, 2),
@@ -113,6 +116,7 @@ STEPS = (
     Step(node_steps.take_node_away, 2, "outages", has_three_nodes),
     Step(node_steps.resize, 3, "members"),
     Step(node_steps.replace_nodes, 2, "members"),
+    Step(node_steps.try_learner, 4, LEARNERS),
     Step(disasters.save_backup, 2, "backups"),
     Step(disasters.restore_backup, 2, "backups", lambda x: x.backup),
     Step(disasters.recover_from_lost_majority, 1.5, "recovery"),
@@ -137,7 +141,9 @@ STEPS = (
 )
 FEATURES = tuple(
     dict.fromkeys(
-        x.feature for x in STEPS if x.feature not in (None, POWER, ENGINE_CHANGES, SQL, HARDWARE)
+        x.feature
+        for x in STEPS
+        if x.feature not in (None, POWER, ENGINE_CHANGES, SQL, HARDWARE, LEARNERS)
     )
 )
 
@@ -167,6 +173,8 @@ class Plan:
             self.features.append(SQL)
         if seed % 6 == 1:
             self.features.append(HARDWARE)
+        if seed % 7 == 0:
+            self.features.append(LEARNERS)
         self.engine = rng.choice(ENGINES)
         if seed in BADGER_SEEDS:
             self.engine = "badger"

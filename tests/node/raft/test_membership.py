@@ -251,3 +251,13 @@ def test_a_learner_without_heartbeats_calls_the_voters_and_stays_a_follower(
     cluster.turn(4)
     cluster.settle()
     assert (learner.role, learner.term) == (Role.FOLLOWER, cluster.core(1).term)
+
+
+def test_a_permanent_learner_that_had_to_lead_hands_over(cluster: Cluster) -> None:
+    with_learner(cluster, 1, 2, 3)
+    cluster.isolate(1)
+    cluster.now += 1000 * MS
+    cluster.core(4).blocked_campaigns = 3
+    cluster.elect(4)
+    cluster.heartbeat(4)
+    assert cluster.core(4).leader in (2, 3)

@@ -23,7 +23,9 @@ WAIT_S = 60
 
 def frame_of(leader=1, present=(1, 2, 3), voters=(1, 2, 3), term=1):
     part = SimpleNamespace(group=lambda: SimpleNamespace(term=term, leader=leader))
-    return SimpleNamespace(node=lambda _: part, in_service=lambda: present, voters=lambda: voters)
+    return SimpleNamespace(
+        node=lambda _: part, in_service=lambda: present, learners=tuple, voters=lambda: voters
+    )
 
 
 class Failover:
