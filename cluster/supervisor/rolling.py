@@ -74,6 +74,7 @@ def roll(
     """
     left, done = set(nodes), list[int]()
     names, processes = operations.spec.names, operations.processes
+    spared = set((yield from operations.fresh_frame()).learners()) - left
     try:
         while left := left & processes.keys():
             leaders = (yield from operations.fresh_frame()).leaders()
@@ -82,28 +83,32 @@ def roll(
             }
             node = min(left, key=lambda x: (x not in down, x in leaders, x))
             if node not in down:
-                yield from until_healthy(operations)
+                yield from until_healthy(operations, spared=spared)
             before(node)
             yield from restart(operations, node, by)
             left.remove(node)
             done.append(node)
-        yield from until_healthy(operations)
+        yield from until_healthy(operations, spared=spared)
     except CommandError as error:
         rest = f"; not restarted: {names.join(sorted(left), ', ')}" if left else ""
         raise CommandError(error.exit_code, f"{error}{rest}") from None
     return [f"restarted one by one: {', '.join(map(names, done))}"]
 
 
-def until_healthy(operations: Operations, but: int = 0) -> Operation:
-    """Wait until all nodes except one are healthy and have caught up in every group. Raises `UnavailableError`."""
+def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] = ()) -> Operation:
+    """Wait until all other nodes are healthy and have caught up in every group. Raises `UnavailableError`."""
     began = gained_at = time.monotonic()
     trailing: set[tuple[int, int]] | None = None
     """Group and node. Under load they are never all level at the same moment, so once is enough for each."""
     worst_ms = 0
     while True:
         frame, now = (yield from operations.fresh_frame()), time.monotonic()
-        lags = {key: lag for key, lag in _lags(operations, frame).items() if lag.node != but}
-        names = _unhealthy(frame, but) or frame.names.join(frame.late_brokers(), ", ")
+        lags = {
+            key: lag
+            for key, lag in _lags(operations, frame).items()
+            if lag.node not in (but, *spared)
+        }
+        names = _unhealthy(frame, but, *spared) or frame.names.join(frame.late_brokers(), ", ")
         trailing = {
             key
             for key, lag in lags.items()
@@ -132,7 +137,9 @@ def _lags(operations: Operations, frame: ClusterFrame) -> dict[tuple[int, int], 
 def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
     """Raise `UnavailableError` if a node is down that the restart would not start. Return warnings."""
     down = [x.node for x in frame.nodes if x.process.state is not ProcessState.RUNNING]
-    if names := frame.names.join([node for node in down if node not in nodes], ", "):
+    if names := frame.names.join(
+        [node for node in down if node not in (*nodes, *frame.learners())], ", "
+    ):
         raise UnavailableError(
             f"a rolling restart needs all nodes healthy; first start or heal {names}"
         )
@@ -166,10 +173,10 @@ def _needs_repair(frame: ClusterFrame) -> bool:
     return is_down or any(fault.sign == "CUT" for fault in frame.faults)
 
 
-def _unhealthy(frame: ClusterFrame, but: int = 0) -> str:
+def _unhealthy(frame: ClusterFrame, *but: int) -> str:
     is_judged = has_roles(frame) or frame.kind.is_polled
     healthy = frame.healthy() if is_judged else [x.node for x in frame.nodes if x.fresh]
-    lags = {x.node: lag_text(frame, x.node) for x in frame.nodes if x.node not in (*healthy, but)}
+    lags = {x.node: lag_text(frame, x.node) for x in frame.nodes if x.node not in (*healthy, *but)}
     return ", ".join(frame.names(node) + (f" ({lag})" if lag else "") for node, lag in lags.items())
 
 

@@ -599,8 +599,9 @@ class Tuning:
         self._is_restarting = True
         try:
             yield from self._members.until_settled("the membership is changing")
+            nodes = (*self._members.spec.wanted_learners, *self._members.wanted)
             # A node needs the undo even if it only stops.
-            yield from roll(operations, self._members.wanted, by, lambda node: lives.pop(node, 0))
+            yield from roll(operations, nodes, by, lambda node: lives.pop(node, 0))
         except CommandError as error:
             old: dict[str, Any] = {
                 name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")

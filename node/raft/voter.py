@@ -69,6 +69,8 @@ def _gives_way(state: State, rival: PreVote, now: int) -> bool:
     cause, voters = state.cause, state.membership.voters
     if cause.reason is not Reason.CONNECTION or now - cause.at >= state.timeouts.low:
         return False
+    if rival.sender not in voters:
+        return False
     if (rival.last_term, rival.last_index) != (state.log.last_term, state.log.last_index):
         return True
     its, ours = (place_after(voters, x, cause.leader) for x in (rival.sender, state.config.node))

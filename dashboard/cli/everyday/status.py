@@ -183,6 +183,7 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
         "leaders": frame.leaders(group),
         "leaders_by_part": leaders_by_part(frame),
         "healthy": frame.healthy(group),
+        "learners": frame.learners(group),
         "obstacles": [{"node": node, "reason": why.value} for node, why in found if why],
         "may_fail": max(0, spare_nodes(frame, group)) if frame.kind.runs_raft else None,
         "lags": [asdict(lag) for part in frame.nodes if (lag := frame.lag(part.node, group))],
