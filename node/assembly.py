@@ -22,6 +22,7 @@ from node.multiraft import MultiRaft
 from node.ports import Clock, LogStore, ReplySink, SnapshotError, StoredGroup, Transport
 from node.raft.core import Core
 from node.raft.log_view import LogView
+from node.raft.readiness import OwnLags
 from node.raft.transfer import preferred_node
 from node.raft.types import (
     HOLD_BYTES_MAX,
@@ -174,6 +175,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
     """Create every group from the recovered log. Nothing is applied or sent yet."""
     contacts: dict[NodeId, int] = {}
     arrivals: dict[NodeId, int] = {}
+    own_lags = OwnLags()
     shared = Shared(
         compression=BatchCompression(member.compression, ports.clock.now_ns),
         meter=WriteMeter(ports.clock.now_ns),
@@ -188,7 +190,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         config = member.core_config(group)
         builder = batch_builder(group, as_first_of_term(noop) if group < member.groups else noop)
         core = Core(config, found.hard_state, log, builder, now, contacts=contacts)
-        core.arrivals = arrivals
+        core.arrivals, core.own_lags = arrivals, own_lags
         if found.hard_state.term:
             core.promise(now)
         elif member.hurries and member.realistic and member.election_ms_min > ELECTION_MS[0]:

@@ -41,7 +41,7 @@ from cluster.client.request import (
     WriteFlight,
     decode_result,
 )
-from cluster.client.route import FollowerRoute, Route
+from cluster.client.route import NearestRoute, Route
 from cluster.client.shared import Shared
 from cluster.client.types import (
     LINEARIZABLE,
@@ -105,7 +105,7 @@ class Lane:
         self.group = group
         self.route: Route
         if not mode.needs_leader and not pinned:
-            self.route = FollowerRoute(shared)
+            self.route = NearestRoute(shared)
         else:
             self.route = Route(shared.nodes, shared.config, pinned)
         self._mode = mode

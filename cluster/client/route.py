@@ -138,9 +138,11 @@ class Route:
         """A request could not be sent to `node`."""
         self.failed(node, now, "not connected")
 
-    def timed_out(self, node: NodeId, now: int, timeout_ns: int) -> None:
+    def timed_out(self, node: NodeId, now: int, timeout_ns: int = 0) -> None:
         """`node` did not answer in time. `timeout_ns` is the request timeout on the cluster's hardware."""
-        self._silent[node] = now + _AVOIDED_TIMEOUTS * timeout_ns
+        self._silent[node] = now + _AVOIDED_TIMEOUTS * (
+            timeout_ns or self._config.request_timeout_ns
+        )
         self.failed(node, now, "no answer in time")
 
     def _avoids(self, node: NodeId, now: int) -> bool:
@@ -176,21 +178,48 @@ class Route:
 
 
 class FollowerRoute(Route):
-    """Finds a node for reads that any node may answer. Without regions, it stays with the node that answers.
+    """Finds a node for reads that any node may answer. It stays with the node that answers."""
+
+    __slots__ = ("_left_in",)
+
+    def __init__(self, nodes: list[NodeId], config: ClientConfig, first: int) -> None:
+        super().__init__(nodes, config)
+        self._guess = nodes[first % len(nodes)]
+        self._left_in = NO_TERM
+        """In this term, the route has already turned away from the leader."""
+
+    def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
+        """`node` answered. If it is the leader, try the next node, but only once in each term.
+
+        So a leader keeps these reads if no follower answers.
+        """
+        self._silent.pop(node, None)
+        self._failures = self._misses = self.resume_at = 0
+        self.confirmed = True
+        self.heard_at = now
+        if node == origin.leader == self.target and origin.term > self._left_in:
+            self._left_in = origin.term
+            self._try_next(node, now)
+
+    def refused(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
+        """`node` has lost its leader or knows none."""
+        self._silent.pop(node, None)
+        self.failed(node, now, "knows no leader")
+
+
+class NearestRoute(FollowerRoute):
+    """A `FollowerRoute` that also heeds distances.
 
     With regions, it uses the nearest ready node, and of equally near ones not the leader. A node that lags holds a
     read until it has applied enough, so a late answer counts like none. Each return to such a node may delay reads
     by a timeout. Therefore the route stays away twice as long each time.
     """
 
-    __slots__ = ("_known_leader", "_left_in", "_shared", "_strikes", "_unready")
+    __slots__ = ("_known_leader", "_shared", "_strikes", "_unready")
 
     def __init__(self, shared: Shared[Any]) -> None:
-        super().__init__(shared.nodes, shared.config)
+        super().__init__(shared.nodes, shared.config, shared.first)
         self._shared = shared
-        self._guess = shared.nodes[shared.first % len(shared.nodes)]
-        self._left_in = NO_TERM
-        """In this term, the route has already turned away from the leader."""
         self._known_leader = NO_NODE
         self._unready: dict[NodeId, int] = {}
         """Until when `choose_nearest` skips a node."""
@@ -226,26 +255,12 @@ class FollowerRoute(Route):
             self._unready[node] = now + (timeout_ns << strikes)
 
     def succeeded(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` answered. Without regions, turn away from the leader, but only once in each term.
-
-        So a leader keeps these reads if no follower answers.
-        """
-        self._silent.pop(node, None)
-        self._failures = self._misses = self.resume_at = 0
-        self.confirmed = True
-        self.heard_at = now
+        """With regions, `_order` decides whether to turn away from the leader."""
         if self._shared.round_trips:
-            self._known_leader = origin.leader
-        elif node == origin.leader == self.target and origin.term > self._left_in:
-            self._left_in = origin.term
-            self._try_next(node, now)
+            self._known_leader, self._left_in = origin.leader, origin.term
+        super().succeeded(node, origin, now)
 
-    def refused(self, node: NodeId, origin: ReplyOrigin, now: int) -> None:
-        """`node` has lost its leader or knows none."""
-        self._silent.pop(node, None)
-        self.failed(node, now, "knows no leader")
-
-    def timed_out(self, node: NodeId, now: int, timeout_ns: int) -> None:
+    def timed_out(self, node: NodeId, now: int, timeout_ns: int = 0) -> None:
         """See `Route`."""
         self._leave(node, now, timeout_ns)
         super().timed_out(node, now, timeout_ns)

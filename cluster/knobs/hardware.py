@@ -44,7 +44,11 @@ def read_setting(name: str, given: object) -> str:
         return ""
     try:
         if name == "leader_region":
-            text = text.removeprefix(REGION).lower()
+            text = (
+                NUMBERED(int(text))
+                if re.fullmatch("[0-9]{1,9}", text)
+                else text.removeprefix(REGION).lower()
+            )
             return text if _NODE.fullmatch(text) else notation.read_name(text)
         if name == "client_region":
             return notation.read_name(text)

@@ -23,4 +23,4 @@ def check_leader_region(knobs: Knobs, voters: Collection[int]) -> None:
     """Raise `UsageError` if the knob names no voter."""
     if (place := knobs.leader_region) and not leader_nodes(knobs, voters):
         known = [*hardware_of(knobs).by_region(voters), *map(NUMBERED, sorted(voters)), "none"]
-        raise UsageError(f"leader region: {place!r} has no voting node{choices(place, known)}")
+        raise UsageError(f"leader region: {place!r} names no voter{choices(place, known)}")

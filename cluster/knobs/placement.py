@@ -55,7 +55,7 @@ def check_region(hardware: Hardware, region: str) -> None:
     if region and region not in hardware.regions:
         known = f"choose from: {', '.join(hardware.regions)}; or " if hardware.regions else ""
         raise UsageError(
-            f"the cluster has no region {region!r:.40}; {known}first add it without nodes, as in:"
+            f"the cluster has no region {region!r:.40}; {known}first add it without nodes to your regions, as with asia in:"
             " raftdeck tune --regions us:3,asia:0"
         )
 

@@ -37,7 +37,7 @@ from node.hardware.notation import texts_of
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from node.status.metrics import NodeSnapshot
-from node.status.status import group_row, links, wal_snapshot, writes_snapshot
+from node.status.status import group_row, links, own_lag, wal_snapshot, writes_snapshot
 from wal.common.quantities import MS
 
 RECORDING_BYTES: Final = 64 << 20
@@ -219,6 +219,7 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
         wal=wal_snapshot(node.store),
         links=links(node.multi.pulse, now),
         writes=writes_snapshot(node.multi.meter),
+        lag=own_lag(node.multi, now),
         hardware=node.hardware_use(),
         fetch_bytes=fetch.got if fetch else 0,
         fetch_size=fetch.size if fetch else 0,

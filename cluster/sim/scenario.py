@@ -456,12 +456,15 @@ class _SimulatedSystem(SteppedSystem):
 
     def _rolling(self, fault: ActiveFault) -> Iterator[None]:
         world = self._world
+        needed = {*world.operator.wish, *fault.nodes}
+        if down := [
+            x for x in world.operator.wish if not world.nodes[x].up and x not in fault.nodes
+        ]:
+            raise OperationFailedError(
+                f"a rolling restart needs all nodes healthy; first start n{down[0]}"
+            )
         for node in sorted(self._nodes(fault), key=lambda x: (x.up, x.node == world.leader())):
-            while (
-                node.up
-                and len((frame := self.frame()).healthy()) < len(frame.nodes)
-                and not fault.is_over
-            ):
+            while node.up and needed - {node.node, *self.frame().healthy()} and not fault.is_over:
                 yield
             if fault.is_over:
                 return
@@ -540,6 +543,7 @@ class _SimulatedSystem(SteppedSystem):
             if node not in operator.learners:
                 raise OperationFailedError(f"promote: n{node} is not a learner")
             operator.promote(node)
+        self._share_policy()
         yield from self._until_settled()
         fault.struck(sum(node in operator.wish for node in fault.nodes))
 

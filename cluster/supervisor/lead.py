@@ -6,6 +6,7 @@ import time
 from collections.abc import Callable, Generator, Mapping
 from typing import Any, Final
 
+from cluster.knobs.leader import leader_nodes
 from cluster.spec import ClusterSpec
 from cluster.system.exits import OperationFailedError
 from cluster.view.frames import ClusterFrame
@@ -19,7 +20,12 @@ CATCH_UP_S: Final = 30.0
 _HOPELESS_S: Final = 1.0
 """A first estimate can be far too high, so it must stay too high for this time."""
 _AGAIN_S: Final = 0.05
-_BLOCKING: Final = (Obstacle.DISK_STALLED, Obstacle.NO_PROGRESS, Obstacle.UNHEARD)
+_BLOCKING: Final = (
+    Obstacle.FAR_BEHIND,
+    Obstacle.DISK_STALLED,
+    Obstacle.NO_PROGRESS,
+    Obstacle.UNHEARD,
+)
 
 
 def lead(
@@ -44,14 +50,19 @@ def lead(
             return f"{spec.names(node)} {outcome}{_preference(frame, spec, node)}"
         if all(part.node != node for part in frame.nodes):
             raise OperationFailedError(f"{spec.names(node)} has left the cluster")
+        if node in frame.learners():
+            name = spec.names(node)
+            raise OperationFailedError(
+                f"{name} is a learner, not a voter; first: raftdeck node promote {name}"
+            )
         # One group of each leader is enough. Checking a thousand would block the supervisor.
         sample = {old: group for group, old in sorted(leads, reverse=True) if old and old != node}
         left_s = began + CATCH_UP_S - now
-        lags = (frame.lag(node, group) for group in sample.values())
-        if all(lag is None or lag.can_lead or lag.ms < 1000 * left_s for lag in lags):
+        lags = [lag for x in sample.values() if (lag := frame.lag(node, x)) and not lag.can_lead]
+        if all(lag.ms < 1000 * left_s for lag in lags):
             hopeful_at = now
         before, commits = commits, _commits_in_pause(frame, sample)
-        if left_s > 0 and 0 < before < commits:
+        if left_s > 0 and (0 < before < commits or (lags and not frame.node(node).stuck)):
             waited_at = now
         if now > waited_at + patience_s or now > hopeful_at + _HOPELESS_S:
             raise OperationFailedError(_why_not(frame, node, min(sample.values(), default=0)))
@@ -79,8 +90,7 @@ def _may_ask(frame: ClusterFrame, group: int, node: int, *, is_first: bool) -> b
     if is_first:
         return bool(frame.held()) or (node in frame.connected(group) and obstacle not in _BLOCKING)
     leading = frame.node(leader).group(group)
-    is_able = obstacle is Obstacle.FAR_BEHIND or node in frame.healthy(group)
-    return leading is not None and not leading.transfer and is_able
+    return leading is not None and not leading.transfer and node in frame.healthy(group)
 
 
 def _why_not(frame: ClusterFrame, node: int, group: int) -> str:
@@ -90,12 +100,16 @@ def _why_not(frame: ClusterFrame, node: int, group: int) -> str:
     elif frame.leader(group) and node not in frame.connected(group):
         hint = "the leader does not reach it; see: raftdeck faults"
     elif why := obstacle_text(frame, node, group):
-        hint = f"it is not ready ({why}); first run: raftdeck status --wait healthy=all"
+        hint = f"it is not ready ({why}); see: raftdeck status"
     return f"{frame.names(node)} did not take over; {hint}"
 
 
 def _preference(frame: ClusterFrame, spec: ClusterSpec, node: int) -> str:
-    place = frame.knobs.leader_region if frame.knobs else ""
-    if place in ("", spec.names(node), frame.hardware.region(node)):
+    if frame.knobs is None or frame.knobs.slow or spec.elects_as_etcd:
         return ""
-    return f", but the leadership will return to {place}; to keep it here: raftdeck tune --leader-region none"
+    voters, how = frame.voters(), "to keep it here: raftdeck tune --leader-region none"
+    if not (preferred := leader_nodes(frame.knobs, voters)):
+        preferred, how = tuple({spec.preferred_leader} & {*voters}), "see up --preferred-leader"
+    if not preferred or node in preferred:
+        return ""
+    return f", but the leadership will return to {spec.names.join(preferred, ' or ')}; {how}"

@@ -25,8 +25,6 @@ from __future__ import annotations
 
 import gc
 
-from cluster.knobs.joining import Joining
-
 if __name__ == "__main__":
     gc.disable()  # until the code is loaded, a collection finds next to nothing
 
@@ -46,6 +44,7 @@ import msgspec
 import zmq
 
 from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.knobs.joining import Joining
 from cluster.recording.schema import RecordedCommand
 from cluster.spec import ClusterSpec
 from cluster.supervisor.arguments import integer, options, step, text
@@ -518,7 +517,7 @@ class Supervisor:
         if type(args["learner"]) is not bool:
             raise UsageError("learner: expected true or false")
         joining = Joining(1 if count is None else count, args["learner"], text(args, "region"))
-        outcome = yield from self._members.add(joining, logs=text(args, "logs"), step=step(args))
+        outcome = yield from self._members.join(joining, logs=text(args, "logs"), step=step(args))
         if joining.learner or joining.region:  # the knob `nodes` records the other cases
             nodes = self._spec.names.join(outcome["added"])
             self._publisher.note(RecordedCommand(unix_ms, joining.line, nodes))

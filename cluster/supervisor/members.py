@@ -107,7 +107,11 @@ class Members:
 
     # --- commands ---------------------------------------------------------------------
 
-    def add(self, joining: Joining, *, logs: str = "protect", step: str = "") -> Operation:
+    def add(self, count: int, *, logs: str = "protect", step: str = "") -> Operation:
+        """Add new voters, and wait until they vote."""
+        return self.join(Joining(count), logs=logs, step=step)
+
+    def join(self, joining: Joining, *, logs: str = "protect", step: str = "") -> Operation:
         """Add new nodes, and wait until they vote, or as learners until they have the data."""
         if (count := joining.nodes) < 1:
             raise UsageError(f"count must be at least 1, not {count}")

@@ -18,6 +18,7 @@ from cluster.system.exits import (
     UsageError,
 )
 from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.nodes import NodeFrame
 from cluster.view.readiness import lag_text
 from cluster.view.signs import has_roles
 from node.status.metrics import LagSnapshot
@@ -28,6 +29,8 @@ HEALTHY_TIMEOUT_S: Final = 30.0
 _GAIN: Final = 0.8
 _CATCH_UP_S_MAX: Final = 120.0
 """The wait begins anew whenever the lag has fallen to `_GAIN` of what it was, up to this time."""
+_NEW_NS: Final = 15_000_000_000
+"""Later the lag decides alone, because a node that trails steadily never ends its return."""
 LOOK_S: Final = 0.05
 
 
@@ -83,7 +86,7 @@ def roll(
             }
             node = min(left, key=lambda x: (x not in down, x in leaders, x))
             if node not in down:
-                yield from until_healthy(operations, spared=spared)
+                yield from until_healthy(operations, but=node, spared=spared)
             before(node)
             yield from restart(operations, node, by)
             left.remove(node)
@@ -109,6 +112,10 @@ def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] 
             if lag.node not in (but, *spared)
         }
         names = _unhealthy(frame, but, *spared) or frame.names.join(frame.late_brokers(), ", ")
+        # A node that has just started may not know its lag yet.
+        names = names or frame.names.join(
+            [x.node for x in frame.nodes if x.node not in (but, *spared) and _is_new(x)], ", "
+        )
         trailing = {
             key
             for key, lag in lags.items()
@@ -128,6 +135,10 @@ def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] 
         yield from sleep(LOOK_S)
 
 
+def _is_new(part: NodeFrame) -> bool:
+    return bool(part.returning and part.snapshot and part.snapshot.uptime_ns < _NEW_NS)
+
+
 def _lags(operations: Operations, frame: ClusterFrame) -> dict[tuple[int, int], LagSnapshot]:
     """Return who has not caught up, by group and node. A frame lacks the groups of logs."""
     rows = (row for x in frame.nodes if x.fresh for row in operations.observer.groups_of(x.node))
@@ -143,7 +154,11 @@ def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
         raise UnavailableError(
             f"a rolling restart needs all nodes healthy; first start or heal {names}"
         )
-    if frame.kind.runs_raft and len(frame.voters()) == frame.quorum():
+    if (
+        frame.kind.runs_raft
+        and len(voters := frame.voters()) == frame.quorum()
+        and {*voters} & {*nodes}
+    ):
         return ["writes waited during each restart, because the quorum needs every voter"]
     return []
 
@@ -161,7 +176,10 @@ def check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any]
             f"a running log cannot change {', '.join(fixed)}; to restart the nodes one by one, add --restart"
             " (in Python: restart=True)"
         )
-    if names := _unhealthy(frame):
+    absent = [
+        x.node for x in frame.nodes if x.node in frame.learners() and not x.process.state.alive
+    ]
+    if names := _unhealthy(frame, *(() if "engine" in fixed else absent)):
         raise UnavailableError(
             f"a rolling restart needs all nodes healthy; first start or heal {names}"
         )

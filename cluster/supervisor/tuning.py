@@ -599,7 +599,10 @@ class Tuning:
         self._is_restarting = True
         try:
             yield from self._members.until_settled("the membership is changing")
-            nodes = (*self._members.spec.wanted_learners, *self._members.wanted)
+            learners = (
+                x for x in self._members.spec.wanted_learners if operations.processes[x].alive
+            )
+            nodes = (*learners, *self._members.wanted)
             # A node needs the undo even if it only stops.
             yield from roll(operations, nodes, by, lambda node: lives.pop(node, 0))
         except CommandError as error:

@@ -34,6 +34,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError, UsageError
+from cluster.system.names import NUMBERED
 from node.system.lane_paths import LANES, lane_path
 from node.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 from wal.common.system.clock import monotonic
@@ -354,9 +355,9 @@ def learners_of(run_dir: Path) -> set[int]:
 def mark_learners(run_dir: Path, learners: tuple[int, ...]) -> None:
     """Publish the permanent learners. Raises OSError."""
     for node in learners_of(run_dir).difference(learners):
-        (run_dir / f"n{node}.learner").unlink()
+        (run_dir / f"{NUMBERED(node)}.learner").unlink()
     for node in learners:
-        (run_dir / f"n{node}.learner").touch()
+        (run_dir / f"{NUMBERED(node)}.learner").touch()
 
 
 def remove_run_files(run_dir: Path, *, keep: frozenset[str] = frozenset()) -> list[str]:

@@ -428,11 +428,16 @@ class ClusterFrame:
         return _obstacle_of(self.around(node), node, group)
 
     def lag(self, node: int, group: int = 0) -> LagSnapshot | None:
-        """Return the leader's estimate of a node's lag; None if the node is level with the others, or nobody knows."""
+        """Return the time that a node needs to catch up; None if it is level with the others, or nobody knows."""
         leader = self.leader(group)
         leading = None if leader is None else self.node(leader).group(group)
         lags = leading.lags if leading else None
-        return next((lag for lag in lags or () if lag.node == node), None)
+        seen, part = next((lag for lag in lags or () if lag.node == node), None), self.node(node)
+        own = part.snapshot.lag if part.fresh and part.snapshot else None
+        # The leader knows the bytes, but only the node knows its other groups and the earlier terms.
+        if own is None or (seen and not seen.can_vote and (own.can_vote or 2 * seen.ms > own.ms)):
+            return seen
+        return own
 
     def cut_stores(self, row: PartitionSnapshot) -> set[int]:
         """Return the storage nodes of an active partition to which a fault lets no record travel, or no answer."""

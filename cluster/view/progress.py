@@ -123,7 +123,11 @@ class _Look(NamedTuple):
             return wait
         follows = part is not lead and (state.leader, state.term) == (lead.node, leading.term)
         if follows and not wait.is_stuck:
-            if _is_writing(part, state, leading) and not lead.misses(part.node):
+            own = part.snapshot.lag if part.snapshot else None
+            is_heard = not lead.misses(part.node) or (
+                own and own.cause == "disk"
+            )  # its answers wait too
+            if _is_writing(part, state, leading) and is_heard:
                 return None  # a slow disk has its own obstacle
             # Only the time counts in which both nodes ran, as their statuses prove.
             waited_ms = self.now_ms - max(member.age_ms, leader.age_ms) - wait.since_ms
@@ -194,7 +198,8 @@ def _awaited_match(
 def _is_writing(part: NodeFrame, state: GroupSnapshot, leading: GroupSnapshot) -> bool:
     """The time that an emulated disk needs is no stall, but it shows as lag."""
     assert part.snapshot is not None
-    is_slow = any((x.node, x.cause) == (part.node, "disk") for x in leading.lags or ())
+    lags = (part.snapshot.lag, *(leading.lags or ()))
+    is_slow = any(x and (x.node, x.cause) == (part.node, "disk") for x in lags)
     return state.last > state.durable and (part.snapshot.wal.stalled_ns > 0 or is_slow)
 
 

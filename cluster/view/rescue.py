@@ -13,7 +13,7 @@ _REFUSALS: Final = (
     NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, NodeExit.OTHER_FORMAT, NodeExit.FOREIGN_IDENTITY,
 )  # fmt: skip
 """A node that has ended with one of these will do so again on the same files."""
-_IF_LOST: Final = "only for lost data, see raftdeck recover --help; "
+_IF_LOST: Final = "raftdeck recover is needed only if their data is lost; "
 _PREFERRED: Final = ("resume", "start", "heal", None)
 
 

@@ -189,18 +189,18 @@ class Faults:
         else:
             self.act(last.opposite, self._deck.names.join(last.nodes), "you (u)", undoing=True)
 
-    def add_nodes(self, typed: str = "1") -> None:
+    def add_nodes(self, count: str = "1") -> None:
         """Add the nodes that the user has typed, such as "2" or "--learner --region asia"."""
         deck = self._deck
         try:
-            joining = parse_add(f"node add {typed}")
+            joining = parse_add(f"node add {count}")
         except UsageError as error:
             deck.say(str(error))
             return
         if self.undo_list is not None:
             if deck.tour is not None:
                 deck.tour.take_over()
-            self.undo_list.add_nodes(joining)
+            self.undo_list.add_nodes(joining.nodes, learner=joining.learner, region=joining.region)
             job = "serves reads" if joining.learner else "votes"
             deck.say(f"node add: a new node gets the data first, and then {job} …")
 

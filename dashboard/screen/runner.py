@@ -18,7 +18,6 @@ from typing import Any, Final, TypeVar
 
 from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.actions import Action, ActionResult
-from cluster.knobs.joining import Joining
 from cluster.knobs.table import KNOBS, Changes
 from cluster.local import LocalCluster
 from cluster.supervisor.control import RESTARTED, supervisor_of
@@ -54,18 +53,21 @@ class LiveRunner:
             command = parse_command(f"{action.command} {selector}")
             return cluster.act(action.name, command.selector, seed=None, **command.options)
 
-        is_long = action.name in ("remove", "replace", "promote", DECLARED)
+        is_long = (
+            action.name in ("remove", "replace", "promote", "lead", DECLARED)
+            or "--rolling" in selector
+        )
         return self._aside(act) if is_long else self._wish(act)
 
     def end_fault(self, number: int) -> Future[str]:
         """End one fault. The result is its proof."""
         return self._wish(lambda cluster: cluster.end_fault(number))
 
-    def add_nodes(self, joining: Joining) -> Future[str]:
+    def add_nodes(self, count: int, *, learner: bool = False, region: str = "") -> Future[str]:
         """Add nodes. The result names them."""
 
         def add(cluster: LocalCluster) -> str:
-            added = cluster.add_nodes(joining.nodes, learner=joining.learner, region=joining.region)
+            added = cluster.add_nodes(count, learner=learner, region=region)
             return f"add: {cluster.spec.names.join(added, ', ')} running"
 
         return self._aside(add)

@@ -13,7 +13,6 @@ from typing import Final, Protocol
 
 from cluster.faults.actions import ACTIONS_BY_NAME, Action, ActionResult
 from cluster.faults.outcome import outcome
-from cluster.knobs.joining import Joining
 from cluster.knobs.table import Changes
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
@@ -43,7 +42,7 @@ class Runner(Protocol):
     def end_fault(self, number: int) -> Future[str]:
         """End one fault. The result is its proof."""
 
-    def add_nodes(self, joining: Joining) -> Future[str]:
+    def add_nodes(self, count: int, *, learner: bool = False, region: str = "") -> Future[str]:
         """Add nodes. The result names them."""
 
     def tune(self, changes: Changes) -> Future[Knobs]:
@@ -118,9 +117,9 @@ class UndoList:
         """End one fault."""
         self._others[self._runner.end_fault(number)] = "undo"
 
-    def add_nodes(self, joining: Joining) -> None:
+    def add_nodes(self, count: int, *, learner: bool = False, region: str = "") -> None:
         """Add nodes to the cluster."""
-        self._others[self._runner.add_nodes(joining)] = "add"
+        self._others[self._runner.add_nodes(count, learner=learner, region=region)] = "add"
 
     def begin(
         self, action: Action, selector: str, step: UndoStep, *, undoing: bool = False

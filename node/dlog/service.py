@@ -24,6 +24,7 @@ from node.dlog.epochs import PartitionState, pack_state, unpack_state
 from node.dlog.groups import GroupWatch
 from node.dlog.handover import Handovers
 from node.dlog.host import Known
+from node.dlog.lag import RecordLag
 from node.dlog.loop import Loop, Signal
 from node.dlog.records import Nodes
 from node.dlog.refusals import Problem, RefusalError
@@ -117,6 +118,7 @@ class Dlog:
         self._revisions: dict[int, int] = {}
         self._up: set[int] = set()
         self._disconnected: set[int] = set()
+        self._lag = RecordLag()
         self._consumers = GroupWatch()
         self._node_sets: tuple[NodeSet, ...] | None = None
         """For the status. None after a change of the catalog or of an epoch."""
@@ -152,6 +154,8 @@ class Dlog:
                 self._follow(group, seen[1])
         if self.storage is not None:
             self.storage.turn(now)
+            if now >= self._lag.look_at:
+                self._lag.look(self._root.core, self.storage, self.partitions, now)
         self.loop.run(now)
         if self._proposals:
             self._write_proposals()

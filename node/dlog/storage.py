@@ -94,6 +94,9 @@ class Storage:
         """Bytes by segment. They must move before it can be released."""
         self._dead_bytes = self._look_at = 0
         self._writing: dict[tuple[int, int, int], Later[None]] = {}
+        self.awaited: dict[tuple[int, int, int], Head] = {}
+        """The batches among them that a sequencer has sent."""
+        self.written_bytes = 0
         self._states: dict[int, PartitionState | None] = {}
         self.seals = {number: group.term for number, group in recovered.groups.items()}
         self._sealing: dict[int, Later[None]] = {}
@@ -134,7 +137,11 @@ class Storage:
         """See `Store`. Raises `RefusalError`."""
         if request.term < self.seals.get(group, 0):
             raise RefusalError(Problem.SEALED)
-        await self._keep(Batch(request.head, request.payload), self._disk.free_bytes)
+        head = request.head
+        written = self._keep(Batch(head, request.payload), self._disk.free_bytes)
+        if not written.done:
+            self.awaited[head.partition, head.epoch, head.offset] = head
+        await written
         if self._synced_index >= self._written_index:
             return Done()
         if request.term == request.head.epoch:
@@ -192,6 +199,8 @@ class Storage:
 
     def _written(self, head: Head, index: int, durable: Later[None], handle: AppendHandle) -> None:
         self._writing.pop((head.partition, head.epoch, head.offset), None)
+        self.awaited.pop((head.partition, head.epoch, head.offset), None)
+        self.written_bytes += head.size
         self._written_index = index + 1
         self.written_records += head.count
         if handle.synced:

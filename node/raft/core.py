@@ -365,5 +365,5 @@ class Core(State):
                 self.rested_until = self.heard_at
         elif not is_quorum(self.membership, {self.config.node, *heard_peers(self, now)}):
             leader.step_down(self, Reason.NO_QUORUM, now, self.timeouts.high)
-        elif handover.preferred_heir(self, now):
+        elif handover.is_offer_due(self, now):
             self.wake(now)

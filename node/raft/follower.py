@@ -37,6 +37,7 @@ from node.raft.messages import (
 )
 from node.raft.remarks import Remark, explain_mismatch
 from node.raft.state import State
+from node.raft.transfer import URGENT
 from node.raft.types import (
     NO_INDEX,
     NO_NODE,
@@ -70,7 +71,24 @@ def step(state: State, message: Message, now: int) -> None:
         case SnapshotOffer():
             _on_offer(state, message)
         case TimeoutNow() if state.leader == message.sender:
-            candidate.take_over(state, reason_of(message.reason), now)
+            _on_timeout_now(state, reason_of(message.reason), now)
+
+
+def _on_timeout_now(state: State, reason: Reason, now: int) -> None:
+    """Take over. If other work has left this node far behind, answer a planned transfer with that lag instead."""
+    own = state.own_lags.worst(now)
+    if own.can_lead or reason in URGENT or state.durable_hard_state.term != state.term:
+        candidate.take_over(state, reason, now)
+        return
+    reply = HeartbeatReply(
+        *head(state, state.leader),
+        0,
+        state.commit,
+        state.verified,
+        full=state.disk_full,
+        apply_ms=own.ns // 1_000_000 + 1,
+    )
+    state.outbox.send_now.append(reply)
 
 
 # ---- entries (§5.3) --------------------------------------------------------------------------
@@ -110,7 +128,7 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
     state.release_limit = max(state.release_limit, min(message.release, state.commit))
     if message.lease:
         state.promise(now)
-    apply_ns = lag.apply_ns(state, message.commit, now)
+    apply_ns = lag.measure_own(state, message.commit, now)
     apply_ms = apply_ns // 1_000_000 if apply_ns > state.config.heartbeat_ns else 0
     has_all = state.commit == message.commit == state.verified and not apply_ms
     state.quiescent = message.quiesce and has_all and is_idle(state)

@@ -10,8 +10,9 @@ from node.raft.cause import Reason
 from node.raft.leadership import Leadership
 from node.raft.progress import STUCK_CHECKS
 from node.raft.quorum import is_quorum
+from node.raft.readiness import lag_limit_ns
 from node.raft.state import State
-from node.raft.transfer import Transfer, TransferRefusal, begin_transfer, successor
+from node.raft.transfer import URGENT, Transfer, TransferRefusal, begin_transfer, successor
 from node.raft.types import NO_NODE, NodeId
 
 _BACKOFF_FACTORS = (1, 4, 16, 64)
@@ -23,8 +24,6 @@ _LASTED_FACTOR = 24
 _PASS_CHANGE_TIMEOUTS = 200
 """The nodes may really be gone, so each leader passes a change on only once a minute, with the default timers."""
 _NO_FAILURES = (Reason.CONNECTION, Reason.REQUEST, Reason.STOP)
-_URGENT = (Reason.DISK, Reason.DISK_FULL, Reason.UNFIT)
-"""This leader cannot serve, so a pause costs nothing."""
 
 
 def begin(state: State, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
@@ -37,8 +36,9 @@ def begin(state: State, target: NodeId, reason: Reason, now: int) -> TransferRef
         return TransferRefusal.NO_VOTER
     wake(state, now)
     lag, running = state.leadership.progress[target].readiness.lag, state.leadership.transfer
-    is_planned = reason not in _URGENT
-    if is_planned and not lag.is_caught_up and not (running and running.target == target):
+    is_planned = reason not in URGENT
+    is_ready = lag.is_caught_up and now >= state.leadership.progress[target].declines_until
+    if is_planned and not is_ready and not (running and running.target == target):
         return TransferRefusal.BEHIND
     # A failing disk may be the reason why the work does not end.
     wait_ns = state.timeouts.high if state.is_busy and is_planned else 0
@@ -49,6 +49,18 @@ def begin(state: State, target: NodeId, reason: Reason, now: int) -> TransferRef
     wanted.deadline = max(wanted.deadline, now + wanted.patience_ns)
     state.leadership.transfer = begin_transfer(running, wanted)
     return None
+
+
+def end_declined(state: State, leadership: Leadership, now: int) -> None:
+    """Resume the writes at once if the target of a planned transfer has reported a long lag."""
+    transfer, limit_ns = leadership.transfer, lag_limit_ns(state.timeouts.low)
+    assert transfer is not None
+    its = leadership.progress[transfer.target]
+    if transfer.reason not in URGENT and its.readiness.apply_ns > limit_ns:
+        leadership.end_late_transfer(transfer.deadline)
+        its.declines_until = now + limit_ns
+        if transfer.reason is Reason.PREFERENCE:  # it has cost no election, so it needs no backoff
+            state.preferred_offers = max(0, state.preferred_offers - 1)
 
 
 def make_way_while_replaying(state: State, leadership: Leadership, now: int) -> None:
@@ -119,6 +131,9 @@ def pass_change_on(state: State, now: int) -> None:
     working = leadership.working()
     if state.contacts is not None:  # a quiescent leader has checked no follower
         working &= heard_peers(state, now)
+        answering = {peer for peer, its in leadership.progress.items() if its.answers}
+        if leadership.progress.keys() <= answering & heard_peers(state, now):
+            return  # a slow node is as slow for the next leader
     heirs = [x for x in state.membership.voters if x in working and not leadership.progress[x].full]
     if heirs := [x for x in heirs if leadership.progress[x].readiness.lag.is_caught_up]:
         state.passes_change_at = now + _PASS_CHANGE_TIMEOUTS * state.timeouts.high
@@ -151,11 +166,23 @@ def prefers(state: State, now: int, *, is_idle: bool = True) -> bool:
     heir = preferred_heir(state, now, is_idle=is_idle)
     if not heir or begin(state, heir, Reason.PREFERENCE, now) is not None:
         return False
+    count_offer(state, now)
+    return True
+
+
+def count_offer(state: State, now: int) -> None:
+    """Note an attempt of a preferred node to take over. The voters count it too, because one may lead next."""
+    if now < state.preferred_at:
+        return
     if now > _next_offer_at(state) + _LASTED_FACTOR * state.config.transfer_ns:
         state.preferred_offers = 0
     state.preferred_offers = min(state.preferred_offers + 1, len(_BACKOFF_FACTORS))
     state.preferred_at = now + state.config.transfer_ns
-    return True
+
+
+def is_offer_due(state: State, now: int) -> bool:
+    """Tell whether an idle group should wake up for its preferred node."""
+    return preferred_heir(state, now) != NO_NODE
 
 
 def preferred_heir(state: State, now: int, *, is_idle: bool = True) -> NodeId:
@@ -184,7 +211,9 @@ def _is_fit(state: State, leadership: Leadership, node: NodeId, now: int) -> boo
     its = leadership.progress[node]
     has_given_up = (state.cause.reason, state.cause.leader) == (Reason.DISK, node)
     # Its disk delays all its answers at the beginning of a term, so the first entry shows no speed.
-    is_slow = its.is_slow or (has_given_up and state.log.term_at(its.match - 1) != state.term)
+    # A chosen node can keep up as a follower and still fail under a leader's load, so it always waits.
+    is_unproven = state.config.leader_nodes or state.log.term_at(its.match - 1) != state.term
+    is_slow = its.is_slow or (has_given_up and is_unproven)
     if is_slow and now < leadership.since + _SLOW_FACTOR * state.config.transfer_ns:
         return False
     return its.readiness.lag.is_caught_up and not its.full

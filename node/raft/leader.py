@@ -43,6 +43,8 @@ def step(state: State, leadership: Leadership, message: Message, now: int) -> No
                 advance_commit(state, leadership)
         case HeartbeatReply():
             leadership.take_heartbeat_reply(message, state.commit, now)
+            if message.apply_ms and leadership.transfer is not None:
+                handover.end_declined(state, leadership, now)
         case ReadIndex():
             leadership.take_read_index(message, state.commit)
 

@@ -50,6 +50,7 @@ class Progress:
         "active",
         "answered",
         "commit",
+        "declines_until",
         "failed_transfers",
         "full",
         "inflight",
@@ -82,6 +83,7 @@ class Progress:
         self.stuck_checks = 0
         """The quorum checks in a row at which it lacked entries, and had stored none."""
         self.failed_transfers = 0
+        self.declines_until = NEVER
         self.readiness = Readiness()
         self.active = False
         """Whether any message arrived since the last quorum check."""

@@ -13,6 +13,9 @@ follower reports it with its heartbeat replies. Health, promotions, transfers an
     can lead     it would also have applied the log within that time
     caught up    it can lead, and waiting longer would gain nothing
 
+A leader sees only its own group and term, but a node's groups and records share its devices. So each node also keeps
+its own estimates (`OwnLags`). While one of them is beyond the limit, the node is not healthy, and declines transfers.
+
 A rate under light load shows only the latency, so it predicts far too long a time for a burst. Therefore the estimate
 exceeds the limit only for a node that has just returned, or that has lacked a committed entry for that long.
 No rule of safety reads any of this.
@@ -54,7 +57,7 @@ NO_LAG: Final = Lag()
 
 
 class StageMeter(msgspec.Struct):
-    """Estimates the remaining time of one stage. Positions are bytes of the log."""
+    """Estimates the remaining time of one stage. Positions are bytes, or entries where their sizes are unknown."""
 
     keeps_up: bool = True
     """Whether it has reached its recent goals within the limit."""
@@ -72,7 +75,9 @@ class StageMeter(msgspec.Struct):
         self.keeps_up, self.is_busy = True, False
 
     def forget(self) -> None:
-        """Note an absence. It says nothing about the rate."""
+        """Note an absence. Its time does not count for the rate."""
+        if self.keeps_up:
+            self.recent_bytes = self.recent_ns = 0
         self.keeps_up = self.is_busy = False
 
     def estimate(self, done: int, goal: int, now: int, limit_ns: int) -> int:
@@ -84,7 +89,8 @@ class StageMeter(msgspec.Struct):
             self.forget()
         if not self.is_busy:
             self.is_busy, self.marks, self.moved_at = True, (), now
-            self.recent_bytes = self.recent_ns = 0
+            if self.keeps_up:  # a node that was behind before an absence keeps its rate
+                self.recent_bytes = self.recent_ns = 0
         elif done > self.done:
             self._count(done - self.done, now, limit_ns)
         self.done, self.looked_at = done, now
@@ -110,6 +116,29 @@ class StageMeter(msgspec.Struct):
         self.moved_at = now
 
 
+class OwnLags:
+    """Where one node is beyond the limit, by its own estimates. All its groups share this."""
+
+    def __init__(self) -> None:
+        self.found: dict[int, tuple[Lag, int]] = {}
+        """By group, or -1 for records: the lag, and until when it counts. It outlasts an election."""
+
+    def note(self, source: int, lag_ns: int, cause: LagCause, now: int, limit_ns: int) -> None:
+        """Take the newest estimate for a group."""
+        if lag_ns > limit_ns:
+            self.found[source] = (
+                Lag(lag_ns, cause, cause == "apply", False, False),
+                now + 2 * limit_ns,
+            )
+        else:
+            self.found.pop(source, None)
+
+    def worst(self, now: int) -> Lag:
+        """Return the lag that hinders the node most."""
+        current = (lag for lag, until in self.found.values() if now < until)
+        return max(current, key=lambda lag: (not lag.can_vote, lag.ns), default=NO_LAG)
+
+
 class Readiness(msgspec.Struct):
     """What a leader knows about the lag of one node, which may be itself."""
 
@@ -132,7 +161,7 @@ class Readiness(msgspec.Struct):
         if self.is_silent:
             self.ready_since = FOREVER
 
-    def judge(
+    def update(
         self, store_ns: int, cause: LagCause, now: int, *, beat_ns: int, limit_ns: int
     ) -> None:
         """Set `lag`. The stages run in parallel, so the slower one decides. `beat_ns` is the heartbeat interval."""

@@ -21,7 +21,7 @@ from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.quorum import Tally
-from node.raft.readiness import StageMeter
+from node.raft.readiness import OwnLags, StageMeter
 from node.raft.reads import PendingReads
 from node.raft.ready import Outbox
 from node.raft.types import (
@@ -142,7 +142,8 @@ class State:
         """How long a promise lasts. A leader's lease relies on it, so `Core.change_timers` leaves it alone."""
         self.applied = Index(FOREVER)
         """How far the state machine is. Only `applying` and the leader's handovers read it."""
-        self.applying = StageMeter(keeps_up=False)
+        self.storing, self.applying = StageMeter(keeps_up=False), StageMeter(keeps_up=False)
+        self.own_lags = OwnLags()
         self.queue_ns = 0
         """How long the settings make a write wait for the disk (`Core.note_queue`). Elections allow for that."""
         self.asks_all_until = NEVER

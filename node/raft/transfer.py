@@ -28,6 +28,9 @@ from node.raft.cause import Reason
 from node.raft.progress import Progress
 from node.raft.types import NEVER, NO_NODE, Index, NodeId
 
+URGENT = (Reason.DISK, Reason.DISK_FULL, Reason.UNFIT)
+"""This leader cannot serve, so a pause costs nothing."""
+
 
 class TransferRefusal(Enum):
     """Why a transfer does not begin."""

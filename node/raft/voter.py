@@ -12,6 +12,7 @@ from __future__ import annotations
 from node.raft.all_roles import change_role, explained, head, heard_of, lose_leader, remark
 from node.raft.cause import Reason
 from node.raft.election import is_up_to_date, may_grant_vote, place_after
+from node.raft.handover import count_offer
 from node.raft.messages import PreVote, PreVoteReply, Vote, VoteReply
 from node.raft.remarks import compare_logs
 from node.raft.roles import Event
@@ -88,6 +89,8 @@ def _judge_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:
 def ignores(state: State, message: Vote, now: int) -> bool:
     """Decide whether to keep to our leader, and so neither answer a candidate nor enter its term."""
     _note_campaign(state, message, now)
+    if message.transfer and message.sender in state.config.leader_nodes:
+        count_offer(state, now)
     if message.transfer or not is_sticky(state, now):
         return False
     remark(state, "ignore", _why_sticky(state, now), candidate=message.sender, term=message.term)

@@ -211,7 +211,7 @@ class PeerSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class LagSnapshot:
-    """How long a node needs to catch up, as its leader estimates it. See docs/reference/availability.md."""
+    """How long a node needs to catch up. See docs/reference/availability.md."""
 
     node: int
     ms: int
@@ -473,6 +473,8 @@ class NodeSnapshot:
     election_timeout_set_ns: int = field(default=0, kw_only=True)
     """The lower end as it is configured. A slow main loop stretches the range beyond it."""
     pre_vote: bool | None = field(default=None, kw_only=True)
+    lag: LagSnapshot | None = field(default=None, kw_only=True)
+    """Its own worst estimate over all groups and records, if that is beyond the limit."""
     return_report: ReturnSnapshot | None = field(default=None, kw_only=True)
     """The node's own report. A frame has it as `NodeFrame.way_back` instead."""
     hardware: HardwareUse | None = field(default=None, kw_only=True)
@@ -495,6 +497,7 @@ class NodeSnapshot:
         document["server"] = msgspec.to_builtins(self.server)
         document["writes"] = msgspec.to_builtins(self.writes)
         document["return_report"] = msgspec.to_builtins(self.return_report)
+        document["lag"] = None if self.lag is None else plain(self.lag)
         document["disk"] = None if self.disk is None else plain(self.disk)
         if self.hardware is not None:
             document["hardware"] = msgspec.to_builtins(self.hardware)
@@ -525,6 +528,8 @@ def plain(part: object) -> dict[str, Any]:
 def _encoded_group(group: GroupSnapshot) -> dict[str, Any]:
     document = plain(group)
     document["peers"] = [plain(peer) for peer in group.peers]
+    if group.lags:
+        document["lags"] = [plain(lag) for lag in group.lags]
     return document
 
 

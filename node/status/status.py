@@ -21,7 +21,7 @@ from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
 from node.pulse import Pulse
 from node.raft.leadership import Leadership
-from node.raft.readiness import NO_LAG
+from node.raft.readiness import NO_LAG, Lag
 from node.raft.types import NO_NODE, GroupId, NodeId
 from node.runtime import GroupRuntime
 from node.status.log import log_snapshot
@@ -103,6 +103,7 @@ def snapshot(
         election_timeout_max_ns=pulse.timeouts.high,
         election_timeout_set_ns=config.election_ns_min,
         pre_vote=config.pre_vote,
+        lag=own_lag(node, now),
         return_report=source.returns.report() if source.returns else None,
         stalls=pulse.stalls.count,
         stall_longest_ns=pulse.stalls.longest_ns,
@@ -203,9 +204,18 @@ def _lags(leader: NodeId, leadership: Leadership) -> tuple[LagSnapshot, ...]:
     found = []
     for node in (leader, *leadership.progress):
         if (lag := leadership.progress.get(node, leadership).readiness.lag) is not NO_LAG:
-            verdicts = lag.can_vote, lag.can_lead, lag.is_caught_up
-            found.append(LagSnapshot(node, lag.ns // MS, lag.cause, *verdicts))
+            found.append(_lag_snapshot(node, lag))
     return tuple(found)
+
+
+def own_lag(node: MultiRaft, now: int) -> LagSnapshot | None:
+    """Return `NodeSnapshot.lag`."""
+    core = node.groups[GroupId(0)].core
+    return _lag_snapshot(core.config.node, lag) if (lag := core.own_lags.worst(now)).ns else None
+
+
+def _lag_snapshot(node: int, lag: Lag) -> LagSnapshot:
+    return LagSnapshot(node, lag.ns // MS, lag.cause, lag.can_vote, lag.can_lead, lag.is_caught_up)
 
 
 def wal_snapshot(store: WalStore, source: StatusSource | None = None) -> WalSnapshot:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from concurrent.futures import Future
 
 from cluster.faults.actions import ACTIONS, ActionResult
+from cluster.knobs.joining import Joining
 from cluster.system.exits import CommandError, Exit
 from cluster.view.events import Event
 from dashboard.screen.controller import Controller
@@ -62,7 +63,8 @@ class FakeRunner:
         self.held.append(Future())
         return self.held[-1]
 
-    def add_nodes(self, joining):
+    def add_nodes(self, count, **options):
+        joining = Joining(count, **options)
         return self._note("add", *joining)
 
     def _note(self, *what):

@@ -38,6 +38,7 @@ def draw_timer_changes(
     places = Stream(seed, "leaders")
     for lost_ns in losses_ns:
         leaders = tuple(node for node in range(1, nodes + 1) if places.chance(250))
+        leaders = leaders if seed % 2 else ()  # a transfer ends the lease that the others test
         patient = stream.between(1, nodes)
         for node in range(1, nodes + 1):
             before = (

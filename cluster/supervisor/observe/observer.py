@@ -421,6 +421,11 @@ class Observer:
         self._noted_s = as_of_s
         for part in frame.nodes:
             obstacle, before = frame.obstacle(part.node), self._obstacles.pop(part.node, None)
+            if (
+                obstacle is Obstacle.FAR_BEHIND
+                and frame.unix_ms < part.process.since_unix_ms + 2_000
+            ):
+                obstacle = before  # every restart is behind at first, and has its own event
             was_stuck = part.fresh and before in (Obstacle.NO_PROGRESS, Obstacle.UNHEARD)
             if was_stuck and obstacle is None and part.node not in frame.healthy():
                 obstacle = before  # it has only lost its leader

@@ -233,8 +233,9 @@ def behind(seen: Seen) -> Span:
 
 def behind_time(seen: Seen) -> Span:
     """How long ago the leader committed this node's next entry: at most, or with > at least."""
-    if seen.lag_text:  # it may know the commit index, and yet need long to store or apply it
-        return "".join(seen.lag_text.split()[:2]), "warn"
+    if seen.lag_text and (own := seen.frame.lag(seen.part.node, seen.view.group)):
+        # It may know the commit index, and yet need long to store or apply it.
+        return f"{own.ms // 1000}s", "warn"
     if seen.state is None or not seen.part.knows("commit") or (seen.late_ms and not seen.lags):
         return UNKNOWN, "dim"
     if columns.BEHIND.of(seen.reading) == 0:

@@ -51,12 +51,12 @@ class Writer(Caller):
 
 
 class Loaded(World):
-    def __init__(self, seed=1, nodes=3, timers=None, **texts):
+    def __init__(self, seed=1, nodes=3, timers=None, groups=1, **texts):
         machines = Machines(0, **texts)
         timers = Timers(*timers) if timers else fitting_timers(machines.hardware)
         super().__init__(
             replace(
-                QUIET, seed=seed, nodes=nodes, groups=1, clients=0, links=LinkProfile(in_order=True), disk=DiskTimes(),
+                QUIET, seed=seed, nodes=nodes, groups=groups, clients=0, links=LinkProfile(in_order=True), disk=DiskTimes(),
                 reports_death=True, hold_bytes_max=256 << 20, machines=(machines,), **timers._asdict(),
             )
         )  # fmt: skip

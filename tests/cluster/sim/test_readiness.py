@@ -9,6 +9,7 @@ from cluster.knobs.presets import PRESETS
 from cluster.sim.world.liveness.phase import CLIENT_NS, SERVES_TIMEOUTS
 from cluster.view.readiness import lag_text, spare_nodes
 from cluster.view.regions import dangers
+from node.kv.commands import put
 from node.raft import voter
 from node.raft.readiness import StageMeter, lag_limit_ns
 from tests.cluster.sim.loaded import Loaded
@@ -77,7 +78,7 @@ def broken_promise(seed):
         victims = frame.hardware.by_region(world.nodes)[rng.choice(spare)]
     world.kill(*victims)
     timeout_ns = TIMERS[2] * MS
-    promised_ns = SERVES_TIMEOUTS * timeout_ns + CLIENT_NS + lag_limit_ns(timeout_ns)
+    promised_ns = SERVES_TIMEOUTS * timeout_ns + CLIENT_NS + lag_limit_ns(TIMERS[1] * MS)
     return took if (took := world.write_seconds()) * SECOND > promised_ns else None
 
 
@@ -168,3 +169,39 @@ def test_a_leader_that_still_replays_its_log_hands_over_to_a_ready_node(monkeypa
     world.wait(lambda: world.leader() == 2, 1)
     assert world.write_seconds() < 3
     assert world.core().cause.reason.name == "REPLAY"
+
+
+@pytest.mark.parametrize("cause", SLOW)
+def test_a_lag_outlasts_a_change_of_the_leader(cause):
+    world = behind(cause)
+    world.lead(2)
+    for _ in range(15):
+        assert spare_nodes(world.frame()) <= 0
+        world.run_for(0.2)
+    assert lag_text(world.frame(), 3).endswith(cause)
+
+
+def test_a_node_that_lags_in_one_group_is_unhealthy_and_declines_another():
+    world = Loaded(timers=TIMERS, groups=2, **SLOW["disk"])
+    world.wait(lambda: (world.leader(0), world.leader(1)) == (1, 2))
+    for _ in range(25):
+        busy = world.nodes[2]
+        busy.multi.groups[1].write_own([put(b"key", bytes(30_000))], busy.clock.now_ns())
+        world.run_for(0.2)
+    assert spare_nodes(world.frame()) == 0
+    term = world.core().term
+    world.nodes[1].transfer(0, 3)
+    assert world.core().hands_over
+    world.run_for(0.05)
+    assert (world.core().hands_over, world.core(3).term) == (False, term)
+
+
+def test_a_preferred_node_that_cannot_store_its_vote_in_time_causes_no_election():
+    world = Loaded(timers=(50, 150, 300))
+    world.lead(1)
+    world.nodes[3].times.slow = 400 * MS
+    world.writer.size, term = 100, world.core().term
+    world.run_for(2)
+    world.prefer(3)
+    world.run_for(12)
+    assert world.core().term == term

@@ -11,7 +11,6 @@ import pytest
 
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.kinds.built_in.faults import BuiltInInjector
-from cluster.knobs.joining import Joining
 from cluster.spec import ClusterSpec
 from cluster.supervisor.inject.faults import Running
 from cluster.supervisor.log_guard import check_logs, danger_to
@@ -147,7 +146,7 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
         members=members, operations=operations, announced=lambda _, procedure: procedure
     )
     procedure = (
-        members.add(Joining(1), **given)
+        members.add(1, **given)
         if verb == "add"
         else BuiltInInjector.procedures["churn"](faults, fault)
     )

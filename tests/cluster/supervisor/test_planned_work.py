@@ -5,9 +5,12 @@ import json
 import pytest
 
 from cluster.chaos.scenario.commands import parse_command
+from cluster.dlog.admin import Admin
+from cluster.dlog.producer import Producer
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError, UsageError
+from cluster.view.readiness import lag_text, spare_nodes
 from cluster.view.tables import status_table
 from dashboard.presenter.chrome.header import quorum_spans
 from tests.support.commands import call_raftdeck
@@ -52,7 +55,7 @@ def test_a_rolling_restart_takes_one_node_at_a_time_and_the_leader_last(home):
 def test_the_leader_moves_to_its_region_and_the_preference_outlasts_restarts(home):
     with launched(home, regions="us,eu,asia", round_trips="2ms") as cluster:
         cluster.wait_ready()
-        with pytest.raises(UsageError, match=r"'aisa' has no voting node.*asia"):
+        with pytest.raises(UsageError, match=r"'aisa' names no voter.*asia"):
             cluster.tune(leader_region="aisa")
         cluster.node.lead(1)
         cluster.tune(leader_region="asia")
@@ -110,3 +113,20 @@ def test_a_corrupt_log_names_node_replace(home):
         with pytest.raises(CommandError, match="raftdeck node replace n3"):
             cluster.node.restart(3)
         assert "raftdeck node replace n3" in call_raftdeck("check", home / "data").stdout
+
+
+@pytest.mark.long(10)
+def test_a_node_whose_disk_is_far_behind_with_records_is_not_healthy(home):
+    with launched(home, preferred_leader=1) as cluster:
+        cluster.wait_ready()
+        with Admin(cluster.endpoints()) as admin:
+            admin.create("orders")
+        with Producer(cluster.endpoints(), "orders") as producer:
+            producer.send(b"first").result()
+            cluster.tune(disk="n3=30kB/s")
+            for _ in range(60):
+                producer.send(bytes(50_000)).result()
+        frame = cluster.wait_for(lambda x: (lag := x.lag(3)) and lag.ms > 30_000, 25)
+        assert (lag_text(frame, 3)[-4:], spare_nodes(frame)) == ("disk", 0)
+        cluster.tune(disk="none")
+        cluster.wait_for("healthy=all", 60)

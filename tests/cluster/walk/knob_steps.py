@@ -140,14 +140,15 @@ def lose_what_may_fail(desk, rng):
     desk.call("tune", "--disk", f"n{slow}={rng.choice(['30kB/s', '3MB/s'])}", *timers)
     key_steps.put(desk, [(b"lag", rng.randbytes(100_000)) for _ in range(12)])
     timeout_s = desk.knobs["election_ms_max"] / 1000
-    noticed_ms = desk.cluster.frame().unix_ms + 2000 * max(2, timeout_s)
+    limit_s = max(2, desk.knobs["election_ms_min"] / 1000)
+    noticed_ms = desk.cluster.frame().unix_ms + 2000 * limit_s
     frame = desk.cluster.wait_for(lambda x: x.unix_ms > noticed_ms, 120)
     spare = max(0, min(spare_nodes(frame, group) for group in range(frame.groups)))
     victims = rng.sample([node for node in desk.members if node != slow], spare)
     for node in victims:
         desk.call("node", "kill", node)
     with desk.client() as client:
-        client.put(b"lag", b"served", timeout=20 * timeout_s + 5 + max(2, timeout_s))
+        client.put(b"lag", b"served", timeout=20 * timeout_s + 5 + limit_s)
     desk.model.write([(b"lag", b"served")])
     for text in ("none", disk or "none"):
         desk.call("tune", "--disk", text, *timers)

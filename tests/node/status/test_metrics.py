@@ -66,6 +66,7 @@ def test_every_number_in_a_snapshot_is_declared_and_every_declaration_has_its_nu
         not in (
             "groups",
             "peers",
+            "lag",
             "lags",
             "wal",
             "traffic",

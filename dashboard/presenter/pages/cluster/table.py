@@ -181,7 +181,11 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
     rows = [fit([(titles, "dim")], width)]
     for seen in nodes:
         spans = [*_identity(seen, role_cells), *_progress(seen, bars)]
-        way = None if columns.votes_note(seen.reading) else seen.part.returning
+        way = (
+            None
+            if columns.votes_note(seen.reading) or (seen.lag_text and frame.emulation)
+            else seen.part.returning
+        )
         if way and not has_timers:
             rows.append(fit([*spans, *_way_back(way, width - width_of(spans))], width))
             continue

@@ -1,0 +1,35 @@
+"""Estimates how long a storage node needs for the records that were acknowledged without it."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from node.dlog.host import Known
+from node.dlog.storage import Storage
+from node.raft.core import Core
+from node.raft.readiness import StageMeter, lag_limit_ns
+from node.raft.types import NEVER
+
+_RECORDS: Final = -1
+
+
+class RecordLag:
+    """Raft does not see these records, but a new write would wait behind them (`node.raft.readiness`)."""
+
+    def __init__(self) -> None:
+        self.look_at = NEVER
+        self._meter = StageMeter()
+
+    def look(self, core: Core, storage: Storage, partitions: Mapping[int, Known], now: int) -> None:
+        """Update the node's `OwnLags`, which any `core` has."""
+        self.look_at = now + 2 * core.config.heartbeat_ns
+        overdue = sum(
+            head.size
+            for head in storage.awaited.values()
+            if (known := partitions.get(head.partition))
+            and head.end <= known.state.checkpoint.offset
+        )
+        done, limit_ns = storage.written_bytes, lag_limit_ns(core.timeouts.low)
+        lag_ns = self._meter.estimate(done, done + overdue, now, limit_ns)
+        core.own_lags.note(_RECORDS, lag_ns, "disk", now, limit_ns)
