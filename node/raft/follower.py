@@ -128,7 +128,10 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
     state.release_limit = max(state.release_limit, min(message.release, state.commit))
     if message.lease:
         state.promise(now)
-    apply_ns = lag.measure_own(state, message.commit, now)
+    apply_ns = 0
+    # Each read causes a heartbeat, so a follower that lacks nothing skips the estimate.
+    if state.is_measuring or not state.applied >= message.commit <= state.durable_index:
+        apply_ns = lag.measure_own(state, message.commit, now)
     apply_ms = apply_ns // 1_000_000 if apply_ns > state.config.heartbeat_ns else 0
     has_all = state.commit == message.commit == state.verified and not apply_ms
     state.quiescent = message.quiesce and has_all and is_idle(state)

@@ -30,6 +30,7 @@ def measure_own(state: State, commit: int, now: int) -> int:
         lag_ns, cause = store_ns, "disk" if stored < state.log.last_index else "network"
     if lag_ns or state.own_lags.found:
         state.own_lags.note(state.config.group, lag_ns, cause, now, limit_ns)
+    state.is_measuring = state.storing.is_busy or state.applying.is_busy
     return applying_ns
 
 

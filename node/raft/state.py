@@ -143,7 +143,7 @@ class State:
         self.applied = Index(FOREVER)
         """How far the state machine is. Only `applying` and the leader's handovers read it."""
         self.storing, self.applying = StageMeter(keeps_up=False), StageMeter(keeps_up=False)
-        self.own_lags = OwnLags()
+        self.own_lags, self.is_measuring = OwnLags(), True
         self.queue_ns = 0
         """How long the settings make a write wait for the disk (`Core.note_queue`). Elections allow for that."""
         self.asks_all_until = NEVER
