@@ -10,7 +10,7 @@ import functools
 import math
 import statistics
 import string
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from enum import StrEnum
 from itertools import pairwise
 from pathlib import Path
@@ -139,10 +139,14 @@ class ClaimFinding(msgspec.Struct, frozen=True):
         return self.undecided or self.verdict
 
     @property
+    def is_decided(self) -> bool:
+        """Whether the claim is reproduced or refuted."""
+        return self.verdict in (ClaimVerdict.REPRODUCED, ClaimVerdict.REFUTED)
+
+    @property
     def outcome_text(self) -> str:
         """The outcome for people. A verdict says if it rests on emulation."""
-        is_decided = self.verdict in (ClaimVerdict.REPRODUCED, ClaimVerdict.REFUTED)
-        if is_decided and self.claim.is_emulated:
+        if self.is_decided and self.claim.is_emulated:
             return f"{self.outcome} on emulated hardware"
         return self.outcome
 
@@ -189,13 +193,16 @@ def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> C
     if claim.run and measurement is None:
         reason = failure or "The results have no run for it. Measure it: raftdeck claims --run"
         return ClaimFinding(claim, ClaimVerdict.NOT_MEASURED, "", reason)
+    rows = measurement.rows if measurement else []
     try:
-        names = values_of(claim.let, measurement.rows if measurement else ())
+        names = values_of(claim.let, rows)
         is_reproduced = _evaluate(claim.reproduced or "False", names)
         is_refuted = _evaluate(claim.refuted or "False", names)
         if is_reproduced and is_refuted:
             raise _MissingError("its numbers meet both rules")
         text = filled(claim.figure, names)
+        rule = claim.reproduced if is_reproduced else claim.refuted
+        held = _by_round(rule, claim.let, rows) if is_reproduced or is_refuted else []
     except (_MissingError, ArithmeticError, LookupError, TypeError, ValueError) as error:
         reason = f"The run gave no figure: {error}. {table().run[claim.run].peers}"
         return ClaimFinding(claim, ClaimVerdict.NOT_MEASURED, "", reason.strip(), measurement)
@@ -208,6 +215,9 @@ def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> C
     elif claim.run and measurement and measurement.lacks_disk and not claim.is_emulated:
         undecided = Undecided.HARDWARE
         beyond = "The run's files were in memory, where a sync costs nothing. Give --data a directory on a disk."
+    elif not all(held):
+        undecided = Undecided.INCONCLUSIVE
+        beyond = f'The median meets the rule for "{verdict}", but {held.count(False)} of {len(held)} rounds missed it.'
     else:
         why = f"{BY_MODEL} {claim.why}".strip() if claim.by_model else claim.why
         return ClaimFinding(claim, verdict, text, why, measurement)
@@ -215,9 +225,31 @@ def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> C
     return ClaimFinding(claim, ClaimVerdict.OUT_OF_REACH, text, reason, measurement, undecided)
 
 
+def _by_round(rule: str, let: Mapping[str, str], rows: Sequence[Mapping[str, Any]]) -> list[bool]:
+    """Apply a rule to the first round of all its metrics, then to the second, and so on.
+
+    A bench stores the rounds of FIELD in FIELD_rounds. A metric with fewer rounds than another repeats them.
+    """
+    held: list[bool] = []
+    count = 1
+
+    def read(row: Mapping[str, Any], field: str) -> Any:
+        nonlocal count
+        rounds = row.get(f"{field}_rounds") or [row[field]]
+        count = max(count, len(rounds))
+        return rounds[len(held) % len(rounds)]
+
+    while len(held) < count:
+        held.append(bool(_evaluate(rule, _define(let, _vocabulary(rows, read)))))
+    return held
+
+
 def values_of(let: Mapping[str, str], rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """Compute named expressions on the rows of a run. The result also has the names that they may use."""
-    names = _vocabulary(rows)
+    return _define(let, _vocabulary(rows, lambda row, field: row[field]))
+
+
+def _define(let: Mapping[str, str], names: dict[str, Any]) -> dict[str, Any]:
     for name, expression in let.items():
         names[name] = _evaluate(expression, names)
     return names
@@ -254,13 +286,15 @@ class _MissingError(Exception):
     """A rule asks for a figure that the command did not print."""
 
 
-def _vocabulary(rows: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+def _vocabulary(
+    rows: Sequence[Mapping[str, Any]], read: Callable[[Mapping[str, Any], str], Any]
+) -> dict[str, Any]:
     """Return the names that a rule may use, besides those that Python has built in."""
 
     def each(field: str, **wanted: object) -> list[Any]:
         values: list[Any] = [row for row in rows if wanted.items() <= row.items()]
         for part in field.split("."):
-            values = [value[part] for value in values if _is_known(value.get(part))]
+            values = [read(value, part) for value in values if _is_known(value.get(part))]
         if not values:
             place = ", ".join(f"{name} {value}" for name, value in wanted.items())
             raise _MissingError(f"there is no {field}" + (place and f" for {place}"))

@@ -37,20 +37,32 @@ judges each of their claims, tables and graphs. `raftdeck claims` writes it, so 
 |---|---|
 | reproduced | The figure meets the row's rule for "reproduced". |
 | refuted | The figure meets the row's rule for "refuted". |
-| … on emulated hardware | Each node had an [emulated disk and network card](hardware.md). Such a verdict is about proportions; absolute figures need the real machines. If it follows from the model alone, the row says that it is not a finding: the run then shows only that real code comes close to the formula. |
+| … on emulated hardware | Each node had an [emulated disk and NIC](hardware.md). Such a verdict is about proportions; absolute figures need the real machines. |
+| decided by the model | The verdict follows from the model of the emulated hardware alone, so it is not a finding, and the totals count it apart. The run shows only that real code comes close to the formula. |
 | needs other hardware | No verdict: the claim depends on hosts, disks or a network that this machine lacks. |
 | not built | No verdict: raftdeck has no system or bench that could test the claim. |
-| inconclusive | No verdict: the figure lies between the two rules, the comparison is not like with like, or the results are older than the rule. |
+| inconclusive | No verdict: the figure lies between the two rules, a [condition](#what-a-verdict-needs) is not met, or the results are older than the rule. |
 | no testable claim | No verdict: it is a description, an opinion or a plan. |
 | not measured | A command failed, a peer is not installed, or the host was too slow for the emulated machines. The exit code is then 3. |
 
 In JSON, the four kinds without a verdict have `"verdict": "out of reach here"`, and their kind in `undecided`.
-`emulated` and `by_model` mark the rows on emulated hardware.
+`emulated` and `by_model` mark the rows on emulated hardware. A row that the model decides keeps its verdict in JSON and for `--verdict`.
 
 Nobody types a figure or a verdict. A rule in `cluster/bench/claims/documents/` computes both from the JSON output of a
 command. A row without a command calculates with the numbers of its document. The rules for speed leave a gap between
 the two verdicts, so that a noisy figure decides nothing. A slow result of Python on one machine does not refute a result
 of ten large hosts. Text in “quotation marks” is the document's own.
+
+## What a verdict needs
+
+- **Every round agrees.** If a bench stores the rounds of a metric, each round must meet the rule, as well as the median.
+- **The threshold comes from the document.** If a claim names a number, a result that misses it by more than a tenth
+  does not reproduce it. That tolerance and the other thresholds are ours, and we knew the results when we set them.
+- **No parameter of our choice decides.** If the document leaves a size or an interval open, the verdict must hold for
+  all values that we measured. One example is enough for a claim that something is possible, and one counterexample
+  refutes a guarantee.
+- **The mechanism is the document's.** If raftdeck reaches a number in another way, the row is inconclusive.
+- **No error is hidden.** A read of damaged data passes only if it reports the damage.
 
 ## Measure again
 
@@ -66,17 +78,23 @@ figures, but give no verdict. The same holds if `--data` is in memory, as on tmp
 `--out` saves after each command. It keeps an earlier result, and says so, if the new run fails or fills fewer rows.
 [The performance page](performance.md#renewing-this-page) tells how to renew the results that come with raftdeck.
 """
+_DECIDED_BY_MODEL: Final = "decided by the model"
 _OUTCOMES: Final = (
     ClaimVerdict.REPRODUCED,
     ClaimVerdict.REFUTED,
+    _DECIDED_BY_MODEL,
     *Undecided,
     ClaimVerdict.NOT_MEASURED,
 )
 
 
+def _counted_as(finding: ClaimFinding) -> str:
+    return _DECIDED_BY_MODEL if finding.is_decided and finding.claim.by_model else finding.outcome
+
+
 def tally(found: Sequence[ClaimFinding]) -> str:
     """Return the number of rows with each verdict."""
-    counts = Counter(finding.outcome for finding in found)
+    counts = Counter(map(_counted_as, found))
     return ", ".join(f"{counts[verdict]} {verdict}" for verdict in _OUTCOMES if counts[verdict])
 
 
@@ -157,10 +175,10 @@ def as_text(found: Sequence[ClaimFinding], width: int) -> str:
 
 def summary(found: Sequence[ClaimFinding], page: str = "") -> list[str]:
     """Return the lines of a table that counts the verdicts. Its links lead to `page`."""
-    shown = [one for one in _OUTCOMES if any(x.outcome is one for x in found)]
+    shown = [one for one in _OUTCOMES if any(_counted_as(x) == one for x in found)]
     lines = _head("document", *shown)
     for source, own in _by_source(found):
-        counts = Counter(finding.outcome for finding in own)
+        counts = Counter(map(_counted_as, own))
         link = f"[{source}]({page}#from-{source.lower().replace(' ', '-')})"
         lines.append(_line(link, *(str(counts[verdict]) for verdict in shown)))
     return lines

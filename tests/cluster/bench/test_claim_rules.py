@@ -16,6 +16,7 @@ from cluster.bench.claims.claims import (
     read_results,
     table,
 )
+from cluster.bench.claims.page import summary, tally
 from dashboard.cli.main import main
 from dashboard.cli.measure.claims_run import lost_claims
 
@@ -103,3 +104,73 @@ def test_an_older_run_without_claims_does_not_excuse_a_missing_one(tmp_path, cap
 def test_an_empty_choice_says_so(capsys):
     assert main(["claims", "cwal", "--verdict", "not-built"]) == 0
     assert capsys.readouterr().out == "0 claims have this verdict.\n"
+
+
+def shipped(name):
+    return judge(CLAIMS[name], STORED[CLAIMS[name].run])
+
+
+@pytest.mark.parametrize(
+    ("rounds", "outcome"),
+    [
+        ([9_500, 10_000, 10_500], "reproduced"),
+        ([9_500, 10_000, 15_000], "inconclusive"),
+        ([3_000, 4_000, 4_500], "refuted"),
+        ([3_000, 4_000, 6_000], "inconclusive"),
+    ],
+)
+def test_a_verdict_needs_every_round_and_not_only_the_median(rounds, outcome):
+    rows = [{"who": "Kafka", "failover_ms": rounds[1], "failover_ms_rounds": rounds}]
+    finding = judge(CLAIMS["kafka-failover"], replace(STORED["real-kafka"], rows=rows))
+    assert finding.outcome == outcome
+    assert ("1 of 3 rounds" in finding.reason) == (outcome == "inconclusive")
+
+
+def test_the_rounds_of_a_nested_field_count_too():
+    rows = [{"a": {"rate": 5, "rate_rounds": [1, 5, 6]}}]
+    claim = replace(CLAIMS["growth"], let={"x": "one('a.rate')"}, figure="", reproduced="x > 2")
+    assert judge(claim, replace(STORED[claim.run], rows=rows)).outcome == "inconclusive"
+
+
+@pytest.mark.parametrize(("kept", "outcome"), [(0.85, "inconclusive"), (0.95, "reproduced")])
+def test_growth_must_come_within_a_tenth_of_the_document(kept, outcome):
+    rows = [
+        {"section": "growth", "who": "per record", "nodes": nodes, "mb_per_s": rate}
+        for nodes, rate in ((5, 5), (10, 10 * kept), (15, 15 * kept))
+    ]
+    assert judge(CLAIMS["growth"], replace(STORED["dlog-emulated"], rows=rows)).outcome == outcome
+
+
+@pytest.mark.parametrize(
+    "name",
+    [
+        "ledger-amplification", "split-and-gossip", "batched-increment", "bloom-filters", "fewer-syncs",
+        "fewer-calls", "hundred-thousand",
+    ],
+)  # fmt: skip
+def test_a_result_that_depends_on_a_parameter_of_our_choice_is_inconclusive(name):
+    assert shipped(name).outcome == "inconclusive"
+
+
+@pytest.mark.parametrize("name", ["failover", "failover-beats-kafka"])
+def test_a_failover_by_another_mechanism_is_inconclusive(name):
+    assert shipped(name).outcome == "inconclusive"
+
+
+@pytest.mark.parametrize(
+    ("violations", "unreported", "outcome"),
+    [(0, 0, "reproduced"), (0, 40, "inconclusive"), (1, 39, "refuted")],
+)
+def test_checksums_pass_only_if_a_damaged_read_gives_an_error(violations, unreported, outcome):
+    counts = {"violations": violations, "unreported": unreported}
+    rows = [x | counts if x.get("feature") == "checksums" else x for x in STORED["badger"].rows]
+    assert judge(CLAIMS["badger-features"], replace(STORED["badger"], rows=rows)).outcome == outcome
+
+
+def test_verdicts_that_follow_from_the_model_are_counted_apart():
+    found = [shipped(name) for name in ("smr-is-consistent", "wal-scales", "wal-uses-disk")]
+    found.append(judge(CLAIMS["smr-falls"], None))
+    assert tally(found) == "1 reproduced, 2 decided by the model, 1 not measured"
+    head, _, row = summary(found)
+    assert head == "| document | reproduced | decided by the model | not measured |"
+    assert row.endswith(" | 1 | 2 | 1 |")
