@@ -32,6 +32,7 @@ STAND_INS, EXAMPLES = ROOT / "tests/planted/servers", ROOT / "docs/examples/find
 PAGE = ROOT / "docs/how-to/findings.md"
 TABLE = re.compile(r"^\| row \| server \|.*\n(?:\|.*\n)+", re.M)
 TRUTHS = (WRONG, UNTESTABLE, RIGHT)
+LABELS = {WRONG: "buggy", UNTESTABLE: "untestable", RIGHT: "correct"}
 SEEDS = (1, 2, 3, 4, 5)
 RUN_S_MAX = 600
 """Ten times the default length. A run that takes longer has no verdict."""
@@ -156,12 +157,12 @@ def table(results, lacking):
             counts = " | ".join(str(verdicts.count(x)) for x in ("fail", "unknown", "pass"))
             target = "met" if meets_target(truth, verdicts) else "**missed**"
             if target == "met" and len(verdicts) < len(SEEDS):
-                target = f"only {len(verdicts)} of {len(SEEDS)} seeds"
+                target = f"met so far; seeds not run: {len(SEEDS) - len(verdicts)}"
             if others := sum(x not in VERDICTS.values() for x in verdicts):
                 target += f": {others} without a verdict"
             if row.system in lacking:
                 target = f"**not run**: {lacking[row.system]}"
-            lines.append(f"| `{row.name}` | {what} | {truth} | {counts} | {target} |")
+            lines.append(f"| `{row.name}` | {what} | {LABELS[truth]} | {counts} | {target} |")
     return "\n".join(lines) + "\n"
 
 

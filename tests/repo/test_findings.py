@@ -118,11 +118,16 @@ def test_a_stopped_measurement_continues_with_its_kept_results(tmp_path, capsys)
     run.mkdir(parents=True)
     (run / "verdict.txt").write_text("pass")
     assert verdicts.main(["no-sync", "--seeds", "1", "--out", str(tmp_path)]) == 1
-    assert "| wrong | 0 | 0 | 1 | **missed** |" in capsys.readouterr().out
+    assert "| buggy | 0 | 0 | 1 | **missed** |" in capsys.readouterr().out
+
+
+def test_a_row_with_few_runs_says_that_the_other_seeds_were_not_run():
+    table = verdicts.table({"no-sync": ["fail"]}, {})
+    assert "| 1 | 0 | 0 | met so far; seeds not run: 4 |" in table
 
 
 def test_writing_renews_the_measured_rows_and_keeps_the_others():
     page = verdicts.renewed(PAGE, {"no-sync": ["unknown"] * 5, "etcd-default": []})
     changed = set(page.splitlines()) ^ set(PAGE.splitlines())
     assert [line.split("`")[1] for line in changed] == ["no-sync"] * 2
-    assert "synced | wrong | 0 | 5 | 0 | **missed** |" in page
+    assert "synced | buggy | 0 | 5 | 0 | **missed** |" in page
