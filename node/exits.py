@@ -1,4 +1,4 @@
-"""The exit codes of a node process (docs/explanation/architecture.md), and the error that contains one."""
+"""The exit codes of a node process (docs/reference/exit-codes.md), and the error that contains one."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Starts one node process: `python -P -m node --config FILE`.
 
 It reads the configuration, checks the data directory, opens the log and runs the main loop.
-Whatever ends the process becomes one line on stderr and one exit code (docs/explanation/architecture.md).
+Whatever ends the process becomes one line on stderr and one exit code (docs/reference/exit-codes.md).
 """
 
 from __future__ import annotations

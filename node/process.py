@@ -2,6 +2,10 @@
 
 A `Waiter` waits for the four sockets, the monitors of the connections to the peers, the log's
 thread and the lifeline. After it wakes up, all received messages are processed before any timer.
+
+The loop applies entries in slices of 5 ms. Each log has a thread, which wakes the loop only if something waits for
+its write. One more thread writes snapshots, and one refuses new connections before file descriptors run out.
+A node refuses to run without assertions (`python -O`).
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A `Finding` passes through three stages. A check makes it, explaining returns a copy with a cause, advice or a doubt,
 and rendering only reads it. A user's program may change a finding in place; raftdeck makes copies.
+
+Its evidence is the dictionary `facts`, in the form that the JSON has. raftdeck reads it through typed attributes.
 """
 
 from __future__ import annotations

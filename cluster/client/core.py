@@ -10,6 +10,8 @@ After every event the caller must: call `poll(now)`, send the requests that it r
 
 A key belongs to group CRC-32C(key) mod G. Each group has its own session, window and leader (see
 `lane`). Operations that are pending at the same time may be applied in any order.
+
+Four requests are in flight. While answers are slow, as from a distant quorum, up to 32 leave at even intervals.
 """
 
 from __future__ import annotations

@@ -7,6 +7,11 @@ dead node has no snapshot, a node that has not answered lately has an old one an
 
 On the wire a frame is a map of plain values (msgpack, JSON alike) with `schema`
 "raftdeck.frame/1". New fields may appear within a schema version; readers ignore unknown ones.
+
+A frame is a consistent cut. Only groups that changed are sent. A
+node that stays silent for 0.3 s is shown with the age of its last status. With a subscriber there are ten frames a
+second (five above six nodes), otherwise one, plus one for each event. Frames take at most a quarter of a core, and list
+at most 64 groups, active ones first.
 """
 
 from __future__ import annotations

@@ -4,6 +4,8 @@ Usually each turn empties the backlog, and a batch has whole requests. A policy 
 A batch is one record in every log, so only the leader can give it that size. It then cuts the requests, proposes just
 enough to keep the disks busy, and the rest waits here. So a vote never waits behind seconds of syncs, and a new policy
 applies to the backlog at once. Clients take turns, so that a single put does not wait behind a load.
+
+A request of 128 KiB or more becomes a batch without being copied.
 """
 
 from __future__ import annotations

@@ -14,6 +14,9 @@ add `QUEUE_NS` to it. And a link that carries more than the others aims at a sho
 
 The pacer sends nothing twice, because a connection loses bytes only when it breaks. Raft, snapshots and logs
 repeat their own messages after a timeout, but not while `is_crossing` says that the flow is only slow.
+
+A link that first connects while the NIC is saturated adds its own `QUEUE_NS`, until the queue has drained once.
+A consumer of a log sizes its fetches with the same window rule.
 """
 
 from __future__ import annotations

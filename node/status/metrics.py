@@ -2,7 +2,7 @@
 
 `CATALOGUE` is the one table: a metric's name (unit last), kind, help and labels, which snapshot
 section and field holds its value, and etcd's own name where the meaning is equal. The snapshots
-are what `status` on the admin lane answers (docs/explanation/architecture.md): plain maps of field name to value
+are what `status` on the admin lane answers: plain maps of field name to value
 on the wire, frozen dataclasses on both sides of it. A test holds the two to each other.
 """
 

@@ -7,6 +7,11 @@ The steps always have this order:
 3. The options replace its keys, and it loses what cannot be played in its place.
 4. The kind fits it to the nodes, or refuses it (`Setup.fit`).
 5. It is stretched and checked, and whatever the run leaves out becomes a note of the verdict.
+
+`sim run` takes only the workload from the plan, because each seed draws its own faults.
+
+The nodes start in power-loss mode if a planned fault needs it. Under a command or a `with` block (`run`,
+`Deck.cluster`), raftdeck's nodes and a user's program always do, and a real server does with `watches_disks`.
 """
 
 from __future__ import annotations

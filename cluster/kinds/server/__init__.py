@@ -1,4 +1,9 @@
-"""A real server as a node (`--server`): its recipe, ports and judges. `host` runs it behind a proxy."""
+"""A real server as a node (`--server`): its recipe, ports and judges. `host` runs it behind a proxy.
+
+If the recipe has parts, each host runs only its own. Hosts wait for each other through empty files in the run
+directory. A host's workers poll the server's status, and find out who calls. With `--network packets`, each host moves
+into a network namespace that it gets from the switch. A data directory never names the user's client.
+"""
 
 from dataclasses import fields, replace
 from typing import Final
