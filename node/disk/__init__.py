@@ -1,4 +1,4 @@
-"""Disk faults and power cuts for a program that knows nothing of raftdeck (docs/explanation/power-cuts.md).
+"""Disk faults and power cuts for a program that knows nothing of raftdeck (docs/reference/crash-tests.md).
 
     disk = Disk(directory, side, board)         # node.disk.disk; `side` is on the same file system, and outside
     server = disk.start(["etcd"], cwd=...)      # a `subprocess.Popen`; any number of commands, at any time

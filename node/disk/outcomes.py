@@ -1,4 +1,4 @@
-"""The model: which states a power cut can leave (docs/explanation/power-cuts.md). It performs no I/O.
+"""The model: which states a power cut can leave (docs/reference/crash-tests.md). It performs no I/O.
 
 The *strict* model loses whatever no sync has stored, in any order. The *ext4*-like model allows less: names and changes
 of length share the order of ext4's journal, and data moves in pages. `syncs` says what a sync stores, `entries` which

@@ -1,6 +1,6 @@
 """The directories of a simulated node, and the power cuts of the files in them.
 
-The files are real, and the watcher of real processes follows them (docs/explanation/power-cuts.md). So the model is
+The files are real, and the watcher of real processes follows them (docs/reference/crash-tests.md). So the model is
 the same, and every language and library is covered. A cut repeats from its seed, because it comes only while the
 program stands still: between two steps, or in the watcher's hook before a sync.
 """

@@ -22,7 +22,7 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
 
     It has versions, the checks of `doctor`, and the cluster's settings, status, events, log files and
     newest frames. The cluster may be running or stopped. FILE is a new tar.gz file
-    [raftdeck-bundle-TIME.tar.gz]. docs/how-to/report-a-bug.md says what is removed.
+    [raftdeck-bundle-TIME.tar.gz]. docs/how-to/install.md says what is removed.
     """
     from cluster.operate.bundle import Part, collect, write
     from cluster.operate.doctor import document

@@ -36,6 +36,8 @@ _REPLACED: Final = {
     "recipe-parts": "reference/recipes",
     "tune": "how-to/laboratory",
     "tuning": "reference/knobs",
+    "power-cuts": "reference/crash-tests",
+    "report-a-bug": "how-to/install",
 }
 """Pages that the messages or the manual of a release name, and those that have their subject now."""
 _WIDTH_MAX: Final = 120
