@@ -1,7 +1,7 @@
 """Turns the README, the changelog and docs/ into a static site with Sphinx. `scripts/docs` runs it.
 
 The pages stay plain Markdown, as GitHub and `raftdeck docs` show them. What Sphinx needs beyond that is added while it
-reads them: the sidebar, in the order of the manual's index, and a page for each link to a folder.
+reads them: the sidebar, with the sections of the manual's index, and a page for each link to a folder.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import re
 import shutil
 import sys
 import tempfile
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -21,16 +21,6 @@ from cluster.system.release import VERSION
 
 FRONT: Final = "README"
 INDEX: Final = "docs/README"
-SECTIONS: Final = {
-    "docs": "",
-    "docs/how-to": "How-to guides",
-    "docs/explanation": "Explanation",
-    "docs/reference": "Reference",
-    "docs/contributing": "Contributing",
-}
-"""The folders of the sidebar. The pages of a deeper folder hang below its first page."""
-APPENDIX: Final = ("docs/glossary", "CHANGELOG")
-"""These end the reference, so that the first guides follow the tutorial."""
 SETTINGS: Final = {
     "project": "raftdeck",
     "release": VERSION,
@@ -80,8 +70,9 @@ def _adapt(app: Sphinx, name: str, source: list[str]) -> None:
 
     text = _LINK.sub(without_folder, source[0]).replace("```pyi\n", "```python\n")
     if name == FRONT:
-        text += "".join(_sidebar(title, _section(root, x)) for x, title in SECTIONS.items())
-    elif folder and folder not in SECTIONS and name == (pages := _pages(root, folder))[0]:
+        text += "".join(_sidebar(title, names) for title, names in _sections(root))
+    elif folder.count("/") > 1 and name == (pages := _pages(root, folder))[0]:
+        # The pages of a folder such as docs/reference/python hang below its first page.
         text += _sidebar("", pages[1:])
     source[0] = text
 
@@ -94,16 +85,19 @@ def _pages(root: Path, folder: str) -> list[str]:
     return [f"{folder}/{stem}" for stem in stems]
 
 
-def _section(root: Path, folder: str) -> list[str]:
-    """Return the entries of a section, in the order in which the index names them."""
-    links = _LINK.finditer((root / f"{INDEX}.md").read_text("utf-8"))
-    order = [INDEX, *(f"docs/{link['target'].removesuffix('.md')}" for link in links)]
-    names = sorted(_pages(root, folder), key=lambda x: order.index(x) if x in order else len(order))
-    below = (f"{folder}/{path.name}" for path in sorted((root / folder).glob("*/")))
-    names += [page for x in below if x not in SECTIONS for page in _pages(root, x)[:1]]
-    if folder == "docs/reference":
-        return [*names, *(name for name in APPENDIX if (root / f"{name}.md").exists())]
-    return [name for name in names if name not in APPENDIX]
+def _sections(root: Path) -> Iterator[tuple[str, list[str]]]:
+    """Yield the title and pages of each section of the index. A page belongs to the first section that links it."""
+    yield "", [INDEX]
+    seen = {FRONT, INDEX}
+    for section in (root / f"{INDEX}.md").read_text("utf-8").split("\n## ")[1:]:
+        names = []
+        for link in _LINK.finditer(section):
+            place = os.path.normpath(f"docs/{link['target']}")
+            name = next(iter(_pages(root, place)), place.removesuffix(".md"))
+            if name not in seen:
+                seen.add(name)
+                names.append(name)
+        yield section.partition("\n")[0], names
 
 
 def _sidebar(title: str, names: Iterable[str]) -> str:
@@ -122,7 +116,7 @@ def main(site: Path) -> None:
             f"{site} holds something else; name an empty directory, or one with an earlier site"
         )
     if not build(Path.cwd(), site):
-        sys.exit("the site was not written; mend the pages that are named above")
+        sys.exit("the site was not written; fix the pages that are named above")
     print(site / "index.html")
 
 

@@ -13,7 +13,8 @@ def site_of(root, guide):
     pages = {
         "README.md": "# Front\n\nRead [the guides](docs/how-to/).\n",
         "CHANGELOG.md": "# Changelog\n",
-        "docs/README.md": "# Manual\n\n[second](how-to/b.md), then [first](how-to/a.md)\n",
+        "docs/README.md": "# Manual\n\n## Guide\n\n[second](how-to/b.md), then [first](how-to/a.md)\n"
+        "\n## Reference\n\n[changes](../CHANGELOG.md), and [the first again](how-to/a.md)\n",
         "docs/how-to/a.md": f"# Guide A\n\n{guide}\n",
         "docs/how-to/b.md": "# Guide B\n\n## What a `--flag` does\n\nA quorum.\n",
     }
@@ -30,6 +31,8 @@ def test_the_site_has_a_search_and_loads_nothing_from_elsewhere(tmp_path):
     front = (tmp_path / "site" / "index.html").read_text()
     assert 'href="docs/how-to/a.html"><span class="std std-doc">the guides' in front
     assert front.index("Guide B") < front.index("Guide A"), "the order of the index"
+    assert re.findall(r'caption-text">([^<]+)', front) == ["Guide", "Reference"]
+    assert front.count(">Guide A</a>") == 1
     assert "quorum" in (tmp_path / "site" / "searchindex.js").read_text()
     for path in tmp_path.glob("site/**/*.[hc][ts][ms]*"):
         assert not re.findall(r'src="http|<link[^>]*"http|url\("?http', path.read_text()), path
@@ -52,4 +55,5 @@ def test_the_whole_manual_builds_without_a_broken_link(tmp_path):
     assert [page for page in pages if not (tmp_path / f"{page}.html").exists()] == []
     front = (tmp_path / "index.html").read_text()
     sidebar = re.findall(r'toctree-l1[^>]*><a [^>]*href="(?:\S*/)?([^/]+)\.html"', front)
-    assert sidebar[:4] == ["README", "tutorial", "dashboard", "lessons"]
+    assert sidebar[:4] == ["README", "tutorial", "dashboard", "laboratory"]
+    assert sidebar.index("operate") < sidebar.index("commands") < sidebar.index("findings")
