@@ -1,6 +1,18 @@
 """Stores the exact counts of calls, and compares new counts with the stored ones.
 
-tests/repo/test_counts.py fails if a count has grown by more than `GROWTH_PERCENT_MAX`.
+`scripts/test` fails if an exact count is more than 2 % above `tests/repo/counts.json`, and names the functions that grew. It
+compares calls of ordinary functions with every Python. Built-ins, comprehensions and generators count only with the minor
+version that stored the file, because later versions inline some of them. A count that falls does not fail the test. Store the
+counts with Python 3.11 after an intended increase, and also after a decrease, so that the test protects the gain:
+
+    .venv/bin/python -m scripts.counts
+
+Fewer calls are not always fewer instructions. To check, run the same cases under callgrind before and after a change, and
+compare the lines `Collected`. The total includes the imports and the simulator, so look at the difference.
+
+    PYTHONHASHSEED=0 valgrind --tool=callgrind --callgrind-out-file=/dev/null .venv/bin/python -m cluster.bench.counts.exact --plain
+
+`--plain` switches the profile function off, because it would add its own instructions to each call.
 """
 
 from __future__ import annotations

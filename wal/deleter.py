@@ -1,6 +1,16 @@
 """Deletes a log's files on a thread of its own, because freeing the blocks of a file can take seconds.
 
 It only gets spare files. Recovery reads none of them, so a crash may leave any of them behind.
+
+| Event | Effect |
+|---|---|
+| A crash or power cut | Spare files may remain. Recovery does not read them, and the log reuses or deletes them. |
+| The disk is full | A file counts as used space until it is deleted. A write without space waits for pending deletions, one at a time. |
+| The reserve's file is needed again during its deletion | The log waits before it creates the file. This only follows a crash or a lack of space. |
+| A deletion fails | The next write poisons the log. A deletion that only lacked space is repeated. |
+| `close()` | It waits for all pending deletions before it unlocks the directory. |
+
+A disk in memory, as in the simulator, deletes files directly and without a thread, so its runs stay deterministic.
 """
 
 from __future__ import annotations

@@ -3,6 +3,12 @@
 with producer.transaction(consumer):
     for order in orders:
         producer.send("invoices", order.value)
+
+A client remembers the state that it has written, and reads it only if its next compare-and-set fails. Kafka's brokers
+also delay the write of "done" by a second, so that the beginning of the producer's next transaction replaces it.
+
+A transaction that has been open for 0.1 s could span a restore. Before it commits, the
+producer asks each partition whether it still has the last batch, which costs a round trip and at most one more write.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ A commit is therefore *tentative* until a majority of the nodes that had the ent
 From then on Raft's proof holds for this entry and all before it: they are *firm*. `invariants` applies all its rules to
 the firm commits. Of a tentative commit it demands that a majority has written it, and that later leaders have it
 unless a power cut has taken it from that majority.
+
+The checkers count an answer from a lost entry as unknown. A node that has applied such an entry restarts; if its
+snapshot contains the entry, the seed fails.
 """
 
 from __future__ import annotations

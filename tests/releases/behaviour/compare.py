@@ -4,6 +4,15 @@
 
 OLD and NEW are commits; NEW defaults to the working tree. The exit code is 1 if anything differs that
 `corrections.py` does not name, or if an input no longer tests anything.
+
+| inputs | what must be equal |
+|---|---|
+| `queries`: seeded, from a grammar | column names and rows; a query that took under 2 CPU seconds must take under 8 |
+| `habits`, `programs`: nodes with relative paths, own files and extra fields | exit codes, verdicts, JSON fields and their types, names of the files left behind |
+| `scenarios`: those of the release, simulated where possible | the same |
+| `scripts`, `examples`: command lines, and the release's Python examples | the same, and the data that they print |
+| `correct`: saves, backups and rotations under `crash-test`, caches and stores under `test`, small writes under `disk full` | exit code 0, and names of the files left behind |
+| `examples/recipes`: read, but not started | ports and commands |
 """
 
 import argparse

@@ -1,4 +1,14 @@
-"""The part of a plan that describes its liveness phase."""
+"""The part of a plan that describes its liveness phase.
+
+The seed's writes, reads, appends and transactions must then complete in the promised time, either at once or after an idle
+period. So must a membership change whose new nodes work. One seed in twelve then runs for another 40 s, in which a
+group may begin at most six terms. From this phase on, a leader may repeat an entry that has arrived, or a needless offer of a
+snapshot, at most eight times. A link that reorders Appends allows one more for each Append of a window.
+
+The phase is skipped if no node can be spared, as with two voters or W = N on all nodes. It has no verdict if a change
+of the members or of the log makes the core insufficient. A schedule describes the phase under `lasting`, and runs without it
+if that key is missing.
+"""
 
 from __future__ import annotations
 

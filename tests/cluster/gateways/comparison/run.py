@@ -1,4 +1,8 @@
-"""Compares the ports with the real servers: python -m tests.cluster.gateways.comparison.run SEED..."""
+"""Compares the ports with the real servers: python -m tests.cluster.gateways.comparison.run SEED...
+
+An episode is a generator that gets a fresh cluster and yields labelled answers. The seed chooses requests and victims,
+but not the timing, so an episode waits until a state holds before it asks. The tests run each episode with one seed.
+"""
 
 import argparse
 import sys
@@ -32,7 +36,7 @@ def play(system, names, seeds):
 
 
 def main():
-    parser = argparse.ArgumentParser(description=__doc__)
+    parser = argparse.ArgumentParser(description=__doc__.splitlines()[0])
     parser.add_argument("seeds", metavar="SEED", type=int, nargs="+")
     parser.add_argument("--api", choices=APIS, help="only this system")
     parser.add_argument("--episode", action="append", default=[], help="only these episodes")
