@@ -173,7 +173,7 @@ PROMISES = {
         Rows("as many nodes serve after the last fault", "gives-up"),
         Rows("Each kind of operation succeeded", "cas-raises"),
         Rows("met requests on each side | needs a request at a running node on each side", "first-address"),
-        Rows("struck while requests could see it", "data-outside"),
+        Rows("took effect while requests could see it", "data-outside"),
         Bug("No node started from damaged files", "wal-bitflip-minority", "damage is refused"),
         Bug("All nodes caught up", "churn-under-partition", "recovery"),
         Bug("all data could then be read", "region-loss-log", "last reads"),
