@@ -440,7 +440,7 @@ class ClusterFrame:
         seen, part = next((lag for lag in lags or () if lag.node == node), None), self.node(node)
         own = part.snapshot.lag if part.fresh and part.snapshot else None
         # The leader knows the bytes, but only the node knows its other groups and the earlier terms.
-        if own is None or (seen and not seen.can_vote and (own.can_vote or 2 * seen.ms > own.ms)):
+        if own is None or (seen and not seen.can_vote and own.cause in ("apply", seen.cause)):
             return seen
         return own
 
@@ -590,7 +590,8 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
     if late is not None:
         return late
     if not part.stuck:
-        if lag and not lag.can_lead and state and state.leader == frame.leader(group):
+        follows = state is not None and state.leader == frame.leader(group)
+        if part.snapshot.lag or (follows and lag and not lag.can_lead):
             return Obstacle.FAR_BEHIND
         return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
     leader = frame.leader(part.stuck[0])

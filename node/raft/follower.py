@@ -132,6 +132,9 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
     # Each read causes a heartbeat, so a follower that lacks nothing skips the estimate.
     if state.is_measuring or not state.applied >= message.commit <= state.durable_index:
         apply_ns = lag.measure_own(state, message.commit, now)
+    if state.own_lags.found and state.config.node in state.config.leader_nodes:
+        # Otherwise the leader would pause its writes for us again and again.
+        apply_ns = max(apply_ns, state.own_lags.worst(now).ns)
     apply_ms = apply_ns // 1_000_000 if apply_ns > state.config.heartbeat_ns else 0
     has_all = state.commit == message.commit == state.verified and not apply_ms
     state.quiescent = message.quiesce and has_all and is_idle(state)

@@ -119,7 +119,7 @@ class HeartbeatReply(msgspec.Struct, frozen=True):
     restarted, and the leader must show it again that the logs match. `received`: the sender's log
     matches the leader's up to this index, durable or not. `quiesce` agrees to quiescence.
     `full`: the sender's disk has no space for clients' writes. `apply_ms`: how long it needs to apply its log
-    (`node.raft.readiness`). A node that declines a transfer sends its whole lag there.
+    (`node.raft.readiness`). A chosen leader, and a node that declines a transfer, sends its whole lag there.
     """
 
     group: GroupId

@@ -40,6 +40,7 @@ def test_the_lag_names_its_cause_and_predicts_the_time_to_catch_up(cause):
     world.wait(lambda: spare_nodes(world.frame()) == 1, 1)
 
 
+@pytest.mark.long(3)
 def test_followers_that_keep_up_with_a_saturated_leader_stay_healthy():
     world = Loaded(**PRESETS["classroom"], regions="us,eu,asia")
     world.writer.size = 110_000
@@ -120,6 +121,7 @@ def test_without_the_tie_break_distant_survivors_split_the_vote(monkeypatch):
     assert terms_per_failover(3, 1) != [1]
 
 
+@pytest.mark.long(3)
 def test_under_load_the_leader_returns_to_its_region_and_stays():
     world = Loaded(nodes=5, regions="us,eu,asia")
     world.lead(3)
@@ -136,6 +138,7 @@ def test_under_load_the_leader_returns_to_its_region_and_stays():
     assert world.core().term == term
 
 
+@pytest.mark.long(3)
 def test_a_preferred_node_that_keeps_crashing_or_lags_gets_no_busy_group():
     world = behind("network", seconds=3)
     world.writer.size, term = 20_000, world.core().term
@@ -194,8 +197,14 @@ def test_a_node_that_lags_in_one_group_is_unhealthy_and_declines_another():
     assert world.core().hands_over
     world.run_for(0.05)
     assert (world.core().hands_over, world.core(3).term) == (False, term)
+    world.prefer(3)
+    for _ in range(40):
+        world.nodes[1].multi.groups[0].write_own([put(b"key", b"")], world.nodes[1].clock.now_ns())
+        world.run_for(0.2)
+        assert not world.core().hands_over
 
 
+@pytest.mark.long(3)
 def test_a_preferred_node_that_cannot_store_its_vote_in_time_causes_no_election():
     world = Loaded(timers=(50, 150, 300))
     world.lead(1)
