@@ -33,7 +33,7 @@ BUGS: dict[str, Edit] = {
     "too few nodes sealed for scattered copysets": (Placement.can_seal, "all(", "any("),
     "one node too few is sealed": (Placement.can_seal, ") < self", ") <= self"),
     "an ack below the write quorum": (Sequencer._replicate, "replication.w", "replication.w // 3 + 1"),
-    "an ack before the sync": (Storage.store, "await self._keep", "self._keep"),
+    "an ack before the sync": (Storage.store, "await written", "pass"),
     "an ack behind a hole": (Sequencer._replicate, "self._release()", "self._release(); flight.answer.set(Done(flight.head.offset))"),
     "appends before recovery": (Sequencer._close, "recovery.tail(await recovery.seal())", "[]"),
     "recovery goes past a hole": (Recovery.tail, "break", "pass"),
