@@ -16,7 +16,8 @@ whose steps have nothing to do. So the turn tests an attribute of a part before 
 
 Writes to the log complete in order. Messages in `send_after_sync` wait for the latest write, even
 if their own group wrote nothing. Otherwise a reply could overtake the fsync of an entry that an
-earlier message brought.
+earlier message brought. Only the rejection of a new leader's probe does not wait for other groups. On a slow disk,
+that leader would step down for lack of progress, and its election would delay the next group's rejection in turn.
 
 A group for partitions does not exist until a log needs it. Its first voters are the cluster's first
 nodes if the log of group 0 proves that the members had not changed when the need arose. Otherwise the
@@ -44,6 +45,7 @@ from node.pulse import Pulse, leads_quiescent
 from node.raft.core import Core
 from node.raft.messages import (
     Append,
+    AppendReply,
     HeartbeatReply,
     LogSync,
     LogSyncReply,
@@ -54,7 +56,7 @@ from node.raft.messages import (
     SnapshotPart,
 )
 from node.raft.quorum import is_quorum
-from node.raft.ready import PersistToken
+from node.raft.ready import PersistToken, Ready
 from node.raft.types import NEVER, Batch, BatchMeta, Buffer, CoreConfig, GroupId, Membership, NodeId
 from node.runtime import GroupRuntime
 from node.storage.compaction import Compactor
@@ -77,6 +79,12 @@ def _fitting(message: Append, room: int) -> tuple[Append, int]:
             return replace(message, batches=message.batches[:count]), 0
         room -= batch.meta.size
     return message, room
+
+
+def _only_refuses(core: Core, ready: Ready) -> bool:
+    """Tell whether a group that has stored everything only rejects Appends."""
+    is_refusal = all(type(x) is AppendReply and not x.ok for x in ready.send_after_sync)
+    return is_refusal and core.durable_index == core.log.last_index and core.hard_state_is_durable()
 
 
 class _Stored(msgspec.Struct, frozen=True):
@@ -550,7 +558,10 @@ class MultiRaft:
                 continue
             ready = group.core.ready(now)
             leaving += ready.send_now
-            later += ready.send_after_sync
+            if ready.send_after_sync:
+                may_pass = self._in_flight and ready.token is None and not group.core.verified
+                queue = leaving if may_pass and _only_refuses(group.core, ready) else later
+                queue += ready.send_after_sync
             if ready.token is not None:
                 writes.append(
                     GroupWrite(

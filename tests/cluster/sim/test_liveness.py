@@ -130,3 +130,12 @@ def test_a_change_that_needs_a_killed_node_costs_no_term():
         world.heap.run_until(world.heap.now + SECOND)
         leader.change_voters(tuple(sorted((leader.node, dead))))
     assert (core.term, core.membership.voters) == (term, (1, 2, 3))
+
+
+@pytest.mark.long(3)
+def test_the_rejection_of_a_probe_does_not_wait_for_the_slow_syncs_of_another_group(monkeypatch):
+    plan = draw_plan(200_087, "swarm")
+    World(plan).run()
+    monkeypatch.setattr("node.multiraft._only_refuses", lambda *_: False)
+    with pytest.raises(AssertionError, match="did not complete"):
+        World(plan).run()
