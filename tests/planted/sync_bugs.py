@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from contextlib import AbstractContextManager
+from contextlib import contextmanager, nullcontext
 
 from node.dlog import ends
 from node.dlog.repair import Repair
@@ -11,6 +11,7 @@ from node.raft import election
 from node.storage.quorum_sync import QuorumSync
 from node.sync_queue import SyncQueue
 from node.tuning import Tuner
+from tests.planted import outage_bugs
 from tests.planted.clues import Clue
 from tests.planted.dlog_bugs import Edit, edited
 from wal.committer import Committer
@@ -19,7 +20,7 @@ BUGS: dict[str, tuple[Edit, Clue]] = {
     "nodes retire on unsynced copies": ((Repair._step, "await self._storage.sync()", "pass"), Clue(140, "are lost|is gone")),
     "consumers read unsynced records": ((ends.locate, "if not request.is_producer:", "if False:"), Clue(6, "GroupError")),
     "recovery trusts unsynced copies": ((Sequencer._number, "self.syncs.durable(self.released)", "self.released"), Clue(117, "fewer than W|are lost")),
-    "elections ignore the queue of syncs": ((SyncQueue.look, "not self.may_form(groups)", "True"), Clue(4598, "(Liveness|Outage|Traffic)Error")),
+    "elections ignore the queue of syncs": ((SyncQueue.look, "not self.may_form(groups)", "True"), Clue(275, "(Liveness|Outage)Error")),
     "a snapshot has unsynced entries": ((QuorumSync.begin, "self._store.is_buffered", "False"), Clue(49, "LostCommitError")),
     "the switch does not wait for its sync": ((Tuner._has_synced, "flush.durable for", "True for"), Clue(7, "confirms syncs")),
     "a log never syncs again": ((Committer._build, 'policy.commit == "buffered"', "self._was_buffered"), Clue(4, "confirms syncs")),
@@ -27,5 +28,13 @@ BUGS: dict[str, tuple[Edit, Clue]] = {
 }  # fmt: skip
 
 
-def planted(bug: str) -> AbstractContextManager[object]:
-    return edited(*BUGS[bug][0])
+@contextmanager
+def planted(bug: str):
+    """Late votes (ADR 50) also end the elections behind a queue. So that bug shows only without them."""
+    is_masked = bug == "elections ignore the queue of syncs"
+    with edited(*BUGS[bug][0]), without_late_votes() if is_masked else nullcontext():
+        yield
+
+
+def without_late_votes():
+    return outage_bugs.planted("a campaign does not wait for a slow voter")

@@ -15,7 +15,7 @@ from cluster.sim.world.policies import SyncTurn
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from tests.cluster.sim.hunt import find
-from tests.planted.sync_bugs import BUGS, planted
+from tests.planted.sync_bugs import BUGS, planted, without_late_votes
 from wal.common.quantities import MS, SECOND
 
 run = partial(run_seed, profile="syncs")
@@ -140,3 +140,10 @@ def test_the_planted_bugs_still_fit_the_code():
 def test_a_planted_bug_is_found(bug):
     _, clue = BUGS[bug]
     find(partial(planted, bug), clue, range(1, 200), (run,))
+
+
+@pytest.mark.long(3)
+def test_the_queue_of_syncs_lets_elections_end_even_without_late_votes():
+    _, clue = BUGS["elections ignore the queue of syncs"]
+    with without_late_votes():
+        World(draw_plan(clue.seed, "syncs")).run()
