@@ -184,6 +184,8 @@ class Pulse:
         elif beat.pace == ROUSING:
             self._alert_until = self.contacts[beat.sender] + IDLE_NS
             if self._has_pauses:
+                # We now expect beats from our leaders, and the sender may be cut off from them.
+                self._rouses |= any(leader != beat.sender for leader in self._leaders)
                 self._end_pauses(self.contacts[beat.sender])
 
     def use(self, now: int) -> None:
