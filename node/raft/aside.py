@@ -16,6 +16,9 @@ from __future__ import annotations
 _SILENT_CHECKS = 3
 """The followers' timers expire within one election timeout, and the first campaign may fail."""
 _FIRST_PAUSE_CHECKS = 2
+_SLOW_PAUSE_CHECKS = 8
+"""The first pause of a node that has once taken a slow quorum for a stalled one. Otherwise each of its terms could
+end in the same way, before a request completes."""
 _PAUSE_CHECKS_MAX = 32
 """Reads wait during a silence. With this pause, that is less than a tenth of the time."""
 
@@ -29,13 +32,13 @@ class StandAside:
         self.is_silent = False
         self._checks, self._pause = 0, _FIRST_PAUSE_CHECKS
 
-    def check(self, *, is_in_the_way: bool) -> None:
+    def check(self, *, is_in_the_way: bool, was_needless: bool = False) -> None:
         """Begin a silence if the leader has been in the way for the whole pause."""
         if not is_in_the_way:
             self._checks, self._pause = 0, _FIRST_PAUSE_CHECKS
             return
         self._checks += 1
-        if self._checks >= self._pause:
+        if self._checks >= max(self._pause, _SLOW_PAUSE_CHECKS if was_needless else 0):
             self.is_silent, self._checks = True, 0
 
     def wait(self) -> None:

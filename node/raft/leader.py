@@ -105,6 +105,7 @@ def advance_commit(state: State, leadership: Leadership) -> None:
     index = leadership.quorum_match(state.durable_index)
     if index > state.commit and state.log.term_at(index) == state.term:
         commit_up_to(state, index)
+        state.was_silence_needless |= leadership.aside.is_silent
         if state.config.announces_commit and index == state.log.last_index:
             leadership.announce(index)
 
@@ -118,7 +119,10 @@ def tick(state: State, leadership: Leadership, now: int) -> None:
         if leadership.aside.is_silent:
             leadership.aside.wait()
         elif leadership.may_go_on():
-            leadership.aside.check(is_in_the_way=handover.is_in_the_way(state, leadership, now))
+            is_in_the_way = handover.is_in_the_way(state, leadership, now)
+            leadership.aside.check(
+                is_in_the_way=is_in_the_way, was_needless=state.was_silence_needless
+            )
         else:
             reason = Reason.NO_PROGRESS if leadership.hears_quorum else Reason.NO_QUORUM
             step_down(state, reason, now, state.timeouts.high)

@@ -125,6 +125,8 @@ class State:
 
     def _init_handovers(self) -> None:
         """Create what a leader remembers across its terms (see `handover`)."""
+        self.was_silence_needless = False
+        """Whether an entry has ever committed while we stood aside (`aside`)."""
         self.passes_change_at = NEVER
         """The earliest time at which we pass a waiting change of the voters on again."""
         self.preferred_at = NEVER
