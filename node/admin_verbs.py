@@ -125,7 +125,8 @@ class AdminVerbs:
             raise AdminError("members: a node cannot be both a voter and a learner")
         if self._node.service is not None:
             self._node.service.note_leaving(leaving[:NODES_MAX])
-        self._node.change_voters(voters, self._clock.now_ns(), learners)
+        down = _numbers(args.get("down", []), "members: a list of node numbers")
+        self._node.change_voters(voters, self._clock.now_ns(), learners, down)
         return True
 
     def _begin(self, args: Mapping[str, Any], _: int) -> bool:

@@ -257,12 +257,16 @@ class MultiRaft:
             self.groups[request.group].read(request)
 
     def change_voters(
-        self, voters: tuple[NodeId, ...], now: int, learners: tuple[NodeId, ...] = ()
+        self,
+        voters: tuple[NodeId, ...],
+        now: int,
+        learners: tuple[NodeId, ...] = (),
+        down: Iterable[int] = (),
     ) -> None:
         """Let every group that we lead change its voters (see `Core.change_voters`). Repeat it until done.
 
         If too many of them are silent, nothing begins. Otherwise the group would lose its quorum by the
-        change, and could not go back.
+        change, and could not go back. `down` are dead or frozen; a node cannot tell that from a cut link.
         """
         wanted = Membership(voters, permanent_learners=learners)
         for number, group in self.groups.items():
@@ -271,7 +275,7 @@ class MultiRaft:
                 continue
             core.wake(now)
             self._awake[number] = group
-            core.wanted_may_run = is_quorum(wanted, set(voters) - self.pulse.ended())
+            core.wanted_may_run = is_quorum(wanted, set(voters).difference(down))
             silent = set(core.membership.members) - self.pulse.alive(now) - {core.config.node}
             if is_quorum(wanted, set(voters) - silent):
                 core.change_voters(voters, learners)

@@ -140,11 +140,6 @@ class Pulse:
             if at >= max(since, self._lost.get(node, NEVER) + _LAST_WORDS_NS)
         }
 
-    def ended(self) -> set[NodeId]:
-        """Return the peers whose connection has broken, and that were not heard since."""
-        lost = self._lost.items()
-        return {node for node, at in lost if self.arrivals.get(node, NEVER) < at + _LAST_WORDS_NS}
-
     def asks(self, messages: Iterable[Message], now: int) -> None:
         """Note which outgoing messages want an answer. An unanswered one is kept."""
         for message in messages:

@@ -312,6 +312,9 @@ class Members:
             wish = {"voters": list(self.wanted), "leaving": list(self.spec.leaving)}
             if learners:
                 wish["learners"] = list(learners)
+            processes = self._operations.processes.items()
+            if down := [node for node, x in processes if x.state is not ProcessState.RUNNING]:
+                wish["down"] = down
             for node in sorted(answering):
                 observer.tell(node, "members", wish)
         observer.poll()

@@ -175,8 +175,9 @@ class Operator:
             return
         new = [node for node in self.wish if node not in self.last_voters]
         self._replace_all(self._lost(new))  # the change would wait until they have caught up
+        down = [number for number, node in self._world.nodes.items() if node.paused or not node.up]
         for node in self._world.nodes.values():
-            node.change_voters(self.wish, self.learners)
+            node.change_voters(self.wish, self.learners, down)
         self._world.heap.after(_REPEAT_NS, self._repeat)
 
     def _may_leave(self, rows: Mapping[int, Sequence[GroupSnapshot]], *, has_voters: bool) -> bool:

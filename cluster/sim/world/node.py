@@ -552,10 +552,15 @@ class SimNode:
             self.multi.groups[group].transfer(target, Reason.REQUEST, now)
             self._wake()
 
-    def change_voters(self, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...] = ()) -> None:
+    def change_voters(
+        self,
+        voters: tuple[NodeId, ...],
+        learners: tuple[NodeId, ...] = (),
+        down: Sequence[int] = (),
+    ) -> None:
         """Ask this node for other voters, as the supervisor of a real cluster does."""
         if self.up and not self.paused:
-            self.multi.change_voters(voters, self.clock.now_ns(), learners)
+            self.multi.change_voters(voters, self.clock.now_ns(), learners, down)
             self._wake()
 
     def take_snapshots(self) -> None:
