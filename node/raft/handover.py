@@ -23,6 +23,8 @@ _LASTED_FACTOR = 24
 """A transfer has lasted if no other was needed for so many `transfer_ns` beyond its backoff."""
 _PASS_CHANGE_TIMEOUTS = 200
 """The nodes may really be gone, so each leader passes a change on only once a minute, with the default timers."""
+_INHERITED_CHANGE_TIMEOUTS = 8
+"""The next leader keeps the change for so long, because a slow voter is silent until it has stored the new term."""
 _NO_FAILURES = (Reason.CONNECTION, Reason.REQUEST, Reason.STOP)
 
 
@@ -125,7 +127,8 @@ def pass_change_on(state: State, now: int) -> None:
     """Let the next voter lead, because a change of the voters needs nodes that may only be cut off from us."""
     leadership = state.leadership
     assert leadership is not None
-    due_at = max(state.passes_change_at, leadership.since + 2 * state.timeouts.high)
+    timeouts = _INHERITED_CHANGE_TIMEOUTS if state.cause.reason is Reason.CHANGE else 2
+    due_at = max(state.passes_change_at, leadership.since + timeouts * state.timeouts.high)
     if state.hands_over or now < due_at or not state.wanted_may_run:
         return
     working = leadership.working()

@@ -139,3 +139,18 @@ def test_the_rejection_of_a_probe_does_not_wait_for_the_slow_syncs_of_another_gr
     monkeypatch.setattr("node.multiraft._only_refuses", lambda *_: False)
     with pytest.raises(AssertionError, match="did not complete"):
         World(plan).run()
+
+
+RARE = {
+    "a voter returns cut off from the leader": ("failover", 300_962),
+    "a slow voter is silent at the start of a term": ("failover", 301_545),
+    "a node that is cut from a dozing leader rouses the others": ("swarm", 300_444),
+    "a slow quorum looks stalled": ("swarm", 300_515),
+}
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize("situation", RARE)
+def test_the_core_serves_in_a_rare_situation(situation):
+    profile, seed = RARE[situation]
+    World(draw_plan(seed, profile)).run()
