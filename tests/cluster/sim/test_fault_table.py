@@ -35,7 +35,8 @@ def test_the_table_names_exactly_the_kinds_of_a_schedule():
 @pytest.mark.parametrize("verb", FAULTS, ids=lambda verb: verb.name)
 def test_the_simulator_plays_a_fault_or_refuses_it_by_name(verb, tmp_path):
     line = verb.example.removeprefix("raftdeck ").partition(" --seed")[0]
-    evidence = simulate_scenario(scenario(line), 1, tmp_path).evidence
+    lines = ("node add --learner", "node promote n6") if verb.name == "promote" else (line,)
+    evidence = simulate_scenario(scenario(*lines), 1, tmp_path).evidence
     if verb.simulation.impossible:
         assert f"cannot play {verb.command}: {verb.simulation.impossible}" in str(evidence.found)
     else:

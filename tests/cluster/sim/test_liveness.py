@@ -128,7 +128,7 @@ def test_a_change_that_needs_a_killed_node_costs_no_term():
     term = core.term
     for _ in range(4):
         world.heap.run_until(world.heap.now + SECOND)
-        leader.change_voters(tuple(sorted((leader.node, dead))))
+        leader.change_voters(tuple(sorted((leader.node, dead))), down=[dead])
     assert (core.term, core.membership.voters) == (term, (1, 2, 3))
 
 
