@@ -555,7 +555,9 @@ class GroupRuntime:
 
     def _answer_batch(self, pieces: Sequence[Piece], outcomes: Outcomes) -> None:
         self.meter.acknowledge(writes_of(map(_part_of, pieces), pieces[0].whole.arrived_ns))
+        self.meter.batches += 1
         for (client, request_id, count, key), part in completed(pieces, outcomes):
+            self.meter.requests += 1
             self.entries_acked += count
             if self.meter.tracer.open:
                 self.meter.tracer.replied(client, request_id)

@@ -74,6 +74,9 @@ class NodeRates:
     dlog_records_per_s: float = field(default=0.0, kw_only=True)
     reads_per_s: float | None = field(default=None, kw_only=True)
     prepared_bytes_per_s: float = field(default=0.0, kw_only=True)
+    requests_per_s: float = field(default=0.0, kw_only=True)
+    batches_per_s: float = field(default=0.0, kw_only=True)
+    """The write requests that it has answered as a leader, and the Raft batches that had them."""
 
     @property
     def log_bytes_per_s(self) -> float:

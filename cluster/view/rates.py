@@ -161,6 +161,8 @@ def _rates(
         dlog_records_per_s=rate(lambda x: _dlog(x).written_records),
         disk=disk,
         prepared_bytes_per_s=rate(lambda x: _writes(x).prepared_bytes),
+        requests_per_s=rate(lambda x: _writes(x).requests),
+        batches_per_s=rate(lambda x: _writes(x).batches),
     )
 
 

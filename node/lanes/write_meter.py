@@ -47,6 +47,8 @@ class WriteMeter:
         self.clock = clock
         self.acked = 0
         self.user_bytes = 0
+        self.requests = self.batches = 0
+        """The answered write requests of Raft groups, and the batches that had them."""
         self.times = RecentTimes()
         self.reads = ReadMeter()
         self.tracer = WriteTracer()

@@ -188,6 +188,8 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("read_latency_p99_ns", "gauge", "99th percentile of the time from a read's arrival to its reply, in the 2 s up to the newest one.", "traffic", "read_p99_ns", unknown=0),
     MetricSpec("files_written_bytes_total", "counter", "Bytes written to all files: logs, engines and snapshots. Only on Linux.", "writes", "file_bytes", unknown=-1),
     MetricSpec("files_prepared_bytes_total", "counter", "The part of those bytes that is zeros, written to prepare segments and reserves.", "writes", "prepared_bytes"),
+    MetricSpec("write_requests_total", "counter", "Write requests that the node has answered as the leader of a Raft group.", "writes", "requests"),
+    MetricSpec("write_batches_total", "counter", "Raft batches that had those requests.", "writes", "batches"),
 )  # fmt: skip
 
 BY_NAME: Final[Mapping[str, MetricSpec]] = {spec.name: spec for spec in CATALOGUE}
@@ -427,6 +429,8 @@ class WritesSnapshot:
     file_bytes: int = -1
     prepared_bytes: int = field(default=0, kw_only=True)
     """The zeros among `file_bytes`, which prepare segments and reserves."""
+    requests: int = field(default=0, kw_only=True)
+    batches: int = field(default=0, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)

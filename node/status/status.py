@@ -127,7 +127,15 @@ def snapshot(
 def writes_snapshot(meter: WriteMeter, file_bytes: int = -1) -> WritesSnapshot:
     """Return the writes of clients. A simulated node has no files of its own."""
     p50_ns, p99_ns = meter.times.quantiles(0.5, 0.99)
-    return WritesSnapshot(meter.acked, meter.user_bytes, p50_ns, p99_ns, file_bytes)
+    return WritesSnapshot(
+        meter.acked,
+        meter.user_bytes,
+        p50_ns,
+        p99_ns,
+        file_bytes,
+        requests=meter.requests,
+        batches=meter.batches,
+    )
 
 
 def links(

@@ -6,10 +6,13 @@ positions show where fsyncs ended. Data behind the node's present durable positi
 
 from __future__ import annotations
 
+import math
 from dataclasses import dataclass, replace
 from typing import Final
 
+from cluster.view.batching import batching_of
 from cluster.view.node_list import lacks_wal
+from cluster.view.signs import UNKNOWN
 from dashboard.presenter.pages.node import position_text
 from dashboard.presenter.parts.panels import advice
 from dashboard.presenter.text import Row, Span, box, clip, first_shown, fit, highlighted
@@ -22,6 +25,9 @@ FIELDS: Final = (
     (72, 76, "payload length"), (76, 80, "payload CRC"), (80, 92, "reserved"), (92, 96, "header CRC"),
 )  # fmt: skip
 """Bytes of a frame's head (`wal.frame`). The body follows."""
+_FACTORS: Final = (
+    (" ", "writes/request"), (" × ", "requests/Raft batch"), (" × ", "batches/fsync"), (" = ", "entries/fsync"),
+)  # fmt: skip
 WIDE: Final = 96
 """Cells. A narrower page leaves out the sequence numbers, and shows half as many bytes in a row."""
 
@@ -69,7 +75,14 @@ def microscope_page(
     title: list[Span] = [(f"WAL microscope {picture.names(view.selected)}", "title")]
     if view.mode == "replay":
         words = "A recording has no segment files. This page needs a running cluster:"
-        return box(title, advice(words, size.width - 2, "demo"), *size)
+        return box(
+            title,
+            [
+                *_batching_rows(picture, view, size.width - 2),
+                *advice(words, size.width - 2, "demo"),
+            ],
+            *size,
+        )
     if picture.frame is not None and any(part.process.host for part in picture.frame.nodes):
         words = "the files are on the hosts of Ray: this page needs a cluster on this machine"
         return box(title, [fit([(f" {words}", "warn")], size.width - 2)], *size)
@@ -89,7 +102,8 @@ def microscope_page(
     list_room = max(4, (size.height - 5) // 2)
     back = min(view.scroll, max(0, len(sight.frames) - 1))
     chosen = len(sight.frames) - 1 - back
-    rows = _summary(_calmed(sight, picture, view), durable, inner)
+    rows = _batching_rows(picture, view, inner)
+    rows += _summary(_calmed(sight, picture, view), durable, inner)
     rows += _frame_list(_calmed(sight, picture, view), chosen, durable, Size(inner, list_room))
     rows.append(fit([("─" * inner, "frame")], inner))
     calm = _calmed(sight, picture, view)
@@ -106,6 +120,20 @@ def microscope_page(
     return box(
         title, rows, size.width, size.height, "follows" if back == 0 else f"{back} back, G follows"
     )
+
+
+def _batching_rows(picture: Picture, view: View, inner: int) -> list[Row]:
+    """Return the factors of the node's entries per fsync, with their names below."""
+    if picture.frame is None or not picture.frame.kind.runs_raft:
+        return []
+    found = batching_of(picture.frame, view.selected)
+    values = [*found, math.prod(found)] if found else []
+    texts = [f"{x:,.1f}" if x >= 10 else f"{x:#.3g}" for x in values] or [UNKNOWN] * len(_FACTORS)
+    numbers: list[Span] = []
+    for (sign, name), text in zip(_FACTORS, texts, strict=True):
+        numbers += [(sign, "dim"), (text.center(len(name)), "strong")]
+    names = "".join(" " * len(sign) + name for sign, name in _FACTORS)
+    return [fit(numbers, inner), fit([(names, "dim")], inner)]
 
 
 def _calmed(sight: WalSight, picture: Picture, view: View) -> WalSight:
