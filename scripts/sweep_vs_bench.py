@@ -36,7 +36,7 @@ def main(writers: int = 4, value_bytes: int = 1024) -> int:
     keys = Shape.of(Knobs(load=True, writers=writers, value_bytes=value_bytes)).keys
     with tempfile.TemporaryDirectory() as scratch:
         with launched(Path(scratch) / "swept", NODES[0]) as cluster:
-            cluster.tune(writers=writers, value_bytes=value_bytes)
+            cluster.tune(writers=writers, value_bytes=value_bytes, client_batching=True)
             began = time.monotonic()
             sweep = cluster.sweep("nodes", NODES)
             seconds = time.monotonic() - began

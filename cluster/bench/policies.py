@@ -50,7 +50,13 @@ class PolicyBench(Bench):
         """The load runs through all changes, so each policy meets the backlog of the one before."""
         with launched(self.directory / "cluster", NODES) as cluster:
             first_term = _counters(cluster)["term"]
-            cluster.tune(load=True, writers=WRITERS, value_bytes=VALUE_BYTES, sync_ms=SYNC_MS)
+            cluster.tune(
+                load=True,
+                writers=WRITERS,
+                value_bytes=VALUE_BYTES,
+                sync_ms=SYNC_MS,
+                client_batching=True,
+            )
             cluster.wait_for(
                 lambda x: bool(x.load and x.load.acked), what="the load does not write"
             )

@@ -581,6 +581,6 @@ def set_timeout(client: Client | AsyncClient, timeout_s: float) -> None:
     client._engine.timeout_s = timeout_s
 
 
-def watch_sends(client: Client, on_send: Callable[[list[int]], None]) -> None:
-    """Set `Engine.on_send`, for the cluster's own load."""
-    client._engine.on_send = on_send
+def watch_sends(client: Client, on_send: Callable[[list[int]], None], first_id: int = 1) -> None:
+    """See `Engine.watch_sends`."""
+    client._engine.watch_sends(on_send, first_id)

@@ -115,6 +115,10 @@ class ClientCore:
         """Send follower and stale reads to the nearest ready node: see `Connections.round_trips`."""
         self._shared.round_trips = round_trips
 
+    def skip_request_ids(self, first_id: int) -> None:
+        """Use no request id below this one."""
+        self._shared.next_request_id = max(self._shared.next_request_id, first_id)
+
     def set_nodes(self, nodes: Sequence[NodeId]) -> None:
         """Say which nodes the cluster has now; at least one. The client also learns of nodes from hints."""
         assert nodes

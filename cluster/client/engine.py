@@ -47,7 +47,7 @@ from node.sockets import receive_parts
 from wal.common.system.clock import monotonic_ns
 
 _HIGH_WATER_MARK: Final = 64
-"""Messages per node, direction and group. A group has at most 32 writes and 32 reads in flight, and usually 4."""
+"""Messages per node, direction and group. By default, a group has at most 32 writes and 32 reads in flight, and usually 4."""
 _REPLIES_PER_TURN: Final = 64
 """Replies read from one socket before the core runs again."""
 _GOODBYE_NS: Final = 100_000_000
@@ -125,7 +125,8 @@ class Engine:
         self._ending = "the client was closed"
         """Why the engine accepts no more calls, once `_stopping` is set."""
         self._finished = False
-        self._connections = Connections(endpoints, _HIGH_WATER_MARK * int(endpoints.groups))
+        messages_max = max(_HIGH_WATER_MARK, 2 * config.requests_in_flight)
+        self._connections = Connections(endpoints, messages_max * int(endpoints.groups))
         self._start()
         _engines.add(self)
 
@@ -147,6 +148,11 @@ class Engine:
         self._wake()
         if self._finished:  # the thread ended in the meantime and will not read the inbox
             self._refuse_inbox()
+
+    def watch_sends(self, on_send: Callable[[list[int]], None], first_id: int) -> None:
+        """Set `on_send` and the lowest request id, for the cluster's own load. Call it before the first operation."""
+        self.on_send = on_send
+        self._core.skip_request_ids(first_id)
 
     def last_origin(self, node: NodeId) -> ReplyOrigin | None:
         """Return the leader and the term in the last reply of a node."""

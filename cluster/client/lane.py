@@ -46,6 +46,7 @@ from cluster.client.shared import Shared
 from cluster.client.types import (
     LINEARIZABLE,
     PIPELINED_MIN,
+    REQUESTS_IN_FLIGHT,
     ClientError,
     Completion,
     DefiniteError,
@@ -90,6 +91,7 @@ class Lane:
         "_reads",
         "_session",
         "_shared",
+        "_usual_window",
         "_writes",
         "group",
         "route",
@@ -111,6 +113,7 @@ class Lane:
         self._mode = mode
         self._shared = shared
         self._pinned = pinned
+        self._usual_window = min(shared.config.requests_in_flight, REQUESTS_IN_FLIGHT)
         self._writes: deque[Waiting] = deque()
         self._reads: deque[Waiting] = deque()
         self._flights: list[Flight] = []
@@ -250,7 +253,8 @@ class Lane:
         acked_below = first_seq
         for flight in self._flights:
             if isinstance(flight, WriteFlight) and flight.session == session:
-                acked_below = min(acked_below, flight.first_seq)
+                acked_below = flight.first_seq  # the oldest request has the lowest numbers
+                break
         config = self._shared.config
         last = min(first_seq + config.request_operations, acked_below + REPLIES_PER_SESSION_MAX)
         room = config.request_bytes
@@ -374,7 +378,7 @@ class Lane:
         if self._shared.round_trips:
             is_repeated = answered.current != request_id
             self.route.note_latency(attempt.node, service_ns if is_repeated else latency_ns, now)
-        flights, window = self._flights, self._shared.config.requests_in_flight
+        flights, window = self._flights, self._usual_window
         if len(flights) > window and [*map(_is_read, flights)].count(is_read) > window:
             # A wider window brings answers closer together, which must not shorten the timeout.
             service_ns = max(service_ns, latency_ns // window)

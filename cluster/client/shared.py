@@ -17,12 +17,12 @@ class Shared(Generic[LaneT]):
     """The state that all lanes of one core share."""
 
     __slots__ = (
-        "_next_request_id",
         "allowance_ns",
         "cluster_id",
         "completions",
         "config",
         "first",
+        "next_request_id",
         "nodes",
         "nonce",
         "outgoing",
@@ -59,7 +59,7 @@ class Shared(Generic[LaneT]):
         self.completions: list[Completion] = []
         self.pending = 0
         self.pending_bytes = 0
-        self._next_request_id = 1
+        self.next_request_id = 1
 
     def answer_ns_max(self) -> int:
         """Return the time in which a ready node answers a small request, at any distance."""
@@ -67,10 +67,10 @@ class Shared(Generic[LaneT]):
 
     def take_request_id(self) -> int:
         """Return an id that this core has not used before."""
-        request_id = self._next_request_id
-        self._next_request_id += 1
+        request_id = self.next_request_id
+        self.next_request_id += 1
         return request_id
 
     def session_nonce(self) -> bytes:
         """Return the nonce for a session that the next request opens."""
-        return SESSION_NONCE.pack(self.nonce, self._next_request_id) if self.nonce else b""
+        return SESSION_NONCE.pack(self.nonce, self.next_request_id) if self.nonce else b""

@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from cluster.knobs.hardware import merged, read_setting
+from cluster.knobs.load import read_load_regions
 from cluster.knobs.presets import PRESETS
 from cluster.knobs.records import COPIES
 from cluster.system.exits import UnsupportedFaultError, UsageError
@@ -101,6 +102,8 @@ class Knob:
 
     def read(self, given: object) -> Value:
         """Return the value for a person's text or a program's value. Raises `UsageError`."""
+        if self.name == "load_regions":
+            return read_load_regions(given)
         if self.kind == "TEXT":
             return read_setting(self.name, NONE if given == self.show("") else given)
         try:
@@ -166,11 +169,13 @@ class Knob:
 
     def lacks_effect(self, knobs: Knobs) -> str:
         """Say why the knob does not apply with these settings; empty if it does."""
-        if self.name in READ_KNOBS and knobs.writes_records:
+        if self.name in (*READ_KNOBS, "client_batching", "load_regions") and knobs.writes_records:
             return "it applies only with --load-type keys"
+        if self.name == "arrivals" and not knobs.rate:
+            return "it applies only with a rate, as with --rate 200"
         if self.name == "read_mode" and not knobs.read_percent:
             return "it applies only with reads, as with --read-percent 50"
-        if self.name in ("round_trips", "client_region") and not knobs.regions:
+        if self.name in ("round_trips", "client_region", "load_regions") and not knobs.regions:
             return "it applies only with --regions"
         is_of_log = self.part == "records" and self.name != "load_type"
         return (
@@ -218,10 +223,13 @@ class Knob:
 _ROWS: Final = (
     Knob("load", "load", "load", "SWITCH", "The cluster's own load: it overwrites a fixed set of keys, or calls --client.", (False, True)),
     Knob("rate", "rate", "load", "RATE", "Maximum writes and reads per second of the load.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True, swept=(100, 1_000, 0)),
+    Knob("arrivals", "arrivals", "load", "WORD", "even: the rate is a ceiling. poisson: random arrivals, which queue up in an overload.", ("even", "poisson"), synonyms={"random": "poisson"}),
     Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000), swept=(1, 16, 256)),
     Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX), swept=(128, 16 << 10, MIB)),
     Knob("read_percent", "reads", "load", "PERCENT", "The share of the load's operations that read a key.", (0, 10, 50, 90, 99, 100), (0, 100), swept=(10, 50, 90)),
     Knob("read_mode", "read mode", "load", "WORD", "How the load reads. stale: from a follower, and up to 5 s old.", ("linearizable", "lease", "follower", "stale")),
+    Knob("client_batching", "client batching", "load", "SWITCH", "on: the client joins the writers' writes into one request. off: one request each.", (False, True)),
+    Knob("load_regions", "load regions", "load", "TEXT", "Regions that share the load, as in us,asia, or all. none: the client region.", ("", "all")),
     Knob("load_type", "load type", "records", "WORD", "keys: puts that go through Raft. records: appends to a distributed log.", ("keys", "records")),
     Knob("partitions", "partitions", "records", "N", "Partitions of the load's log. Each has a sequencer, which orders its records.", (1, 2, 4, 8, 16), (1, 64), swept=(1, 4, 16)),
     Knob("write_quorum", "write quorum", "records", "N", f"How many of a record's {COPIES} copies are on disk before the answer.", (1, 2, 3), (1, COPIES)),

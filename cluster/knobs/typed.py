@@ -13,6 +13,8 @@ class KnobValues(TypedDict, total=False):
     """The cluster's own load: it overwrites a fixed set of keys, or calls --client."""
     rate: float | str
     """Maximum writes and reads per second of the load."""
+    arrivals: Literal["even", "poisson"]
+    """even: the rate is a ceiling. poisson: random arrivals, which queue up in an overload."""
     writers: int | str
     """Concurrent writers. Each waits for its answer before it writes again."""
     value_bytes: int | str
@@ -21,6 +23,10 @@ class KnobValues(TypedDict, total=False):
     """The share of the load's operations that read a key."""
     read_mode: Literal["linearizable", "lease", "follower", "stale"]
     """How the load reads. stale: from a follower, and up to 5 s old."""
+    client_batching: bool
+    """on: the client joins the writers' writes into one request. off: one request each."""
+    load_regions: str
+    """Regions that share the load, as in us,asia, or all. none: the client region."""
     load_type: Literal["keys", "records"]
     """keys: puts that go through Raft. records: appends to a distributed log."""
     partitions: int | str

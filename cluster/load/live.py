@@ -12,16 +12,22 @@ import time
 from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import replace
+from functools import partial
+from itertools import count
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from cluster.client.api import Client, watch_sends
-from cluster.client.types import ClientError, KeyValue, ReadMode
+from cluster.client.types import ClientConfig, ClientError, KeyValue
+from cluster.knobs.load import load_regions
 from cluster.knobs.records import Layout, layout_of
+from cluster.load.arrivals import PoissonArrivals
 from cluster.load.audit import AuditedKeys, key_of
 from cluster.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
+from cluster.load.regions import Latencies, TimedRegions, region_load
 from cluster.load.run import LatencyHistogram, Load, LoadPlan, Writable
 from cluster.load.timing import WriteTiming
 from cluster.load.window import SendWindow
+from cluster.load.writers import Connect, Placement, Writers
 from cluster.view.knobs import LOAD_WINDOW_S, Audit, Knobs, LoadFigures
 from node.lanes.backlog import SYNCS_AHEAD
 
@@ -33,6 +39,8 @@ WINDOW_S: Final = LOAD_WINDOW_S
 PUT_TIMEOUT_S: Final = 300.0
 """A put waits through an outage, or while somebody delivers its messages by hand."""
 RETRY_S: Final = 0.25
+_IDS_PER_CLIENT: Final = 1 << 40
+"""`WriteTiming` knows a write by the id of its request, so each client counts in a range of its own."""
 
 
 class Target(Writable, Protocol):
@@ -67,36 +75,47 @@ class OwnTarget:
     def __init__(
         self,
         client: Client,
-        open_reader: Callable[[], Client] | None = None,
         *,
         open_auditor: Callable[[], Client | None] = lambda: None,
+        connect: Connect | None = None,
     ) -> None:
-        """Two more clients open when they are due: for reads from followers, and for `read` on emulated hardware."""
+        """`connect` opens the clients of the writers; without it, they share `client`.
+
+        The auditor opens when it is due, for `read` on emulated hardware.
+        """
         self._open_auditor = open_auditor
         self._auditor: Client | None = None
-        self._client, self._open_reader = client, open_reader
-        self._reader: Client | None = None
+        self._client, self._connect = client, connect
+        self._writers: Writers | None = None
+        self._first_ids = count(1, _IDS_PER_CLIENT)
         self.put_nowait = client.put_nowait
         self.timing = WriteTiming()
-        watch_sends(client, self.timing.sending)
 
     def read(self, keys: Sequence[bytes]) -> list[KeyValue | None]:
         """See `Target`."""
         self._auditor = self._auditor or self._open_auditor()
         return [result.item for result in (self._auditor or self._client).get_many(keys)]
 
-    def reader(self, mode: ReadMode) -> Client:
-        """Return the client for the load's reads."""
-        if mode.needs_leader or self._open_reader is None:
+    def writers(self, placement: Placement) -> Writers | Client:
+        """Return the client for a run. Call it only while no operation is under way."""
+        if self._connect is None:
             return self._client
-        if self._reader is None:
-            self._reader = self._open_reader()
-        return self._reader
+        if self._writers is None or self._writers.placement != placement:
+            if self._writers is not None:
+                self._writers.close()
+            self._writers = Writers(partial(self._timed, self._connect), placement)
+        return self._writers
 
     def close(self) -> None:
         """See `Target`."""
-        for client in filter(None, (self._client, self._reader, self._auditor)):
-            client.close()
+        for client in (self._writers, self._client, self._auditor):
+            if client is not None:
+                client.close()
+
+    def _timed(self, connect: Connect, region: str, config: ClientConfig) -> Client:
+        client = connect(region, config)
+        watch_sends(client, self.timing.sending, next(self._first_ids))
+        return client
 
 
 class Shape(NamedTuple):
@@ -114,12 +133,15 @@ class Shape(NamedTuple):
     read_mode: str = ""
     is_metered: bool = False
     """Whether disks or cards are emulated."""
+    is_poisson: bool = False
+    placement: Placement = Placement()
 
     @classmethod
     def of(cls, knobs: Knobs) -> Shape:
         """Apply the limits."""
         keys = min(max(KEYS, knobs.writers), BYTES_MAX // knobs.value_bytes)
-        writers = min(knobs.writers, keys)
+        # With Poisson arrivals, those of a whole second may be under way, so only an overload makes them wait.
+        writers = min(max(knobs.writers, int(knobs.rate) if knobs.is_poisson else 0), keys)
         window = 2 * SYNCS_AHEAD * (1 if knobs.sync == "naive" else knobs.batch)
         window *= window < writers
         if not knobs.load:
@@ -134,6 +156,8 @@ class Shape(NamedTuple):
             layout_of(knobs),
             *reads,
             bool(knobs.disk or knobs.nic),
+            knobs.is_poisson,
+            Placement(load_regions(knobs), knobs.client_batching),
         )
 
 
@@ -142,6 +166,7 @@ class _Slice(NamedTuple):
     latencies: LatencyHistogram
     acked_bytes: int
     reads: Answers
+    regions: Latencies
 
 
 class LiveLoad:
@@ -165,6 +190,9 @@ class LiveLoad:
         self._sliced_s = time.monotonic()
         self._acked = 0
         self._checker: CheckedReads | None = None
+        self._regions: TimedRegions | None = None
+        self._arrivals: PoissonArrivals | None = None
+        """They begin with the first run of a shape, and go on through its outages and audits."""
         self._reads = Answers()
         self.read_mode = ""
         """The mode of the reads that `take` counts."""
@@ -184,6 +212,8 @@ class LiveLoad:
             if knobs.read_mode != self.read_mode:
                 self.read_mode, self._reads, self._checker = knobs.read_mode, Answers(), None
             if (wanted := (Shape.of(knobs), epoch)) != (self._shape, self._epoch):
+                if wanted[0] != self._shape:
+                    self._arrivals = None
                 self._shape, self._epoch = wanted
                 self._changed.notify()
                 if self._running is not None:
@@ -203,6 +233,8 @@ class LiveLoad:
                 reads.merge(part.reads)
                 latencies.merge(part.latencies)
             size = sum(part.acked_bytes for part in self._window)
+            arrivals, parts = self._arrivals, [part.regions for part in self._window]
+            queued, unsent = arrivals.backlog(time.monotonic_ns()) if arrivals else (0, 0)
             figures = LoadFigures(
                 writes_per_s=round(latencies.count / seconds, 1),
                 bytes_per_s=round(size / seconds) if self._has_sizes else None,
@@ -217,6 +249,11 @@ class LiveLoad:
                 stale_per_s=round(reads.stale / seconds, 1),
                 reads=self._reads.latencies.count,
                 stale=self._reads.stale,
+                queued=queued,
+                unsent=unsent,
+                regions=tuple(
+                    region_load(x, parts, seconds) for x in self._shape.placement.regions
+                ),
             )
             self._reads = Answers()
             audits, self._audits, self._acked = self._audits, [], 0
@@ -229,7 +266,8 @@ class LiveLoad:
         size = latencies.count * (len(key_of(0)) + shape.value_bytes)
         reads = self._checker.take() if self._checker else Answers()
         self._reads.merge(reads)
-        self._window.append(_Slice(self._sliced_s, latencies, size, reads))
+        regions = self._regions.take() if self._regions else {}
+        self._window.append(_Slice(self._sliced_s, latencies, size, reads, regions))
         self._sliced_s = time.monotonic()
         self._acked += latencies.count
         if latencies.count or reads.latencies.count:
@@ -281,11 +319,11 @@ class LiveLoad:
             self._audited[self._log] = AuditedKeys()
         return self._log
 
-    def _audit(self, used: Target, count: int, epoch: int) -> None:
-        """Read `count` keys of the target in use, and all that were read before, also those of the other target."""
+    def _audit(self, used: Target, wanted: int, epoch: int) -> None:
+        """Read `wanted` keys of the target in use, and all that were read before, also those of the other target."""
         found = []
         for target, keys in self._audited.items():
-            names = [key_of(n) for n in range(max(count if target is used else 0, len(keys)))]
+            names = [key_of(n) for n in range(max(wanted if target is used else 0, len(keys)))]
             found.append((keys, names, target.read(names) if names else ()))
         lost, vanished = zip(
             *(keys.compare(names, items) for keys, names, items in found), strict=True
@@ -294,28 +332,34 @@ class LiveLoad:
             self._audits.append(Audit(epoch, sum(lost), sum(vanished)))
 
     def _write(self, target: Target, shape: Shape, epoch: int) -> None:
-        keys = self._audited[target]
+        keys, arrivals = self._audited[target], None
+        if shape.is_poisson:
+            arrivals = self._arrivals or PoissonArrivals(shape.rate, time.monotonic_ns())
+        due_ns = time.monotonic_ns if arrivals is None else lambda: arrivals.taken_ns
         plan = LoadPlan(
-            keys.workload(shape.keys, shape.value_bytes), shape.writers,
-            timeout_s=PUT_TIMEOUT_S, rate=shape.rate or None, is_ceiling=bool(shape.rate),
+            keys.workload(shape.keys, shape.value_bytes), shape.writers, timeout_s=PUT_TIMEOUT_S,
+            rate=shape.rate or None, is_ceiling=bool(shape.rate), arrivals=arrivals,
         )  # fmt: skip
-        sender = SendWindow(target, shape.window) if shape.window else None
-        client: Writable = sender or target
-        checker = None
-        if shape.read_percent and isinstance(target, OwnTarget):
-            mode = MODES[shape.read_mode]
-            client = ReadsAndWrites(client.put_nowait, target.reader(mode).get_nowait)
-            checker = CheckedReads(keys)
+        own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
+        sender = SendWindow(own or target, shape.window) if shape.window else None
+        client: Writable = sender or own or target
+        checker = regions = None
+        if shape.read_percent and own:
+            client = ReadsAndWrites(client.put_nowait, own.get_nowait)
+            checker = CheckedReads(keys, due_ns)
             plan = replace(
-                plan, read_percent=shape.read_percent, mode=mode,
+                plan, read_percent=shape.read_percent, mode=MODES[shape.read_mode],
                 existing=[*map(key_of, range(shape.keys))], reads_apart=True,
             )  # fmt: skip
-        load = Load(client, plan, checker or keys)
-        load.timing = self.timing if isinstance(target, OwnTarget) else None
+        if shape.placement.regions:
+            regions = TimedRegions(checker or keys, shape.placement.regions, due_ns)
+        load = Load(client, plan, regions or checker or keys)
+        load.timing = self.timing if own else None
         with self._changed:
             if (shape, epoch) != (self._shape, self._epoch):
                 return
             self._running, self._sender, self._checker = (load, shape), sender, checker
+            self._arrivals, self._regions = arrivals, regions
         try:
             load.run()
         finally:

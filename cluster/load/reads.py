@@ -60,8 +60,9 @@ class _Read(NamedTuple):
 class CheckedReads:
     """The `Observer` of a load that reads. It passes the puts on to the keys."""
 
-    def __init__(self, keys: AuditedKeys) -> None:
-        self._keys = keys
+    def __init__(self, keys: AuditedKeys, due_ns: Callable[[], int] = time.monotonic_ns) -> None:
+        """`due_ns` tells when the operation that is being submitted became due."""
+        self._keys, self._due_ns = keys, due_ns
         self._lock = threading.Lock()
         self._answers = Answers()
 
@@ -71,7 +72,7 @@ class CheckedReads:
             return self._keys.submitted(key, value)
         if self._keys.error is not None:
             raise self._keys.error
-        return _Read(self._keys.revision_of(key), time.monotonic_ns())
+        return _Read(self._keys.revision_of(key), self._due_ns())
 
     def answered(self, operation: Any, answer: Any) -> None:
         """See `Observer`."""

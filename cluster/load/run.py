@@ -4,7 +4,8 @@ A **closed loop** keeps a fixed number of operations outstanding. The next opera
 so a cluster that stalls is not buried. An **open loop** (`LoadPlan.rate`) submits each operation when
 it is due, even if earlier ones are not answered yet. Its latencies count from that moment, so a stall
 shows in every operation that it delays. At most `outstanding` operations wait for an answer. Others
-that are due wait for room, and are submitted as soon as there is some.
+that are due wait for room, and are submitted as soon as there is some. With `LoadPlan.arrivals`, the
+operations of an open loop become due at random times.
 
 `cluster.load.probe` measures availability instead, with one write at a time.
 
@@ -35,6 +36,7 @@ if TYPE_CHECKING:
     from cluster.client.api import Client, ClientFuture
     from cluster.client.bulk import BulkResult
     from cluster.client.types import GetResult, ReadMode
+    from cluster.load.arrivals import PoissonArrivals
     from cluster.load.timing import WriteTiming
     from cluster.load.workload import Item, Workload
     from node.kv.outcomes import Outcome
@@ -44,6 +46,8 @@ OUTSTANDING_MAX: Final = 16_384
 """A quarter of the operations that a client can hold (65,536)."""
 TICK_S: Final = 0.1
 """How often `tick` reports the progress."""
+_FULL_PAUSE_S: Final = 0.005
+"""How often an open loop without room checks whether it has caught up."""
 _LATE_NS_MAX: Final = 50_000_000
 """With `LoadPlan.is_ceiling`, the load makes up for this much lost time, which covers a late wake-up."""
 _BUCKETS_PER_DOUBLING: Final = 64
@@ -133,10 +137,13 @@ class LoadPlan:
     """Whether `rate` only limits a closed loop. Then a stall leaves no backlog, and latencies count from submission."""
     reads_apart: bool = field(default=False, kw_only=True)
     """Whether each read is a single get that only the observer times. It needs a `bulk` of 1."""
+    arrivals: PoissonArrivals | None = field(default=None, kw_only=True)
+    """Replaces the even intervals of `rate`. It needs a `bulk` of 1 too."""
 
     def __post_init__(self) -> None:
         """Refuse a bulk that could never be submitted."""
         assert 1 <= self.bulk <= self.outstanding
+        assert self.arrivals is None or (self.rate and self.bulk == 1)
 
 
 @dataclass(frozen=True, slots=True)
@@ -280,13 +287,20 @@ class Load:
             self._submit_due()
             now = time.monotonic_ns()
             early_s = (self._due_ns(now) - now) / 1e9
-        # Too many are pending. The client's thread submits the next one after an answer.
-        return min(early_s, TICK_S) if early_s > 0 else TICK_S
+            is_full = self._outstanding + self._plan.bulk > self._plan.outstanding
+        if early_s > 0:
+            return min(early_s, TICK_S)
+        if self._plan.rate is None or self._stopped:
+            return TICK_S
+        # After an answer, the client's thread submits what is due by then. Later ones are this thread's job.
+        return _FULL_PAUSE_S if is_full else 0
 
     def _due_ns(self, now: int) -> int:
         """Return when the next operation is due; in a closed loop always now."""
         if self._plan.rate is None:
             return now
+        if self._plan.arrivals is not None:
+            return self._plan.arrivals.first_ns(now)
         return self._started + self._skipped_ns + int(self.submitted / self._plan.rate * 1e9)
 
     def _submit_due(self) -> None:
@@ -305,6 +319,8 @@ class Load:
                     self._unsent = self._due_in_all() - self.submitted
                 elif full or due > now:
                     break
+                elif plan.arrivals is not None:
+                    self._submit(plan.arrivals.take())
                 elif plan.is_ceiling:
                     self._skipped_ns += max(0, now - due - _LATE_NS_MAX)
                     self._submit(now)

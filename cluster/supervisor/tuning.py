@@ -22,6 +22,7 @@ from typing import Any, Final
 from cluster.faults.guests import check_watchable
 from cluster.knobs.hardware import check_named_nodes, check_size, with_selected
 from cluster.knobs.leader import check_leader_region, leader_nodes
+from cluster.knobs.load import check_load_regions
 from cluster.knobs.nodes import (
     changed,
     check_vote_delay,
@@ -248,6 +249,8 @@ class Tuning:
         check_named_nodes(texts_of(after), max(stored.last_node, *stored.node_ids))
         if any(KNOBS[name].part in ("records", "members") for name in changes):
             check_nodes(after)
+        if changes.get("load_regions"):
+            check_load_regions(after)
         if changes.get("leader_region"):
             check_leader_region(after, self._members.wanted)
             if self._first.elects_as_etcd:

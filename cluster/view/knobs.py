@@ -22,10 +22,13 @@ class Knobs:
     load: bool = False
     rate: float = 0
     """0: unlimited."""
+    arrivals: str = "even"
     writers: int = 64
     value_bytes: int = 1024
     read_percent: int = 0
     read_mode: str = "linearizable"
+    client_batching: bool = False
+    load_regions: str = ""
     load_type: str = "keys"
     partitions: int = 1
     write_quorum: int = 2
@@ -66,6 +69,11 @@ class Knobs:
         return self.sync != "off"
 
     @property
+    def is_poisson(self) -> bool:
+        """Whether the load is an open loop with random arrivals."""
+        return self.arrivals == "poisson" and self.rate > 0
+
+    @property
     def writes_records(self) -> bool:
         """Whether the load appends to a distributed log."""
         return self.load_type == "records"
@@ -84,6 +92,17 @@ class Knobs:
         words += [f"batch {self.batch:,}"] if self.batch else []
         words += [f"wait {self.wait_ms:g} ms"] if self.wait_ms else []
         return ", ".join(words)
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class RegionLoad:
+    """What the load measures in one of its regions."""
+
+    region: str
+    writes_per_s: float = 0
+    p50_ms: float | None = None
+    p99_ms: float | None = None
+    read_p50_ms: float | None = None
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -117,6 +136,20 @@ class LoadFigures:
     """Answered reads. This and `stale` count from the last change of the read mode."""
     stale: int = 0
     """Answers that lacked a write which was acknowledged before the read began."""
+    queued: int = 0
+    """With Poisson arrivals: operations that are due, and wait to be sent."""
+    unsent: int = 0
+    """Those that found this queue full, since the load's settings last changed."""
+    regions: tuple[RegionLoad, ...] = ()
+    """Empty unless the knob `load_regions` is set."""
+
+    @property
+    def overload(self) -> str:
+        """The queue in words: "812 queued, 40 not sent". Empty while the cluster keeps up."""
+        # A few operations always wait for the load's own thread.
+        if not self.unsent and self.queued <= max(2, self.writers // 10):
+            return ""
+        return f"{self.queued:,} queued, {self.unsent:,} not sent"
 
 
 @dataclass(frozen=True, slots=True)

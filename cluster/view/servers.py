@@ -37,6 +37,7 @@ def user_document(frame: ClusterFrame) -> dict[str, Any]:
         (
             "load",
             "rate",
+            "arrivals",
             "writers",
             "value_bytes",
             "nodes",

@@ -11,7 +11,7 @@ from cluster.view import columns as declared
 from cluster.view.columns import Column, Reading, role_notes, votes_note
 from cluster.view.dlog import partitions
 from cluster.view.frames import ClusterFrame, ProcessState
-from cluster.view.knobs import Knobs, LoadFigures
+from cluster.view.knobs import Knobs, LoadFigures, RegionLoad
 from cluster.view.limits import has_disk_limits
 from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
@@ -139,10 +139,19 @@ def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) ->
             state += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
         if knobs.load and 0 < load.writers < knobs.writers:
             state += f", only {load.writers:,} writers at this value size"
+        state += f", {load.overload}" if knobs.load and load.overload else ""
         state += f" ({load.problem})" if load.problem else ""
         lost = f"{load.lost:,} of {load.acked:,} acknowledged writes lost"
         lines.append(f"load: {state}; {lost}{' so far, still checking' * load.is_auditing}")
+        lines += map(_region_line, load.regions)
     return lines
+
+
+def _region_line(load: RegionLoad) -> str:
+    line = f"  from {load.region}: {load.writes_per_s:,.0f} writes/s"
+    if load.p50_ms is not None:
+        line += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
+    return line if load.read_p50_ms is None else f"{line}; reads {load.read_p50_ms:.1f} ms"
 
 
 def obstacles(frame: ClusterFrame) -> list[str]:

@@ -44,7 +44,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("cluster.view.states", "ProcessState"),
         ("cluster.supervisor.control", "FrameStream"),
         ("cluster.view.messages", "MessageRecord"),
-        ("cluster.view.knobs", "LoadFigures"),
+        ("cluster.view.knobs", "LoadFigures RegionLoad"),
         ("cluster.view.write_time", "WriteTime"),
         (
             "node.status.metrics",

@@ -122,6 +122,7 @@ from cluster.view.guests import Mistake
 from cluster.view.guests import StatusChange
 from cluster.view.knobs import Knobs
 from cluster.view.knobs import LoadFigures
+from cluster.view.knobs import RegionLoad
 from cluster.view.messages import MessageRecord
 from cluster.view.nodes import DiskRates
 from cluster.view.nodes import NodeFrame
@@ -458,6 +459,7 @@ __all__ = [
     "RecordTooLargeError",
     "Recovered",
     "RefusedError",
+    "RegionLoad",
     "ReleasedError",
     "Replication",
     "ReservedLogError",

@@ -54,7 +54,9 @@ class LabBench(Bench):
                 "W": partial(_own_rate, stage, screen, self.round_s),
                 "load": partial(_command_rate, stage, screen, self.round_s),
             }
+            stage.cluster.tune(client_batching=True)  # as in `raftdeck load`
             rates = by_turns(sides, self.rounds, say, lambda rate: f"{rate:,.0f}/s")
+            stage.cluster.tune(client_batching=False)
             with _loaded(stage, screen):
                 before = cpu_seconds(screen.pid)
                 pump([screen], self.round_s)

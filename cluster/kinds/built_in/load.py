@@ -7,7 +7,6 @@ from dataclasses import replace
 from cluster.client.api import SLOW_TIMEOUT_S, Client
 from cluster.client.types import ClientConfig
 from cluster.load.live import OwnTarget, Target
-from cluster.load.reads import PATIENT
 from cluster.local import LocalCluster
 from cluster.system.network import read_machines
 from node.lanes.client_wire import UNMETERED
@@ -23,8 +22,7 @@ def load_target(cluster: LocalCluster) -> Target:
         config = ClientConfig(request_operations=1, request_queries=32, requests_in_flight=32)
         return Client(replace(cluster.endpoints(), region=UNMETERED), SLOW_TIMEOUT_S, config=config)
 
-    return OwnTarget(
-        cluster.client(),
-        lambda: Client(cluster.endpoints(), config=PATIENT),
-        open_auditor=open_auditor,
-    )
+    def connect(region: str, config: ClientConfig) -> Client:
+        return Client(replace(cluster.endpoints(), region=region), config=config)
+
+    return OwnTarget(cluster.client(), open_auditor=open_auditor, connect=connect)

@@ -69,7 +69,7 @@ _ALONE: Final = NodeKind(
         net="jam delay jitter bandwidth",
         client="cut reset hang delay bandwidth",
     ),
-    knobs=OF_HARDWARE | frozenset({"load", "rate", "writers", "value_bytes", "sync_ms", "power_loss"}),
+    knobs=OF_HARDWARE | frozenset({"load", "rate", "arrivals", "writers", "value_bytes", "sync_ms", "power_loss"}),
     settings=_SETTINGS,
     # `fitting` leaves out those of the cluster, and says so.
     scenario_keys=frozenset({

@@ -40,6 +40,7 @@ HARDWARE = {
     "regions": ("none", "us,eu", "us,eu,asia", "us,eu,asia"),
 }
 POLICIES = ("natural", "io=direct", "sync=fsync", "driver=inline")
+OF_WRITERS = ("arrivals", "client_batching", "load_regions")
 LOAD = {"rate": 30, "writers": 2}
 USAGE_ERROR = 2
 
@@ -87,7 +88,8 @@ def turn_knobs(desk, rng):
     own = copy(rng)  # so the later choices of a seed stay the same
     changes |= {name: own.choice(values) for name, values in OF_RAFT.items()} | own.choice(TIMERS)
     checks.check_answers(desk)  # a new mode counts from 0
-    tune(desk, changes | LOAD)
+    writers = copy(own)
+    tune(desk, changes | LOAD | {name: writers.choice(KNOBS[name].steps) for name in OF_WRITERS})
     if changes["read_mode"] == "lease" and not desk.absent and len(desk.members) >= 3:
         change_timers_under_leases(desk, own)
     if "batch" in changes and "kafka" not in desk.plan.features:  # Kafka has no slow motion

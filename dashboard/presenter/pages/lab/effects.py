@@ -110,6 +110,9 @@ _BYTE_KNOBS: Final = {
 _HARDWARE_KNOBS: Final = {x.label for x in KNOBS.values() if x.part == "hardware"}
 _TIMER_KNOBS: Final = {x.label for x in KNOBS.values() if x.part == "timers"}
 _CHARTED: Final = {
+    "arrivals": 1,
+    "client_batching": 3,
+    "load_regions": 1,
     "wait_ms": 1,
     "value_bytes": 4,
     "nodes": 4,

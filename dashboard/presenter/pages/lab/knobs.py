@@ -14,7 +14,7 @@ from dashboard.presenter.view import Size, View
 
 POWER: Final = "power"
 """The panel's one button, which cuts the power of all nodes."""
-_OF_RAFT: Final = (*READ_KNOBS, "kept_bytes")
+_OF_RAFT: Final = (*READ_KNOBS, "client_batching", "load_regions", "kept_bytes")
 """They stand beside the timers, so that a small screen shows all knobs of writes without scrolling."""
 _TITLED_FROM: Final = 16
 """A lower panel leaves out the titles of its sections. So does one that can then show all knobs."""

@@ -298,6 +298,8 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
         left = [(" in force: ", "dim"), (frame.knobs.policy, "strong")]
     if frame.knobs and frame.load and 0 < frame.load.writers < frame.knobs.writers:
         left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
+    if news := _load_news(frame):
+        left = news if width_of([*left, *news, *right]) > width else left + news
     if (found := stretch_of(frame)) and found.overrules_user:
         left = _stretched(frame)
     left += fault_spans(frame.faults, width - width_of([*left, *right]))
@@ -311,12 +313,23 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
 
 
 def summary_spans(picture: Picture) -> list[Span]:
-    """Return the lost writes, a stretched timeout, and the sync policy unless it is the default, for the first screen."""
+    """Return the state of the load, a stretched timeout, and the sync policy unless it is the default, for the first screen."""
     frame = picture.frame
     if frame is None or frame.knobs is None:
         return []
     has_policy = not KNOBS["sync"].refusal(frame.kind) and frame.knobs.policy != Knobs().policy
-    return _lost(frame) + [(f"  {frame.knobs.policy} ", "dim")] * has_policy + _stretched(frame)
+    policy = [(f"  {frame.knobs.policy} ", "dim")] if has_policy else []
+    return _lost(frame) + _load_news(frame) + policy + _stretched(frame)
+
+
+def _load_news(frame: ClusterFrame) -> list[Span]:
+    """Return the queue of an overload, and the median latency of each region's writes."""
+    if (load := frame.load) is None:
+        return []
+    spans = [(f"  {load.overload} ", "warn")] if load.overload else []
+    if medians := [f"{x.region} {x.p50_ms:,.0f}" for x in load.regions if x.p50_ms is not None]:
+        spans.append((f"  {', '.join(medians)} ms ", "text"))
+    return spans
 
 
 def _stretched(frame: ClusterFrame) -> list[Span]:

@@ -1,0 +1,62 @@
+"""The cluster's own load on real nodes: where batches form, an overload, and several regions."""
+
+import math
+
+import pytest
+
+from cluster.local import LocalCluster
+from cluster.spec import ClusterSpec
+from cluster.view.batching import batching_of
+from cluster.view.figures import entries_per_fsync
+from cluster.view.tables import knob_lines
+
+pytestmark = [pytest.mark.process, pytest.mark.long(10)]
+
+
+@pytest.fixture
+def cluster(tmp_path):
+    with LocalCluster.launch(ClusterSpec("writers", tmp_path / "data", nodes=1)) as running:
+        running.wait_ready(60)
+        yield running
+
+
+def factors_when(cluster, holds):
+    frame = cluster.wait_for(lambda x: (found := batching_of(x, 1)) and holds(found), 60)
+    found = batching_of(frame, 1)
+    assert math.prod(found) == pytest.approx(entries_per_fsync(frame))
+    return found
+
+
+@pytest.mark.long(3, core=True)
+def test_a_batch_forms_in_the_log_unless_the_client_batches(cluster):
+    cluster.tune(load=True, rate=200, arrivals="poisson", sync_ms=50)
+    assert factors_when(cluster, lambda x: x.batches_per_fsync > 2).writes_per_request == 1
+    cluster.tune(rate=0, writers=300)
+    assert factors_when(cluster, lambda x: math.prod(x) > 64).writes_per_request == 1
+    cluster.tune(client_batching=True)
+    factors_when(cluster, lambda x: x.writes_per_request > 10)
+
+
+def test_arrivals_queue_up_during_an_outage_and_count_as_late(cluster):
+    cluster.tune(load=True, rate=20_000, arrivals="poisson", value_bytes=16)
+    cluster.wait_for(lambda x: x.load and x.load.acked, 60)
+    cluster.node.kill(1)
+    frame = cluster.wait_for(lambda x: x.load.unsent and not x.load.writes_per_s, 60)
+    assert "16,384 queued" in knob_lines(frame.knobs, frame.load, frame.kind)[-1]
+    cluster.node.start(1)
+    acked = frame.load.acked + 3_000
+    late = cluster.wait_for(lambda x: x.load.acked > acked and not x.load.is_auditing, 60).load
+    assert (late.lost, late.p50_ms > 1_500, late.unsent >= frame.load.unsent) == (0, True, True)
+    cluster.tune(rate=10)
+    cluster.wait_for(lambda x: not x.load.overload, 60)
+
+
+def test_each_region_has_its_own_latency(cluster):
+    cluster.tune(regions="us:1,asia:0", load_regions="all", load=True, rate=50, read_percent=50)
+
+    def differ(frame):
+        near, far = frame.load.regions if frame.load and frame.load.regions else (None, None)
+        return far and far.p50_ms and far.read_p50_ms and 0 < (near.p50_ms or 0) < 100
+
+    far = cluster.wait_for(differ, 60).load.regions[1]
+    assert (far.region, min(far.p50_ms, far.read_p50_ms) >= 160) == ("asia", True)
