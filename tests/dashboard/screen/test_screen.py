@@ -91,7 +91,7 @@ def test_a_hastened_tour_comes_to_its_verdict(tmp_path, home, terminal):
     command = demo_command(tmp_path, home)
     command[command.index("600")] = "90"
     screen = terminal([*RAFTDECK, *command])
-    screen.await_text("step 1/6")
+    screen.await_text("step 1/7")
     deadline = time.monotonic() + 60
     while not re.search(r"PASS [\d,]+ acked, 0 lost", screen.text):
         assert time.monotonic() < deadline, screen.text[-4000:]
@@ -112,11 +112,11 @@ def test_a_signal_ends_the_demo_its_cluster_and_restores_the_terminal(
     tmp_path, home, terminal, number
 ):
     screen = terminal([*RAFTDECK, *demo_command(tmp_path, home)])
-    screen.await_text("step 1/6")
+    screen.await_text("step 1/7")
     if number == signal.SIGHUP:
         screen.press("n")
         screen.await_text("KILLED")
-        screen.await_text("step 2/6")
+        screen.await_text("step 2/7")
     screen.process.send_signal(number)
     assert screen.ends() == 128 + number
     assert screen.restored()

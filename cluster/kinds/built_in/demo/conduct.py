@@ -41,7 +41,8 @@ class Demo:
     def __init__(self, cluster: LocalCluster, plan: DemoPlan, say: Callable[[str], None]) -> None:
         """Connect. Nothing is written yet. `say` gets a line of text about each step."""
         nodes = cluster.spec.nodes
-        scenario = replace(load_tour(nodes), name="demo", cluster=ScenarioCluster(nodes))
+        tour = load_tour(nodes, slow=cluster.spec.slow)
+        scenario = replace(tour, name="demo", cluster=ScenarioCluster(nodes))
         self.cluster = cluster
         self.evidence = Evidence(scenario, secrets.randbits(32), is_attended=True)
         self._open = contextlib.ExitStack()

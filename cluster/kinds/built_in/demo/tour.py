@@ -13,6 +13,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+import msgspec
+
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.play.player import STEP_TIMEOUT_S, Player, Problem
 from cluster.chaos.scenario.commands import Command, parse_command
@@ -24,7 +26,14 @@ from cluster.faults.options import Options
 from cluster.load.demo import DemoWriter
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError, OperationFailedError
-from cluster.view.frames import ProcessState
+from cluster.view.figures import figures_of
+from cluster.view.frames import ClusterFrame, ProcessState
+
+_SLOW_DISK: Final = "disk-slow"
+_SLOW_DISK_MS: Final = 600_000
+"""The end of the tour heals it, however long a presenter talks."""
+_WATCH_S: Final = 2.2
+"""A little more than the time that a frame's latencies cover."""
 
 Say = Callable[[str], None]
 Countdown = Callable[[str, float], None]
@@ -43,17 +52,46 @@ class TourEvent:
     """The process state afterwards; empty if the effect could not be shown."""
     next_write_ms: float | None
     """Time from the event to the next acknowledged write; None if there was none in time."""
+    effect: str = ""
+    """For a slow disk: what `batching_change` says, if the tour had the time to measure them."""
 
 
-def load_tour(nodes: int) -> Scenario:
-    """Return the tour for a cluster of this size."""
-    return load(Path(__file__).with_name("tour.toml" if nodes > 2 else "tour-small.toml"))
+def load_tour(nodes: int, *, slow: bool = False) -> Scenario:
+    """Return the tour for a cluster of this size. In slow motion, writes are too rare to share an fsync."""
+    tour = load(Path(__file__).with_name("tour.toml" if nodes > 2 else "tour-small.toml"))
+    steps = (step for step in tour.step if not (slow and _slows_disk(step)))
+    return msgspec.structs.replace(tour, step=tuple(steps))
+
+
+def _slows_disk(step: Step) -> bool:
+    return parse_command(step.do).verb.name == _SLOW_DISK
+
+
+def batching_change(before: ClusterFrame, after: ClusterFrame, node: int) -> str:
+    """Say what a slow disk has done to a node and to the cluster; empty if a metric is unknown.
+
+    The sizes of the input vary, so the node is compared with the leader, which logs the same entries.
+    """
+    if (leader := after.leader()) is None or leader == node:
+        return ""
+    slow, fast = after.node(node).rates, after.node(leader).rates
+    old_ms, new_ms = figures_of(before).p50_ms, figures_of(after).p50_ms
+    if not (
+        slow and fast and slow.entries_per_fsync and fast.entries_per_fsync and old_ms and new_ms
+    ):
+        return ""
+    return (
+        f"{slow.entries_per_fsync:.1f} entries/fsync (leader {fast.entries_per_fsync:.1f}),"
+        f" {slow.wal_bytes_per_s / 1e3:,.0f} kB/s (leader {fast.wal_bytes_per_s / 1e3:,.0f}),"
+        f" median write {old_ms:.1f} → {new_ms:.1f} ms"
+    )
 
 
 def step_label(step: Step, number: int, count: int) -> str:
-    """Return the name of a step in the cluster's events: "1/6 kill leader"."""
+    """Return the name of a step in the cluster's events: "1/7 kill leader"."""
     verb, selector, _ = parse_command(step.do)
-    return f"{number}/{count} {verb.name} {selector}"
+    what = "slow disk" if verb.name == _SLOW_DISK else f"{verb.name} {selector}"
+    return f"{number}/{count} {what}"
 
 
 def check_steps(events: Sequence[TourEvent]) -> list[Finding]:
@@ -97,8 +135,11 @@ class TourPlayer(Player):
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play a step, and report its effect. Raises `CommandError`."""
         self._began_s = self.now()
+        before = self._cluster.last_frame() if _slows_disk(step) else None
         with self._cluster.as_step(step_label(step, number, len(self.evidence.scenario.step))):
             problem = yield from super().play_step(step, number)
+            if before is not None:
+                yield from self._watch_disk(step, before)
             event = self.faults[-1]
             if step.expect == "no writes":
                 if problem is not None:
@@ -109,14 +150,30 @@ class TourPlayer(Player):
             else:
                 effect = f"next write acked in {event.next_write_ms:.0f} ms"
             acked = f"{effect} · {self._writer.acked:,} acked"
-            self._cluster.mark(f"{event.kind} {event.target}: measured", acked)
-        state = (
-            f" {_STATES[event.kind].value}, confirmed by the kernel"
-            if event.proof
-            else ": NOT PROVED"
-        )
-        self._announce(f"  {event.target}{state}; {effect}")
+            self._cluster.mark(f"{event.kind} {event.target}: measured", event.effect or acked)
+        state = f": {event.proof or 'NOT PROVED'}"
+        if event.proof and event.kind in _STATES:
+            state = f" {_STATES[event.kind].value}, confirmed by the kernel"
+        self._announce(f"  {event.target}{state}; {event.effect or effect}")
         return None
+
+    def _watch_disk(self, step: Step, before: ClusterFrame) -> Iterator[None]:
+        """Wait until a sync was delayed, and compare the metrics unless that would make the tour longer."""
+        event, began_s = self.faults[-1], self.now()
+        watch_s = _WATCH_S if step.at + _WATCH_S <= self.evidence.scenario.seconds else 0
+        while self.now() < began_s + watch_s:
+            yield
+        while True:
+            after = self._cluster.last_frame()
+            delayed = sum(x.strikes for x in after.faults if x.action == _SLOW_DISK)
+            if delayed or self.now() > began_s + self.write_timeout_s:
+                break
+            yield
+        self.faults[-1] = replace(
+            event,
+            proof=f"slow syncs: {delayed:,}" if delayed else "",
+            effect=batching_change(before, after, event.nodes[0]) if watch_s else "",
+        )
 
     def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
         if self._countdown is None:
@@ -130,6 +187,8 @@ class TourPlayer(Player):
         yield
 
     def _default_duration(self, step: Step) -> Options:
+        if _slows_disk(step):
+            return {"for_ms": _SLOW_DISK_MS}
         return {}  # a presenter may pause for any time, and the cluster ends with the demo
 
     def _give_up(self, step: Step, error: CommandError) -> None:
@@ -147,7 +206,7 @@ class TourPlayer(Player):
         kind, names = command.verb.name, self.evidence.names.join(result.nodes)
         if kind == "pause":
             self._names["frozen"] = names  # not the nodes that the user has paused
-        proof = self._proof(kind, result)
+        proof = self._proof(kind, result) if kind in _STATES else ""
         self.faults.append(TourEvent(kind, names, result.nodes, self._began_s, proof, None))
 
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:

@@ -295,7 +295,7 @@ def test_a_command_that_cannot_work_ends_the_tour_with_its_error() -> None:
 
 def test_the_tour_goes_on_after_a_missing_write_and_resumes_only_its_own_node() -> None:
     bench = Bench(writes=[False, *[True] * 5])
-    tour = played(bench, load_tour(5))
+    tour = played(bench, load_tour(5, slow=True))
     assert [event.next_write_ms is None for event in tour.faults] == [True, *[False] * 5]
     assert bench.commands[3] == ("resume", "n2", {})
 
