@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Mapping
 from typing import Final
 
@@ -17,6 +18,8 @@ _TITLES: Final[Mapping[FigureName, str]] = {
     "p50_ms": "Median latency in ms",
     "amplification": "Write amplification",
 }
+_LABEL_PLACES: Final = 1_400
+"""The width of a label, of the 10,000 places of the throughput axis."""
 _OF_ENGINES: Final[Mapping[FigureName, str]] = {"engine_mb": "Engines' space in MB"}
 _OF_READS: Final[Mapping[FigureName, str]] = {
     "reads_per_s": "Reads per second",
@@ -27,6 +30,27 @@ _OF_TIMERS: Final[Mapping[FigureName, str]] = {
     "leaderless_ms": "Time without a leader in ms",
     "elections_per_min": "Needless elections per minute",
 }
+
+
+def _latency_by_throughput(sweep: Sweep) -> Chart:
+    """Beyond saturation the points lie above one another, so only those with room get a label."""
+    rates = sweep.throughputs()
+    top = max(filter(None, rates), default=1)
+    # The last digits keep points of equal throughput apart, and in the order of the sweep.
+    places = {
+        at: 100 * round(100 * x / top) + at + 1 for at, x in enumerate(rates) if x is not None
+    }
+    labels, labelled = {}, math.inf
+    for at in sorted(places, key=places.__getitem__, reverse=True):
+        has_room = places[at] < labelled - _LABEL_PLACES
+        labels[places[at]] = f"{rates[at]:,.0f}" if has_room else ""
+        labelled = places[at] if has_room else labelled
+    curves = {
+        name: {places[at]: x.spread.median for at, x in enumerate(curve) if x.spread}
+        for name, curve in (("median", sweep.curve("p50_ms")), ("p99", sweep.curve("p99_ms")))
+    }
+    title = f"Latency in ms against throughput{', emulated' if sweep.is_emulated else ''}"
+    return Chart(title, curves, "writes/s", labels=labels, to_scale=True)
 
 
 def sweep_svg(sweep: Sweep) -> str:
@@ -42,7 +66,7 @@ def sweep_svg(sweep: Sweep) -> str:
     )
     if sweep.unsteady:
         notes[sweep.unsteady] = {}
-    charts = []
+    charts = [_latency_by_throughput(sweep)] if sweep.knob == "rate" and sweep.turns else []
     titles = (
         _OF_TIMERS if knob.part == "timers" else _OF_READS if knob.name in READ_KNOBS else _TITLES
     )

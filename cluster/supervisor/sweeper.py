@@ -368,4 +368,5 @@ def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
         read_p50_ms=reads.read_p50_ms if reads else None,
         stale_per_s=reads.stale_per_s if reads else None,
         prepared_mb_per_s=round(prepared / 1e6, 2),
+        is_overloaded=all(frame.load and frame.load.overload for frame in frames[-2:]),
     )

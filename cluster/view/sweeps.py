@@ -67,6 +67,8 @@ class SweepTurn:
     """What emulated hardware allows for `user_mb_per_s`, by formula."""
     is_steady: bool | None = None
     """On emulated hardware: whether the rate had settled within the turn."""
+    is_overloaded: bool = False
+    """Whether Poisson arrivals queued up. Then the latency grows with the length of the turn."""
 
 
 class SweepPoint(NamedTuple):
@@ -118,7 +120,9 @@ class Sweep:
 
     @property
     def unsteady(self) -> str:
-        """Say how many turns never reached a steady rate; empty if there are none."""
+        """Say how many turns never reached a steady state; empty if there are none."""
+        if count := sum(turn.is_overloaded for turn in self.turns):
+            return f"overloaded in {count} of {len(self.turns)} turns: writes queued up"
         count = sum(turn.is_steady is False for turn in self.turns)
         return f"the rate was not steady in {count} of {len(self.turns)} turns" if count else ""
 
@@ -131,6 +135,15 @@ class Sweep:
             SweepPoint(value, spread, compare(spreads[0], spread, least) if at and spread else None)
             for at, (value, spread) in enumerate(zip(self.values, spreads, strict=True))
         ]
+
+    @property
+    def is_of_open_loop(self) -> bool:
+        """Whether it raises the rate of Poisson arrivals. Then its result is latency against throughput."""
+        return self.knob == "rate" and self.knobs.arrivals == "poisson"
+
+    def throughputs(self) -> list[float | None]:
+        """Return the median writes per second at each value."""
+        return [x.spread.median if x.spread else None for x in self.curve()]
 
     def encode(self) -> dict[str, Any]:
         """Return the JSON document of `raftdeck tune --sweep --json`."""

@@ -42,3 +42,9 @@ def tuned(rig):
 
 def to(name):
     return ["down"] * CONTROLS.index(name)
+
+
+def show(rig, **fields):
+    last = rig.source.latest()
+    rig.source.extend(replace(last, unix_ms=last.unix_ms + 500 * x, **fields) for x in range(1, 5))
+    rig.run()

@@ -5,13 +5,7 @@ from dataclasses import replace
 from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.sweeps import Sweep, SweepTurn
 from dashboard.cli.inject.sweep import turn_text
-from tests.dashboard.screen.lab_frames import screen
-
-
-def show(rig, **fields):
-    last = rig.source.latest()
-    rig.source.extend(replace(last, unix_ms=last.unix_ms + 500 * x, **fields) for x in range(1, 5))
-    rig.run()
+from tests.dashboard.screen.lab_frames import screen, show
 
 
 def test_the_first_screen_and_the_laboratory_show_reads_and_stale_answers(rig):

@@ -27,6 +27,7 @@ from dashboard.presenter.view import Size, View
 _SCALE_CELLS: Final = 8
 _PLOT_ROWS_MIN: Final = 3
 _PROBLEM_ROWS_MAX: Final = 4
+_LATENCIES: Final = FIGURE_NAMES.index("p50_ms"), FIGURE_NAMES.index("p99_ms")
 
 
 class Cells(NamedTuple):
@@ -46,6 +47,8 @@ def swept_figure(sweep: Sweep, view: View) -> int:
 
 def main_figure(sweep: Sweep) -> int:
     """Return the place in `ALL_FIGURES` that suits the knob."""
+    if sweep.is_of_open_loop:
+        return _LATENCIES[0]
     return OF_TIMERS[0] if _is_of_timer(sweep) else suited([_label(sweep)])
 
 
@@ -123,7 +126,11 @@ def sweep_rows(sweep: Sweep, view: View, size: Size) -> tuple[Row, ...]:
         lines = wrapped([(f"not complete: {sweep.problem}", "warn")], max(10, inner - 2))
         rows += [((" ", "text"), *line) for line in lines[:_PROBLEM_ROWS_MAX]]
     if (height := size.height - 3 - len(rows)) >= _PLOT_ROWS_MIN:
-        rows[:0] = _plot([x.spread for x in curve], [x.value for x in cells], Size(inner, height))
+        spreads, area = [x.spread for x in curve], Size(inner, height)
+        if sweep.knob == "rate" and at in _LATENCIES:
+            rows[:0] = _plot_by_throughput(spreads, sweep.throughputs(), area)
+        else:
+            rows[:0] = _plot(spreads, [x.value for x in cells], area)
     title = [
         ("Sweep: ", "mark"),
         (figure.label, "title"),
@@ -147,12 +154,30 @@ def _state(sweep: Sweep) -> str:
 def _plot(spreads: Sequence[Spread | None], labels: Sequence[str], size: Size) -> list[Row]:
     """Return `size.height` rows on a scale from 0, and one more for the labels."""
     step = max(1, (size.width - _SCALE_CELLS - 1) // len(spreads))
-    top = max((spread.high for spread in spreads if spread), default=0)
     points = [(at * step + step // 2, spread) for at, spread in enumerate(spreads) if spread]
+    axis = "".join(f"{clip(label, max(1, step - 1)):^{step | 1}}"[:step] for label in labels)
+    return _curve(points, axis, size.height)
+
+
+def _plot_by_throughput(
+    spreads: Sequence[Spread | None], rates: Sequence[float | None], size: Size
+) -> list[Row]:
+    """Place each point by the writes per second that were acknowledged."""
+    width, most = max(2, size.width - _SCALE_CELLS - 2), max(filter(None, rates), default=0)
+    points = [
+        (round((width - 1) * rate / most), spread)
+        for spread, rate in zip(spreads, rates, strict=True)
+        if spread and rate
+    ]
+    return _curve(sorted(points), "0" + f"{number(most)} writes/s".rjust(width - 1), size.height)
+
+
+def _curve(points: Sequence[tuple[int, Spread]], axis: str, height: int) -> list[Row]:
+    top = max((spread.high for _, spread in points), default=0)
     signs: dict[tuple[int, int], Span] = {}
 
     def line_of(value: float) -> int:
-        return round(value / (top or 1) * (size.height - 1))
+        return round(value / (top or 1) * (height - 1))
 
     for (left, one), (right, other) in pairwise(points):
         for x in range(left + 1, right):
@@ -163,14 +188,13 @@ def _plot(spreads: Sequence[Spread | None], labels: Sequence[str], size: Size) -
         signs |= {(x, line): ("│", "bar") for line in range(low, high + 1)}
         signs |= {(x, low): ("┴", "bar"), (x, high): ("┬", "bar")}
         signs[x, line_of(spread.median)] = "●", "strong"
-    scale = {0: "0", size.height - 1: number(top) if top else ""}
+    scale = {0: "0", height - 1: number(top) if top else ""}
     rows: list[Row] = [
         (
             (f"{scale.get(line, ''):>{_SCALE_CELLS}}", "dim"),
             ("┤" if line in scale else "│", "frame"),
-            *merged(signs.get((x, line), (" ", "text")) for x in range(step * len(spreads))),
+            *merged(signs.get((x, line), (" ", "text")) for x in range(len(axis))),
         )
-        for line in reversed(range(size.height))
+        for line in reversed(range(height))
     ]
-    axis = "".join(f"{clip(label, max(1, step - 1)):^{step | 1}}"[:step] for label in labels)
     return [*rows, ((" " * (_SCALE_CELLS + 1) + axis, "text"),)]
