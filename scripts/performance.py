@@ -18,11 +18,12 @@ import click
 import msgspec
 import psutil
 
-from cluster.bench.charts import figure
+from cluster.bench.charts import figure, side_by_side
 from cluster.bench.claims import claims
 from cluster.bench.claims import page as claims_page
 from cluster.bench.claims.claims import Measurement, Run
 from cluster.bench.peers.etcd import etcd_version, newest_etcd
+from cluster.bench.replication import batching
 from cluster.bench.report import commit, median, spread_percent
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.output import note
@@ -214,13 +215,16 @@ def pages(stored: Mapping[str, Measurement]) -> dict[Path, str]:
         parts += _section(section, stored)
     parts.append(page().renewal)
     readme = (ROOT / "README.md").read_text("utf-8")
+    others = documents.files(stored, COMMAND)
+    if run := stored.get("batching"):
+        others["docs/pictures/batching.svg"] = side_by_side([batching.chart(run.rows)])
     return {
         ROOT / "docs/reference/performance.md": "\n\n".join(map(str.strip, parts)) + "\n",
         ROOT / "docs/reference/claims.md": claims_page.as_markdown(
             claims.findings(claims.table().claim, stored, {})
         ),
         ROOT / "README.md": IN_README.sub(lambda _: headline(stored) + "\n", readme),
-        **{ROOT / name: text for name, text in documents.files(stored, COMMAND).items()},
+        **{ROOT / name: text for name, text in others.items()},
     }
 
 

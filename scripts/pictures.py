@@ -32,7 +32,10 @@ REPORT: Final = "report"
 FAILOVER: Final = "failover"
 FAILOVER_STEPS: Final = (
     (0, "node lead n1"),
-    (1, "tune --load on --value-bytes 16KiB --rate 300 --kept-bytes 16MiB"),
+    (
+        1,
+        "tune --load on --value-bytes 16KiB --rate 300 --arrivals poisson --sync-ms 10 --kept-bytes 16MiB",
+    ),
     (58, "node kill n1"),
     (66, "net bandwidth n1 --rate 20000000 --for 60s"),
     (66, "node start n1"),
@@ -106,7 +109,7 @@ SHOTS: Final = {
     ),
     "wal": Shot(
         {"nodes": 3},
-        (("tune --load on --rate 500 --sync-ms 4", 5), ("wal", 2)),
+        (("tune --load on --rate 500 --arrivals poisson --sync-ms 10", 5), ("wal", 2)),
         until=r"(?s).*BATCH",
         size=(120, 24),
     ),

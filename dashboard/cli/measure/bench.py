@@ -515,10 +515,14 @@ def scale_command(path: Path, nodes: tuple[int, ...], **options: Any) -> int:
     help="Measure this policy as well (docs/explanation/wal.md); may be given more than once.",
 )
 @flag("--library", "Only compare open_wal with the log below it: under a minute.")
-@flag("--peers", "Also measure SQLite, LMDB and RocksDB, if they are installed.")
+@flag("--batching", "Instead, compare a node's entries per fsync with queueing theory: 90 s.")
+@flag(
+    "--peers",
+    "Also measure SQLite, LMDB and RocksDB, if they are installed; with --batching, etcd.",
+)
 @file_option("--svg", "Write the charts to this file.")
 @report_options
-def wal_command(*, peers: bool, **options: Any) -> int:
+def wal_command(*, peers: bool, batching: bool = False, **options: Any) -> int:
     """Measure the write-ahead log: each optimisation alone, and all together.
 
     Prints the claims of the BookKeeper workshop and of CWal beside what was measured here. Goals: 30
@@ -529,6 +533,13 @@ def wal_command(*, peers: bool, **options: Any) -> int:
     from cluster.bench.wal.tables import sections
 
     options["with_peers"] = peers
+    if batching:
+        from cluster.bench.replication import batching as queueing
+
+        others = {"core": "core", "rounds": "rounds", "policies": "policy", "library": "library"}
+        if given := [flag for name, flag in others.items() if options.pop(name)]:
+            raise UsageError(f"--{given[0]} does not apply to --batching")
+        return execute(queueing.BatchingBench, queueing.sections, options, quick={"seconds": 3})
     return execute(WalBench, sections, options, quick={"quick": True, "rounds": 3})
 
 
