@@ -29,7 +29,7 @@ def test_both_pages_show_an_overload_and_the_latency_of_each_region(rig):
 def test_the_wal_page_multiplies_three_factors(rig):
     rates = NodeRates(10, 60, 0, 600, 600, requests_per_s=300, batches_per_s=50)
     frame, view = rig.controller.frame, rig.controller.view
-    nodes = tuple(replace(x, rates=rates, fresh=True) for x in frame.nodes)
+    nodes = tuple(replace(x, rates=rates) for x in frame.nodes)
     picture = replace(rig.controller.picture, frame=replace(frame, nodes=nodes))
     rows = microscope_page(picture, view, Size(80, 20), WalSight(view.selected, "", "", (), 0, ""))
     assert "2.00 × 6.00 × 5.00 = 60.0" in " ".join(plain(rows[1]).split())
