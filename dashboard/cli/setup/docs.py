@@ -38,6 +38,7 @@ _REPLACED: Final = {
     "tuning": "reference/knobs",
     "power-cuts": "reference/crash-tests",
     "report-a-bug": "how-to/install",
+    "virtual-time": "how-to/own-node",
 }
 """Pages that the messages or the manual of a release name, and those that have their subject now."""
 _WIDTH_MAX: Final = 120

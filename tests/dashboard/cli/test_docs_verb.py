@@ -36,6 +36,7 @@ from tests.support.paths import ROOT
         (["reference/tuning"], "reference/knobs.md"),
         (["explanation/power-cuts"], "reference/crash-tests.md"),
         (["docs/how-to/report-a-bug.md"], "how-to/install.md"),
+        (["how-to/virtual-time"], "how-to/own-node.md"),
         (["changelog"], "../CHANGELOG.md"),
     ],
 )
