@@ -44,7 +44,6 @@ SERVERS = {
     "real-servers.md": ["pinned_etcd", "pinned_kafka", "default_ports"],
     "etcd.md": ["default_ports"],
     "kafka.md": ["default_ports"],
-    "schema-registry.md": ["default_ports"],
     "disk-bugs.md": ["pinned_etcd"],
     "engines.md": ["built_badger", "default_ports"],
     "testing.md": ["pinned_etcd"],

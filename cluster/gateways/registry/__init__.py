@@ -1,1 +1,1 @@
-"""Confluent's REST API for `cluster.dlog.schemas` (docs/how-to/schema-registry.md). `server` speaks HTTP for `api`."""
+"""Confluent's REST API for `cluster.dlog.schemas` (docs/reference/services.md). `server` speaks HTTP for `api`."""

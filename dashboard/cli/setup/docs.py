@@ -39,6 +39,8 @@ _REPLACED: Final = {
     "power-cuts": "reference/crash-tests",
     "report-a-bug": "how-to/install",
     "virtual-time": "how-to/own-node",
+    "flight": "how-to/analytics",
+    "schema-registry": "how-to/kafka",
 }
 """Pages that the messages or the manual of a release name, and those that have their subject now."""
 _WIDTH_MAX: Final = 120

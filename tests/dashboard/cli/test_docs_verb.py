@@ -37,6 +37,8 @@ from tests.support.paths import ROOT
         (["explanation/power-cuts"], "reference/crash-tests.md"),
         (["docs/how-to/report-a-bug.md"], "how-to/install.md"),
         (["how-to/virtual-time"], "how-to/own-node.md"),
+        (["how-to/flight"], "how-to/analytics.md"),
+        (["how-to/schema-registry"], "how-to/kafka.md"),
         (["changelog"], "../CHANGELOG.md"),
     ],
 )
