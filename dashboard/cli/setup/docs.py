@@ -41,6 +41,7 @@ _REPLACED: Final = {
     "virtual-time": "how-to/own-node",
     "flight": "how-to/analytics",
     "schema-registry": "how-to/kafka",
+    "metric-names": "how-to/metrics",
 }
 """Pages that the messages or the manual of a release name, and those that have their subject now."""
 _WIDTH_MAX: Final = 120

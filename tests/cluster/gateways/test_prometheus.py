@@ -134,8 +134,7 @@ def test_rules_and_docs_name_only_metrics_that_exist(busy_frame):
     exported |= {point.family.name for point in all_points(busy_frame)}
     exported |= {family_of(spec).name for spec in CATALOGUE}
     exported |= {x.name for x in (STOPPED, DEVICE_BUSY, HOST_BEHIND)}  # need logs, or hardware
-    files = ("how-to/metrics.md", "reference/metric-names.md")
-    page = "".join((ROOT / "docs" / file).read_text(encoding="utf-8") for file in files)
+    page = (ROOT / "docs/how-to/metrics.md").read_text(encoding="utf-8")
     assert set(re.findall(r"raftdeck_\w+", RULES.read_text() + page)) <= exported
     of_etcd = {point.family.name for point in all_points(busy_frame)} - {
         n for n in exported if n.startswith("raftdeck_")

@@ -39,6 +39,7 @@ from tests.support.paths import ROOT
         (["how-to/virtual-time"], "how-to/own-node.md"),
         (["how-to/flight"], "how-to/analytics.md"),
         (["how-to/schema-registry"], "how-to/kafka.md"),
+        (["reference/metric-names"], "how-to/metrics.md"),
         (["changelog"], "../CHANGELOG.md"),
     ],
 )
