@@ -1,7 +1,7 @@
 """Runs each scenario on real nodes that have a planted bug, and prints what fails.
 
 python -m tests.planted.chaos_table [SCENARIO...]
-python -m tests.planted.chaos_table --write       puts the table into docs/reference/chaos-tests.md
+python -m tests.planted.chaos_table --write       puts the table into docs/reference/planted-bugs.md
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ from cluster.system.exits import CommandError
 from tests.planted.chaos_bugs import BUGS
 
 ROOT = Path(__file__).resolve().parents[2]
-DOCUMENT = ROOT / "docs" / "reference" / "chaos-tests.md"
+DOCUMENT = ROOT / "docs" / "reference" / "planted-bugs.md"
 BEGIN, END = "<!-- planted bugs: begin -->", "<!-- planted bugs: end -->"
 SEEDS = 4
 

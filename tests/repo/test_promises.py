@@ -75,7 +75,7 @@ def test_every_wrong_stand_in_breaks_a_promise():
 
 
 def test_the_other_mutants_exist_and_the_planted_bugs_fail_their_checks():
-    failed = {x[0].strip("`"): x[-1].split(", ") for x in rows(page("chaos-tests"), "scenario")}
+    failed = {x[0].strip("`"): x[-1].split(", ") for x in rows(page("planted-bugs"), "scenario")}
     tests = "".join(x.read_text("utf-8") for x in ROOT.glob("tests/cluster/**/test_*.py"))
     for one in ALL:
         assert not isinstance(one, listed.Bug) or one.found_as in failed[one.scenario]

@@ -37,7 +37,7 @@ def test_a_scenario_is_written_as_it_was_read_and_has_a_planted_bug(name, tmp_pa
 
 
 def test_the_guide_has_the_planted_bug_of_every_scenario():
-    page = (ROOT / "docs" / "reference" / "chaos-tests.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs" / "reference" / "planted-bugs.md").read_text(encoding="utf-8")
     table = page.partition("planted bugs: begin")[2].partition("planted bugs: end")[0]
     assert sorted(row.split("`")[1] for row in table.splitlines() if "`" in row) == sorted(BUGS)
 
