@@ -1,4 +1,10 @@
-"""The verbs with which the supervisor asks and steers a node. They run on the main thread, between turns."""
+"""The verbs with which the supervisor asks and steers a node. They run on the main thread, between turns.
+
+They include `status`, `stop`, `transfer`, `stay`, `members`, `begin` (the first voters of new groups), `snapshot`,
+`hand` (for held messages), `fault` (for the disk) and `rules` (read `rules.json` again). `node.lanes.admin` has the
+layout. The supervisor's control socket uses it too, and a request there may also name the `supervisor` that it is
+meant for.
+"""
 
 from __future__ import annotations
 

@@ -1,12 +1,6 @@
 """Where a cluster's files are: its run directory (sockets) and its data directory.
 
     $XDG_RUNTIME_DIR/raftdeck/NAME  or  TMP/raftdeck-UID/NAME      mode 0700, gone after `down`
-        supervisor.lock   JSON: whose run directory it is
-        supervisor.control supervisor.frames nI.LANE (`node.config.LANES`)    sockets
-        nI.grpc           the socket of the gRPC server behind node I's etcd port
-        nI.json           the configuration of node I
-        nI.acks           what node I's Kafka port has acknowledged early (`cluster.system.early_acks`)
-        rules.json        the faults of links and clocks (`node.fault_rules`)
     DATA (default ${XDG_STATE_HOME:-~/.local/state}/raftdeck/clusters/NAME)
         CLUSTER.json LOCK supervisor.log nI/ log-ends/nI
 
@@ -15,6 +9,35 @@ owner, mode and kind are checked each time. A lock (flock) is what tells the liv
 supervisor that was killed leaves its files, and no lock. The run directory itself is locked, and no
 file in it: a cleaner of temporary files may remove a file (and systemd-tmpfiles leaves a locked directory
 alone). In the data directory it is the file LOCK, because NFS does not lock directories.
+
+The run directory holds:
+
+    supervisor.lock                            JSON: who holds the lock
+    supervisor.control  supervisor.frames      the supervisor's sockets
+    nI.control  nI.data  nI.snapshot           a node's sockets for its peers
+    nI.client  nI.admin                        its sockets for clients and for the supervisor
+    nI.json                                    a node's configuration
+    nI.learner                                 empty; the node is a permanent learner
+    nI.host                                    with --server: the pid of a node's host
+    nI.start                                   with a bootstrap in [[start]]: a node's rank, or that it runs
+    step-X.code                                the exit code of a running command of a declared fault
+    nI.grpc                                    with --etcd: the socket of the gRPC server behind a node's etcd gateway
+    nI.acks                                    with --realistic: counts of records that a Kafka gateway acknowledged early (`early_acks`)
+    accounts.marks                             with --etcd: which versions of etcd's users may be outdated
+    rules.json                                 the active network and clock faults (`node.fault_rules`)
+    hardware.json                              with emulated hardware: its settings, for clients, proxies and the switch
+    nI.sent  nI.received                       the two directions of a real server's emulated NIC
+    fault-N.tally                              a byte for each time that a client fault takes effect
+    switch  switch.counts                      with --network packets: where processes get a namespace; the counts of packets
+    switch.hosts                               with --network packets: the /etc/hosts of nodes and clients
+    arrivals                                   when each real server last got bytes from a client
+    paused  nI.restart                         empty; a real server is frozen; one has just exited on purpose
+    addresses.json                             with --on: the hosts and the key
+    awaits-client                              empty; exists until the command of raftdeck run connects
+    etcd.json  kafka.json  metrics.json        the ports of the gateways
+
+A socket has the suffix `.shut` while it refuses new connections. With `--bin`, `nI.data`, `nI.client` and
+`supervisor.guests` carry JSON lines.
 """
 
 from __future__ import annotations

@@ -1,6 +1,23 @@
 """The messages between nodes. `MESSAGE_TYPES` gives each type its number in frames.
 
 Every message has a group, sender, receiver and term. Numbers are never reused.
+
+The first part of a frame is its seal and envelope (`node.lanes.codec`). These messages have further parts. All others
+use the control channel.
+
+    Append              data channel       header and body of each batch; the seal covers bytes 0..59 of each header
+    Parcel              data channel       two parts for each message of the distributed log
+    Relay, RelayReply   data channel       an even number of pieces of at most 8 MiB
+    SnapshotPart        snapshot channel   its bytes
+
+Joined, the pieces of a Relay or RelayReply are a msgpack list of:
+
+    [client's connection, life of the relaying node, [part, …], group, index, term]
+
+The last three are 0 except in an OK reply to a WRITE. Network faults affect both messages, but a duplicated or
+replayed Relay arrives only once, as over TCP.
+
+On a paced link, a piece whose frame has the size 0 only asks for a receipt (`node.lanes.paced`).
 """
 
 from __future__ import annotations
