@@ -4,6 +4,9 @@ The *strict* model loses whatever no sync has stored, in any order. The *ext4*-l
 of length share the order of ext4's journal, and data moves in pages. `syncs` says what a sync stores, `entries` which
 changes of names need each other, and `contents` what can remain of one file. `tests/node/disk/test_real_ext4.py`
 holds all this against a real kernel.
+
+The ext4-like model can leave more than a given ext4 does. For example, it lets `fdatasync` leave an earlier rename
+unstored, which ext4 does only if the write needs no new block.
 """
 
 from __future__ import annotations

@@ -1,4 +1,20 @@
-"""The ext4-like model agrees with a real kernel: it has every state that ext4 leaves, and ext4 shows its rules."""
+"""The ext4-like model agrees with a real kernel: it has every state that ext4 leaves, and ext4 shows its rules.
+
+The suite has a program for each of these rules, and the real ext4 must show it:
+
+| ext4 can leave | because, in Linux's `fs/ext4/` |
+|---|---|
+| an overwrite that is torn, or ahead of earlier overwrites and names | `ext4_bio_write_page` writes data in place, outside the journal |
+| a name without an earlier append | blocks and length wait for the writeback (`ext4_da_write_end`) |
+| a part of an append, up to a page | `mpage_map_and_submit_extent` raises the length to the pages that it has submitted |
+| zeros in a new page | the block counts as unwritten until `ext4_end_io_end` |
+| zeros in the old last page | `ext4_da_write_end` raises the length at once, and no commit waits for the data |
+| new data with the old length | `ext4_sync_file` writes the data before it commits the journal |
+| the zeros of a truncation with the old length | `ext4_block_truncate_page` writes them before the commit |
+| zeros after a rename over a file | `ext4_alloc_da_blocks` starts the write, and does not wait |
+| an empty file after an exchange, or a rename to a free name | only `ext4_rename` calls that function, and only if it replaces a file |
+| an old name after a sync of the file | `ext4_fsync_journal` commits only the inode's last transaction; for `fdatasync`, the last one that changed its blocks or length |
+"""
 
 import itertools
 import os
