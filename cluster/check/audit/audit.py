@@ -1,4 +1,18 @@
-"""Takes the messages of a run in the order of time, and passes them to the checks."""
+"""Takes the messages of a run in the order of time, and passes them to the checks.
+
+These steps are allowed, and never accused:
+
+| Subject | Steps |
+|---|---|
+| Elections | a pre-vote; a refused vote in the voter's older term, while it follows a leader; a transfer of leadership; a vote that is granted again after the term's leader has extended the voter's log |
+| Order | a request that leaves its sender late; one reply to several appends; a reply that repeats the request's term |
+| Logs | a heartbeat that compares no logs; a snapshot; the removal of entries that the leader lacks |
+| Commits | a commit before the leader's own sync; an older term's entry that every voter has; a commit index that restarts at 0 |
+| Reads | a read under a lease, until a later leader has announced a commit or acknowledged a write |
+
+A refused append, or a shorter log in the first status after a restart, is only a `may break`: the node may be busy,
+or still read its log.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,15 @@
-"""Ends the story of a failure with its cause: the way of a wrong value, the stall, and the rule."""
+"""Ends the story of a failure with its cause: the way of a wrong value, the stall, and the rule.
+
+Messages do not show what a node has executed. If no step broke a rule, the story therefore searches the log of the
+node that gave the wrong answer:
+
+| It finds | The likely rule is about |
+|---|---|
+| a read that did not go through the log | how a leader confirms a read |
+| the request's own entry, which a leader has replaced | which entry's result a request gets |
+| a replaced entry at the index of a change of that key | what a follower commits |
+| the last acknowledged write, and none of these | how entries are executed |
+"""
 
 from __future__ import annotations
 

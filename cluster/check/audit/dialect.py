@@ -1,6 +1,16 @@
 """Surveys all messages of a run, and tells which of them the audit can rely on, and who votes.
 
 Names can mislead. Where a program's use of a message or a field contradicts its name, nothing is concluded from it.
+
+The audit concludes less where it cannot be sure what a message means:
+
+| If | Then |
+|---|---|
+| a message between nodes is not understood, and does not just forward a request | it may be any vote, confirmation or append; the story names its type |
+| a pre-vote cannot be told from a vote | votes and majorities are not checked |
+| the voters change | majorities are not checked |
+| no status names the `voters` | nodes that no candidate asks are learners; if the result depends on a node that never votes or campaigns, it is a `may break` |
+| indexes count from 0 in some fields and from 1 in others | only terms and votes are checked |
 """
 
 from __future__ import annotations

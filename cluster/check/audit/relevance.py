@@ -1,4 +1,11 @@
-"""Selects the broken rules that can lead to a failure. A program may have several mistakes, and fail by only one."""
+"""Selects the broken rules that can lead to a failure. A program may have several mistakes, and fail by only one.
+
+| Failure | Breaches that cannot lead to it |
+|---|---|
+| a wrong answer | later steps; answers for other keys; a second vote, if no term had two leaders; all others, if the answer itself breaks the rule for reads |
+| a check of terms, votes or leaders | those of logs, commits and reads |
+| a stall | answers to clients |
+"""
 
 from __future__ import annotations
 

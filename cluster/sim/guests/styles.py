@@ -18,6 +18,10 @@ a change in a node's status, or in what its messages show, and then hit that nod
 
 Half of the seeds are a *swarm* (Groce et al., "Swarm Testing", 2012). They have more requests, and add a random
 choice of further faults to their style: faults at a few of the `MOMENTS`, and noise for some types of messages.
+
+In `lin-kv`, one seed in eight lets two nodes campaign in one term, cuts the winner off, and restarts its voters. A
+node that then votes again elects a second leader, which clients notice even if the program sends no status. When a
+leader is elected or cut off, the clients of some seeds briefly exceed their rate and read the latest write back.
 """
 
 from __future__ import annotations

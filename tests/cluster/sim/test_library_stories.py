@@ -1,4 +1,10 @@
-"""No story accuses a step of a real library's Raft, although the store on top of it has a planted mistake."""
+"""No story accuses a step of a real library's Raft, although the store on top of it has a planted mistake.
+
+The bridge lets hashicorp/raft keep only four entries after a snapshot, which exposes two problems of the library. In
+seed 2, a follower with a longer log installs a snapshot and then refuses every append, so the leader sends that
+snapshot without end. The test therefore waits only 1,000 steps per node for this library's progress. In seed 104, a
+follower installs a late snapshot that is older than its own, and panics with `log not found`.
+"""
 
 import os
 import subprocess

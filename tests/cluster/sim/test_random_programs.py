@@ -2,6 +2,10 @@
 
 The programs are in `random_programs/`. Each takes a seed, and replies with the promises of the runtime that it saw
 broken, a result that no order of events may change, and a trace of that order.
+
+They use locks, conditions, queues, timers, futures, tasks, streams and channels, in Python, Node.js and WASI.
+
+    scripts/test --long all --full -k random_programs
 """
 
 import json
