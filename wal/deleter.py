@@ -11,6 +11,9 @@ It only gets spare files. Recovery reads none of them, so a crash may leave any 
 | `close()` | It waits for all pending deletions before it unlocks the directory. |
 
 A disk in memory, as in the simulator, deletes files directly and without a thread, so its runs stay deterministic.
+
+Every driver uses this thread, including `inline`. In power-loss mode, the emulated cache deletes files during a sync
+of their directory, and appends wait for that.
 """
 
 from __future__ import annotations

@@ -2,6 +2,9 @@
 
 Zeros make small syncs faster, but the first sync after them must write them all. On a disk of 10 MB/s, a step of 4 MiB
 stops the log for 400 ms, which is longer than an election timeout. Their cost is what that sync takes beyond the next one.
+
+If two steps of zeros in a row each delay a sync by more than 200 ms, at less than 20 MB/s, the log only reserves the
+blocks of the next 256 MiB, and then tries one step again. This does not apply to `io=direct` or `sync=o_dsync`.
 """
 
 from __future__ import annotations

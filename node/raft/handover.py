@@ -1,6 +1,9 @@
 """When a leader hands over to another node (thesis §3.10): on request, for its disk or its lag, or by preference.
 
 `transfer` describes the steps of a transfer, and `Leadership.replicate` takes them.
+
+If all disks stall, a new leader would not help, so the leader stays. That includes disks that are a few entries
+ahead, but have been waiting for at least a quarter as long as the leader's.
 """
 
 from __future__ import annotations

@@ -2,6 +2,12 @@
 
 If possible, a fault names its victims by role ("leader"); the role is looked up when the fault begins. Every
 fault has a duration and ends by itself. The simulator ends all faults that are left after the safety phase.
+
+`hold` and `reset` bring *probes*: clients that write a key and immediately read it from the victim, by lease or as a
+follower read.
+
+A restore ends one timeline of the cluster and continues that of the copy, and each timeline is checked against its
+own log. A write may be missing only if its client had the answer before the restore.
 """
 
 from __future__ import annotations

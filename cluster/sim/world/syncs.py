@@ -2,6 +2,16 @@
 
 The policy goes two ways: into the configuration with which each node starts next, and as a request to the `Tuner` of
 each process. That request is repeated until the process confirms it or ends. Syncs count as on once all have done so.
+
+A seed of the profile `syncs` switches syncs off once or twice, through each node's own code for `tune`. Meanwhile
+nodes lose power, logs are trimmed, compacted and split, and some or all nodes are replaced. They retire by the
+supervisor's rule, often just before all nodes lose power. Sometimes a leader returns with entries that its followers
+have lost. One seed in 25 instead restarts 17 groups with slow syncs, one for each write.
+
+A period without syncs ends when every running node has confirmed the switch back. A node that confirms it with
+unsynced writes fails the seed. An acknowledged write may be missing only if it was under way during a period of which
+some node has lost unsynced data. Even then, no record may vanish once a consumer has read it, and the group must get
+every record.
 """
 
 from __future__ import annotations

@@ -9,6 +9,8 @@ check of `service`, whose dead nodes and lost messages come on top of these faul
 
 A run ends where it meets a state of an earlier run, or when it reaches no new state for a while. States are compared
 by `TimedGroup.summary`, so the search follows only one setting of the timers from each.
+
+The faults are crashes, lost messages, snapshots and reads.
 """
 
 from __future__ import annotations

@@ -8,6 +8,9 @@ snapshot, at most eight times. A link that reorders Appends allows one more for 
 The phase is skipped if no node can be spared, as with two voters or W = N on all nodes. It has no verdict if a change
 of the members or of the log makes the core insufficient. A schedule describes the phase under `lasting`, and runs without it
 if that key is missing.
+
+Outside the core, one node in five has a fault of both its disk and its links. In some seeds, a node of the core has a
+slow disk too.
 """
 
 from __future__ import annotations
