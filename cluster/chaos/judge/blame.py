@@ -6,7 +6,8 @@ and a power cut by writes that were still read after it, however near either is 
 
 Lying in an interval is not enough, because the last fault of a run lies between every write and the final read.
 A fault is named only if reads enclose it, or if it struck while the lost writes were the newest. It must
-also be near them, in time or by its nodes, and the faults together must explain most of the damage.
+also have affected a majority or a node with the data, or have begun within a second after the data was intact. All such
+faults together must explain more than half of the damage.
 """
 
 from __future__ import annotations

@@ -8,7 +8,7 @@ check that.
 
 An order that passes is a proof. An order that fails proves only that the positions do not explain
 the answers; another order might. Operations of unknown outcome have no position. They are placed
-where an answer needs them: one, or a few that build on each other (such as a delete, then a
+where an answer needs them: up to four that build on each other (such as a delete, then a
 compare-and-set that expects nothing). Not every place is tried, so a failure may be uncertain
 (`NoWitness.complete`).
 """

@@ -3,6 +3,9 @@
     python -m tests.cluster.analytics.against_duckdb FIRST_SEED --minutes 30
 
 It uses only what 0.6.0 had, so it also shows what that release gets wrong.
+
+Each seed writes a table, often with the ends of each type's range, as a directory of Parquet, CSV or JSON files with
+the extra files that writers leave.
 """
 
 from __future__ import annotations
