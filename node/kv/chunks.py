@@ -4,9 +4,7 @@
     then           msgpack arrays of rows: [key, record or nil, time] (`Engine.snapshot`)
     last chunk     u64: the number of rows
 
-Up to format 3, a snapshot had only sessions and keys: see `_old_rows`.
-
-Formats 1 to 3 use these layouts:
+Up to format 3, a snapshot had only sessions and keys: see `_old_rows`. It had these layouts:
 
     head      u64 revision · u64 time_ms · u64 keys · u32 bytes of the session table
     session   u64 id · u64 floor · u32 replies, each: u64 seq · u8 code · u64 revision · u32 length · detail

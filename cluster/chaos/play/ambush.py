@@ -5,9 +5,8 @@ next try waits until a file shrinks, because the node may then hold its data onl
 later after the first change, until one is too late. Each try strikes every node in its own recovery, because a
 replica that is spared would repair the others.
 
-The first round against a recovery stops each node when it first changes a file. The next round waits until it shrinks
-one. Further rounds come 20 to 60 ms after the first change, and then three times as late each, until one is too late
-or a sixth of `--seconds` is used. If no file changes, they count from the start.
+The further tries come 20 to 60 ms after the first change, and then three times as late each, for at most a sixth of
+`--seconds`. If no file changes, they count from the start.
 """
 
 from __future__ import annotations

@@ -6,9 +6,7 @@ must serve the clients, and the second node, from what it has installed. The cli
 the next entry hides most mistakes of an installation.
 
 *Changes* of members come on top of a seed's style. Many go to a leader that is new or cut off, so that logs hold
-changes that never commit.
-
-Other faults affect the node that first uses new voters.
+changes that never commit. Other faults affect the node that first uses new voters.
 """
 
 from __future__ import annotations
