@@ -38,6 +38,10 @@ _REPLACED: Final = {
     "tuning": "reference/knobs",
     "power-cuts": "reference/crash-tests",
     "report-a-bug": "how-to/install",
+    "virtual-time": "how-to/own-node",
+    "flight": "how-to/analytics",
+    "schema-registry": "how-to/kafka",
+    "metric-names": "how-to/metrics",
 }
 """Pages that the messages or the manual of a release name, and those that have their subject now."""
 _WIDTH_MAX: Final = 120

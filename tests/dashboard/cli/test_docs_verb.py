@@ -36,6 +36,10 @@ from tests.support.paths import ROOT
         (["reference/tuning"], "reference/knobs.md"),
         (["explanation/power-cuts"], "reference/crash-tests.md"),
         (["docs/how-to/report-a-bug.md"], "how-to/install.md"),
+        (["how-to/virtual-time"], "how-to/own-node.md"),
+        (["how-to/flight"], "how-to/analytics.md"),
+        (["how-to/schema-registry"], "how-to/kafka.md"),
+        (["reference/metric-names"], "how-to/metrics.md"),
         (["changelog"], "../CHANGELOG.md"),
     ],
 )
