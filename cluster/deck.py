@@ -31,6 +31,7 @@ from cluster.crash.run import run_crash_test
 from cluster.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.kinds.server.clients.program import ClientArgument, with_client
 from cluster.kinds.server.settings import take_server
+from cluster.knobs.hardware import setting_warnings
 from cluster.knobs.timers import timer_warning, timers_of
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
@@ -314,6 +315,8 @@ def _warned(spec: ClusterSpec) -> ClusterSpec:
     if (spec.realistic or spec.failover_ms) and not spec.server:
         for warning in spec.idle_settings():
             warnings.warn(f"raftdeck: {warning}", stacklevel=4)
+    for warning in setting_warnings(spec):
+        warnings.warn(f"raftdeck: {warning}", stacklevel=4)
     if spec.keeps_timers and (warning := timer_warning(timers_of(spec), spec.hardware)):
         warnings.warn(f"raftdeck: {warning}", stacklevel=4)
     return spec

@@ -98,6 +98,22 @@ def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, s
     return texts
 
 
+def setting_warnings(settings: object, names: Collection[str] = SETTINGS) -> list[str]:
+    """Return a warning for each of these valid settings that may not mean what the user thinks."""
+    texts, found = texts_of(settings), []
+    disk, client = texts["disk"], texts["client_region"]
+    if "disk" in names and (rates := notation.with_rate_units(disk)) != disk:
+        found.append(f"disk {disk} is read as {rates}: it sets the disk's speed, not its size")
+    if "client_region" in names and client:
+        regions, pairs = _names(texts["regions"]), notation.read_round_trips(texts["round_trips"])
+        if client not in regions.union(notation.KNOWN_REGIONS, *pairs):
+            found.append(
+                f"the client region {client!r} has no nodes{notation.region_hint(client, regions)},"
+                " so clients are far from every node"
+            )
+    return found
+
+
 def check_named_nodes(texts: Mapping[str, str], last_node: int) -> None:
     """Raise `UsageError` for a clause about a node that the cluster has never had."""
     for name in _BY_NODE:

@@ -15,7 +15,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.limits import DeviceName, capacity
 from cluster.view.regions import dangers, outlook
 from node.hardware.machines import Hardware
-from node.hardware.notation import texts_of
+from node.hardware.notation import texts_of, with_rate_units
 from wal.common.quantities import MS
 
 HOSTS_FIGURES: Final = "the host cannot keep up, so these figures are the host's"
@@ -28,8 +28,9 @@ _LABELS: Final = {"nic": "card", "round_trips": "round trips", "client_region": 
 
 def described(settings: object, names: NodeNames = NUMBERED) -> str:
     """Return "disk 2MB/s,5ms, card 1MB/s" for anything with the five texts; empty without hardware."""
-    texts = texts_of(settings).items()
-    line = ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts if text)
+    texts = texts_of(settings)
+    texts |= {name: with_rate_units(texts[name]) for name in ("disk", "nic") if texts[name]}
+    line = ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts.items() if text)
     return re.sub(rf"(?<=[ ;]){NUMBERED(names.zero)}=", "n0=", line)
 
 

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import re
 import reprlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from fractions import Fraction
 from functools import lru_cache
@@ -32,6 +32,7 @@ KNOWN_ROUND_TRIPS_MS: Final[Mapping[tuple[str, str], int]] = {
     ("us-west", "us"): 67, ("us-west", "eu"): 126, ("us-west", "asia"): 98,
 }  # fmt: skip
 """Pings between Google Cloud's us-east1, europe-west2, asia-northeast2 and us-west1, as the fantoch project published them."""
+KNOWN_REGIONS: Final = frozenset(name for ends in KNOWN_ROUND_TRIPS_MS for name in ends)
 RATE_MIN: Final = 10_000
 """Bytes per second. Below this, the heartbeats of a small cluster fill a card."""
 RATE_MAX: Final = 10**12
@@ -40,10 +41,12 @@ SYNC_NS_MAX: Final = SECOND
 ROUND_TRIP_NS_MAX: Final = 2 * SECOND
 REGIONS_MAX: Final = 25
 TEXT_LENGTH_MAX: Final = 4096
+NAME_LENGTH_MAX: Final = 32
+"""Clouds have names such as northamerica-northeast1-a. A client's routing id, of at most 255 bytes, contains one."""
 
-_NAME: Final = re.compile(r"[a-z][a-z0-9_-]{0,15}")
+_NAME: Final = re.compile(rf"[a-z][a-z0-9_-]{{0,{NAME_LENGTH_MAX - 1}}}")
 _NODE: Final = re.compile(r"n[1-9][0-9]{0,8}")
-_RATE: Final = re.compile(r"([0-9][0-9_]*(?:\.[0-9]+)?)\s*([kKMGT]i?|[mgt](?=bit)|)(B/s|B|bits?/s|bit|bps)")  # fmt: skip
+_RATE: Final = re.compile(r"([0-9][0-9_]*(?:\.[0-9]+)?)\s*([kKMGT]i?|[mgt](?=[bB]it)|)(B/s|B|[bB]its?/s|[bB]it|bps)")  # fmt: skip
 _TIME: Final = re.compile(r"[0-9.]+\s*(?:[muµμ]?s)")
 _Device = TypeVar("_Device", Disk, Card)
 
@@ -66,7 +69,8 @@ def read_hardware(
             raise ValueError("it needs regions, as in --regions us,eu")
     names = tuple(dict.fromkeys((*counts, client) if counts else ()))
     with _about("round_trips"):
-        trips = _all_round_trips(read_round_trips(round_trips), names)
+        client_only = "" if client in counts else client
+        trips = _all_round_trips(read_round_trips(round_trips), names, client_only)
     with _about("disk"):
         disks = _devices(disk, read_disk, names)
     with _about("nic"):
@@ -97,6 +101,19 @@ def join_clauses(clauses: Mapping[str, str]) -> str:
     general = clauses[ALL] if _is_given(clauses.get(ALL, "")) else ""
     others = [f"{selector}={value}" for selector, value in clauses.items() if selector != ALL]
     return ";".join([general or NONE, *others]) if others else general
+
+
+def with_rate_units(text: str) -> str:
+    """Return a valid text of disks or NICs in which no rate looks like a size: "20GB" becomes "20GB/s"."""
+    return re.sub(r"B(?=\s*(?:[,;]|$))", "B/s", text)
+
+
+def region_hint(name: str, regions: Iterable[str]) -> str:
+    """Return " (did you mean 'asia'?)" if a name is close to that of another or a known region, or else ""."""
+    import difflib
+
+    near = difflib.get_close_matches(name, sorted({*regions, *KNOWN_REGIONS} - {name}), 1)
+    return f" (did you mean {near[0]!r}?)" if near and name not in KNOWN_REGIONS else ""
 
 
 def read_disk(text: str) -> Disk:
@@ -175,13 +192,13 @@ def read_name(text: str) -> str:
     """Read the name of a region."""
     if not _NAME.fullmatch(name := text.strip().lower()) or name == NONE:
         raise ValueError(
-            f"{reprlib.repr(text)} is not the name of a region; begin with a letter, and use at most 16 of a-z, 0-9, '-' and '_'"
+            f"{reprlib.repr(text)} is not the name of a region; begin with a letter, and use at most {NAME_LENGTH_MAX} of a-z, 0-9, '-' and '_'"
         )
     return name
 
 
 def _all_round_trips(
-    given: Mapping[frozenset[str], int], names: tuple[str, ...]
+    given: Mapping[frozenset[str], int], names: tuple[str, ...], client_only: str
 ) -> dict[tuple[str, str], int]:
     if given and not names:
         raise ValueError("they need regions, as in --regions us,eu")
@@ -193,8 +210,9 @@ def _all_round_trips(
         ends = frozenset((one, other))
         usual = 0 if one == other else given.get(frozenset(), known.get(ends))
         if (trip := given.get(ends, usual)) is None:
+            hint = region_hint(other, names) if other == client_only else ""
             raise ValueError(
-                f"the distance between {one} and {other} is not known; add --round-trips {one}:{other}=80ms,"
+                f"the distance between {one} and {other} is not known{hint}; add --round-trips {one}:{other}=80ms,"
                 " or one time for all pairs, or use the regions us, us-west, eu and asia"
             )
         trips[one, other] = trip
@@ -229,7 +247,7 @@ def _read_rate(word: str, example: str) -> int:
         )
     refuse_thousands(word)
     number, prefix, unit = found.groups()
-    rate = read_quantity(f"{number}{prefix}B", "bytes") / Fraction(1 if unit[0] == "B" else 8)
+    rate = read_quantity(f"{number}{prefix}B", "bytes") / Fraction(1 if unit in ("B", "B/s") else 8)
     if not RATE_MIN <= rate <= RATE_MAX:
         raise ValueError(f"{word!r} is not from 10kB/s to 1TB/s; for no limit, write {NONE}")
     return round(rate)

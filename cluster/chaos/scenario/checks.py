@@ -23,7 +23,7 @@ from cluster.chaos.workloads import CLIENT_WORKLOADS, WORKLOADS, workloads_for
 from cluster.chaos.workloads.catalog import CLIENT_API
 from cluster.faults.guests import check_fits
 from cluster.faults.options import SELECTING
-from cluster.knobs.hardware import hardware_of
+from cluster.knobs.hardware import hardware_of, setting_warnings
 from cluster.knobs.joining import is_add, parse_add
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.knobs.timers import timer_warning
@@ -202,6 +202,7 @@ def warnings(scenario: Scenario) -> list[str]:
     found, at, shape = [], 0.0, scenario.cluster.on_hardware({})
     if shape.has_own_timeouts and (why := timer_warning(shape.timers, hardware_of(shape))):
         found.append(f"{scenario.name}: {why}")
+    found += [f"{scenario.name}: {text}" for text in setting_warnings(shape)]
     for number, step in enumerate(scenario.step, 1):
         at = step.at or at
         for_ms = parse_command(step.do).options.get("for_ms", 0) if step.fault else 0

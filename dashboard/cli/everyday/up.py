@@ -161,7 +161,7 @@ def up(
     launch = LocalCluster.launch_detached if detach else LocalCluster.launch
     with contextlib.closing(launch(spec, program)) as cluster:
         try:
-            _warn_of_timers(cluster.spec)
+            _warn_of_settings(cluster.spec)
             frame = cluster.wait_ready(timeout, most=most)
             if not detach:
                 _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
@@ -176,10 +176,13 @@ def up(
                     note(f"warning: {event.text}")
 
 
-def _warn_of_timers(spec: ClusterSpec) -> None:
+def _warn_of_settings(spec: ClusterSpec) -> None:
+    from cluster.knobs.hardware import setting_warnings
     from cluster.knobs.timers import fitting_timers, timer_warning
     from node.config import ETCD_ELECTION_MS
 
+    for warning in setting_warnings(spec):
+        note(f"warning: {warning}")
     if spec.kind.runs_raft:
         if warning := timer_warning(spec.timers_at(slow=False), spec.hardware):
             note(f"warning: {warning}")

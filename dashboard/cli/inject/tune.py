@@ -9,7 +9,7 @@ from typing import Any
 
 import click
 
-from cluster.knobs.hardware import hardware_of
+from cluster.knobs.hardware import hardware_of, setting_warnings
 from cluster.knobs.sweeps import parse_plan
 from cluster.knobs.table import KNOBS, read_changes
 from cluster.knobs.timers import timer_warning, timers_of
@@ -157,6 +157,8 @@ def _note_hardware(knobs: Knobs, frame: ClusterFrame, names: list[str], began_ms
         note(
             "; ".join(f"{x}: {frame.names.join(own)}" for x, own in places.items()) or "no regions"
         )
+    for warning in setting_warnings(knobs, SETTINGS if "hardware" in names else names):
+        note(f"warning: {warning}")
     if frame.kind.runs_raft and (warning := timer_warning(timers_of(knobs), hardware)):
         note(f"warning: {warning}")
     _note_doubts(frame.events, began_ms)

@@ -165,7 +165,12 @@ def part_name(seen: Seen) -> Span:
 
 def region(seen: Seen) -> Span:
     """Where its emulated machine is."""
-    return seen.frame.hardware.region(seen.part.node), "text"
+    return short_region(seen.frame.hardware.region(seen.part.node)), "text"
+
+
+def short_region(name: str) -> str:
+    """Fit a name into 12 cells. The names of a cloud's regions differ at both ends, so the middle is left out."""
+    return name if len(name) <= 12 else f"{name[:5]}…{name[-6:]}"
 
 
 def role(seen: Seen) -> Span:

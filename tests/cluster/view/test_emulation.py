@@ -6,6 +6,7 @@ import pytest
 
 from cluster.bench.sweeps import sweep_svg
 from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.checks import warnings
 from cluster.chaos.scenario.script import Scenario
 from cluster.view.device_watch import DeviceWatch
 from cluster.view.faults import FaultTruth
@@ -130,3 +131,19 @@ def test_a_programs_node_has_its_own_name_in_the_settings(tmp_path):
     spec = chosen_spec({"data": tmp_path, "nodes": 3, "guests": True, "nic": "n0=20kB/s"})
     assert spec.hardware.card(3)
     assert described(spec, spec.names) == "card none;n0=20kB/s"
+
+
+@pytest.mark.parametrize(
+    ("texts", "expected"),
+    [
+        ({"disk": "20GB,2ms;n2=1 MiB"}, "is read as 20GB/s,2ms;n2=1 MiB/s"),
+        ({"client_region": "aisa"}, "'aisa' has no nodes (did you mean 'asia'?)"),
+        ({"disk": "20GB/s", "client_region": "eu"}, ""),
+        ({"client_region": "moon", "round_trips": "9ms,us:moon=1s"}, ""),
+    ],
+)
+def test_a_disk_size_and_a_misspelt_client_region_get_a_warning(texts, expected):
+    scenario = Scenario(title="")
+    shape = scenario.cluster.on_hardware({"regions": "us,asia", "round_trips": "9ms"} | texts)
+    found = warnings(Scenario(title="", cluster=shape))
+    assert [expected in text for text in found] == ([True] if expected else [])

@@ -47,3 +47,13 @@ def test_slow_timers_displace_no_name_and_no_column(monkeypatch):
     monkeypatch.setattr("dashboard.presenter.pages.ring.ring._timer_share", lambda _: 1)
     assert "n1…" not in screen_text(compose(picture, View(page="ring"), Size(80, 24), Beside()))
     assert "timer" not in screen_text(compose(picture, View(), Size(80, 24), Beside()))
+
+
+def test_long_region_names_stay_distinct_and_displace_no_rate():
+    regions = "australia-southeast1,australia-southeast2,northamerica-northeast1"
+    picture = picture_of(emulated(regions=regions, round_trips="50ms"))
+    for page, expected in {"main": ("behind", "MB/s", "disk %"), "ring": ("50 ms",)}.items():
+        text = screen_text(compose(picture, View(page=page), Size(80, 24), Beside()))
+        titles = text.partition(" node ")[2].partition("\n")[0] if page == "main" else text
+        assert all(x in titles for x in expected), text
+        assert "east1" in text and "east2" in text, text

@@ -11,6 +11,7 @@ def test_a_rate_counts_bytes_or_bits_as_its_unit_says():
     rates = {
         "2MB/s": 2_000_000, "2 MB": 2_000_000, "2MiB/s": 2 << 20, "0.5MB/s": 500_000, "20000B/s": 20_000,
         "8Mbit/s": 10**6, "8mbit": 10**6, "8Mbps": 10**6, "1Gbit": 125 * 10**6, "800kbit/s": 100_000,
+        "100MBit/s": 12_500_000, "1GBit": 125 * 10**6,
     }  # fmt: skip
     assert {text: read_card(text) for text in rates} == {x: Card(n, n) for x, n in rates.items()}
     assert read_card("in:2MB/s") == Card(0, 2_000_000)
@@ -62,6 +63,8 @@ def test_distances_are_known_or_given_and_a_client_can_be_alone_in_its_region():
         ({"regions": ",".join(f"r{x}" for x in range(26))}, "at most 25"),
         ({"regions": "n1=us"}, "regions of all nodes first"),
         ({"regions": "us,eu;leader=us"}, "is not a node"),
+        ({"regions": "a" * 33}, "at most 32"),
+        ({"regions": "us,asia", "client_region": "aisa"}, "did you mean 'asia'"),
         ({"regions": "1st"}, "begin with a letter"),
         ({"regions": "us,eu", "round_trips": "us=80ms"}, "us:eu=80ms"),
         ({"regions": "us,eu", "round_trips": "us:eu=1ms,eu:us=2ms"}, "two times for eu:us"),

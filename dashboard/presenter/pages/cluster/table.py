@@ -117,7 +117,8 @@ def _part_cells(frame: ClusterFrame) -> int:
 def _place(frame: ClusterFrame, part: str, region: str) -> str:
     """Return a part and a region in their columns, as far as the cluster has these."""
     parts = max((max(len(x.name), 4) + 1 for x in frame.parts if x.name), default=0)
-    regions = max((max(len(x), 6) + 1 for x in frame.hardware.regions), default=0)
+    names = map(cells.short_region, frame.hardware.regions)
+    regions = max((max(len(x), 6) + 1 for x in names), default=0)
     return part.ljust(parts)[:parts] + region.ljust(regions)[:regions]
 
 

@@ -10,6 +10,7 @@ from cluster.view.hardware import distances
 from dashboard.presenter.pages.ring.seats import Seats
 from dashboard.presenter.pages.ring.sides import Side, backdrop
 from dashboard.presenter.pages.ring.sketch import Backdrop, Sketch
+from dashboard.presenter.parts.cells import short_region
 from dashboard.presenter.text import Span
 from dashboard.presenter.view import Size
 
@@ -28,7 +29,7 @@ def grounds(frame: ClusterFrame, nodes: tuple[int, ...], size: Size) -> Backdrop
     if len(regions) < 2 or borders > len(regions):
         return None
     sides = (
-        Side(own, f"region{at % _GROUNDS}", (name,))
+        Side(own, f"region{at % _GROUNDS}", (name, short_region(name)))
         for at, (name, own) in enumerate(regions.items())
     )
     return backdrop(nodes, size, tuple(sides), None)
@@ -46,5 +47,5 @@ def draw_distances(
             continue
         paths = sorted((seats.paths[link] for link in links), key=len)
         if not sketch.label((path[len(path) // 2] for path in paths), ((time, "mark"),)):
-            legend[f"{one}:{other}"] = time, "mark"
+            legend[f"{short_region(one)}:{short_region(other)}"] = time, "mark"
     return legend | {frame.names.join(own, " "): (name, "strong") for name, own in regions.items()}

@@ -201,7 +201,7 @@ def _draw_client(sketch: Sketch, seats: Seats, frame: ClusterFrame) -> Legend:
     rates = {p.node: p.rates.acks_per_s for p in frame.nodes if p.fresh and p.rates}
     area, total = seats.areas[CLIENT], sum(rates.values())
     sketch.write(area.x, area.y, ((" clients ", "replay" if total else "dim selected"),))
-    if frame.emulation and (region := frame.hardware.client_region):
+    if frame.emulation and (region := cells.short_region(frame.hardware.client_region)):
         below = area._replace(y=area.y + 1).centre
         sketch.label([below], ((f"in {region}".center(area.width), "dim selected"),))
     for node, rate in rates.items():
