@@ -19,7 +19,17 @@ from cluster.view.emulation import DeviceLoad, Emulation
 from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
-from cluster.view.limits import DeviceName, Limit, capacity, commit_ns, group_limit, spread_limit
+from cluster.view.limits import (
+    DeviceName,
+    Limit,
+    capacity,
+    commit_ns,
+    exceeds,
+    group_limit,
+    quorum_limit,
+    spread_limit,
+)
+from cluster.view.nodes import NodeFrame
 from node.hardware.use import HardwareUse
 from wal.common.devices import DeviceUse
 from wal.common.quantities import MS, SECOND
@@ -52,6 +62,8 @@ class _Allowed(NamedTuple):
     client_ms: float
     leader: int | None
     """Set if one Raft group takes all writes."""
+    spares_own_disk: bool = False
+    """Whether that leader commits with its followers' copies, ahead of its own slower disk."""
 
 
 class DeviceWatch:
@@ -65,8 +77,9 @@ class DeviceWatch:
     def marked(self, frame: ClusterFrame, now_s: float) -> ClusterFrame:
         """Return a frame that has hardware with its `emulation`. `now_s` is from a monotonic clock."""
         devices, late_ms = self._measure(frame)
-        figures, allowed = figures_of(frame), _allowed(frame)
-        awaited = _awaited(frame, devices, allowed.leader if allowed else None)
+        figures = figures_of(frame)
+        allowed = _with_spared_disk(frame, figures, _allowed(frame))
+        awaited = _awaited(frame, devices, allowed)
         full = self._full(awaited)
         problem = "" if full else _host_problem(frame, figures, allowed, awaited, late_ms)
         self._last = found = Emulation(
@@ -93,7 +106,11 @@ class DeviceWatch:
             time = replace(
                 time, bottleneck="cpu"
             )  # a trace cannot tell an emulated wire from a busy reader
-        return replace(frame, emulation=found, machine=machine, write_time=time)
+        elif time is not None and full is not None:
+            time = replace(time, bottleneck="fsync" if full.device == "disk" else "network")
+        disks = {x.node: x for x in devices if x.device == "disk" and x.busy >= FULL}
+        nodes = tuple(_at_disk_rate(frame, part, disks.get(part.node)) for part in frame.nodes)
+        return replace(frame, nodes=nodes, emulation=found, machine=machine, write_time=time)
 
     def _measure(self, frame: ClusterFrame) -> tuple[list[DeviceLoad], float]:
         """Return the devices that have a limit, and the mean lateness of a sync and a round trip together."""
@@ -154,6 +171,29 @@ def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None
     return DeviceUse(*map(sub, _counters(after), _counters(before)))
 
 
+def disk_rate(frame: ClusterFrame, use: DeviceLoad) -> float:
+    """Return the bytes per second of a busy disk. It counts a request at its start, which may precede the window."""
+    most = capacity(frame.hardware, use.node, "disk")
+    return min(most, use.bytes_per_s or most * use.busy)
+
+
+def _at_disk_rate(frame: ClusterFrame, part: NodeFrame, saturated: DeviceLoad | None) -> NodeFrame:
+    """A log counts a batch when its sync ends. If that takes seconds, show the disk's rate, and not 0 and then a spike."""
+    rates, snapshot = part.rates, part.snapshot
+    if saturated is None or rates is None or snapshot is None:
+        return part
+    rate = disk_rate(frame, saturated)
+    if rates.shown_bytes_per_s and not exceeds(rates.shown_bytes_per_s, rate / saturated.busy):
+        return part
+    if rates.disk is not None:
+        rates = replace(rates, disk=replace(rates.disk, bytes_per_s=rate), file_bytes_per_s=rate)
+    elif snapshot.dlog and snapshot.dlog.written_bytes > snapshot.wal.bytes_written:
+        rates = replace(rates, wal_bytes_per_s=0, dlog_bytes_per_s=rate)
+    else:
+        rates = replace(rates, wal_bytes_per_s=rate, dlog_bytes_per_s=0)
+    return replace(part, rates=rates)
+
+
 def _allowed(frame: ClusterFrame) -> _Allowed | None:
     """Apply the formulas. None without a quorum, and for a system whose replication is not known."""
     hardware, nodes, leader = frame.hardware, frame.present(), frame.leader()
@@ -186,17 +226,41 @@ def _allowed(frame: ClusterFrame) -> _Allowed | None:
     return _Allowed(limit, commit_ms, client_ms, None if is_spread else leader)
 
 
+def _with_spared_disk(
+    frame: ClusterFrame, figures: Figures, allowed: _Allowed | None
+) -> _Allowed | None:
+    """Leave out the leader's disk while writes are measurably faster than it.
+
+    No formula can tell: a leader waits for its own disk only with an engine on disk, or when its log's queue is full.
+    """
+    if allowed is None or allowed.leader is None or not figures.writes_per_s:
+        return allowed
+    limit = quorum_limit(frame.hardware, frame.present(), allowed.leader, frame.quorum())
+    own_rate = capacity(frame.hardware, allowed.leader, "disk")
+    sync_ns, _ = frame.node(allowed.leader).fsync_times_ns or (0, 0)
+    is_ahead = exceeds(figures.user_bytes_per_s, own_rate) or exceeds(
+        sync_ns / MS, figures.p50_ms or inf
+    )
+    if is_ahead and own_rate < limit.bytes_per_s:
+        return allowed._replace(limit=max(limit, allowed.limit), spares_own_disk=True)
+    return allowed
+
+
 def _awaited(
-    frame: ClusterFrame, devices: Sequence[DeviceLoad], leader: int | None
+    frame: ClusterFrame, devices: Sequence[DeviceLoad], allowed: _Allowed | None
 ) -> list[DeviceLoad]:
     """Return the devices for which writes wait, the busiest first. A quorum can spare the slowest followers."""
     ordered = sorted(devices, key=attrgetter("busy"), reverse=True)
-    if leader is not None:
+    if allowed is not None and (leader := allowed.leader) is not None:
         present = frame.present()
+        spare = len(present) - frame.quorum()
+        if allowed.spares_own_disk:
+            ordered = [x for x in ordered if (x.node, x.device) != (leader, "disk")]
+            spare -= 1
         followers = [
             *dict.fromkeys(x.node for x in ordered if x.node != leader and x.node in present)
         ]
-        needed = {leader, *followers[len(present) - frame.quorum() :]}
+        needed = {leader, *followers[spare:]}
         ordered = [x for x in ordered if x.node in needed]
     return ordered
 

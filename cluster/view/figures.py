@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import lacks_wal, listed
@@ -17,6 +17,9 @@ from cluster.view.reads import read_lines, reads_of
 from cluster.view.returns import outcome_text, phases_text
 from cluster.view.signs import UNKNOWN
 from cluster.view.spreads import MachineLoad
+
+SLOW_RATE: Final = 99_500
+"""Bytes per second. A lower rate would keep only one digit in MB/s."""
 
 
 class Figures(NamedTuple):
@@ -171,6 +174,14 @@ def megabytes(bytes_per_s: float | None) -> str:
     return f"{value:,.{3 if value < 0.01 else 2 if value < 1 else 1 if value < 1000 else 0}f}"
 
 
+def rate_text(bytes_per_s: float | None) -> str:
+    """Format a rate with its unit: MB/s, or kB/s below `SLOW_RATE`."""
+    if not bytes_per_s or bytes_per_s >= SLOW_RATE:
+        return f"{megabytes(bytes_per_s)} MB/s"
+    value = bytes_per_s / 1000
+    return "<0.1 kB/s" if value < 0.1 else f"{value:.{1 if value < 9.95 else 0}f} kB/s"
+
+
 def short_number(value: float | None) -> str:
     """Format a latency or a factor, with one decimal below 100."""
     return UNKNOWN if value is None else f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
@@ -190,16 +201,18 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
             f" median {short_number(now.p50_ms)} ms, p99 {short_number(now.p99_ms)} ms"
         )
         lines.append(
-            f"MB/s: user {megabytes(now.user_bytes_per_s)}, WALs {megabytes(now.wal_bytes_per_s)},"
-            f" all files {megabytes(now.all_bytes_per_s)}"
+            f"written: payload {rate_text(now.user_bytes_per_s)}, WALs {rate_text(now.wal_bytes_per_s)},"
+            f" all files {rate_text(now.all_bytes_per_s)}"
             + (
-                f" ({megabytes(zeros)} of it prepares segments)"
+                f" ({rate_text(zeros)} of it prepares segments)"
                 if (zeros := now.prepared_bytes_per_s)
                 else ""
             )
         )
         if frame.write_time is not None:
-            lines += [str(frame.write_time), f"bottleneck: {frame.write_time.verdict}"]
+            lines.append(str(frame.write_time))
+            if frame.emulation is None:  # otherwise `limit_phrases` gives the one diagnosis
+                lines.append(f"bottleneck: {frame.write_time.verdict}")
     lines += read_lines(frame)
     lines += [disk_line(frame, part) for part in listed(frame) if part.fresh and part.disk]
     for part in frame.nodes if frame.kind.reports_log else ():
@@ -235,8 +248,8 @@ def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
     risk = f"a power cut would lose {disk.unsynced_bytes:,} bytes{names}"
     if disk.doubt:
         risk = f"a power cut would prove nothing: {disk.doubt}"
-    written = megabytes(rates.bytes_per_s if rates else None)
-    return f"{frame.names(part.node)} disk: {work}, {written} MB/s; {risk}"
+    written = rate_text(rates.bytes_per_s if rates else None)
+    return f"{frame.names(part.node)} disk: {work}, {written}; {risk}"
 
 
 def _sum(values: Iterable[float | None]) -> float | None:

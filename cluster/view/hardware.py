@@ -8,11 +8,11 @@ from itertools import combinations, pairwise
 from typing import Any, Final, cast
 
 from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.device_watch import reaches_rate
+from cluster.view.device_watch import disk_rate, reaches_rate
 from cluster.view.emulation import DeviceLoad, Emulation
-from cluster.view.figures import figures_of, megabytes
+from cluster.view.figures import Figures, figures_of, rate_text
 from cluster.view.frames import ClusterFrame
-from cluster.view.limits import DeviceName, capacity
+from cluster.view.limits import DeviceName, capacity, exceeds
 from cluster.view.regions import dangers, outlook
 from node.hardware.machines import Hardware
 from node.hardware.notation import texts_of, with_rate_units
@@ -21,8 +21,6 @@ from wal.common.quantities import MS
 HOSTS_FIGURES: Final = "the host cannot keep up, so these figures are the host's"
 _BUSY: Final = 0.4
 """If three devices take turns, the busiest has at least a third of the time."""
-_COARSE_MS: Final = 250
-"""With such a latency, a second has so few batches that one more lifts its rate above the limit."""
 _LABELS: Final = {"nic": "card", "round_trips": "round trips", "client_region": "clients in"}
 
 
@@ -50,17 +48,20 @@ def distances(hardware: Hardware) -> dict[tuple[str, str], str]:
     return {x: f"{hardware.round_trip_ns(*x) / MS:g} ms" for x in combinations(hardware.regions, 2)}
 
 
-def limit_phrases(frame: ClusterFrame) -> list[str]:
-    """Name what limits the writes, and then what the hardware allows. A narrow screen drops the last phrases."""
+def limit_phrases(frame: ClusterFrame, measured: Figures | None = None) -> list[str]:
+    """Name what limits the writes, and then what the hardware allows. A narrow screen drops the last phrases.
+
+    A formula's result is left out if it contradicts `measured`, which defaults to the frame's own metrics.
+    """
     if (found := frame.emulation) is None:
         return []
-    phrases = [_cause(frame, found)]
-    if found.allowed_bytes_per_s:
-        phrases.append(f"this hardware allows {megabytes(found.allowed_bytes_per_s)} MB/s")
-        if found.full and (figures_of(frame).p50_ms or 0) >= _COARSE_MS:
-            phrases.append("single seconds vary by a batch")
-    if found.least_write_ms and not _is_busy(found) and frame.knobs and frame.knobs.is_durable:
-        phrases.insert(1, f"a write needs at least {found.least_write_ms:.4g} ms")
+    phrases, now = [_cause(frame, found)], measured or figures_of(frame)
+    least_ms = found.least_write_ms if frame.knobs and frame.knobs.is_durable else None
+    client_ms = now.p50_ms if now.at_client else None
+    if least_ms and not _is_busy(found) and not exceeds(least_ms, client_ms or least_ms):
+        phrases.append(f"a write needs at least {least_ms:.4g} ms")
+    if (most := found.allowed_bytes_per_s) and not exceeds(now.user_bytes_per_s, most):
+        phrases.append(f"this hardware allows {rate_text(most)}")
     return phrases
 
 
@@ -73,7 +74,7 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
     if found.host_problem:
         return f"{HOSTS_FIGURES}: {found.host_problem}"
     if found.full is not None:
-        return f"{_name(frame, found.full)} is full: {_work(frame.hardware, found.full, found.copies or 1)}"
+        return f"{_name(frame, found.full)} is saturated: {_work(frame, found.full, found.copies or 1)}"
     knobs = frame.knobs
     load = frame.load if knobs and knobs.load else None
     if reaches_rate(frame):
@@ -88,22 +89,24 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
         return (
             f"latency is the limit, with {load.writers:,} writer{'' if load.writers == 1 else 's'}"
         )
-    return "no writes" if figures_of(frame).writes_per_s == 0 else "no full device holds up writes"
+    return (
+        "no writes" if figures_of(frame).writes_per_s == 0 else "no saturated device delays writes"
+    )
 
 
 def _name(frame: ClusterFrame, use: DeviceLoad) -> str:
-    return f"{frame.names(use.node)}'s {'disk' if use.device == 'disk' else 'network'}"
+    return f"{frame.names(use.node)}'s {'disk' if use.device == 'disk' else 'NIC'}"
 
 
-def _work(hardware: Hardware, use: DeviceLoad, copies: int) -> str:
+def _work(frame: ClusterFrame, use: DeviceLoad, copies: int) -> str:
     """Say what fills a device."""
-    most = capacity(hardware, use.node, cast("DeviceName", use.device))
+    most = capacity(frame.hardware, use.node, cast("DeviceName", use.device))
     if use.device != "disk":
-        each = f"{megabytes(most * use.busy / copies)} MB/s"
+        each = rate_text(most * use.busy / copies)
         return f"{copies} copies of {each}" if copies > 1 else f"{each} {use.device}"
-    if (iops := hardware.disk(use.node).iops) and use.bytes_per_s < most / 2:
+    if (iops := frame.hardware.disk(use.node).iops) and use.bytes_per_s < most / 2:
         return f"{iops:,} operations/s"
-    return f"{megabytes(min(most, use.bytes_per_s))} MB/s"
+    return rate_text(disk_rate(frame, use))
 
 
 def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:

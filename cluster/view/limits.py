@@ -4,13 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection
 from math import inf
-from typing import Literal, NamedTuple
+from typing import Final, Literal, NamedTuple
 
 from node.hardware.machines import Hardware
 from wal.common.devices import OPERATION_BYTES
 from wal.common.wires import SEGMENT_BYTES, with_headers
 
 DeviceName = Literal["disk", "sent", "received"]
+TOLERANCE: Final = 1.1
+"""A measured rate counts whole batches, so it varies by about this factor around a true limit."""
 
 
 class Limit(NamedTuple):
@@ -19,6 +21,11 @@ class Limit(NamedTuple):
     bytes_per_s: float
     device: DeviceName
     copies: int = 1
+
+
+def exceeds(measured: float | None, limit: float) -> bool:
+    """Tell whether a measurement contradicts a limit. Such a limit is not shown."""
+    return (measured or 0) > TOLERANCE * limit
 
 
 def capacity(hardware: Hardware, node: int, device: DeviceName) -> float:
@@ -41,13 +48,19 @@ def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum:
 
     The leader sends to all followers, but only the fastest quorum must keep up. So must its own disk, in the long run.
     """
+    own_disk = Limit(capacity(hardware, leader, "disk"), "disk")
+    return min(quorum_limit(hardware, nodes, leader, quorum), own_disk)
+
+
+def quorum_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:
+    """Return the limit of that group while the leader's own disk may fall behind, like that of a follower."""
 
     def intake(node: int) -> Limit:
         return min(Limit(capacity(hardware, node, x), x) for x in ("disk", "received"))
 
     limits = [
         sorted(map(intake, nodes))[-quorum],
-        intake(leader),
+        Limit(capacity(hardware, leader, "received"), "received"),
     ]
     if followers := len(nodes) - 1:
         limits.append(Limit(capacity(hardware, leader, "sent") / followers, "sent", followers))

@@ -113,4 +113,6 @@ def _size(size: float) -> str:
 def _rate(phase: ReturnPhase) -> str:
     if (rate := phase.bytes_per_s) is None:
         return ""
-    return "<0.1 MB/s" if rate < 100_000 else f"{_size(rate)}/s"
+    if rate < 100_000:
+        return "<1 kB/s" if rate < 1000 else f"{rate / 1000:.0f} kB/s"
+    return f"{_size(rate)}/s"

@@ -10,8 +10,8 @@ from tests.support.frames import frame_of, node_frame
 from wal.common.devices import DeviceUse
 
 
-def emulated(seconds=({},) * 5, *, nodes=5, dead=(), **knobs):
-    """Return a frame for each second on a saturated host. `sent` is the use of n1's card, and `disk` of n3's disk."""
+def emulated(seconds=({},) * 5, *, nodes=5, dead=(), busy_disk=3, time=None, **knobs):
+    """Return a frame for each second on a saturated host. `sent` is the use of n1's card, and `disk` of `busy_disk`."""
     watch, frames = DeviceWatch(), []
     knobs = Knobs(**{"load": True, "disk": "10MB/s,2ms", "nic": "2MB/s"} | knobs)
     for at, second in enumerate(seconds, 1):
@@ -24,10 +24,18 @@ def emulated(seconds=({},) * 5, *, nodes=5, dead=(), **knobs):
                 node, "killed" if node in dead else "running", "leader" if node == 1 else "follower"
             )
             use = HardwareUse(
-                DeviceUse(at, int(disk * 1e9) * (node == 3), at, 0, late_ms * 10**6),
+                DeviceUse(
+                    at * second.get("disk_bytes", 1),
+                    int(disk * 1e9) * (node == busy_disk),
+                    at,
+                    0,
+                    late_ms * 10**6,
+                ),
                 DeviceUse(at, int(sent * 1e9) * (node == 1)),
             )
             snapshot = part.snapshot and replace(part.snapshot, uptime_ns=at * 10**9, hardware=use)
+            if "wal_bytes" in second:
+                part = replace(part, rates=replace(part.rates, wal_bytes_per_s=second["wal_bytes"]))
             parts.append(replace(part, snapshot=snapshot))
         load = LoadFigures(
             writes_per_s=450,
@@ -37,5 +45,5 @@ def emulated(seconds=({},) * 5, *, nodes=5, dead=(), **knobs):
             writers=64,
         )
         frame = replace(frame_of(*parts), knobs=knobs, load=load, machine=MachineLoad(1, 0.5))
-        frames.append(watch.marked(frame, at))
+        frames.append(watch.marked(replace(frame, write_time=time), at))
     return frames

@@ -12,6 +12,7 @@ import click
 from cluster.knobs.sweeps import SweepPlan
 from cluster.local import LocalCluster
 from cluster.system.exits import OperationFailedError
+from cluster.view.limits import exceeds
 from cluster.view.sweeps import FIGURE_NAMES, Sweep, SweepTurn
 from dashboard.cli.common.output import file_errors, note, print_json
 
@@ -119,6 +120,9 @@ def _lines(sweep: Sweep) -> list[str]:
     differences = [x.difference for x in sweep.curve(FIGURE_NAMES[main]) if x.difference]
     titles = (knob.label.upper(), first, "SPREAD", "CHANGE", *rest)
     allowed = {x.value: x.allowed_mb_per_s * 1e6 for x in sweep.turns if x.allowed_mb_per_s}
+    for turn in sweep.turns:
+        if exceeds(1e6 * (turn.user_mb_per_s or 0), allowed.get(turn.value, 0)):
+            allowed.pop(turn.value, None)
     if allowed:
         titles = (*titles, "ALLOWED")
         rows = [

@@ -217,7 +217,7 @@ def _progress(run: Load, record: LoadHistory | None) -> Iterator[Callable[[float
             sys.stderr.flush()
 
 
-def _emulation(cluster: LocalCluster) -> dict[str, str]:
+def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:
     """Say on which hardware the load ran, and what limited its last seconds; nothing on the host's own."""
     try:
         frame = cluster.frame()
@@ -225,11 +225,13 @@ def _emulation(cluster: LocalCluster) -> dict[str, str]:
         return {}
     if frame.emulation is None:
         return {}
+    from cluster.view.figures import Figures
     from cluster.view.hardware import described, limit_phrases
 
+    measured = Figures(p50_ms=report.p50_ms, at_client=True, user_bytes_per_s=report.mb_per_s * 1e6)
     return {
         "hardware": described(frame.knobs),
-        "limit": "; ".join(limit_phrases(frame)),
+        "limit": "; ".join(limit_phrases(frame, measured)),
         "host_problem": frame.emulation.host_problem,
     }
 
@@ -237,7 +239,7 @@ def _emulation(cluster: LocalCluster) -> dict[str, str]:
 def _print(report: LoadReport, cluster: LocalCluster | None = None, *, as_json: bool) -> None:
     from dashboard.presenter.text import byte_rate
 
-    emulated = _emulation(cluster) if cluster else {}
+    emulated = _emulation(cluster, report) if cluster else {}
     if as_json:
         print_json(report.encode() | ({"emulated": emulated} if emulated else {}))
         return

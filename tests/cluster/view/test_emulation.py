@@ -25,16 +25,16 @@ THREE = "us:2,eu:2,asia:1"
 @pytest.mark.parametrize(
     ("second", "knobs", "expected"),
     [
-        ({"sent": 1, "p50_ms": 140, "late_ms": 30}, {}, "n1's network is full: 4 copies of 0.48 MB/s; this hardware allows 0.48 MB/s"),
+        ({"sent": 1, "p50_ms": 140, "late_ms": 30}, {}, "n1's NIC is saturated: 4 copies of 0.48 MB/s; this hardware allows 0.48 MB/s"),
         ({"p50_ms": 140}, {}, f"{HOSTS_FIGURES}: its CPU is the limit"),
         ({"p50_ms": 140}, {"rate": 450}, "the load's rate is the limit"),
         ({"p50_ms": 140}, {"sync": "naive"}, "latency is the limit"),
         ({"p50_ms": 140}, {"regions": THREE}, "latency is the limit, with 64 writers; a write needs at least 88 ms"),
         ({"p50_ms": 140, "late_ms": 30}, {"regions": THREE}, f"{HOSTS_FIGURES}: its timers run late"),
-        ({"sent": 0.78, "p50_ms": 140}, {}, "n1's network is the busiest device: 78 %"),
+        ({"sent": 0.78, "p50_ms": 140}, {}, "n1's NIC is the busiest device: 78 %"),
         ({}, {"disk": "", "nic": "", "regions": "us"}, f"{HOSTS_FIGURES}: nothing emulated"),
         ({"disk": 1}, {}, "latency is the limit"),
-        ({"disk": 1}, {"dead": (4, 5)}, "n3's disk is full"),
+        ({"disk": 1}, {"dead": (4, 5)}, "n3's disk is saturated"),
     ],
 )  # fmt: skip
 def test_the_limit_is_named_and_the_host_is_blamed_only_for_its_own(second, knobs, expected):
@@ -147,3 +147,22 @@ def test_a_disk_size_and_a_misspelt_client_region_get_a_warning(texts, expected)
     shape = scenario.cluster.on_hardware({"regions": "us,asia", "round_trips": "9ms"} | texts)
     found = warnings(Scenario(title="", cluster=shape))
     assert [expected in text for text in found] == ([True] if expected else [])
+
+
+def test_a_leaders_disk_that_the_writes_outrun_is_not_the_limit():
+    frame = emulated([{"disk": 1}] * 5, busy_disk=1, disk="2MB/s;n1=30kB/s")[-1]
+    assert frame.emulation.full is None
+    assert limit_phrases(frame)[-1] == "this hardware allows 0.48 MB/s"
+
+
+def test_a_formula_that_the_measurement_contradicts_is_not_stated():
+    assert limit_phrases(emulated(nic="1MB/s", regions=THREE)[-1])[1:] == []
+
+
+@pytest.mark.parametrize("disk_bytes", [0, 30_000])
+@pytest.mark.parametrize("wal_bytes", [0, 900_000])
+def test_a_saturated_disk_shows_its_rate_during_a_long_sync_and_after_it(wal_bytes, disk_bytes):
+    second = {"disk": 1, "disk_bytes": disk_bytes, "wal_bytes": wal_bytes}
+    frame = emulated([second] * 5, nodes=1, busy_disk=1, disk="30kB/s")[-1]
+    assert frame.node(1).rates.shown_bytes_per_s == 30_000
+    assert limit_phrases(frame)[0] == "n1's disk is saturated: 30 kB/s"

@@ -58,10 +58,10 @@ def test_the_latency_is_that_of_the_load_only_while_it_runs():
 
 def test_the_amplification_is_the_ratio_of_the_two_figures_beside_it():
     *earlier, last = frames()
-    assert "45.0 MB/s 5.0× the user's" in shown([*earlier, last], MIDDLE)
+    assert "45.0 MB/s = 5.0× payload" in shown([*earlier, last], MIDDLE)
     text = shown([*earlier, with_rates(last, file_bytes_per_s=60e6)], MIDDLE)
-    assert "180.0 MB/s 20.0× the user's" in text
-    assert "user 9.0 " in text
+    assert "180.0 MB/s = 20.0× payload" in text
+    assert "payload 9.0 " in text
 
 
 def test_all_bytes_are_at_least_those_of_the_logs():

@@ -6,6 +6,7 @@ from cluster.knobs.table import KNOBS
 from dashboard.presenter.chrome.terms import terms_on
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
+from tests.dashboard.presenter.page_data import TIME
 from tests.dashboard.scenes import picture_of
 from tests.support.emulated import emulated
 
@@ -13,8 +14,10 @@ from tests.support.emulated import emulated
 @pytest.mark.parametrize("size", [Size(80, 24), Size(120, 36)])
 @pytest.mark.parametrize("nodes", [5, 11])
 def test_bars_limit_and_distances_fit_the_screen(nodes, size):
-    picture = picture_of(emulated([{"sent": 1}] * 3, nodes=nodes, regions="us,eu,asia"))
-    limit = f"n1's network is full: {nodes - 1} copies", "this hardware allows"
+    picture = picture_of(
+        emulated([{"sent": 1}] * 3, nodes=nodes, regions="us,eu,asia", nic="5MB/s")
+    )
+    limit = f"n1's NIC is saturated: {nodes - 1} copies", "this hardware allows"
     for page, expected in {
         "main": (*limit, "disk %", "card %", "━━━━ 100", "n3  asia"),
         "lab": (*limit, "network card"),
@@ -33,7 +36,7 @@ def test_the_help_explains_the_words_of_hardware():
     picture = picture_of(emulated([{"sent": 1}] * 3, regions="us,eu"))
     text = screen_text(compose(picture, View(), Size(120, 36), Beside()))
     labels = {term.label for term in terms_on("main", text)}
-    assert labels >= {"EMULATED", "region", "disk %", "card %", "… is full", "… allows"}
+    assert labels >= {"EMULATED", "region", "disk %", "card %", "saturated", "… allows"}
 
 
 def test_a_default_that_is_in_force_is_not_called_none():
@@ -49,11 +52,18 @@ def test_slow_timers_displace_no_name_and_no_column(monkeypatch):
     assert "timer" not in screen_text(compose(picture, View(), Size(80, 24), Beside()))
 
 
-def test_long_region_names_stay_distinct_and_displace_no_rate():
+def test_long_region_names_stay_distinct_and_displace_no_device():
     regions = "australia-southeast1,australia-southeast2,northamerica-northeast1"
     picture = picture_of(emulated(regions=regions, round_trips="50ms"))
-    for page, expected in {"main": ("behind", "MB/s", "disk %"), "ring": ("50 ms",)}.items():
+    for page, expected in {"main": ("disk %", "card %"), "ring": ("50 ms",)}.items():
         text = screen_text(compose(picture, View(page=page), Size(80, 24), Beside()))
         titles = text.partition(" node ")[2].partition("\n")[0] if page == "main" else text
         assert all(x in titles for x in expected), text
-        assert "east1" in text and "east2" in text, text
+        assert all(x in text for x in ("east1", "east2")), text
+
+
+def test_a_saturated_device_is_the_only_diagnosis():
+    frames = emulated([{"sent": 1}] * 3, time=TIME)
+    text = screen_text(compose(picture_of(frames), View(page="lab"), Size(120, 36), Beside()))
+    assert ("NIC is saturated" in text, "bottleneck" in text) == (True, False)
+    assert (TIME.bottleneck, frames[-1].write_time.bottleneck) == ("fsync", "network")

@@ -9,7 +9,14 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from cluster.view.figures import amplification, figures_of, megabytes, short_number
+from cluster.view.figures import (
+    SLOW_RATE,
+    amplification,
+    figures_of,
+    megabytes,
+    rate_text,
+    short_number,
+)
 from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import lacks_wal
 from cluster.view.parts import missing_leaders, rivals
@@ -103,9 +110,7 @@ def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ..
         )
     written = _Tile(
         ("Written to disk", "Written"),
-        (f"{megabytes(figures_of(frame).all_bytes_per_s)} MB/s", "strong")
-        if disks
-        else (UNKNOWN, "dim"),
+        (rate_text(figures_of(frame).all_bytes_per_s), "strong") if disks else (UNKNOWN, "dim"),
         f"{at_risk} unsynced" if disks else "",
         lambda sample: sample.figures.all_bytes_per_s,
     )
@@ -265,28 +270,33 @@ def _written(frame: ClusterFrame, room: int) -> _Tile:
     if room < DETAILED_CELLS_MIN:  # the sum of the table's column needs no explanation
         return _Tile(
             ("Written to logs", "Logs"),
-            (f"{megabytes(wal)} MB/s", "strong"),
+            (rate_text(wal), "strong"),
             "all nodes together",
             lambda sample: sample.figures.wal_bytes_per_s,
         )
     if now.all_bytes_per_s is None:
         return _Tile(
             ("Written to WALs", "WALs"),
-            (f"{megabytes(wal)} MB/s", "strong"),
-            f"user {megabytes(user)}  all {UNKNOWN}",
+            (rate_text(wal), "strong"),
+            f"payload {rate_text(user)}",
             lambda sample: sample.figures.wal_bytes_per_s,
         )
-    value = f"{megabytes(now.data_bytes_per_s)} MB/s"
+    value = rate_text(now.data_bytes_per_s)
     if now.prepared_bytes_per_s:
         zeros = f"+{megabytes(now.prepared_bytes_per_s)} prepared"
         titles = f"Written, {zeros}", zeros
     if user:
         times = amplification([now])
         both = f"{value} {short_number(times)}×"
-        value = _fitting(room, f"{both} the user's", f"{both} user", both, value)
-    parts = f"user {megabytes(user)} WALs {megabytes(wal)}"
-    short = f"user {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
-    detail = _fitting(room, f"{parts} MB/s", parts, short, f"user {megabytes(user)}")
+        value = _fitting(
+            room, f"{value} = {short_number(times)}× payload", f"{both} payload", both, value
+        )
+    payload = f"payload {rate_text(user)}"
+    short = f"payload {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
+    parts = f"payload {megabytes(user)} WALs {megabytes(wal)}"
+    whole = f"{payload}, WALs {rate_text(wal)}"
+    forms = (f"{short}B/s",) if 0 < wal < SLOW_RATE else (f"{parts} MB/s", parts)
+    detail = _fitting(room, whole, *forms, short, payload)
     return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.data_bytes_per_s)
 
 

@@ -55,6 +55,8 @@ def time_panel(
         if size.height >= TALL_MIN.height
         else [_all_parts(time, inner.width)]
     )
+    if frame.emulation and not printed:  # the page has a row that names the limit
+        return box(title, rows, *size)
     *upper, _ = box(title, rows, *size)
     edge = [("╰", "frame"), (" bottleneck: ", "dim"), (f"{time.verdict} ", "strong")]
     line = ("─" * (size.width - width_of(edge) - 1), "frame")
