@@ -656,7 +656,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
     def service_url(self, service: Service, timeout_s: float = READY_TIMEOUT_S) -> str:
         """Return the address of "registry" or "flight". Raises `CommandError`."""
         if service not in self.spec.services:
-            text = f"cluster {self.spec.name} has no {service} port; stop it, and start it with --{service}"
+            text = f"cluster {self.spec.name} has no {service} gateway; stop it, and start it with --{service}"
             raise UsageError(text)
         port = self._await_port(service, f"the {service} port", f"--{service}-port", timeout_s)
         return f"{SCHEMES[service]}://{HOST}:{port}"

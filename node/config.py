@@ -219,7 +219,7 @@ class NodeSettings:
     kind_name: str = ""
     """The name of a kind of node that does not come with raftdeck (docs/contributing/add-a-kind.md)."""
     disk: str = _setting("", "Each node's emulated disk: rate, operations and sync time, as in 10MB/s,500iops,2ms.", "DISK")  # fmt: skip
-    nic: str = _setting("", "Each node's emulated network card, as in 2MB/s or 100Mbit/s.", "RATE")
+    nic: str = _setting("", "Each node's emulated NIC, as in 2MB/s or 100Mbit/s.", "RATE")
     regions: str = _setting("", "Where the nodes are, as in us:2,eu:2,asia:1.", "REGIONS")
     round_trips: str = _setting("", "Round trips between regions, as in us:eu=80ms. Those of us, us-west, eu and asia are known.", "TIMES")  # fmt: skip
     client_region: str = _setting("", "Where the load and other clients are, if not in the first region.", "REGION")  # fmt: skip

@@ -283,7 +283,7 @@ def _end(text: str) -> None:
 
 def _report_line(report: FaultReport) -> str:
     times = "1 time" if report.bites == 1 else f"{report.bites:,} times"
-    struck = f"struck {times}, last at the {report.where}" if report.bites else "had no effect"
+    struck = f"took effect {times}, last at the {report.where}" if report.bites else "had no effect"
     stands = f"{report.left_ms / 1000:.1f} s left" if report.left_ms else "over"
     return f"{report.fault.kind}: {report.fault}: {struck} ({stands})"
 

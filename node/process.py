@@ -423,7 +423,7 @@ class NodeProcess:
         except (OSError, zmq.ZMQError) as error:
             raise StartError(
                 NodeExit.DATA_DIR_UNUSABLE,
-                f"{path}: cannot bind the {lane} lane ({error.strerror}); check the run directory",
+                f"{path}: cannot bind the {lane} socket ({error.strerror}); check the run directory",
             ) from None
 
     def _guard_lanes(self) -> Admission:

@@ -181,7 +181,7 @@ def scenarios() -> Iterator[str]:
 def workloads() -> Iterator[str]:
     """Yield the paragraphs of workloads.md."""
     yield "# Workloads"
-    yield "`raftdeck test --workload NAME` chooses one. Its [model](histories.md#models) judges the history."
+    yield "`raftdeck test --workload NAME` chooses one. Its [model](histories.md#models) checks the history."
     yield (
         "For a `pass`, each kind of request must succeed at some time, and a write must succeed after the last fault."
         " In a run with faults, each node also has [a client that only reads](chaos-tests.md#what-a-pass-has-tested)."

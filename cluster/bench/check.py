@@ -118,4 +118,4 @@ def _labelled(directory: Path) -> tuple[dict[str, Any], list[Ratio]]:
 def sections(report: BenchReport) -> list[Section]:
     """Return the results for people."""
     rows = [(row["what"], row["seconds"], row.get("per_s"), row["load"]) for row in report.rows]
-    return [Section("Time to judge a history", (), ("CASE", "SECONDS", "PER S", "LOAD"), rows)]
+    return [Section("Time to check a history", (), ("CASE", "SECONDS", "PER S", "LOAD"), rows)]

@@ -40,9 +40,9 @@ COLUMNS: Final[Columns] = {
     "LATE TURNS": lambda row: len(row["late_rounds"]),
 }
 METHOD: Final = (
-    "All figures are those of emulated hardware. FORMULA follows from the model alone, so only the SHARE of it"
+    "All results are those of emulated hardware. FORMULA follows from the model alone, so only the SHARE of it"
     " is a finding. A turn does not count if the host may have caused more than a tenth of its time, and a row with"
-    " too few other turns has no figure."
+    " too few other turns has no result."
 )
 
 

@@ -134,7 +134,7 @@ def as_html(report: BenchReport, sections: Sequence[Section]) -> str:
     others = [(x.name, x.value) for x in report.ratios if not x.goal_text]
     ordered = [Section("Goals", (), ("NAME", "VALUE", "GOAL", "RESULT"), limits)] if limits else []
     ordered += sections
-    ordered += [Section("Further figures", (), ("NAME", "VALUE"), others)] if others else []
+    ordered += [Section("Further results", (), ("NAME", "VALUE"), others)] if others else []
     facts = {"commit": report.commit, **report.machine}
     machine = [(name.replace("_", " "), str(value)) for name, value in facts.items()]
     ordered.append(Section("Where this was measured", (), ("NAME", "VALUE"), machine))

@@ -13,7 +13,7 @@ from cluster.view.sweeps import FigureName, Sweep
 
 _TITLES: Final[Mapping[FigureName, str]] = {
     "writes_per_s": "Writes per second",
-    "user_mb_per_s": "User's MB/s",
+    "user_mb_per_s": "Payload MB/s",
     "p50_ms": "Median latency in ms",
     "amplification": "Write amplification",
 }

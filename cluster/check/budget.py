@@ -51,7 +51,7 @@ class Budget:
     memory_mib: int = MEMORY_MIB
     clock: Callable[[], float] = monotonic
     held: Callable[[], int] = field(default_factory=_held_here)
-    doing: Callable[[], str] = lambda: "judging"
+    doing: Callable[[], str] = lambda: "checking"
     """Returns what the command is doing and how far it is. Called only when a limit is exceeded."""
     _began: float = field(init=False)
     _is_over: bool = field(init=False, default=False)

@@ -184,7 +184,7 @@ class Errors:
             runs = "1 run" if sweep.struck == 1 else f"{sweep.struck:,} runs"
             return Finding(self._name, Verdict.PASS, f"the files were right after {runs}")
         if not sweep.is_complete:
-            reason = "the time was over before the fault struck; raise --time-limit"
+            reason = "the time was over before the fault was injected; raise --time-limit"
         elif self._fault == "full":
             reason = "the program never needed a new block or name; let a file grow by 4 KiB"
         else:

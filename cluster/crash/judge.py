@@ -253,5 +253,5 @@ def _unfit(trial: Trial) -> str:
     if trial.exit_code:
         return f"it {trial.ending} without any fault"
     if not trial.steps and not trial.figures.mapped_files:
-        return "it changed nothing in its working directory, so no fault could strike"
+        return "it changed nothing in its working directory, so no fault could be injected"
     return ""

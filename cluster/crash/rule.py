@@ -162,7 +162,7 @@ class Rule:
             yield f"warning: after a fault, {text}. If {condition}, use --check."
         if varying := [copy for name, copy in self._find_copies() if name not in self._copies]:
             yield (
-                f"{printable(varying[0])} differs between undisturbed runs, so the rule does not judge"
+                f"{printable(varying[0])} differs between undisturbed runs, so the rule does not check"
                 " it. If it is a backup that must survive, use --check."
             )
         copies = set(self._new.values())
@@ -173,7 +173,7 @@ class Rule:
         if removed and changed:
             gone, other = printable(removed[0]), printable(changed[0])
             yield (
-                f"The program removes {gone} and changes {other}. The rule judges each file alone, so it"
+                f"The program removes {gone} and changes {other}. The rule checks each file alone, so it"
                 f" accepts a missing {gone} beside the old {other}. If that loses data, use --check."
             )
 

@@ -165,7 +165,7 @@ class _CrashTest:
             self._notes += outside_notes(outside)
         if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
             reason = (
-                "the program changes no file of the setup, and new files are not judged; make the"
+                "the program changes no file of the setup, and new files are not checked; make the"
                 " files that it replaces with --setup, or name a check with --check"
             )
             self._found.append(Finding("the rule", Verdict.UNKNOWN, reason))

@@ -240,7 +240,7 @@ def _client(
         frozenset(ProcessState) if lasts else _RUNNING,
         options=options,
         counts=counts,
-        simulation=Simulation(impossible="simulated nodes have no etcd or Kafka ports"),
+        simulation=Simulation(impossible="simulated nodes have no etcd or Kafka gateways"),
         api=api,
     )
 

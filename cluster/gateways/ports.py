@@ -80,7 +80,7 @@ def serve(api: Api, server_for: Callable[[Port], Server]) -> NoReturn:
             gc.freeze()
             asyncio.new_event_loop().run_until_complete(link.run(api, node, server_for))
     except Exception:
-        print(f"the {api} port of n{node} has crashed:", file=sys.stderr)  # noqa: T201
+        print(f"the {api} gateway of n{node} has crashed:", file=sys.stderr)  # noqa: T201
         traceback.print_exc()
     finally:
         os._exit(1)

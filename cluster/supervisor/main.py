@@ -634,7 +634,7 @@ class Supervisor:
 
     def _aftermath(self, verb: str) -> str:
         """Say what the next start does about a command that is given up. It knows only what `Members` has stored."""
-        members = "a change of members that has begun continues at the next start"
+        members = "a membership change that has begun continues at the next start"
         if verb != "tune":
             return f"the command may have begun, and {members}"
         stored = self._members.spec

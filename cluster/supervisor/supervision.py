@@ -62,7 +62,7 @@ class Supervision:
         if self._spec.guests:
             return "the emulated network leaves out messages to services such as lin-kv"
         if self._spec.apis:
-            return "for the clients of a port, the emulated card counts raftdeck's own encoding of their requests"
+            return "for the clients of a gateway, the emulated NIC counts raftdeck's own encoding of their requests"
         return ""
 
     @property

@@ -280,7 +280,7 @@ def _host_problem(
     is_hindered = any(x.action not in ("kill", "stop", "pause") for x in frame.faults)
     if latency_ms and allowed and not (is_judged or knobs.slow or is_hindered):
         if not (awaited or _usual_ms(knobs, allowed)):
-            return "nothing emulated limits them"
+            return "no emulated device is a limit"
         # At worst, the three kinds of devices take turns.
         busy = sum({x.device: x.busy for x in reversed(awaited)}.values())
         explained = _usual_ms(knobs, allowed) / latency_ms + busy

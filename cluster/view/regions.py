@@ -43,7 +43,7 @@ def outlook(found: Mapping[str, str]) -> str:
         by_reason.setdefault(reason, []).append(name)
     spare = by_reason.pop("")
     which = "one" if by_reason else "any one"
-    first = f"{which} region may fail: {', '.join(spare)}" if spare else "NO REGION MAY FAIL"
+    first = f"{which} region may fail: {', '.join(spare)}" if spare else "NO REGION TO SPARE"
     return "; ".join([first, *(f"{why} {', '.join(names)}" for why, names in by_reason.items())])
 
 

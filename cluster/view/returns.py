@@ -85,7 +85,7 @@ def outcome_text(way: WayBack) -> str:
     """Say how a return has ended, as its event does, or how far it is."""
     if way.is_over:
         return f"{time_text(way)}: {fetched_text(way)}"
-    return f"has been on its way back for {_time(way.seconds)}: {progress_text(way)}"
+    return f"has been catching up for {_time(way.seconds)}: {progress_text(way)}"
 
 
 def phase_text(phase: ReturnPhase) -> str:

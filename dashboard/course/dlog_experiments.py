@@ -41,7 +41,7 @@ def disks(lab: Lab, command: str) -> Iterator[str]:
         if _terms(start) == _terms(last):
             break
         if (attempts := attempts + 1) == ATTEMPTS:
-            yield "the sequencers keep changing, so these figures may mislead"
+            yield "the sequencers keep changing, so these results may mislead"
             break
     grown, leads = _written(last) - _written(first), sequencers(last)
     busy = sorted(node for node in grown if grown[node] >= knobs.value_bytes)  # a seal writes less

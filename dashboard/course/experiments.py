@@ -150,7 +150,7 @@ def _paper_on_host(lab: Lab) -> Iterator[str]:
         for row in json.loads(lab.must(f"{line} --json"))["rows"]
         if row["section"] == "measured"
     ]
-    yield "MB/s of the user    entry  logs, added up  Raft, one by one  Raft, groups"
+    yield "MB/s of payload     entry  logs, added up  Raft, one by one  Raft, groups"
     for row in sorted(rows, key=lambda row: row["value_bytes"]):
         logs, single, grouped = (row[name]["mb_per_s"] for name in ("logs", "per_entry", "grouped"))
         size = f"{row['value_bytes']:,} B"
@@ -173,7 +173,8 @@ def _paper_emulated(lab: Lab) -> Iterator[str]:
     yield "kB/s, emulated        logs, added up    Raft"
     for limit, nodes in product(("cards", "disks"), (3, 5)):
         logs, raft = kb_per_s[limit, nodes, "WAL"], kb_per_s[limit, nodes, "SMR"]
-        yield f"busy {limit}, {nodes} nodes   {logs:>14,.0f}  {raft:>6,.0f}"
+        label = f"busy {'NICs' if limit == 'cards' else limit}, {nodes} nodes"
+        yield f"{label:<22}{logs:>14,.0f}  {raft:>6,.0f}"
     factor = kb_per_s["disks", 5, "WAL"] / kb_per_s["disks", 5, "SMR"]
     yield f"last row: the logs are {factor:.1f} times as fast as Raft"
     if not all(row["mb_per_s"] for row in rows):

@@ -69,7 +69,7 @@ def disturbance(frame: ClusterFrame) -> Iterator[str]:
     if frame.emulation and frame.emulation.host_problem:
         yield HOSTS_FIGURES
     elif frame.machine and frame.machine.is_disturbed:
-        yield "other programs keep this machine busy, so these figures may mislead"
+        yield "other programs keep this machine busy, so these results may mislead"
 
 
 def power_cut(lab: Lab) -> Iterator[str]:

@@ -169,4 +169,5 @@ def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     if (spare := spare_nodes(frame, group, others)) < 0:
         return f"{words}: TOO FEW ARE READY"
     falls = ", and an election" if frame.leader(group) == node else ""
-    return f"{words}: {spare or 'no'} more may fail{falls}"
+    margin = f"{spare} more may fail" if spare else "no node to spare"
+    return f"{words}: {margin}{falls}"

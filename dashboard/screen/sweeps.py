@@ -86,6 +86,6 @@ def _ask(deck: Deck) -> None:
 
 
 KEYS: Final = (
-    Key("A", "sweep", "measure the knob's usual values by turns, and draw the curve; stop a sweep", _toggle, "sweep", "act"),
+    Key("A", "sweep", "measure the knob's usual values alternately, and draw the curve; stop a sweep", _toggle, "sweep", "act"),
     Key("", "sweep values", "sweep values that you type, as in: sweep nodes=3,5,7", _ask, when="act"),
 )  # fmt: skip

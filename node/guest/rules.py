@@ -131,7 +131,7 @@ class Rule(StrEnum):
         SAME_VOTERS,
     )
     CHANGED = (
-        "A leader acknowledges a change of the members only after its entry is committed (Raft thesis, section 4.1).",
+        "A leader acknowledges a membership change only after its entry is committed (Raft thesis, section 4.1).",
         "Acknowledge a change only after its commit. Keep the voters in each snapshot, and restore them from it.",
         CHANGES_KEPT,
     )

@@ -116,7 +116,7 @@ class CountsBench(Bench):
                     _warm_up(put)
                     return self._count(roles, "etcd", put, self.requests)
             except grpc.RpcError as error:
-                raise ChildError(f"a put through the etcd port failed: {error}") from None
+                raise ChildError(f"a put through the etcd gateway failed: {error}") from None
 
     def _kafka(self) -> list[Row]:
         require_extra("kafka", "kafka")
@@ -139,7 +139,7 @@ class CountsBench(Bench):
                     roles = _Roles(cluster, cluster.api_endpoints("kafka"))
                     return self._count(roles, "kafka", produce, self.requests)
             except KafkaError as error:
-                raise ChildError(f"a write through the Kafka port failed: {error}") from None
+                raise ChildError(f"a write through the Kafka gateway failed: {error}") from None
 
     def _commands(self) -> Iterator[Row]:
         with launched(self.directory) as cluster:
@@ -239,7 +239,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
     rows, keys = report.section("processes"), {"CASE": "case", "WHO": "who", "CALLS": "calls"}
     text = (
         f"Means per request, sent one at a time with values of 1 KiB. A batch has {len(BATCH)} puts; etcd and kafka are"
-        " one write through that port. Other work on the machine changes these counts."
+        " one write through that gateway. Other work on the machine changes these counts."
     )
     notes = dict.fromkeys(f"Unknown (–): {row['note']}" for row in rows if "note" in row)
     yield from table("Real processes", rows, keys | {"SYSTEM CALLS": "system_calls"}, text, *notes)

@@ -129,7 +129,7 @@ def sections(report: BenchReport) -> Iterator[Section]:
         "FAILOVER ms": "failover_ms",
     }
     yield from table("Beside a real Kafka", report.section("real"), columns, text)
-    text = "Records of 1 KiB, by turns. pyarrow reads Flight, and confluent-kafka the others."
+    text = "Records of 1 KiB, in alternating runs. pyarrow reads Flight, and confluent-kafka the others."
     columns = {"WHO": "who", "READ/s": "read_per_s", "± %": spread_of("read_per_s_rounds")}
     yield from table("Flight beside a real Kafka", report.section("flight"), columns, text)
     text = "The bytes that Arrow allocates to get the same records, and their size as columns and as rows."

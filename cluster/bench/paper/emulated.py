@@ -73,7 +73,7 @@ class Setting(NamedTuple):
 
 SETTINGS: Final = {
     "disks": Setting("Busy disks", "200kB/s,2ms", "40MB/s"),
-    "cards": Setting("Full network cards", "40MB/s,2ms", "500kB/s"),
+    "cards": Setting("Saturated NICs", "40MB/s,2ms", "500kB/s"),
     "fitted": Setting("One batch of 400 kB at a time", "400kB/s,960ms", "4.4MB/s", 400_000),
 }
 

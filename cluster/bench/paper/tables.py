@@ -38,8 +38,8 @@ WAL_CLAIMED: Final = (
 _REASON: Final = (
     "The paper is 'Efficient Management of Disk Throughput in Distributed Architectures'."
     " It compares a whole with its part. State machine replication (SMR) contains a write-ahead log"
-    " (WAL): every node writes each entry to its own. The WAL figures add up files that nobody replicates,"
-    " and the SMR figures count an entry once although N nodes store it. ALL COPIES counts them in the"
+    " (WAL): every node writes each entry to its own. The WAL results add up files that nobody replicates,"
+    " and the SMR results count an entry once although N nodes store it. ALL COPIES counts them in the"
     " same way. Here all nodes share one disk and its cores; the paper does not name its machines."
     " Nor does it say how its three sets of tables differ, so the three entry sizes are ours."
 )

@@ -238,4 +238,4 @@ def sections(rows: Sequence[Mapping[str, Any]]) -> list[Section]:
         " the capacity that the copies of new writes left free."
     )
     notes = (f"{x['case']}: {x['note']}." for x in rows if x["note"])
-    return table(f"Behind a full emulated card of {CARD}", rows, columns, text, *notes)
+    return table(f"Behind a saturated emulated NIC of {CARD}", rows, columns, text, *notes)

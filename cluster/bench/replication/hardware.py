@@ -76,7 +76,7 @@ class Setting:
         machines = next((name for name, x in PRESETS.items() if x == own), ", ".join(parts))
         what = "records" if self.has_records else "gets" if load.reads else "puts"
         pace = f"{load.per_s:g} a second" if load.per_s else f"{load.callers:,} at a time"
-        port = {"etcd": ", etcd port", "kafka": ", Kafka port"}.get(self.api, "")
+        port = {"etcd": ", etcd gateway", "kafka": ", Kafka gateway"}.get(self.api, "")
         return {
             "machines": machines,
             "load": f"{what} of {load.value_bytes // KIB} KiB, {pace}{port}",

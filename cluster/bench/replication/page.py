@@ -56,7 +56,7 @@ def _hardware(rows: Rows) -> list[Section]:
         "ETCD": "etcd.figure", "ITS SHARE": "etcd.share",
     }  # fmt: skip
     text = (
-        "R is the round trip to the nearest quorum, S a sync, D the rate of a disk, and C that of a card"
+        "R is the round trip to the nearest quorum, S a sync, D the rate of a disk, and C that of a NIC"
         " without packet headers. Times are medians."
     )
     versions = {f"etcd is {x['etcd_version']}." for x in rows if x["etcd"]}

@@ -46,7 +46,7 @@ def _channel(cluster: LocalCluster, node: int, *others: int) -> Iterator[Any]:
         with grpc.insecure_channel(target, options) as channel:
             yield channel
     except grpc.RpcError as error:
-        raise ChildError(f"the etcd port of n{node}: {error.details()}") from None
+        raise ChildError(f"the etcd gateway of n{node}: {error.details()}") from None
 
 
 @contextlib.contextmanager

@@ -68,7 +68,7 @@ def judge_faults(
     elif idle:
         problem = f"before `{without_duration(idle[0].text)}` had an effect"
     elif is_random and not needed:
-        problem = "before a random fault struck; let it work longer"
+        problem = "before a random fault took effect; let it work longer"
     else:
         counts = Counter(label_of(fault) for fault in struck)
         met = ", ".join(f"{command} ({count})" for command, count in counts.items())

@@ -199,7 +199,7 @@ def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
     faults, nemesis = drawn(evidence, kind), evidence.scenario.nemesis
     advice = "raise --rate, --concurrency or --nemesis-interval, so that requests meet it"
     if evidence.client is not None:
-        reason = "struck while the command ran"
+        reason = "took effect while the command ran"
         advice = "let the command work longer, or lower --nemesis-interval"
     elif not faults:
         reason, advice = "could be started", "raise --seconds, or name fewer kinds in --nemesis"
@@ -250,7 +250,7 @@ def _are_silent(evidence: Evidence) -> bool:
 def _unseen_in_mix(evidence: Evidence, line: str) -> Omission:
     when = "requests could see it" if evidence.client is None else "the command ran"
     advice = "raise --seconds or its weight, or give it other nodes or a longer --for"
-    return Omission(line, f"`{line}` of the mix never struck while {when}", advice)
+    return Omission(line, f"`{line}` of the mix never took effect while {when}", advice)
 
 
 def unseen_steps(evidence: Evidence, exposure: Exposure) -> list[FaultTruth]:

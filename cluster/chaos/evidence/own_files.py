@@ -73,7 +73,7 @@ def without_accusations(
     damage = broken and f"a node may refuse the files that `{without_duration(broken.text)}` left"
     for one in findings:
         doubt = why or (damage if one.topic is Topic.RECOVERY else "")
-        yield one.doubted(f"not judged, because {doubt}") if doubt else one
+        yield one.doubted(f"not checked, because {doubt}") if doubt else one
 
 
 def unreached(evidence: Evidence) -> list[Finding]:

@@ -91,7 +91,7 @@ def _check_cluster(evidence: Evidence, run: JudgedRun) -> JudgedRun:
     found = [*run.judgement.findings, *(x for x in struck if x not in waived)]
     found = judge_of(evidence).judge_nodes(evidence, run.history, found)
     found += [*(x for x in ends if x not in waived), *evidence.found, *_limits(evidence, run.gaps)]
-    notes = [f"not judged, because you may have caused it: {x.reason}" for x in waived]
+    notes = [f"not checked, because you may have caused it: {x.reason}" for x in waived]
     judgement = replace(run.judgement, findings=found)
     return run._replace(judgement=judgement, notes=notes)
 
@@ -169,7 +169,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
         if any(one.action.startswith("net-") for one in idle):
             lines[0] += judge_of(evidence).idle_links_note
         longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
-        advice = f"A fault strikes only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
+        advice = f"A fault affects only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
         if (needed or idle) and (needed or idle)[0].action == DECLARED:
             advice = _advice_for_declared(evidence, (needed or idle)[0])
         reason = f"{reason}; {lines[0]}"

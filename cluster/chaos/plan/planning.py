@@ -50,7 +50,7 @@ from node.system.features import lacking, refusal
 _OF_ANY_CLUSTER: Final = ("nodes", "nodes_min", "groups", "server", "kind", *OF_HARDWARE)
 """The keys of `[cluster]` that are fitted to a running cluster."""
 _ONLY_OWN_CLIENTS: Final = (
-    "only raftdeck's own clients were judged; for a verdict on your program, use: raftdeck run"
+    "only raftdeck's own clients were checked; for a verdict on your program, use: raftdeck run"
 )
 _OF_A_BLOCK: Final = (
     "The verdict covers the time in which the test had this cluster, and not the rest of the test."

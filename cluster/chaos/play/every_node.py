@@ -104,7 +104,7 @@ class EveryNode:
         """Name the nodes that have not served again, and were not judged."""
         silent = {node for sort in self._owed for node in self._silent(sort)}
         names = ",".join(sorted(silent if self._scope.are_writes_over else silent & self._spared))
-        notes = [f"not judged: whether {names} can serve again after the faults"] if names else []
+        notes = [f"not checked: whether {names} can serve again after the faults"] if names else []
         if not self._is_promised:
             notes += (f"warning: {one.reason}; {_TO_DEMAND}" for one in self._problems())
         return notes

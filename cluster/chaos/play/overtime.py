@@ -209,7 +209,7 @@ class Overtime:
         for kind in dict.fromkeys(nemesis.faults):
             faults = [one for one in drawn(evidence, kind) if exposure.is_seen(one)]
             if faults and kind in ENDING and all(len(one.nodes) < nodes for one in faults):
-                yield _Target(kind, "all", f"no {kind} has struck all nodes at once")
+                yield _Target(kind, "all", f"no {kind} has affected all nodes at once")
             if faults and kind in _SEPARATING:
                 yield from self._spared(kind, exposure, faults)
 

@@ -299,7 +299,7 @@ class Player:
             return "" if wrote else f"no write was acknowledged within {self._timeout_s:.0f} s"
         if what == "strike":
             struck = yield from self._until(self._has_struck)
-            return "" if struck else f"the fault did not strike within {self._timeout_s:.0f} s"
+            return "" if struck else f"the fault did not take effect within {self._timeout_s:.0f} s"
         if what.startswith(LEADER_NOT):
             return (yield from self._expect_successor(what.removeprefix(LEADER_NOT)))
         if what.startswith("logs "):

@@ -170,7 +170,7 @@ class Scheduler:
         expected = {step.send or step.expect for step in self._evidence.scenario.step}
         if not self.clients and expected <= {"", "strike"}:
             found.append(
-                Finding("workload", Verdict.UNKNOWN, "at rate 0 there is nothing to judge")
+                Finding("workload", Verdict.UNKNOWN, "at rate 0 there is nothing to check")
             )
         if not self.clients or self._has_given_up:
             return
@@ -253,7 +253,7 @@ class Scheduler:
         served = {one.node for one in self.clients if one not in unserved}
         if silent := list(dict.fromkeys(one.node for one in unserved if one.node not in served)):
             self._evidence.notes.append(
-                f"not judged, as they served no read at the end: {','.join(silent)}"
+                f"not checked, as they served no read at the end: {','.join(silent)}"
             )
 
     def _take_turns(self, client: Client) -> Exchange:

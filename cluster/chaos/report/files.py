@@ -55,7 +55,7 @@ _FIGURES: Final = (
     ("Acknowledged writes", "/s", {"writes_per_s": "all clients"}),
     ("Latency over two seconds", " ms", {"p50_ms": "median", "p99_ms": "p99"}),
     ("Entries per fsync", "", {"leader_per_fsync": "leader", "others_per_fsync": "median of the other nodes"}),
-    ("MB/s written", " MB/s", {"user_bytes_per_s": "the user's", "wal_bytes_per_s": "all WALs", "all_bytes_per_s": "all files"}),
+    ("MB/s written", " MB/s", {"user_bytes_per_s": "payload", "wal_bytes_per_s": "all WALs", "all_bytes_per_s": "all files"}),
 )  # fmt: skip
 """The charts of `Sample.figures`: title, unit, and the legend of each line."""
 
@@ -191,7 +191,7 @@ def _figures(result: RunResult) -> dict[str, str]:
     struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
     figures = {
         "duration": f"{evidence.seconds:.1f} s",
-        "faults struck": f"{struck} of {len(evidence.faults)}",
+        "faults took effect": f"{struck} of {len(evidence.faults)}",
     }
     if result.availability is not None:
         gap = f"{result.longest_gap_s:.2f} s" if result.gaps else "none"

@@ -163,7 +163,9 @@ def as_text(result: RunResult) -> str:
     if reporter.names_system:
         line += f" {evidence.system},"
     has_faults = evidence.faults or not (reporter.counts_requests or evidence.client)
-    line += f" {struck} of {len(evidence.faults)} faults struck" if has_faults else " no faults"
+    line += (
+        f" {struck} of {len(evidence.faults)} faults took effect" if has_faults else " no faults"
+    )
     if reporter.counts_requests and result.history.operations:
         line += f", {result.history.count(Status.OK):,} of {len(result.history.operations):,} operations ok"
     elif result.availability is not None:
@@ -192,7 +194,7 @@ def statement(result: RunResult) -> list[str]:
         lines.append(f"emulated hardware: {with_changes(emulated['hardware'])}")
         if share := emulated["host_behind"]:
             lines.append(
-                f"the host could not keep up for {share:.0%} of the run, so those figures are the host's"
+                f"the host could not keep up for {share:.0%} of the run, so the results of that time measure the host, not the emulated hardware"
             )
     arguments = shlex.join(evidence.arguments)
     return [*lines, f"with: {arguments}"] if arguments else lines

@@ -73,7 +73,7 @@ class Options:
                 others = (other for other, workload in _WORKLOADS.items() if workload.levels)
                 choice = f"choose from {', '.join(known)}"
                 raise ValueError(
-                    f"--consistency-models: raftdeck cannot judge {name!r} for {self.workload};"
+                    f"--consistency-models: raftdeck cannot check {name!r} for {self.workload};"
                     f" {choice if known else 'the flag applies to ' + ' and '.join(others)}"
                 )
 

@@ -50,7 +50,7 @@ def remedy(
                 f" {fix if has_codes else 'the client must return None, or null in JSON'}."
             )
     if not is_txn and culprit and culprit.f == "read" and culprit.result is None:
-        wrong = "with error 20 instead of 11. raftdeck judges error 20 like any read; Maelstrom ignores it"
+        wrong = "with error 20 instead of 11. raftdeck checks error 20 like any read; Maelstrom ignores it"
         return (
             "Either a write was lost, as in a change of leader or a kill, or a node that had not seen it"
             f" answered {wrong if has_codes else 'the read'}."

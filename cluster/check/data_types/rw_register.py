@@ -60,7 +60,7 @@ def check_rw_register(history: History, consistency: Consistency, budget: Budget
     """Check a history of transactions. Raises HistoryError and OutOfBudgetError."""
     if consistency not in LEVELS:
         known = ", ".join(level.value for level in LEVELS)
-        raise HistoryError(0, f"{NAME} cannot judge {consistency.value}; it supports {known}")
+        raise HistoryError(0, f"{NAME} cannot check {consistency.value}; it supports {known}")
     require_functions(history, NAME, "txn")
     registers = _Registers([_transaction(op) for op in history.operations], consistency)
     anomalies = list(registers.check_reads()) or list(registers.check_cycles())

@@ -37,7 +37,7 @@ MEANINGS: Final = {
     "poll-skip": "A poll left out a record that another poll returned.",
     "commit-ahead": "The committed offset of a key is higher than any that a client committed.",
     "wrong-echo": "A reply has another payload than its request.",
-    "unanswered": "A request got no answer, although no fault struck.",
+    "unanswered": "A request got no answer, although no fault took effect.",
     "unavailable": "Fewer requests were served than the test demands.",
     "not-supported": "The node refuses every request of a type that the workload needs.",
     "malformed reply": "A reply does not have the form that its request calls for.",

@@ -95,9 +95,7 @@ class Seats:
     def _why_refused(self, holder: Holder) -> str:
         name, per_client, total = self._capacity
         if self._is_within_quota(holder):
-            return (
-                f"{total} other {name} are open, which is the limit of this port; try again later"
-            )
+            return f"{total} other {name} are open, which is the limit of this gateway; try again later"
         return f"{per_client} other {name} are open on this connection; read them to their end, or cancel them"
 
 

@@ -173,7 +173,7 @@ def _answering(method: Callable[[_Call, bytes], Awaitable[bytes | None]]) -> Any
 
 def _refusing(name: str) -> Any:
     async def refuse(_: object, context: Any) -> None:
-        text = f"{name} is not supported; this port only reads, and needs no login"
+        text = f"{name} is not supported; this gateway only reads, and needs no login"
         await context.abort(grpc.StatusCode.UNIMPLEMENTED, text)
 
     return grpc.stream_stream_rpc_method_handler(refuse)

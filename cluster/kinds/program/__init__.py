@@ -73,7 +73,7 @@ KIND: Final = NodeKind(
         "timeout": "raftdeck cannot reach the timers of a program; isolate the node instead",
         "file-snapshot": "the service wal has no snapshots; for a file of your own, use file flip --files PATTERN",
         "clock": "a program reads the machine's clock; use node pause or node throttle",
-        "client": "this fault affects the ports of etcd and Kafka, which a program does not have",
+        "client": "this fault affects the etcd and Kafka gateways, which a program does not have",
     },
     refused_knobs={
         "pace": "raftdeck cannot reach the timers of a program; start it with --slow, which delays its messages",

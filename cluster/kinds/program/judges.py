@@ -123,7 +123,7 @@ def check_answered(evidence: Evidence, history: History) -> Iterator[Finding]:
     missing = [op for op in history.operations if op.status is not Status.OK]
     if scenario.workload.kind == "echo" and missing and not is_excused:
         text = (
-            f"no fault struck, but {len(missing):,} of {len(history.operations):,} echoes did not"
+            f"no fault took effect, but {len(missing):,} of {len(history.operations):,} echoes did not"
             f" come back; the first ended with {missing[0].error}"
         )
         yield failure(
@@ -151,7 +151,7 @@ def traffic_note(evidence: Evidence) -> str:
     if not faults:
         return ""
     is_cut = all(fault.action in ("net-partition", "net-ring") for fault in faults)
-    noun, verb = ("partition", "cut") if is_cut else ("fault", "strike")
+    noun, verb = ("partition", "cut") if is_cut else ("fault", "affect")
     which = f"the {noun}" if len(faults) == 1 else f"{len(faults)} {noun}s"
     where = " over the affected links" if evidence.reported.used_links else ""
     return f"{which} had nothing to {verb}: the nodes sent each other no message{where} in the whole run"

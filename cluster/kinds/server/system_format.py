@@ -87,7 +87,7 @@ def check_tolerance(recipe: Recipe) -> None:
     role = recipe.role
     if role and role.leaders == 1 and not role.term and role.overlap_s is None:
         raise ValueError(
-            "role: add overlap_s, the seconds for which an old leader of a right program may still"
+            "role: add overlap_s, the seconds for which an old leader of a correct program may still"
             " claim to lead beside the new one (its lease is a safe choice), or a pattern for `term`"
         )
 

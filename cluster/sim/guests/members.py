@@ -189,7 +189,7 @@ class Members:
     def _warn_of(self, reply: Sent) -> None:
         self._run.warn(
             "member replies",
-            f"a change of the members was not checked, because its reply was {quoted(bytes(reply.body))};"
+            f"a membership change was not checked, because its reply was {quoted(bytes(reply.body))};"
             " send the request's type with _ok or an error with a numeric code, and in_reply_to",
         )
 

@@ -106,7 +106,7 @@ class GuestPlan:
                 "faults: only one fault can follow healing, and it must leave a majority"
             )
         if (api := self.traffic.api) != "raftdeck":
-            raise ValueError(f"api: a program has no {api} port; leave this field out")
+            raise ValueError(f"api: a program has no {api} gateway; leave this field out")
         if wrong := [list(request) for request in self.skipped if min(request) < 1]:
             raise ValueError(f"skipped: clients and requests count from 1; correct {wrong[0]}")
         if wrong := [list(lull) for lull in self.lulls if not 0 <= lull[0] <= lull[1]]:

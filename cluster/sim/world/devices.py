@@ -16,7 +16,7 @@ from wal.common.wires import IDLE
 from wal.operations import Operation, Sync, SyncDir, Write, ZeroFill
 
 Then = Callable[[], None]
-_FLOOD = "a card is full, although simulated clients write only kilobytes: some node floods it"
+_FLOOD = "a NIC is saturated, although simulated clients write only kilobytes: some node floods it"
 
 
 class HeapDisk:

@@ -122,7 +122,7 @@ class FaultPlay:
         if fault.kind in DAMAGE:
             victims = self._damage.spare(fault, victims)
             if not victims:
-                self._world.note(f"fault {fault} strikes no node: the atlas allows none")
+                self._world.note(f"fault {fault} affects no node: the atlas allows none")
                 return
         if fault.kind in LIVES:
             self._world.begin_life_fault(fault, victims)

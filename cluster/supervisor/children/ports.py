@@ -401,7 +401,7 @@ class Ports:
 
 
 def _name(api: Api, port: _Port) -> str:
-    return f"the {api} port of n{port.node.node}"
+    return f"the {api} gateway of n{port.node.node}"
 
 
 def _silent(api: Api, port: _Port) -> str:

@@ -60,7 +60,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
         fixtures = " or ".join(f"raftdeck.{one}(3)" for one in wanted)
         scenario = " or ".join(f'"{one}"' for one in wanted)
         raise UsageError(
-            f"{verb.command}: this cluster has no {' or '.join(wanted)} ports; start it with:"
+            f"{verb.command}: this cluster has no {' or '.join(wanted)} gateways; start it with:"
             f" raftdeck up {flags}; in a test: {fixtures}; in a scenario: workload.api = {scenario}"
         )
     error = str(given.get("error", ERRORS[api][0])) if "error" in verb.options else ""

@@ -306,7 +306,7 @@ class Observer:
         """Report the recovery of a new process, if it read a log."""
         wal, node = snapshot.wal, snapshot.node
         if wal.recovered_frames:
-            effect = f"{wal.recovered_frames:,} frames in {wal.recovery_ns / 1e6:.0f} ms"
+            effect = f"{wal.recovered_frames:,} WAL records in {wal.recovery_ns / 1e6:.0f} ms"
             if wal.torn_tail_bytes:
                 effect += f" · torn tail of {wal.torn_tail_bytes:,} bytes cut"
             text = f"{self._spec.names(node)} recovered its log"

@@ -92,13 +92,13 @@ program_options: Final = all_of(
     click.option("--latency-dist", type=click.Choice(get_args(LatencyDist)), help="With --bin: how that delay varies. [constant]"),
 )  # fmt: skip
 workload_option: Final = all_of(
-    click.option("--workload", "-w", type=click.Choice(get_args(GuestKind)), help="With --bin: send these requests, which are not judged. With --client: the requests of the knob `load`. [none; by the methods of the client]"),
+    click.option("--workload", "-w", type=click.Choice(get_args(GuestKind)), help="With --bin: send these requests, which are not checked. With --client: the requests of the knob `load`. [none; by the methods of the client]"),
     click.option("--rate", "workload_rate", type=click.IntRange(1, 1_000_000), metavar="N", help="With --workload: operations per second. [10]"),
 )  # fmt: skip
 nemesis_option: Final = all_of(
     click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, separated by commas: {', '.join(NEMESES)}, or a fault that the recipe declares. [none]"),
-    click.option("--nemesis-on", metavar="SELECTOR", help="The nodes that these faults strike, such as app:leader or etcd:random. [drawn]"),
-    click.option("--nemesis-peer", metavar="SELECTOR", help="Let the faults of links strike only the links with these nodes, such as etcd:all. [all]"),
+    click.option("--nemesis-on", metavar="SELECTOR", help="The nodes that these faults affect, such as app:leader or etcd:random. [drawn]"),
+    click.option("--nemesis-peer", metavar="SELECTOR", help="Let the faults of links affect only the links with these nodes, such as etcd:all. [all]"),
 )  # fmt: skip
 test_options: Final = all_of(
     nemesis_option,

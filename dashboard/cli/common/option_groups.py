@@ -14,7 +14,7 @@ OTHER: Final = "Other options"
 """Takes what no group names."""
 
 _PORTS: Final = {
-    "Ports for other programs": "--etcd --etcd-port --kafka --kafka-port --kafka-partitions --kafka-dead-brokers"
+    "Gateways for other programs": "--etcd --etcd-port --kafka --kafka-port --kafka-partitions --kafka-dead-brokers"
     " --realistic --failover-ms --strict --registry --registry-port --flight --flight-port",
 }
 _HARDWARE: Final = {
@@ -70,7 +70,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "run": {
         COMMON: "--etcd --kafka --nemesis --nodes --timeout --seed --repeat",
         "Faults": f"{_FAULTS} --scenario --seconds",
-        "The ports": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine",
+        "The gateways": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine",
         **_SERVER,
         **_HARDWARE,
         "Results": "--out --junit --json",

@@ -69,7 +69,7 @@ def status(
     This works without a leader. "–" means unknown. A role with "?" is the last one that a silent
     node reported. --wait exits with 6 if the condition is not met in time. While a distributed log
     is stopped or misses records, healthy=all and caughtup=all are not met. A line each says whether
-    the schema registry and the Flight port answer.
+    the schema registry and the Flight gateway answer.
     """
     options["ascii_only"] = options["ascii_only"] or needs_ascii()
     if watch:

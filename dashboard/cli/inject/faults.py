@@ -21,7 +21,7 @@ _HELPS: Final[dict[Group, str]] = {
     "clock": "Make the clocks of nodes wrong. A clock keeps the offset that it has gained or lost.",
     "file": "Stop nodes, and start them on a damaged copy of their files, which raftdeck's own nodes must refuse."
     " A node that refuses gets the intact files back when the fault ends.",
-    "client": "Cause faults between the clients of etcd's or Kafka's API and the ports of nodes."
+    "client": "Cause faults between the clients of etcd's or Kafka's API and the nodes' gateways."
     " They do not affect raftdeck's own clients.",
 }
 

@@ -54,7 +54,7 @@ _knob_options = all_of(
 @_knob_options
 @click.option(
     "--sweep", metavar="KNOB=A,B,C",
-    help="Measure the load at these values by turns, and then turn the knob back. Separate values that have commas by |. `stop` ends a running sweep.",
+    help="Measure the load at these values in alternating runs, and then turn the knob back. Separate values that have commas by |. `stop` ends a running sweep.",
 )  # fmt: skip
 @click.option(
     "--rounds",

@@ -151,8 +151,8 @@ def counts_command(**options: Any) -> int:
 
     \b
     nodes     a put, a batch, a read and an idle second, on three real nodes
-    etcd      a put through the etcd port; needs the extra `etcd`
-    kafka     a record through the Kafka port; needs the extra `kafka`
+    etcd      a put through the etcd gateway; needs the extra `etcd`
+    kafka     a record through the Kafka gateway; needs the extra `kafka`
     commands  the modules that `kv put` and `status` import
     exact     the cases of `nodes` in the simulator, where counts repeat exactly
 
@@ -170,7 +170,7 @@ def counts_command(**options: Any) -> int:
     "--emulated --html paper.html",
 )
 @flag("--quick", "3 and 5 nodes, fewer rounds: under 2 minutes.")
-@flag("--emulated", "Give each node an emulated disk and network card: 5 minutes.")
+@flag("--emulated", "Give each node an emulated disk and NIC: 5 minutes.")
 @flag("--dash", "Draw the curves while they are measured.")
 @flag("--programs", "Only run the paper's two programs: a second.")
 @numbers_option(
@@ -187,7 +187,7 @@ def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any)
     paper's nine tables beside the results. It takes about 8 minutes, and needs 30 GB of free disk space.
 
     All nodes share one disk, so the verdicts on growth need --emulated. That measures busy disks, full
-    network cards, and the hardware that gives the paper's curves.
+    NICs, and the hardware that gives the paper's curves.
     """
     from cluster.bench.claims.page import emulated_paper_sections, paper_sections
     from cluster.bench.paper.emulated import EmulatedPaperBench
@@ -323,7 +323,7 @@ def kafka_command(**options: Any) -> int:
     metadata  the time of Metadata for 1,000 partitions
     real      writes, reads and failover beside the Kafka at KAFKA_HOME, and its transactions;
               it runs only with --only, and takes about ten minutes
-    flight    Arrow Flight by turns with the consumer of that Kafka; only with --only
+    flight    Arrow Flight, alternating with the consumer of that Kafka; only with --only
     copies    the bytes that Arrow copies from IPC, Flight and Parquet; only with --only
     transactions  their rate and CPU time on 3 and 10 nodes, beside that Kafka; only with --only
 
@@ -610,7 +610,7 @@ def failover_command(*, thesis: bool = False, planned: bool = False, **options: 
 )  # fmt: skip
 @json_option
 def peers_command(out: Path, first: int, *, chaos: bool, **options: Any) -> int:
-    """Run eight scenarios on raftdeck, etcd and PySyncObj, with the same workload and judges.
+    """Run eight scenarios on raftdeck, etcd and PySyncObj, with the same workload and checkers.
 
     This takes ten minutes, and needs the extra `peers`.
     """

@@ -27,7 +27,7 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.argument("source", default="", metavar="[SOURCE]")
 @click.option("--run", is_flag=True, help="Measure on this machine. Stop other work first.")
 @click.option(
-    "--quick", is_flag=True, help="With --run: shorter benches, which give figures but no verdicts."
+    "--quick", is_flag=True, help="With --run: shorter benches, which give results but no verdicts."
 )
 @click.option(
     "--out", type=_FILE, callback=new_file, help="With --run: add the results to this file."

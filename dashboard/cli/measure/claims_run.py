@@ -76,9 +76,9 @@ class Runner:
             text = f"`{command}` ended with code {code}, and printed no result. {last_line}"
             raise CommandError(Exit.UNFIT if code == Exit.UNFIT else Exit.UNKNOWN, text) from None
         if document.get("verdict") == "unknown":
-            raise CommandError(Exit.UNKNOWN, f"`{command}` could not judge its run; run it again.")
+            raise CommandError(Exit.UNKNOWN, f"`{command}` could not check its run; run it again.")
         if code == Exit.FAILED and "ratios" in document:  # a failed scenario may refute a claim
-            text = f"`{command}` found a wrong result, so its figures do not count; run it to see the failed check."
+            text = f"`{command}` found a wrong result, so its measurements do not count; run it to see the failed check."
             raise CommandError(Exit.FAILED, text)
         load = facts.pop("load_before"), round(os.getloadavg()[0], 2)
         today, seconds = datetime.now(UTC).date().isoformat(), round(time.monotonic() - began, 1)

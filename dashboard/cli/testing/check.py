@@ -198,7 +198,7 @@ def _check_history(
             level = chosen["consistency"] or header.get("consistency")
             for kind, path in export:
                 _export(history, kind, path, model, budget, level=level)
-            budget.doing = lambda: f"judging {len(history.operations):,} operations"
+            budget.doing = lambda: f"checking {len(history.operations):,} operations"
             if is_file(model):
                 from cluster.chaos.workloads.own.judging import judge_by_file
 
@@ -294,7 +294,7 @@ def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: 
     from cluster.check.judge import undecided
     from cluster.operate.stores import check_stores, runs_without_syncs
 
-    budget.doing = lambda: f"judging the logs in {directory}"
+    budget.doing = lambda: f"checking the logs in {directory}"
     warnings: list[str] = []
     try:
         with budget.enforced():

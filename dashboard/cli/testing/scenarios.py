@@ -134,7 +134,7 @@ class _Series:
     "running",
     metavar="NAME|DIR",
     shell_complete=completers.clusters,
-    help="Break this running cluster, and write test keys to it. Its other clients are not judged: see `raftdeck run`. [a new one]",
+    help="Break this running cluster, and write test keys to it. Its other clients are not checked: see `raftdeck run`. [a new one]",
 )
 @click.option(
     "--out",

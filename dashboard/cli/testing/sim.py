@@ -45,7 +45,7 @@ _MARKS_SEEDS: Final = 500
 
 _PROFILE: Final = click.option(
     "--profile", type=click.Choice(PROFILES), default=DEFAULT_PROFILE, show_default=True,
-    help="How a cluster is generated: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (faults of leaders), policies (durable sync policies change), syncs (syncs go off and on), timers (they change under lease reads), or hardware (emulated disks, cards and regions).",
+    help="How a cluster is generated: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (faults of leaders), policies (durable sync policies change), syncs (syncs go off and on), timers (they change under lease reads), or hardware (emulated disks, NICs and regions).",
 )  # fmt: skip
 _JOBS: Final = click.option(
     "--jobs", type=click.IntRange(1, 256), metavar="N", help="Processes. [the machine's cores]"
@@ -502,7 +502,7 @@ def _guest_plan(story: str, guest: GuestProfile) -> GuestPlan:
         raise CommandError(Exit.USAGE, text)
     if late := [str(x.number) for x in plan.faults if x.at_ns > plan.safety_ns]:
         remedy = "give them an at_ns below safety_ns"
-        note(f"warning: {story}: these faults never strike: {', '.join(late)}; {remedy}")
+        note(f"warning: {story}: these faults are never injected: {', '.join(late)}; {remedy}")
     return plan
 
 

@@ -49,10 +49,10 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
             (" HOST TOO SLOW ", "bad") if is_late else (" EMULATED ", "readonly"),
         ]
     if frame is None or picture.problem:
-        words = picture.problem or "waiting for the first frame"
+        words = picture.problem or "waiting for the first status"
         return fit([*left, GAP, (words, "headwarn")], width, "head")
     if view.mode == "live" and (age := _silent_ms(picture)):
-        return fit([*left, GAP, (f" NO FRAMES for {duration(age)} ", "bad")], width, "head")
+        return fit([*left, GAP, (f" NO STATUS for {duration(age)} ", "bad")], width, "head")
     if view.is_for_beginners:
         return fit(left, width, "head")
     left += _health(frame, picture, view, width)
@@ -152,7 +152,7 @@ def quorum_spans(frame: ClusterFrame, group: int) -> list[Span]:
         word = "CATCHING UP" if all(map(_gets_snapshot, stuck)) else "STUCK"
         return [(f"{len(stuck)} {word}", "bad" if len(stuck) > margin else "headwarn")]
     if (margin := spare_nodes(frame, group)) <= 0:
-        return [("NONE MAY FAIL", "headwarn")]
+        return [("QUORUM AT RISK", "headwarn")]
     return [(f"{margin} may fail", "head")]
 
 

@@ -85,7 +85,7 @@ def _why_none(
     is_wanted = listing is not None and (listing.node, listing.prefix) == wanted
     is_recent = listing is not None and -FRAME_MS <= picture.now_ms - listing.unix_ms <= RECENT_MS
     if view.mode == "replay":
-        words = "A recording has only the figures below. A running cluster shows its keys:"
+        words = "A recording has only the metrics below. A running cluster shows its keys:"
         return advice(words, width, "demo")
     if view.mode == "held" and not (is_wanted and is_recent):
         return advice("Keys are read only in the present; G returns to it.", width)

@@ -103,7 +103,7 @@ def _columns(seen: cells.Seen, files: NodeFiles, inner: int) -> list[Row]:
     for place, (title, rows) in enumerate(sections):
         columns[place % number] += _section(title, rows, width)
         if title == "Process":
-            columns[place % number] += _section("Way back", _way_back(part, width - 1), width)
+            columns[place % number] += _section("Catch-up", _way_back(part, width - 1), width)
     return [
         tuple(span for row in line for span in fit(row, width))
         for line in zip_longest(*columns, fillvalue=())
@@ -321,7 +321,7 @@ def _network(part: NodeFrame, width: int) -> list[Row]:
     if part.snapshot is None or part.server:
         return []
     traffic = part.snapshot.traffic
-    columns = [Column("lane", "left"), Column("received"), Column("sent")]
+    columns = [Column("socket", "left"), Column("received"), Column("sent")]
     columns.append(Column("frames in / out", optional=True))
     lines = [
         (one.lane, byte_size(one.bytes_in), byte_size(one.bytes_out), f"{one.frames_in:,} / {one.frames_out:,}")

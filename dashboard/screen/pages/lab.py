@@ -96,7 +96,7 @@ _KEYS: Final = (
     Key("c", "cut power", "cut the power of all nodes, and count the lost writes", lambda deck: deck.part(Tuning).cut_power(), when="act"),
     *sweeps.KEYS,
     *log_verbs.KEYS,
-    Key("tab", "chart", "chart the next figure", _chart_next, "chart"),
+    Key("tab", "chart", "chart the next metric", _chart_next, "chart"),
 )  # fmt: skip
 _OPENER: Final = Key(
     "K", "lab", "the laboratory: knobs, and their effect", lambda deck: deck.toggle("lab"), "knobs"

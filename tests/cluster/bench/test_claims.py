@@ -171,7 +171,7 @@ def test_the_figures_of_a_bench_with_a_wrong_result_are_not_stored(
 
 def test_a_scenario_that_proves_nothing_is_no_measurement(tmp_path):
     runner = shell_runner(tmp_path, """echo '{"verdict": "unknown", "runs": []}'; exit 3""")
-    with pytest.raises(CommandError, match="could not judge"):
+    with pytest.raises(CommandError, match="could not check"):
         runner.measure(Run("raftdeck test x"))
 
 

@@ -79,7 +79,7 @@ def test_every_judge_is_bounded(check, monkeypatch, endless, model):
     code, out, _ = check(GOOD, "--model", model, *bound)
     assert code == Exit.UNKNOWN
     assert bound[0] in out or bound[2] in out
-    assert "judging 2 operations" in out
+    assert "checking 2 operations" in out
 
 
 @pytest.mark.parametrize(
@@ -148,4 +148,4 @@ def test_the_logs_of_a_directory_are_bounded(monkeypatch, endless, tmp_path, cap
     part, bound = endless
     monkeypatch.setattr("cluster.check.fsck.check_directory", part)
     assert main(["check", str(tmp_path), *bound]) == Exit.UNKNOWN
-    assert "judging the logs" in capfd.readouterr().out
+    assert "checking the logs" in capfd.readouterr().out

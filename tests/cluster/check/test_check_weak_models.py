@@ -140,7 +140,7 @@ def test_no_interleaving_without_a_write_cycle_fails_read_uncommitted():
 
 
 def test_a_level_that_cannot_be_judged_is_refused():
-    with pytest.raises(HistoryError, match="cannot judge snapshot-isolation"):
+    with pytest.raises(HistoryError, match="cannot check snapshot-isolation"):
         told("rw-register", [txn("rx-")], SI)
 
 

@@ -230,7 +230,7 @@ def test_a_leader_whose_disk_stalls_makes_room_and_comes_back(load: Load) -> Non
     load.more_acks()
     load.wait(lambda _: load.events("fault bites"), "nobody said that it took effect")
     [note] = load.cluster.act("disk-heal", f"n{old}").notes
-    assert re.search(r"struck \d+ times?, last at the sync", note), note
+    assert re.search(r"took effect \d+ times?, last at the sync", note), note
     load.nothing_is_lost()
 
 

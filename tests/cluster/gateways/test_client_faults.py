@@ -282,7 +282,7 @@ def test_a_cut_outlasts_a_restart_of_the_node(cluster, key):
 def test_a_fault_that_hit_nothing_is_unknown_and_a_missing_api_is_named(raftdeck):
     def story():
         with raftdeck.etcd(1) as etcd:
-            with pytest.raises(UsageError, match=r"no kafka ports; .* raftdeck up --kafka"):
+            with pytest.raises(UsageError, match=r"no kafka gateways; .* raftdeck up --kafka"):
                 etcd.client.fail("all", "Produce")
             etcd.client.lose_reply("all", "Txn")
 

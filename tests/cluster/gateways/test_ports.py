@@ -154,7 +154,7 @@ def test_a_port_that_crashes_is_reported_and_starts_again(cluster, api):
 
     cluster.wait_for(is_back, WAIT_S)
     (event,) = (x for x in cluster.events(since) if x.kind == "gateway")
-    assert f"the {api} port of n1 ended" in event.text
+    assert f"the {api} gateway of n1 ended" in event.text
 
 
 @pytest.mark.long(3)

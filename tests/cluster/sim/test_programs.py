@@ -197,7 +197,7 @@ def test_a_fault_after_the_end_of_all_faults_gets_a_warning():
     late = GuestFault(7, 99 * SECOND, FaultKind.CUT, "one", SECOND)
     Path("late.json").write_text(encode_plan(replace(draw_guest_plan(1), faults=(late,))))
     answer = call_raftdeck("sim", "replay", "late.json", "--bin", "false")
-    assert "these faults never strike: 7;" in answer.stderr
+    assert "these faults are never injected: 7;" in answer.stderr
 
 
 @pytest.mark.long(1)
@@ -229,7 +229,7 @@ def test_a_fault_of_a_node_that_does_not_exist_is_refused(node):
 @pytest.mark.parametrize(
     ("change", "words"),
     [
-        ({"traffic": {"kind": "lin-kv", "api": "etcd"}}, "api: a program has no etcd port"),
+        ({"traffic": {"kind": "lin-kv", "api": "etcd"}}, "api: a program has no etcd gateway"),
         ({"links": {"loss": 1001}}, "loss: give 0 to 1000 permille, not 1001"),
         ({"links": {"duplication": -1}}, "duplication: give 0 to 1000 permille"),
         ({"links": {"rate": -1}}, "rate: -1 is negative"),

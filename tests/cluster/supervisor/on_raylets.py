@@ -221,7 +221,7 @@ def test_a_stranger_gets_no_answer_from_the_admin_lane(raylets, tmp_path) -> Non
 )
 def test_a_scenario_passes_and_leaves_nothing_on_the_hosts(raylets, tmp_path, name: str) -> None:
     before = [set(raylets.disk(host).glob("raftdeck/hosted/*")) for host in HOSTS]
-    assert "faults struck" in run("test", name, "--on", "ray", "--out", tmp_path)
+    assert "faults took effect" in run("test", name, "--on", "ray", "--out", tmp_path)
     assert [set(raylets.disk(host).glob("raftdeck/hosted/*")) for host in HOSTS] == before
 
 

@@ -79,8 +79,8 @@ def test_a_frozen_node_and_its_ports_end_with_a_killed_supervisor(system, tmp_pa
 @pytest.mark.parametrize(
     ("child", "library", "settings"),
     [
-        ("the kafka port of n1", "kafka", KAFKA),
-        ("the etcd port of n1", "grpc", ETCD),
+        ("the kafka gateway of n1", "kafka", KAFKA),
+        ("the etcd gateway of n1", "grpc", ETCD),
         ("the exporter", "prometheus_client", {"metrics": "0"}),
         ("the archiver", "pyarrow", {"archive": True}),
     ],

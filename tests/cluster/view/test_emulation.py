@@ -32,7 +32,7 @@ THREE = "us:2,eu:2,asia:1"
         ({"p50_ms": 140}, {"regions": THREE}, "latency is the limit, with 64 writers; a write needs at least 88 ms"),
         ({"p50_ms": 140, "late_ms": 30}, {"regions": THREE}, f"{HOSTS_FIGURES}: its timers run late"),
         ({"sent": 0.78, "p50_ms": 140}, {}, "n1's NIC is the busiest device: 78 %"),
-        ({}, {"disk": "", "nic": "", "regions": "us"}, f"{HOSTS_FIGURES}: nothing emulated"),
+        ({}, {"disk": "", "nic": "", "regions": "us"}, f"{HOSTS_FIGURES}: no emulated device"),
         ({"disk": 1}, {}, "latency is the limit"),
         ({"disk": 1}, {"dead": (4, 5)}, "n3's disk is saturated"),
     ],
@@ -79,7 +79,7 @@ def test_without_a_leader_no_region_may_fail():
             (1, 3, 5),
             "one region may fail: eu; the quorum needs us; log orders needs asia",
         ),
-        ((3, 4), (1, 3, 5), "NO REGION MAY FAIL; the quorum needs us, asia; already out: eu"),
+        ((3, 4), (1, 3, 5), "NO REGION TO SPARE; the quorum needs us, asia; already out: eu"),
     ],
 )
 def test_a_region_may_fail_if_the_quorum_and_all_logs_can_spare_it(dead, stores, expected):
@@ -104,8 +104,8 @@ def test_a_verdict_names_moved_nodes_and_then_only_what_changes():
         evidence.sample(emulated(disk="", nic=nic, regions="us,eu;n1=eu")[-1])
     assert "n1=eu" in evidence.hardware[0]
     assert with_changes(evidence.hardware).split("; then ")[1:] == [
-        "card 1MB/s",
-        "card 2MB/s",
+        "NIC 1MB/s",
+        "NIC 2MB/s",
         "only regions us,eu;n1=eu",
     ]
 
@@ -130,7 +130,7 @@ def test_the_cards_of_idle_sequencers_add_nothing_to_the_allowed_rate():
 def test_a_programs_node_has_its_own_name_in_the_settings(tmp_path):
     spec = chosen_spec({"data": tmp_path, "nodes": 3, "guests": True, "nic": "n0=20kB/s"})
     assert spec.hardware.card(3)
-    assert described(spec, spec.names) == "card none;n0=20kB/s"
+    assert described(spec, spec.names) == "NIC none;n0=20kB/s"
 
 
 @pytest.mark.parametrize(

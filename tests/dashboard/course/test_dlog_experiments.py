@@ -41,7 +41,7 @@ def said(term_at):
 
 
 def test_sequencers_that_keep_changing_end_the_measurement_with_a_warning():
-    assert "the sequencers keep changing, so these figures may mislead" in said(lambda s: s + 1)
+    assert "the sequencers keep changing, so these results may mislead" in said(lambda s: s + 1)
 
 
 @pytest.mark.parametrize("handover_s", range(8))

@@ -66,7 +66,7 @@ def test_ascii_is_really_ascii_and_loses_no_cell(scene):
 SAYS = {
     "election": ("NO LEADER", "CANDIDATE", "pre-vote", "has 1 vote, needs 3", "KILLED"),
     "frozen": ("FROZEN", "SIGSTOP", "1 frozen"),
-    "minority": ("KILLED", "CRASHED", "2 down", "NONE MAY FAIL", "exit 3", "SIGKILL"),
+    "minority": ("KILLED", "CRASHED", "2 down", "QUORUM AT RISK", "exit 3", "SIGKILL"),
     "partition": ("CANDIDATE cut off",),
     "noquorum": ("NO QUORUM", "NO LEADER", "KILLED"),
     "recovering": ("STARTING", "1 starting", "55,108"),

@@ -19,7 +19,7 @@ def test_bars_limit_and_distances_fit_the_screen(nodes, size):
     )
     limit = f"n1's NIC is saturated: {nodes - 1} copies", "this hardware allows"
     for page, expected in {
-        "main": (*limit, "disk %", "card %", "━━━━ 100", "n3  asia"),
+        "main": (*limit, "disk %", "NIC %", "━━━━ 100", "n3  asia"),
         "lab": (*limit, "network card"),
         "ring": ("86 ms", "162 ms", "223 ms", "asia"),
     }.items():
@@ -36,7 +36,7 @@ def test_the_help_explains_the_words_of_hardware():
     picture = picture_of(emulated([{"sent": 1}] * 3, regions="us,eu"))
     text = screen_text(compose(picture, View(), Size(120, 36), Beside()))
     labels = {term.label for term in terms_on("main", text)}
-    assert labels >= {"EMULATED", "region", "disk %", "card %", "saturated", "… allows"}
+    assert labels >= {"EMULATED", "region", "disk %", "NIC %", "saturated", "… allows"}
 
 
 def test_a_default_that_is_in_force_is_not_called_none():
@@ -55,7 +55,7 @@ def test_slow_timers_displace_no_name_and_no_column(monkeypatch):
 def test_long_region_names_stay_distinct_and_displace_no_device():
     regions = "australia-southeast1,australia-southeast2,northamerica-northeast1"
     picture = picture_of(emulated(regions=regions, round_trips="50ms"))
-    for page, expected in {"main": ("disk %", "card %"), "ring": ("50 ms",)}.items():
+    for page, expected in {"main": ("disk %", "NIC %"), "ring": ("50 ms",)}.items():
         text = screen_text(compose(picture, View(page=page), Size(80, 24), Beside()))
         titles = text.partition(" node ")[2].partition("\n")[0] if page == "main" else text
         assert all(x in titles for x in expected), text

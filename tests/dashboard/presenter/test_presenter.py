@@ -98,14 +98,14 @@ def test_an_empty_source_says_that_it_waits():
     for page in TITLES:
         view = View(page=page)
         text = screen_text(compose(empty, view, Size(80, 24), BESIDE))
-        assert "waiting for the first frame" in text
+        assert "waiting for the first status" in text
 
 
 def test_old_pictures_say_so():
     picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
     size = Size(120, 36)
     late = replace(picture, clock_ms=picture.now_ms + 4_200)
-    assert "NO FRAMES for 4.2 s" in screen_text(compose(late, View(), size, Beside()))
+    assert "NO STATUS for 4.2 s" in screen_text(compose(late, View(), size, Beside()))
     gone = replace(picture, problem="the supervisor is gone: the cluster is down")
     text = screen_text(compose(gone, View(), size, Beside()))
     assert "ENDED" in text

@@ -43,7 +43,7 @@ def test_a_long_list_of_keys_scrolls_to_its_end_and_says_that_it_is_cut():
 @pytest.mark.parametrize(
     ("view", "listing", "why"),
     [
-        (View(mode="replay"), None, "A recording has only the figures"),
+        (View(mode="replay"), None, "A recording has only the metrics"),
         (View(), None, "may not read keys"),
         (View(mode="held"), LISTING._replace(unix_ms=PICTURE.now_ms + 300), "only in the present"),
         (View(selected=2), LISTING, "reading"),

@@ -194,7 +194,7 @@ NO_PROMISE = (
     "Committed offsets may lag",
     "Each key is a string",
     "may forward a request",
-    "A model that raftdeck cannot judge",
+    "A model that raftdeck cannot check",
     "These transactions have the same form",
     "A transaction is a list of steps",
     "Keys and values are integers",

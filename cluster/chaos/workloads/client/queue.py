@@ -114,7 +114,7 @@ class Queue(ClientWorkload):
         elif self._needs_probe:
             why = "one did not come back in time" if self._abandoned else "no consumer got one"
             note = f"not shown: that a value without an ack is delivered again; {why} (see workload.redelivery_s)"
-            yield Finding("redelivery", Verdict.PASS, "not judged", notes=[note])
+            yield Finding("redelivery", Verdict.PASS, "not checked", notes=[note])
 
     @property
     def _needs_probe(self) -> bool:

@@ -25,7 +25,7 @@ class RwRegister(MessageWorkload):
 
     model = "rw-register"
     requests = "`txn {txn}` → `{txn}`, with the reads filled in (null for a key without a value)"
-    promise = "The `--consistency-models`. A model that raftdeck cannot judge is refused."
+    promise = "The `--consistency-models`. A model that raftdeck cannot check is refused."
     levels: ClassVar[Sequence[Consistency]] = rw_register.LEVELS
     _write: ClassVar[str] = "w"
 

@@ -94,7 +94,7 @@ class WorkloadFile:
         if "judge" not in names and "Model" not in names:
             near = _misspelt("judge", own) or _misspelt("Model", own)
             text = f"there is no class Model and no function judge(operations){near}"
-            raise self.mistake(None, f"{text}; one of them must judge the answers; {MANUAL}")
+            raise self.mistake(None, f"{text}; one of them must check the answers; {MANUAL}")
         for name in _FUNCTIONS:
             if name in names:
                 self._check_function(name, names[name])

@@ -30,7 +30,7 @@ _MAY_EXPIRE: Final = (
     "The wrong answer came after one more crash of all nodes. If the data may expire meanwhile, let it"
     " live longer, or leave that crash out with read_only_types = [] in the workload."
 )
-_ALLOWED: Final = "warning: after one more crash of all nodes, an answer changed, which judge allows after an error: {}"
+_ALLOWED: Final = "warning: after one more crash of all nodes, an answer changed, which judge() allows after an error: {}"
 _STATUSES: Final[Mapping[Status, Any]] = {
     Status.OK: "ok", Status.FAIL: "failed", Status.INFO: "unknown",
 }  # fmt: skip

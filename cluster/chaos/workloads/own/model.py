@@ -174,7 +174,7 @@ class _OwnModel(Model):
             raise self.file.mistake(
                 self.file.line_of(getattr(self.own, name)),
                 f"Model.{name} gave two results for the same state and request; a model keeps all"
-                " its state in self, and makes no choices; if several answers are right, write a judge",
+                " its state in self, and makes no choices; if several answers are correct, write a function judge(operations)",
             )
         return found
 

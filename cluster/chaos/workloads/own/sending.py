@@ -154,7 +154,7 @@ class OwnWorkload(MessageWorkload):
         if self._parts.judge is None or self._parts.read_only_types is not None:
             return ""
         name = Path(self.file.path).name
-        return f'{name} has a judge, but does not name its reads, as in: read_only_types = ["read"]'
+        return f'{name} has a function judge(), but does not name its reads, as in: read_only_types = ["read"]'
 
     def look(self, reader: Client) -> Exchange:
         """Repeat a recent read that the file has yielded twice. Any other may have a number that must be unique."""

@@ -71,7 +71,7 @@ def judge_nodes(evidence: Evidence, _: History, findings: list[Finding]) -> list
 def excused(evidence: Evidence, finding: Finding) -> Finding:
     """Return a failed expectation as unknown if a mistake of the client can explain it."""
     if finding.topic in (Topic.STEP, Topic.SERVICE) and _has_mistake(evidence):
-        return finding.doubted("not judged, because of the client")
+        return finding.doubted("not checked, because of the client")
     return finding
 
 

@@ -203,7 +203,7 @@ class LivenessPhase:
         operator = self._world.operator
         can_finish = set(operator.wish) - set(operator.last_voters) <= self._core()
         if can_finish and not operator.has_voters:
-            return [f"the change of the members to {list(operator.wish)}"]
+            return [f"the membership change to {list(operator.wish)}"]
         return []
 
     def _demand_service(self) -> bool:

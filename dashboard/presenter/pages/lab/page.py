@@ -210,7 +210,7 @@ def _figure_rows(
         rows.append(((" ", "text"), caveat(judged, compared.machine)))
     else:
         rows.append(((" ", "text"), caveat((), recent)))
-    title = _titled(change, room.width - 5) if change else [("Figures", "title")]
+    title = _titled(change, room.width - 5) if change else [("Metrics", "title")]
     return box(title, rows, room.width, len(rows) + 2)
 
 

@@ -92,7 +92,7 @@ def test_each_verb_of_a_small_mix_must_strike_and_a_large_mix_is_a_sample():
     small = {"node kill random": 9, "net isolate n1": 1, "net heal all": 1}
     evidence.scenario = Scenario("", mix=small)
     assert missing(evidence, traffic()) == [
-        "`net isolate n1` of the mix never struck while requests could see it"
+        "`net isolate n1` of the mix never took effect while requests could see it"
     ]
     evidence.scenario = Scenario("", mix=load("random").mix)
     assert not missing(evidence, traffic())
@@ -154,7 +154,7 @@ def test_each_kind_must_strike_before_a_command_ends():
     coverage = coverage_of(run(*faults, nemesis=("kill", "partition"), **fields), [])
     assert coverage.text == "node kill (1); requests were not recorded"
     assert [one.reason for one in coverage.missing] == [
-        "no fault of the kind partition struck while the command ran"
+        "no fault of the kind partition took effect while the command ran"
     ]
 
 

@@ -390,4 +390,4 @@ def test_a_node_may_stay_read_only_after_a_fault_of_its_storage(verb):
     every = EveryNode(world.evidence, world.scheduler, world.workload, world.attempts)
     world.play(every.work)
     assert list(every.judge()) == []
-    assert every.notes() == ["not judged: whether n1 can serve again after the faults"]
+    assert every.notes() == ["not checked: whether n1 can serve again after the faults"]

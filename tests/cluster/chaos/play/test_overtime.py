@@ -32,7 +32,7 @@ def test_a_nemesis_with_chosen_nodes_strikes_no_others(tmp_path):
 
 def test_kills_of_a_few_nodes_are_followed_by_one_of_all(tmp_path):
     result, told = played(tmp_path, 1, "kill", seconds=5)
-    assert told == ["The run goes on, because no kill has struck all nodes at once."]
+    assert told == ["The run goes on, because no kill has affected all nodes at once."]
     assert [*result.evidence.faults.values()][-1].nodes == (1, 2, 3)
 
 

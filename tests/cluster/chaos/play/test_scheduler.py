@@ -89,7 +89,7 @@ def test_turns_that_no_client_can_take_are_counted():
 def test_rate_0_is_a_closed_loop_for_a_store_and_sends_a_program_nothing():
     assert VirtualRun("set", store(), latency_s=0.25, rate=0, concurrency=1).evidence.sent == 7
     assert VirtualRun("echo", None, rate=0).finish() == [
-        ("unknown", "at rate 0 there is nothing to judge")
+        ("unknown", "at rate 0 there is nothing to check")
     ]
 
 

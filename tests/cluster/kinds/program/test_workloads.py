@@ -228,8 +228,8 @@ def test_a_judge_without_budget_says_unknown(monkeypatch):
         ({"topology": "ring"}, "--topology 'ring'"),
         ({"key_count": 0}, "--key-count 0"),
         ({"availability": 2}, "--availability 2"),
-        ({"consistency_models": ("serializable", "causal")}, "cannot judge 'causal'"),
-        ({"consistency_models": ("snapshot-isolation",)}, "cannot judge 'snapshot-isolation'"),
+        ({"consistency_models": ("serializable", "causal")}, "cannot check 'causal'"),
+        ({"consistency_models": ("snapshot-isolation",)}, "cannot check 'snapshot-isolation'"),
         ({"workload": "lin-kv", "consistency_models": ("serializable",)}, "applies to txn-"),
     ],
 )

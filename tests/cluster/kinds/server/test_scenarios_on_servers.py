@@ -133,7 +133,7 @@ def test_a_recipe_of_a_user_gets_a_verdict(home):
     deck = Deck(home)
     with deck.cluster(2, server=toy_recipe(home)) as cluster:
         cluster.node.kill("leader")
-    assert "toy, 1 of 1 faults struck" in str(deck.results[0])
+    assert "toy, 1 of 1 faults took effect" in str(deck.results[0])
     silent = deck.cluster(2, server=toy_recipe(home))
     with pytest.raises(VerdictError, match="faults struck: unknown"), silent as cluster:
         cluster.net.isolate("n2")

@@ -21,7 +21,7 @@ def test_the_chord_names_the_signal_and_what_would_be_left():
     effects = {choice.name: choice.effect for choice in view.choices}
     assert "SIGKILL" in effects["kill"]
     assert "SIGSTOP" in effects["pause"]
-    assert "no more may fail" in view.outlook
+    assert "no node to spare" in view.outlook
     assert "elect" in view.outlook
     dead = make_frame(0, parts_of("minority", 3, 11_000))
     assert "NO QUORUM" in chord_view(dead, 1, 0, ACTIONS).outlook
@@ -36,7 +36,7 @@ def test_while_the_voters_change_the_chord_counts_the_side_that_can_spare_less()
         parts.append(replace(part, snapshot=replace(part.snapshot, groups=(state,))))
     joint = replace(frame, nodes=tuple(parts))
     assert "1 of 2 take part, 2 are needed: NO QUORUM" in chord_view(joint, 1, 0, ACTIONS).outlook
-    assert "no more may fail" in chord_view(joint, 5, 0, ACTIONS).outlook
+    assert "no node to spare" in chord_view(joint, 5, 0, ACTIONS).outlook
 
 
 def test_verbs_that_do_not_apply_say_why():

@@ -101,7 +101,7 @@ def test_a_leader_in_a_minority_is_an_alarm_at_once():
     )
     rows = screen(changed(frames_of("healthy", 5), faults=(cut,)))
     assert "NO QUORUM" in [text.strip() for row in rows for text, style in row if style == "alarm"]
-    assert "NONE MAY FAIL  ▲ n2 CUT OFF" in plain(rows[0])
+    assert "QUORUM AT RISK  ▲ n2 CUT OFF" in plain(rows[0])
     assert ["follower cut off" in plain(row_of(rows, name)) for name in ("n1", "n4")] == [
         True,
         False,

@@ -79,7 +79,7 @@ def test_a_replica_that_stands_still_fails_with_a_hint():
 def test_a_replica_that_serves_no_reads_is_left_out_and_named():
     judgement, notes, _ = judged("g-set", serves=lambda node, _: node == "n1")
     assert judgement.verdict is Verdict.PASS
-    assert notes == ["not judged, as they served no read at the end: n2"]
+    assert notes == ["not checked, as they served no read at the end: n2"]
 
 
 def test_a_replica_that_comes_back_late_is_judged():
