@@ -47,6 +47,7 @@ WAIT_S = 60
 VALUE_BYTES = 16_384
 SLACK_MS = 250
 """A frame's times come from two clocks, and a busy machine may come between their readings."""
+RATE = r"(<?\d[\d,.]*) ?([kMB]?)"
 NUMBER = r"<?(\d[\d,]*\.?\d*)"
 COUNTERS = {
     "log_bytes_per_s": lambda x: x.wal.bytes_written + (x.dlog.written_bytes if x.dlog else 0),
@@ -77,6 +78,14 @@ def now_ms():
 
 def number(text):
     return float(text.replace(",", "").lstrip("<"))
+
+
+def in_megabytes(pattern, text):
+    """Return a shown rate as MB/s, with the digits that were shown."""
+    shown, unit = re.search(pattern, text).groups()
+    shift = {"k": 3, "B": 6}.get(unit, 0)
+    digits = len(shown.partition(".")[2]) + shift
+    return f"{'<' if '<' in shown else ''}{number(shown) / 10**shift:.{digits}f}"
 
 
 def near(text):
@@ -134,15 +143,15 @@ def check_sums(frames):
     frame = frames[-1]
     logs_mb = sum(columns.WAL_RATE.of(columns.Reading(frame, x)) for x in frame.nodes)
     narrow, wide = screen(frames, (80, 24)), screen(frames, (120, 36))
-    assert logs_mb == near(re.search(r"(\S+) MB/s", narrow)[1]), narrow
-    assert logs_mb == near(re.search(r"WALs (\S+)", wide)[1]), wide
-    if ratio := re.search(rf"{NUMBER} MB/s {NUMBER}×", wide):
-        whole, times, user = ratio[1], ratio[2], re.search(r"user (\S+) WALs", wide)[1]
+    assert logs_mb == near(in_megabytes(r"(\S+) (k|M)B/s", narrow)), narrow
+    assert logs_mb == near(in_megabytes(rf"WALs {RATE}", wide)), wide
+    if ratio := re.search(rf"{NUMBER} MB/s (?:= )?{NUMBER}×", wide):
+        whole, times, user = ratio[1], ratio[2], in_megabytes(rf"payload {RATE}", wide)
         assert number(times) * number(user) == pytest.approx(number(whole), rel=0.12, abs=0.01), (
             wide
         )
     if lines := "\n".join(figure_lines(frame, 0)):
-        assert logs_mb == near(re.search(r"WALs (\S+),", lines)[1])
+        assert logs_mb == near(in_megabytes(rf"WALs {RATE}", lines))
         writes = re.search(rf"Writes/s {NUMBER}", wide)[1]
         assert re.search(rf"all clients: {NUMBER}", lines)[1] == writes
 

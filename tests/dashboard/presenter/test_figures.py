@@ -75,7 +75,7 @@ def test_an_old_recording_claims_only_the_bytes_of_the_logs():
         for name in ("writes", "user_bytes", "file_bytes", "dlog_bytes"):
             del part["rates"][f"{name}_per_s"]
     text = shown([ClusterFrame.decode(document)], MIDDLE)
-    assert all(words in text for words in ("Written to WALs", "28.8 MB/s", "user –  all –"))
+    assert all(words in text for words in ("Written to WALs", "28.8 MB/s", "payload – MB/s"))
 
 
 def test_a_mark_is_in_the_row_that_names_its_node():
