@@ -15,7 +15,7 @@ from tests.support.emulated import emulated
 @pytest.mark.parametrize("nodes", [5, 11])
 def test_bars_limit_and_distances_fit_the_screen(nodes, size):
     picture = picture_of(
-        emulated([{"sent": 1}] * 3, nodes=nodes, regions="us,eu,asia", nic="5MB/s")
+        emulated([{"sent": 1}] * 3, nodes=nodes, regions="us,eu,asia", nic=f"{(nodes - 1) / 2}MB/s")
     )
     limit = f"n1's NIC is saturated: {nodes - 1} copies", "this hardware allows"
     for page, expected in {

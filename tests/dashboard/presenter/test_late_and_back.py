@@ -195,7 +195,7 @@ def test_status_and_the_node_page_have_the_figures_of_a_finished_return():
     assert "250 ms at 48 MB/s" in return_lines(frame)[1]
     assert "250 ms at 48 MB/s" in words(frame, (200, 50), page="node", selected=3)
     assert "fetching" not in words(frame)
-    assert words(frame).count("from 1,201") == 3
+    assert words(frame).count("starts at 1,201") == 3
 
 
 @pytest.mark.parametrize(
@@ -226,7 +226,7 @@ def test_prepared_segments_are_shown_apart_from_the_amplification():
     rates = replace(usual.node(3).rates, file_bytes_per_s=19.2e6, prepared_bytes_per_s=4.2e6)
     frame = with_third(usual, rates=rates)
     assert amplification([figures_of(frame)]) == amplification([figures_of(usual)]) == 5
-    assert all(text in words(frame) for text in ("+4.2 prepared", "45.0 MB/s 5.0×"))
+    assert all(text in words(frame) for text in ("+4.2 prepared", "45.0 MB/s = 5.0×"))
 
 
 @pytest.mark.parametrize("set_ms", [10, 150])
