@@ -14,9 +14,10 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import lacks_wal, listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.reads import read_lines, reads_of
-from cluster.view.returns import outcome_text, phases_text
+from cluster.view.returns import WayBack, outcome_text, phases_text
 from cluster.view.signs import UNKNOWN
 from cluster.view.spreads import MachineLoad
+from node.status.returns import WAITING
 
 SLOW_RATE: Final = 99_500
 """Bytes per second. A lower rate would keep only one digit in MB/s."""
@@ -224,12 +225,30 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
     return lines
 
 
+def with_awaited(frame: ClusterFrame, way: WayBack) -> WayBack:
+    """Rename the phase "waiting for a leader" for display, once every group has one.
+
+    A node stays in that phase until it has heard the leader, and the leader has committed an entry of its own term.
+    """
+    if way.phase != WAITING:
+        return way
+    phase = "waiting for a commit"
+    for group in range(frame.groups):
+        leader, state = frame.leader(group), frame.node(way.node).group(group)
+        if leader is None or state is None:
+            return way
+        if state.leader != leader:
+            phase = f"no contact with {frame.names(leader)}"
+    return replace(way, phase=phase)
+
+
 def return_lines(frame: ClusterFrame) -> list[str]:
     """Return the lines of `status` about the returns that are under way, or have ended in the last minute."""
     lines = []
     for way in filter(None, (part.way_back for part in frame.nodes)):
         if not way.is_over or frame.unix_ms - way.began_unix_ms < 1000 * (way.seconds + 60):
-            lines += [f"{frame.names(way.node)} {outcome_text(way)}", f"  {phases_text(way)}"]
+            outcome = outcome_text(with_awaited(frame, way))
+            lines += [f"{frame.names(way.node)} {outcome}", f"  {phases_text(way)}"]
     return lines
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
-from node.status.returns import FETCHING_ENTRIES, FETCHING_SNAPSHOT, ReturnPhase
+from node.status.returns import FETCHING_ENTRIES, FETCHING_SNAPSHOT, PHASES, ReturnPhase
 
 CAUGHT_UP: Final = "caught up"
 """The kind of the event that ends a return."""
@@ -61,6 +61,7 @@ def progress_text(way: WayBack, room: int = 80) -> str:
     rate = _rate(way.spent(way.phase))
     verb, _, what = way.phase.partition(" ")
     short = what if share and way.phase in (FETCHING_SNAPSHOT, FETCHING_ENTRIES) else verb
+    short = short if way.phase in PHASES else way.phase
     texts = (f"{way.phase}{share} {rate}", f"{way.phase}{share}", f"{short}{share}")
     return next((text for text in map(str.rstrip, texts) if len(text) <= room), texts[-1])
 
@@ -94,8 +95,9 @@ def phase_text(phase: ReturnPhase) -> str:
 
 
 def phases_text(way: WayBack) -> str:
-    """List all phases, each with its time and rate."""
-    return ", ".join(f"{phase.name} {phase_text(phase)}" for phase in way.phases)
+    """List all phases, each with its time and rate. The past tense matters, because the list stays after the return."""
+    parts = ((f"{_time(x.ns / 1e9)} {x.name}", _rate(x)) for x in way.phases)
+    return "it spent " + ", ".join(" at ".join(filter(None, part)) for part in parts)
 
 
 def _time(seconds: float) -> str:

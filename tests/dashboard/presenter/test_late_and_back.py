@@ -192,7 +192,7 @@ def test_a_node_that_fetches_a_snapshot_is_not_called_stuck():
 def test_status_and_the_node_page_have_the_figures_of_a_finished_return():
     frame = with_third(cluster(start=1_200), way_back=DONE)
     assert return_lines(frame)[0] == TOLD
-    assert "250 ms at 48 MB/s" in return_lines(frame)[1]
+    assert "250 ms fetching snapshot at 48 MB/s" in return_lines(frame)[1]
     assert "250 ms at 48 MB/s" in words(frame, (200, 50), page="node", selected=3)
     assert "fetching" not in words(frame)
     assert words(frame).count("starts at 1,201") == 3
@@ -237,3 +237,23 @@ def test_the_node_page_has_the_range_of_timeouts_and_says_if_it_is_stretched(set
     assert "timeout 150 ms to 300 ms" in text
     assert ("stretched from 10 ms" in text) == ("stretched" in text) == (set_ms == 10)
     assert "PreVotes" not in text
+
+
+@pytest.mark.parametrize(
+    ("known", "expected"), [(1, "waiting for a commit"), (0, "no contact with n1")]
+)
+def test_after_an_election_a_returning_node_says_what_it_still_waits_for(known, expected):
+    snapshot = cluster().node(3).snapshot
+    snapshot = replace(snapshot, groups=(replace(snapshot.groups[0], leader=known),))
+    way = replace(DONE, phase="waiting for a leader")
+    frame = with_third(cluster(), way_back=way, snapshot=snapshot)
+    assert expected in words(frame, (80, 24))
+    assert return_lines(frame)[0].endswith(expected)
+
+
+def test_status_tells_a_finished_wait_for_a_leader_as_past():
+    way = replace(DONE, phases=(ReturnPhase("waiting for a leader", 10**9),))
+    assert (
+        return_lines(with_third(cluster(), way_back=way))[1]
+        == "  it spent 1.0 s waiting for a leader"
+    )

@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from cluster.view import columns
 from cluster.view.columns import Column
+from cluster.view.figures import with_awaited
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.limits import has_disk_limits
 from cluster.view.returns import WayBack, progress_text
@@ -187,6 +188,7 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
             if columns.votes_note(seen.reading) or (seen.lag_text and frame.emulation)
             else seen.part.returning
         )
+        way = way and with_awaited(frame, way)
         if way and not has_timers:
             rows.append(fit([*spans, *_way_back(way, width - width_of(spans))], width))
             continue
