@@ -8,15 +8,19 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 from dataclasses import replace
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import lacks_wal, listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.reads import read_lines, reads_of
-from cluster.view.returns import outcome_text, phases_text
+from cluster.view.returns import WayBack, outcome_text, phases_text
 from cluster.view.signs import UNKNOWN
 from cluster.view.spreads import MachineLoad
+from node.status.returns import WAITING
+
+SLOW_RATE: Final = 99_500
+"""Bytes per second. A lower rate would keep only one digit in MB/s."""
 
 
 class Figures(NamedTuple):
@@ -171,6 +175,14 @@ def megabytes(bytes_per_s: float | None) -> str:
     return f"{value:,.{3 if value < 0.01 else 2 if value < 1 else 1 if value < 1000 else 0}f}"
 
 
+def rate_text(bytes_per_s: float | None) -> str:
+    """Format a rate with its unit: MB/s, or kB/s below `SLOW_RATE`."""
+    if not bytes_per_s or bytes_per_s >= SLOW_RATE:
+        return f"{megabytes(bytes_per_s)} MB/s"
+    value = bytes_per_s / 1000
+    return "<0.1 kB/s" if value < 0.1 else f"{value:.{1 if value < 9.95 else 0}f} kB/s"
+
+
 def short_number(value: float | None) -> str:
     """Format a latency or a factor, with one decimal below 100."""
     return UNKNOWN if value is None else f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
@@ -190,16 +202,18 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
             f" median {short_number(now.p50_ms)} ms, p99 {short_number(now.p99_ms)} ms"
         )
         lines.append(
-            f"MB/s: user {megabytes(now.user_bytes_per_s)}, WALs {megabytes(now.wal_bytes_per_s)},"
-            f" all files {megabytes(now.all_bytes_per_s)}"
+            f"written: payload {rate_text(now.user_bytes_per_s)}, WALs {rate_text(now.wal_bytes_per_s)},"
+            f" all files {rate_text(now.all_bytes_per_s)}"
             + (
-                f" ({megabytes(zeros)} of it prepares segments)"
+                f" ({rate_text(zeros)} of it prepares segments)"
                 if (zeros := now.prepared_bytes_per_s)
                 else ""
             )
         )
         if frame.write_time is not None:
-            lines += [str(frame.write_time), f"bottleneck: {frame.write_time.verdict}"]
+            lines.append(str(frame.write_time))
+            if frame.emulation is None:  # otherwise `limit_phrases` gives the one diagnosis
+                lines.append(f"bottleneck: {frame.write_time.verdict}")
     lines += read_lines(frame)
     lines += [disk_line(frame, part) for part in listed(frame) if part.fresh and part.disk]
     for part in frame.nodes if frame.kind.reports_log else ():
@@ -211,12 +225,30 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
     return lines
 
 
+def with_awaited(frame: ClusterFrame, way: WayBack) -> WayBack:
+    """Rename the phase "waiting for a leader" for display, once every group has one.
+
+    A node stays in that phase until it has heard the leader, and the leader has committed an entry of its own term.
+    """
+    if way.phase != WAITING:
+        return way
+    phase = "waiting for a commit"
+    for group in range(frame.groups):
+        leader, state = frame.leader(group), frame.node(way.node).group(group)
+        if leader is None or state is None:
+            return way
+        if state.leader != leader:
+            phase = f"no contact with {frame.names(leader)}"
+    return replace(way, phase=phase)
+
+
 def return_lines(frame: ClusterFrame) -> list[str]:
     """Return the lines of `status` about the returns that are under way, or have ended in the last minute."""
     lines = []
     for way in filter(None, (part.way_back for part in frame.nodes)):
         if not way.is_over or frame.unix_ms - way.began_unix_ms < 1000 * (way.seconds + 60):
-            lines += [f"{frame.names(way.node)} {outcome_text(way)}", f"  {phases_text(way)}"]
+            outcome = outcome_text(with_awaited(frame, way))
+            lines += [f"{frame.names(way.node)} {outcome}", f"  {phases_text(way)}"]
     return lines
 
 
@@ -235,8 +267,8 @@ def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
     risk = f"a power cut would lose {disk.unsynced_bytes:,} bytes{names}"
     if disk.doubt:
         risk = f"a power cut would prove nothing: {disk.doubt}"
-    written = megabytes(rates.bytes_per_s if rates else None)
-    return f"{frame.names(part.node)} disk: {work}, {written} MB/s; {risk}"
+    written = rate_text(rates.bytes_per_s if rates else None)
+    return f"{frame.names(part.node)} disk: {work}, {written}; {risk}"
 
 
 def _sum(values: Iterable[float | None]) -> float | None:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
-from node.status.returns import FETCHING_ENTRIES, FETCHING_SNAPSHOT, ReturnPhase
+from node.status.returns import FETCHING_ENTRIES, FETCHING_SNAPSHOT, PHASES, ReturnPhase
 
 CAUGHT_UP: Final = "caught up"
 """The kind of the event that ends a return."""
@@ -61,6 +61,7 @@ def progress_text(way: WayBack, room: int = 80) -> str:
     rate = _rate(way.spent(way.phase))
     verb, _, what = way.phase.partition(" ")
     short = what if share and way.phase in (FETCHING_SNAPSHOT, FETCHING_ENTRIES) else verb
+    short = short if way.phase in PHASES else way.phase
     texts = (f"{way.phase}{share} {rate}", f"{way.phase}{share}", f"{short}{share}")
     return next((text for text in map(str.rstrip, texts) if len(text) <= room), texts[-1])
 
@@ -85,7 +86,7 @@ def outcome_text(way: WayBack) -> str:
     """Say how a return has ended, as its event does, or how far it is."""
     if way.is_over:
         return f"{time_text(way)}: {fetched_text(way)}"
-    return f"has been on its way back for {_time(way.seconds)}: {progress_text(way)}"
+    return f"has been catching up for {_time(way.seconds)}: {progress_text(way)}"
 
 
 def phase_text(phase: ReturnPhase) -> str:
@@ -94,8 +95,9 @@ def phase_text(phase: ReturnPhase) -> str:
 
 
 def phases_text(way: WayBack) -> str:
-    """List all phases, each with its time and rate."""
-    return ", ".join(f"{phase.name} {phase_text(phase)}" for phase in way.phases)
+    """List all phases, each with its time and rate. The past tense matters, because the list stays after the return."""
+    parts = ((f"{_time(x.ns / 1e9)} {x.name}", _rate(x)) for x in way.phases)
+    return "it spent " + ", ".join(" at ".join(filter(None, part)) for part in parts)
 
 
 def _time(seconds: float) -> str:
@@ -113,4 +115,6 @@ def _size(size: float) -> str:
 def _rate(phase: ReturnPhase) -> str:
     if (rate := phase.bytes_per_s) is None:
         return ""
-    return "<0.1 MB/s" if rate < 100_000 else f"{_size(rate)}/s"
+    if rate < 100_000:
+        return "<1 kB/s" if rate < 1000 else f"{rate / 1000:.0f} kB/s"
+    return f"{_size(rate)}/s"

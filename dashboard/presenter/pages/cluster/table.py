@@ -8,6 +8,7 @@ from typing import Final, NamedTuple
 
 from cluster.view import columns
 from cluster.view.columns import Column
+from cluster.view.figures import with_awaited
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.limits import has_disk_limits
 from cluster.view.returns import WayBack, progress_text
@@ -117,7 +118,8 @@ def _part_cells(frame: ClusterFrame) -> int:
 def _place(frame: ClusterFrame, part: str, region: str) -> str:
     """Return a part and a region in their columns, as far as the cluster has these."""
     parts = max((max(len(x.name), 4) + 1 for x in frame.parts if x.name), default=0)
-    regions = max((max(len(x), 6) + 1 for x in frame.hardware.regions), default=0)
+    names = map(cells.short_region, frame.hardware.regions)
+    regions = max((max(len(x), 6) + 1 for x in names), default=0)
     return part.ljust(parts)[:parts] + region.ljust(regions)[:regions]
 
 
@@ -186,6 +188,7 @@ def table_rows(nodes: Sequence[Seen], width: int, *, with_past: bool) -> tuple[R
             if columns.votes_note(seen.reading) or (seen.lag_text and frame.emulation)
             else seen.part.returning
         )
+        way = way and with_awaited(frame, way)
         if way and not has_timers:
             rows.append(fit([*spans, *_way_back(way, width - width_of(spans))], width))
             continue
