@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections import deque
 from collections.abc import Sequence
 from dataclasses import replace
-from math import inf
+from math import inf, sqrt
 from operator import attrgetter, sub
 from typing import Final, NamedTuple, get_args
 
@@ -18,7 +18,7 @@ from cluster.view.dlog import partitions
 from cluster.view.emulation import DeviceLoad, Emulation
 from cluster.view.figures import Figures, figures_of
 from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import Knobs
+from cluster.view.knobs import LOAD_WINDOW_S, Knobs
 from cluster.view.limits import (
     DeviceName,
     Limit,
@@ -59,7 +59,8 @@ class _Allowed(NamedTuple):
 
     limit: Limit
     commit_ms: float
-    client_ms: float
+    client_ms: Sequence[float]
+    """The round trip from each region of the load."""
     leader: int | None
     """Set if one Raft group takes all writes."""
     spares_own_disk: bool = False
@@ -95,7 +96,7 @@ class DeviceWatch:
                 if is_near and allowed.leader and full and full.device == device
                 else None,
                 allowed_bytes_per_s=None if rate == inf else round(rate),
-                least_write_ms=allowed.commit_ms + allowed.client_ms,
+                least_write_ms=allowed.commit_ms + min(allowed.client_ms),
             )
         machine, time = frame.machine, frame.write_time
         if machine is not None:
@@ -222,8 +223,14 @@ def _allowed(frame: ClusterFrame) -> _Allowed | None:
     if frame.knobs and frame.knobs.compression != "none":
         limit = limit._replace(bytes_per_s=inf)  # it depends on the values
     commit_ms = max(commit_ns(hardware, *path) for path in paths) / MS
-    client_ms = 2 * max(map(hardware.client_one_way_ns, leaders)) / MS
-    return _Allowed(limit, commit_ms, client_ms, None if is_spread else leader)
+    regions = (
+        [x.region for x in frame.load.regions if x.region in hardware.regions] if frame.load else []
+    )
+    trips_ms = [
+        2 * max(hardware.client_one_way_ns(node, region) for node in leaders) / MS
+        for region in regions or [""]
+    ]
+    return _Allowed(limit, commit_ms, trips_ms, None if is_spread else leader)
 
 
 def _with_spared_disk(
@@ -283,6 +290,10 @@ def _host_problem(
             return "no emulated device is a limit"
         # At worst, the three kinds of devices take turns.
         busy = sum({x.device: x.busy for x in reversed(awaited)}.values())
+        if knobs.is_poisson and (load := frame.load) and load.overload and figures.writes_per_s:
+            # The wait in the load's queue says nothing about the host. Little's law gives the rest.
+            knobs = replace(knobs, writers=max(1, load.writers))
+            latency_ms = min(latency_ms, 1000 * knobs.writers / figures.writes_per_s)
         explained = _usual_ms(knobs, allowed) / latency_ms + busy
         if explained < 1 - UNEXPLAINED_SHARE and _lacks_cpu(frame):
             return _CPU_BOUND
@@ -296,19 +307,19 @@ def _host_problem(
 def reaches_rate(frame: ClusterFrame) -> bool:
     """Tell whether the cluster's own load runs at the rate that was set."""
     knobs, load = frame.knobs, frame.load
-    return bool(
-        knobs
-        and knobs.load
-        and load
-        and 0 < FULL * knobs.rate <= load.writes_per_s + load.reads_per_s
-    )
+    if not (knobs and knobs.load and load and knobs.rate):
+        return False
+    least, done = FULL * knobs.rate, load.writes_per_s + load.reads_per_s
+    if knobs.is_poisson:  # three standard deviations of the arrivals in the window
+        least = min(least, knobs.rate - 3 * sqrt(knobs.rate / LOAD_WINDOW_S))
+    return done > 0 and done >= least
 
 
 def _usual_ms(knobs: Knobs, allowed: _Allowed) -> float:
     """Return how long a write may take on idle devices. It waits for the batches before it, and then for its own."""
     batch = 1 if knobs.sync == "naive" else knobs.batch or knobs.writers
     rounds = 1 + max(1, knobs.writers / batch)
-    return allowed.client_ms + rounds * (allowed.commit_ms + knobs.sync_ms + knobs.wait_ms)
+    return max(allowed.client_ms) + rounds * (allowed.commit_ms + knobs.sync_ms + knobs.wait_ms)
 
 
 def _lacks_cpu(frame: ClusterFrame) -> bool:

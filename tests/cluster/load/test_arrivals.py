@@ -16,7 +16,8 @@ from cluster.load.run import Load, LoadPlan
 from cluster.load.workload import synthetic
 from cluster.load.writers import CONNECTIONS_MAX, REQUESTS_MAX, Placement, Writers
 from cluster.system.exits import UsageError
-from cluster.view.knobs import Knobs
+from cluster.view.device_watch import reaches_rate
+from cluster.view.knobs import Knobs, LoadFigures
 from tests.cluster.fake_client import FakeClient
 from wal.common.quantities import MS, SECOND
 
@@ -94,3 +95,11 @@ def test_the_regions_of_the_load_are_those_of_the_cluster():
     assert load_regions(Knobs(regions="us,eu", load_regions="all")) == ("us", "eu")
     with pytest.raises(UsageError, match=r"no region 'aisa'.*asia"):
         check_load_regions(Knobs(regions="us,asia", load_regions="us,aisa"))
+
+
+@pytest.mark.parametrize(("done", "reaches"), [(85, True), (70, False)])
+def test_chance_alone_does_not_make_a_poisson_load_miss_its_rate(done, reaches):
+    knobs = Knobs(load=True, rate=100, arrivals="poisson")
+    assert (
+        reaches_rate(SimpleNamespace(knobs=knobs, load=LoadFigures(writes_per_s=done))) is reaches
+    )

@@ -26,7 +26,7 @@ from cluster.faults.options import Options
 from cluster.load.demo import DemoWriter
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError, OperationFailedError
-from cluster.view.figures import figures_of
+from cluster.view.figures import figures_of, rate_text
 from cluster.view.frames import ClusterFrame, ProcessState
 
 _SLOW_DISK: Final = "disk-slow"
@@ -82,7 +82,7 @@ def batching_change(before: ClusterFrame, after: ClusterFrame, node: int) -> str
         return ""
     return (
         f"{slow.entries_per_fsync:.1f} entries/fsync (leader {fast.entries_per_fsync:.1f}),"
-        f" {slow.wal_bytes_per_s / 1e3:,.0f} kB/s (leader {fast.wal_bytes_per_s / 1e3:,.0f}),"
+        f" {rate_text(slow.wal_bytes_per_s)} (leader {rate_text(fast.wal_bytes_per_s)}),"
         f" median write {old_ms:.1f} → {new_ms:.1f} ms"
     )
 
