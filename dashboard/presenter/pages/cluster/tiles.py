@@ -295,8 +295,8 @@ def _written(frame: ClusterFrame, room: int) -> _Tile:
     short = f"payload {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
     parts = f"payload {megabytes(user)} WALs {megabytes(wal)}"
     whole = f"{payload}, WALs {rate_text(wal)}"
-    forms = (f"{short}B/s",) if 0 < wal < SLOW_RATE else (f"{parts} MB/s", parts)
-    detail = _fitting(room, whole, *forms, short, payload)
+    forms = (whole, f"{short}B/s") if 0 < wal < SLOW_RATE else (f"{parts} MB/s", parts)
+    detail = _fitting(room, *forms, short, payload)
     return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.data_bytes_per_s)
 
 
