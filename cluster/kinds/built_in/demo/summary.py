@@ -116,10 +116,10 @@ class DemoSummary:
         for fault in self.faults:
             time = "–" if fault.next_write_ms is None else f"{fault.next_write_ms:,.0f} ms"
             yield f"  {fault.at_s:5.1f} s  {fault.kind:<10}{fault.target:<12}{time:>10}"
-        yield from (f"slow disk    {x.target}: {x.effect}" for x in self.faults if x.effect)
+            yield from (f"{'':13}{part}" for part in fault.effect.split(", ") if part)
         for place, way in enumerate(self.returns):
             at_s = (way.began_unix_ms - self.began_unix_ms) / 1000
-            yield f"{'' if place else 'way back':<13}n{way.node} {outcome_text(way)} (from {at_s:.1f} s)"
+            yield f"{'' if place else 'catch-up':<13}n{way.node} {outcome_text(way)} (from {at_s:.1f} s)"
         yield "node         lives    fsyncs   entries/fsync   WAL MB/s"
         for total in self.totals:
             row = self._node_row(total)

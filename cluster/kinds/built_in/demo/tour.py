@@ -31,7 +31,7 @@ from cluster.view.frames import ClusterFrame, ProcessState
 
 _SLOW_DISK: Final = "disk-slow"
 _SLOW_DISK_MS: Final = 600_000
-"""The end of the tour heals it, however long a presenter talks."""
+"""The next step heals it, however long a presenter talks."""
 _WATCH_S: Final = 2.2
 """A little more than the time that a frame's latencies cover."""
 
@@ -53,7 +53,7 @@ class TourEvent:
     next_write_ms: float | None
     """Time from the event to the next acknowledged write; None if there was none in time."""
     effect: str = ""
-    """For a slow disk: what `batching_change` says, if the tour had the time to measure them."""
+    """For a slow disk: what `batching_change` says, if the tour had the time to measure."""
 
 
 def load_tour(nodes: int, *, slow: bool = False) -> Scenario:
@@ -137,6 +137,8 @@ class TourPlayer(Player):
         self._began_s = self.now()
         before = self._cluster.last_frame() if _slows_disk(step) else None
         with self._cluster.as_step(step_label(step, number, len(self.evidence.scenario.step))):
+            if self.faults and self.faults[-1].kind == _SLOW_DISK:
+                self._cluster.disk.heal(self.faults[-1].target)
             problem = yield from super().play_step(step, number)
             if before is not None:
                 yield from self._watch_disk(step, before)
@@ -160,7 +162,8 @@ class TourPlayer(Player):
     def _watch_disk(self, step: Step, before: ClusterFrame) -> Iterator[None]:
         """Wait until a sync was delayed, and compare the metrics unless that would make the tour longer."""
         event, began_s = self.faults[-1], self.now()
-        watch_s = _WATCH_S if step.at + _WATCH_S <= self.evidence.scenario.seconds else 0
+        next_s = min((x.at for x in self.evidence.scenario.step if x.at > step.at), default=0)
+        watch_s = _WATCH_S if step.at + _WATCH_S <= next_s else 0
         while self.now() < began_s + watch_s:
             yield
         while True:

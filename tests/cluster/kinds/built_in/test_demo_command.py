@@ -30,7 +30,7 @@ def test_the_demo_loses_nothing_and_says_so_in_one_document(tmp_path: Path, home
     assert document["ops"]["acked"] > 0
     assert document["ops"]["lost"] == document["ops"]["duplicated"] == 0
     kinds = [fault["kind"] for fault in document["faults"]]
-    assert kinds == ["kill", "start", "pause", "resume", "kill", "start", "disk-slow"]
+    assert kinds == ["kill", "start", "pause", "resume", "disk-slow", "kill", "start"]
     assert "signal 9" in document["faults"][0]["proof"]
     assert [view["source"] for view in document["views"]] == ["leader", "n1", "n2", "n3"]
     assert len({view["sha256"] for view in document["views"]}) == 1
@@ -44,7 +44,7 @@ def test_the_demo_loses_nothing_and_says_so_in_one_document(tmp_path: Path, home
     assert causes[0] == "step 1/7 kill leader"
     assert set(causes) == {
         "step 1/7 kill leader", "step 3/7 pause follower", "step 4/7 resume frozen",
-        "step 5/7 kill minority",
+        "step 6/7 kill minority",
     }  # fmt: skip
     told = [event for event in events if event.kind == "mark"]
     assert len(told) == 8, "what each step did to the writes, and the verdict, are in the recording"
