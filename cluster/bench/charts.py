@@ -144,7 +144,8 @@ def draw_curves(chart: Chart) -> Iterator[Element]:
 def _legend(chart: Chart) -> Iterator[Element]:
     for number, (name, colour) in enumerate(chart.colours.items()):
         y = _HEIGHT + 42 + 16 * number
-        yield element("rect", fill=colour, x=_LEFT, y=y - 9, width=10, height=10)
+        if chart.curves[name]:  # without points it is only a note
+            yield element("rect", fill=colour, x=_LEFT, y=y - 9, width=10, height=10)
         yield element("text", "", name, x=_LEFT + 16, y=y)
 
 

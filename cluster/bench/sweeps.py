@@ -50,7 +50,8 @@ def _latency_by_throughput(sweep: Sweep) -> Chart:
         for name, curve in (("median", sweep.curve("p50_ms")), ("p99", sweep.curve("p99_ms")))
     }
     title = f"Latency in ms against throughput{', emulated' if sweep.is_emulated else ''}"
-    return Chart(title, curves, "writes/s", labels=labels, to_scale=True)
+    notes: dict[str, dict[int, float]] = {sweep.unsteady: {}} if sweep.unsteady else {}
+    return Chart(title, curves | notes, "writes/s", labels=labels, to_scale=True)
 
 
 def sweep_svg(sweep: Sweep) -> str:

@@ -171,6 +171,8 @@ class Knob:
         """Say why the knob does not apply with these settings; empty if it does."""
         if self.name in (*READ_KNOBS, "client_batching", "load_regions") and knobs.writes_records:
             return "it applies only with --load-type keys"
+        if self.name == "writers" and knobs.is_poisson:
+            return "it applies only with --arrivals even"
         if self.name == "arrivals" and not knobs.rate:
             return "it applies only with a rate, as with --rate 200"
         if self.name == "read_mode" and not knobs.read_percent:
@@ -222,7 +224,7 @@ class Knob:
 
 _ROWS: Final = (
     Knob("load", "load", "load", "SWITCH", "The cluster's own load: it overwrites a fixed set of keys, or calls --client.", (False, True)),
-    Knob("rate", "rate", "load", "RATE", "Maximum writes and reads per second of the load.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True, swept=(100, 1_000, 0)),
+    Knob("rate", "rate", "load", "RATE", "Writes and reads per second of the load: a ceiling, or the mean of Poisson arrivals.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True, swept=(100, 1_000, 0)),
     Knob("arrivals", "arrivals", "load", "WORD", "even: the rate is a ceiling. poisson: random arrivals, which queue up in an overload.", ("even", "poisson"), synonyms={"random": "poisson"}),
     Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000), swept=(1, 16, 256)),
     Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX), swept=(128, 16 << 10, MIB)),
@@ -258,9 +260,9 @@ _ROWS: Final = (
     Knob("election_ms_max", "timeout up to", "timers", "MS", "Longest election timeout. A narrow range causes split votes.", (10, 20, 60, 150, 200, 300, 600, 2_000, 6_000), (2, TIMER_MS_MAX), swept=(150, 300, 1_000)),
     Knob("stretch", "stretching", "timers", "SWITCH", "A node that lacks CPU makes its election timeouts longer, up to 2 s.", (False, True)),
     Knob("leader_region", "leader region", "leader", "TEXT", "A region, or a node such as n2, that leads whenever it is ready, also under load.", ("", "us", "eu", "asia")),
-    Knob("hardware", "hardware", "hardware", "TEXT", "A preset or a TOML file, which sets disks, cards and regions at once.", tuple(PRESETS), swept=("classroom", "slow", "global")),
+    Knob("hardware", "hardware", "hardware", "TEXT", "A preset or a TOML file, which sets disks, NICs and regions at once.", tuple(PRESETS), swept=("classroom", "slow", "global")),
     Knob("disk", "disk", "hardware", "TEXT", "Each node's emulated disk, as in 10MB/s,500iops,2ms. For one node: n3=1MB/s.", ("500kB/s", "1MB/s", "2MB/s", "10MB/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
-    Knob("nic", "network card", "hardware", "TEXT", "Each node's emulated card, which its links and clients share.", ("500kB/s", "1MB/s", "2MB/s", "100Mbit/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
+    Knob("nic", "network card", "hardware", "TEXT", "Each node's emulated NIC, which its links and clients share.", ("500kB/s", "1MB/s", "2MB/s", "100Mbit/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
     Knob("regions", "regions", "hardware", "TEXT", "Where the nodes are, as in us:2,eu:2,asia:1. To move one: n3=eu.", ("", "us", "us,eu", "us,eu,asia"), swept=("us", "us,eu", "us,eu,asia")),
     Knob("round_trips", "round trips", "hardware", "TEXT", "Between all regions, or as in us:eu=80ms. none: the known distances.", ("", "10ms", "50ms", "100ms", "200ms"), swept=("10ms", "50ms", "200ms")),
     Knob("client_region", "client region", "hardware", "TEXT", "Where the load and other clients are. none: in the first region.", ("", "us", "eu", "asia"), swept=("us", "eu", "asia")),

@@ -33,6 +33,7 @@ from node.lanes.backlog import SYNCS_AHEAD
 
 KEYS: Final = 1_024
 """With more writers, each has one key."""
+IN_FLIGHT_MIN: Final = 64
 BYTES_MAX: Final = 16 << 20
 """The values of one size together, which also bounds those under way. A leader sends no more than this ahead."""
 WINDOW_S: Final = LOAD_WINDOW_S
@@ -139,9 +140,12 @@ class Shape(NamedTuple):
     @classmethod
     def of(cls, knobs: Knobs) -> Shape:
         """Apply the limits."""
-        keys = min(max(KEYS, knobs.writers), BYTES_MAX // knobs.value_bytes)
         # With Poisson arrivals, those of a whole second may be under way, so only an overload makes them wait.
-        writers = min(max(knobs.writers, int(knobs.rate) if knobs.is_poisson else 0), keys)
+        wanted = (
+            min(max(IN_FLIGHT_MIN, int(knobs.rate)), KEYS) if knobs.is_poisson else knobs.writers
+        )
+        keys = min(max(KEYS, wanted), BYTES_MAX // knobs.value_bytes)
+        writers = min(wanted, keys)
         window = 2 * SYNCS_AHEAD * (1 if knobs.sync == "naive" else knobs.batch)
         window *= window < writers
         if not knobs.load:
@@ -249,7 +253,7 @@ class LiveLoad:
                 stale_per_s=round(reads.stale / seconds, 1),
                 reads=self._reads.latencies.count,
                 stale=self._reads.stale,
-                queued=queued,
+                queued=queued + (self._sender.waiting if arrivals and self._sender else 0),
                 unsent=unsent,
                 regions=tuple(
                     region_load(x, parts, seconds) for x in self._shape.placement.regions
@@ -338,7 +342,7 @@ class LiveLoad:
         due_ns = time.monotonic_ns if arrivals is None else lambda: arrivals.taken_ns
         plan = LoadPlan(
             keys.workload(shape.keys, shape.value_bytes), shape.writers, timeout_s=PUT_TIMEOUT_S,
-            rate=shape.rate or None, is_ceiling=bool(shape.rate), arrivals=arrivals,
+            rate=shape.rate or None, is_ceiling=bool(shape.rate) and not arrivals, arrivals=arrivals,
         )  # fmt: skip
         own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
         sender = SendWindow(own or target, shape.window) if shape.window else None

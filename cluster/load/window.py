@@ -1,7 +1,7 @@
 """Keeps a long queue of writers in the load, where their puts can still be withdrawn.
 
 With one fsync per write, the puts of 1,000 writers take seconds. If all were sent, a change of the load would have to
-wait for them, and their answers would arrive in a few large bursts. A put waits here as long as it would have waited
+wait for them. A put waits here as long as it would have waited
 at the leader, so its latency is the same.
 """
 
@@ -40,6 +40,11 @@ class SendWindow:
                 return waiting
             self._in_flight += 1
         return self._send(key, value, timeout)
+
+    @property
+    def waiting(self) -> int:
+        """How many puts have not been sent."""
+        return len(self._waiting)
 
     def withdraw(self, reason: str) -> None:
         """Fail the puts that have not been sent."""

@@ -29,6 +29,7 @@ from cluster.supervisor.arguments import integer, text
 from cluster.supervisor.failover import elections_per_min, leaderless_ms
 from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.system.exits import CommandError, OperationFailedError, UnavailableError, UsageError
+from cluster.view.device_watch import reaches_rate
 from cluster.view.figures import amplification, entries_per_fsync, figures_of
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.knobs import LOAD_WINDOW_S, Knobs, LoadFigures
@@ -260,7 +261,11 @@ class Sweeper:
         for _ in range(HALVES_MAX - 1):
             older, newer = newer, (yield from self._watch(knobs, half_s))
             low, high = sorted(_averaged(half).writes_per_s for half in (older, newer))
-            is_steady = high <= STEADY * low and not any(x.returning for x in older[0].nodes)
+            # Poisson arrivals vary by more than that by themselves.
+            keeps_up = knobs.is_poisson and reaches_rate(newer[-1])
+            is_steady = (keeps_up or high <= STEADY * low) and not any(
+                x.returning for x in older[0].nodes
+            )
             if is_steady:
                 break
         frames = older + newer
@@ -368,5 +373,5 @@ def _turn_of(value: Value, frames: list[ClusterFrame]) -> SweepTurn:
         read_p50_ms=reads.read_p50_ms if reads else None,
         stale_per_s=reads.stale_per_s if reads else None,
         prepared_mb_per_s=round(prepared / 1e6, 2),
-        is_overloaded=all(frame.load and frame.load.overload for frame in frames[-2:]),
+        is_overloaded=all(frame.load and frame.load.is_overloaded for frame in frames[-2:]),
     )

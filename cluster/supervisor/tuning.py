@@ -164,7 +164,7 @@ class Tuning:
 
     def without_limits(self, operation: Operation) -> Operation:
         """See `Tuner`. The stored hardware stays, so a cluster that goes down meanwhile keeps it."""
-        text = "disks and cards have no limits while the sweep adds nodes"
+        text = "disks and NICs have no limits while the sweep adds nodes"
         self._operations.events.add("doubt", text, cause="system")
         try:
             self._are_limits_lifted = True

@@ -290,7 +290,12 @@ def _host_problem(
             return "no emulated device is a limit"
         # At worst, the three kinds of devices take turns.
         busy = sum({x.device: x.busy for x in reversed(awaited)}.values())
-        if knobs.is_poisson and (load := frame.load) and load.overload and figures.writes_per_s:
+        if (
+            knobs.is_poisson
+            and (load := frame.load)
+            and load.is_overloaded
+            and figures.writes_per_s
+        ):
             # The wait in the load's queue says nothing about the host. Little's law gives the rest.
             knobs = replace(knobs, writers=max(1, load.writers))
             latency_ms = min(latency_ms, 1000 * knobs.writers / figures.writes_per_s)
@@ -307,7 +312,7 @@ def _host_problem(
 def reaches_rate(frame: ClusterFrame) -> bool:
     """Tell whether the cluster's own load runs at the rate that was set."""
     knobs, load = frame.knobs, frame.load
-    if not (knobs and knobs.load and load and knobs.rate):
+    if not (knobs and knobs.load and load and knobs.rate) or load.is_overloaded:
         return False
     least, done = FULL * knobs.rate, load.writes_per_s + load.reads_per_s
     if knobs.is_poisson:  # three standard deviations of the arrivals in the window

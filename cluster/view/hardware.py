@@ -116,7 +116,8 @@ def hardware_lines(frame: ClusterFrame, group: int) -> list[str]:
         places = hardware.by_region(x.node for x in frame.nodes).items()
         lines.append(f"nodes now: {', '.join(f'{len(own)} in {x}' for x, own in places)}")
     if trips := [f"{a}:{b} {time}" for (a, b), time in distances(hardware).items()]:
-        clients = "" if "clients in" in lines[0] else f"; clients in {hardware.client_region}"
+        who = "other clients" if frame.load and frame.load.regions else "clients"
+        clients = "" if "clients in" in lines[0] else f"; {who} in {hardware.client_region}"
         lines.append(f"round trips: {', '.join(trips)}{clients}")
     if found := dangers(frame, group):
         lines.append(outlook(found))

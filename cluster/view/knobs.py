@@ -144,12 +144,14 @@ class LoadFigures:
     """Empty unless the knob `load_regions` is set."""
 
     @property
+    def is_overloaded(self) -> bool:
+        """Whether more operations are queued than the few that always wait for the load's own thread."""
+        return self.queued > max(2, self.writers // 10)
+
+    @property
     def overload(self) -> str:
         """The queue in words: "812 queued, 40 not sent". Empty while the cluster keeps up."""
-        # A few operations always wait for the load's own thread.
-        if not self.unsent and self.queued <= max(2, self.writers // 10):
-            return ""
-        return f"{self.queued:,} queued, {self.unsent:,} not sent"
+        return f"{self.queued:,} queued, {self.unsent:,} not sent" if self.is_overloaded else ""
 
 
 @dataclass(frozen=True, slots=True)

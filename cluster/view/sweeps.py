@@ -121,8 +121,9 @@ class Sweep:
     @property
     def unsteady(self) -> str:
         """Say how many turns never reached a steady state; empty if there are none."""
-        if count := sum(turn.is_overloaded for turn in self.turns):
-            return f"overloaded in {count} of {len(self.turns)} turns: writes queued up"
+        if values := [turn.value for turn in self.turns if turn.is_overloaded]:
+            where = f"from {min(values):g}/s" if self.knob == "rate" else f"in {len(values)} turns"
+            return f"overloaded {where}: writes queued up"
         count = sum(turn.is_steady is False for turn in self.turns)
         return f"the rate was not steady in {count} of {len(self.turns)} turns" if count else ""
 

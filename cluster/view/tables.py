@@ -137,9 +137,10 @@ def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) ->
         state = f"{load.writes_per_s:,.0f} writes/s" if knobs.load else "off"
         if knobs.load and load.p50_ms is not None:
             state += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
-        if knobs.load and 0 < load.writers < knobs.writers:
+        if knobs.load and 0 < load.writers < knobs.writers and not knobs.is_poisson:
             state += f", only {load.writers:,} writers at this value size"
-        state += f", {load.overload}" if knobs.load and load.overload else ""
+        if knobs.load and (load.is_overloaded or load.unsent):
+            state += f", {load.overload or f'{load.unsent:,} not sent earlier'}"
         state += f" ({load.problem})" if load.problem else ""
         lost = f"{load.lost:,} of {load.acked:,} acknowledged writes lost"
         lines.append(f"load: {state}; {lost}{' so far, still checking' * load.is_auditing}")

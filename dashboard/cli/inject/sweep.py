@@ -20,7 +20,7 @@ _COLUMNS: Final = {
     "leaderless_ms": "NO LEADER MS", "elections_per_min": "NEEDLESS ELECTIONS/MIN", "reads_per_s": "READS/S",
     "read_p50_ms": "READ MS", "stale_per_s": "STALE/S", "writes_per_s": "WRITES/S", "user_mb_per_s": "MB/S",
     "p50_ms": "LATENCY MS", "amplification": "AMPLIFICATION", "engine_mb": "SPACE MB",
-    "entries_per_fsync": "ENTRIES/FSYNC",
+    "entries_per_fsync": "ENTRIES/FSYNC", "p99_ms": "P99 MS",
 }  # fmt: skip
 
 
@@ -109,10 +109,8 @@ def _lines(sweep: Sweep) -> list[str]:
 
     knob = KNOBS[sweep.knob]
     main = main_figure(sweep)
-    shown = _COLUMNS.keys() - {
-        "user_mb_per_s" if sweep.knob == "engine" else "engine_mb",
-        "entries_per_fsync",
-    }
+    shown = _COLUMNS.keys() - {"user_mb_per_s" if sweep.knob == "engine" else "engine_mb"}
+    shown -= {"amplification"} if sweep.is_of_open_loop else {"entries_per_fsync", "p99_ms"}
     places = next(((*x, 0) for x in (OF_READS, OF_TIMERS) if main in x), measured_figures(sweep))
     others = [at for at in places if FIGURE_NAMES[at] in shown and at != main]
     cells = {at: cells_of(sweep, at) for at in (main, *others)}

@@ -120,7 +120,7 @@ def replication_command(*, peers: bool, **options: Any) -> int:
 def policies_command(**options: Any) -> int:
     """Switch one running cluster between naive syncs, batches of 10 and group commit.
 
-    It has 1,000 writers, and each sync takes 4 ms longer. The workshop reports 75 times the writes of naive.
+    It has 1,000 writers with client batching, and each sync takes 4 ms longer. The workshop reports 75 times the writes of naive.
     """
     from cluster.bench.policies import PolicyBench, sections
 

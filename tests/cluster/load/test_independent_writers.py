@@ -4,6 +4,7 @@ import math
 
 import pytest
 
+from cluster.bench.replication.batching import BatchingBench
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.view.batching import batching_of
@@ -48,7 +49,7 @@ def test_arrivals_queue_up_during_an_outage_and_count_as_late(cluster):
     late = cluster.wait_for(lambda x: x.load.acked > acked and not x.load.is_auditing, 60).load
     assert (late.lost, late.p50_ms > 1_500, late.unsent >= frame.load.unsent) == (0, True, True)
     cluster.tune(rate=10)
-    cluster.wait_for(lambda x: not x.load.overload, 60)
+    cluster.wait_for(lambda x: not (x.load.is_overloaded or x.load.unsent), 60)
 
 
 def test_each_region_has_its_own_latency(cluster):
@@ -60,3 +61,9 @@ def test_each_region_has_its_own_latency(cluster):
 
     far = cluster.wait_for(differ, 60).load.regions[1]
     assert (far.region, min(far.p50_ms, far.read_p50_ms) >= 160) == ("asia", True)
+
+
+def test_the_bench_measures_each_rate_beside_the_formula(tmp_path):
+    rows = BatchingBench(tmp_path, seconds=2).measure(lambda _: None).rows
+    assert [x["formula"] for x in rows] == pytest.approx([1.02, 1.2, 2.14, 7, 20], abs=0.01)
+    assert rows[-1]["ours"] > 3 * rows[0]["ours"]

@@ -3,6 +3,7 @@
 from dataclasses import replace
 
 from cluster.bench.sweeps import sweep_svg
+from cluster.kinds.built_in.demo.tour import batching_change
 from cluster.view.knobs import Knobs, LoadFigures, RegionLoad
 from cluster.view.nodes import NodeRates
 from cluster.view.sweeps import Sweep, SweepTurn
@@ -18,7 +19,7 @@ def test_both_pages_show_an_overload_and_the_latency_of_each_region(rig):
     regions = RegionLoad(region="us", p50_ms=92), RegionLoad(region="asia", p50_ms=255)
     for load, words in (
         (LoadFigures(queued=2_500, unsent=70), "2,500 queued, 70 not sent"),
-        (LoadFigures(regions=regions), "us 92, asia 255 ms"),
+        (LoadFigures(regions=regions), "from us 92, asia 255 ms"),
     ):
         show(rig, knobs=OPEN_LOOP, load=load)
         for key in ("K", "escape"):
@@ -51,5 +52,25 @@ def test_a_sweep_of_the_rate_draws_latency_against_throughput(rig):
     top, middle, bottom = (x.rindex("●") for x in text.splitlines()[2:] if "●" in x)
     assert top == middle > bottom
     assert "400 writes/s" in text
-    assert "overloaded in 2 of 3 turns" in text
+    assert "overloaded from 500/s" in text
     assert "Latency in ms against throughput" in sweep_svg(sweep)
+
+
+def test_the_warning_ends_with_the_overload(rig):
+    show(rig, knobs=OPEN_LOOP, load=LoadFigures(unsent=70))
+    assert "not sent" not in screen(rig)
+
+
+def test_the_demo_compares_a_slow_disk_with_the_leaders(rig):
+    frame = replace(rig.controller.frame, knobs=OPEN_LOOP)
+    slow = next(x.node for x in frame.nodes if x.fresh and x.node != frame.leader())
+    nodes = tuple(
+        replace(x, rates=NodeRates(10, 6 if x.node == slow else 1, 2e6, 60, 60, writes_per_s=60))
+        for x in frame.nodes
+    )
+    before, after = (
+        replace(frame, nodes=nodes, load=LoadFigures(writes_per_s=60, p50_ms=x)) for x in (5, 6)
+    )
+    assert batching_change(before, after, slow) == (
+        "6.0 entries/fsync (leader 1.0), 2.0 MB/s (leader 2.0 MB/s), median write 5.0 → 6.0 ms"
+    )

@@ -296,7 +296,12 @@ def _state_row(frame: ClusterFrame, view: View, width: int) -> Row:
         left = [(" this cluster reports no knobs", "dim")]
     elif not KNOBS["sync"].refusal(frame.kind):
         left = [(" in force: ", "dim"), (frame.knobs.policy, "strong")]
-    if frame.knobs and frame.load and 0 < frame.load.writers < frame.knobs.writers:
+    if (
+        frame.knobs
+        and frame.load
+        and not frame.knobs.is_poisson
+        and 0 < frame.load.writers < frame.knobs.writers
+    ):
         left.append((f"  {frame.load.writers:,} of {frame.knobs.writers:,} writers", "warn"))
     if news := _load_news(frame):
         left = news if width_of([*left, *news, *right]) > width else left + news
@@ -328,7 +333,7 @@ def _load_news(frame: ClusterFrame) -> list[Span]:
         return []
     spans = [(f"  {load.overload} ", "warn")] if load.overload else []
     if medians := [f"{x.region} {x.p50_ms:,.0f}" for x in load.regions if x.p50_ms is not None]:
-        spans.append((f"  {', '.join(medians)} ms ", "text"))
+        spans.append((f"  from {', '.join(medians)} ms ", "text"))
     return spans
 
 
