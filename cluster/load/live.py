@@ -34,6 +34,8 @@ from node.lanes.backlog import SYNCS_AHEAD
 KEYS: Final = 1_024
 """With more writers, each has one key."""
 IN_FLIGHT_MIN: Final = 64
+OPEN_AHEAD_S: Final = 2.5
+"""Poisson arrivals are sent at once unless a write takes longer. After an overload, a change waits about as long."""
 BYTES_MAX: Final = 16 << 20
 """The values of one size together, which also bounds those under way. A leader sends no more than this ahead."""
 WINDOW_S: Final = LOAD_WINDOW_S
@@ -140,9 +142,10 @@ class Shape(NamedTuple):
     @classmethod
     def of(cls, knobs: Knobs) -> Shape:
         """Apply the limits."""
-        # With Poisson arrivals, those of a whole second may be under way, so only an overload makes them wait.
         wanted = (
-            min(max(IN_FLIGHT_MIN, int(knobs.rate)), KEYS) if knobs.is_poisson else knobs.writers
+            min(max(IN_FLIGHT_MIN, int(OPEN_AHEAD_S * knobs.rate)), KEYS)
+            if knobs.is_poisson
+            else knobs.writers
         )
         keys = min(max(KEYS, wanted), BYTES_MAX // knobs.value_bytes)
         writers = min(wanted, keys)
@@ -222,7 +225,8 @@ class LiveLoad:
                 self._changed.notify()
                 if self._running is not None:
                     self._running[0].stop()
-                if self._sender is not None:
+                # Across an election, Poisson arrivals keep their places in the queue.
+                if self._sender is not None and self._arrivals is None:
                     self._sender.withdraw("the load has changed")
 
     def take(self) -> tuple[LoadFigures, list[Audit]]:
@@ -255,6 +259,7 @@ class LiveLoad:
                 stale=self._reads.stale,
                 queued=queued + (self._sender.waiting if arrivals and self._sender else 0),
                 unsent=unsent,
+                is_finishing=self._running is not None and self._running[1] != self._shape,
                 regions=tuple(
                     region_load(x, parts, seconds) for x in self._shape.placement.regions
                 ),
@@ -346,6 +351,8 @@ class LiveLoad:
         )  # fmt: skip
         own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
         sender = SendWindow(own or target, shape.window) if shape.window else None
+        if arrivals and not sender:
+            sender = SendWindow(own or target, IN_FLIGHT_MIN, OPEN_AHEAD_S)
         client: Writable = sender or own or target
         checker = regions = None
         if shape.read_percent and own:

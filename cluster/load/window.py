@@ -21,15 +21,15 @@ AHEAD_S: Final = 0.25
 
 
 class SendWindow:
-    """A `Writable` that sends `puts_min` puts ahead, plus as many as its target answers in `AHEAD_S`. Thread-safe."""
+    """A `Writable` that sends `puts_min` puts ahead, plus as many as its target has answered in the last `ahead_s`. Thread-safe."""
 
-    def __init__(self, target: Writable, puts_min: int) -> None:
-        self._target, self._puts_min = target, puts_min
+    def __init__(self, target: Writable, puts_min: int, ahead_s: float = AHEAD_S) -> None:
+        self._target, self._puts_min, self._ahead_s = target, puts_min, ahead_s
         self._lock = threading.Lock()
         """Guards the fields below. No callback runs while it is held."""
         self._waiting: deque[tuple[Future[Any], tuple[bytes, bytes, float]]] = deque()
         self._size, self._in_flight = puts_min, 0
-        self._answers, self._counts_since_s = 0, time.monotonic()
+        self._answered_s: deque[float] = deque()
 
     def put_nowait(self, key: bytes, value: bytes, timeout: float, /) -> Any:
         """See `Writable`."""
@@ -66,10 +66,10 @@ class SendWindow:
         if error := sent.exception():
             self.withdraw(str(error))
         with self._lock:
-            self._answers += 1
-            if (seconds := time.monotonic() - self._counts_since_s) >= AHEAD_S:
-                self._size = self._puts_min + int(self._answers / seconds * AHEAD_S)
-                self._answers, self._counts_since_s = 0, time.monotonic()
+            self._answered_s.append(now_s := time.monotonic())
+            while self._answered_s[0] < now_s - self._ahead_s:
+                self._answered_s.popleft()
+            self._size = self._puts_min + len(self._answered_s) - 1
             self._in_flight -= 1
             room = min(len(self._waiting), self._size - self._in_flight)
             admitted = [self._waiting.popleft() for _ in range(room)]

@@ -231,6 +231,8 @@ class Sweeper:
         yield from self._look(self._tuner.knobs)
         if KNOBS[sweep.knob].part == "timers":
             return (yield from self._take_timer_turn(sweep, value))
+        if self._tuner.knobs.is_poisson:
+            yield from self._drain()
         # A preset of the log also turns other knobs, which must not stay for the next value.
         # Hardware returns as a whole, because timers and round trips depend on the swept value.
         others = self._changed(sweep).items()
@@ -248,6 +250,16 @@ class Sweeper:
         if frame.emulation is not None:
             return (yield from self._measure_steadily(value, knobs))
         return _turn_of(value, (yield from self._watch(knobs, LOAD_WINDOW_S)))
+
+    def _drain(self) -> Operation:
+        """Switch the load off, so that a turn does not inherit the queue of an overload."""
+        yield from self._tune({"load": False})
+        deadline = time.monotonic() + WRITES_TIMEOUT_S
+        while time.monotonic() < deadline:
+            load = (yield from self._look(self._tuner.knobs)).load
+            if not (load and (load.writers or load.is_finishing)):
+                return
+            yield from sleep(LOOK_S / 2)
 
     def _measure_steadily(self, value: Value, knobs: Knobs) -> Operation:
         """Measure two halves of at least three latencies each, and go on while their rates differ."""
@@ -278,7 +290,7 @@ class Sweeper:
         deadline, acked = time.monotonic() + WRITES_TIMEOUT_S, None
         while True:
             frame = yield from self._look(knobs)
-            if (load := frame.load) and not load.is_auditing:
+            if (load := frame.load) and not (load.is_auditing or load.is_finishing):
                 if acked is not None and load.acked + load.reads > acked:
                     return
                 acked = load.acked + load.reads

@@ -85,6 +85,8 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
         return (
             f"{_name(frame, found.busiest)} is the busiest device: {100 * found.busiest.busy:.0f} %"
         )
+    if load and load.is_overloaded:
+        return "the writes arrive faster than they are answered"
     if load and load.writes_per_s:
         return (
             f"latency is the limit, with {load.writers:,} writer{'' if load.writers == 1 else 's'}"

@@ -140,13 +140,15 @@ class LoadFigures:
     """With Poisson arrivals: operations that are due, and wait to be sent."""
     unsent: int = 0
     """Those that found this queue full, since the load's settings last changed."""
+    is_finishing: bool = False
+    """The settings have changed, and operations of the earlier ones are still under way."""
     regions: tuple[RegionLoad, ...] = ()
     """Empty unless the knob `load_regions` is set."""
 
     @property
     def is_overloaded(self) -> bool:
         """Whether more operations are queued than the few that always wait for the load's own thread."""
-        return self.queued > max(2, self.writers // 10)
+        return self.queued > max(2, self.writes_per_s / 10)
 
     @property
     def overload(self) -> str:

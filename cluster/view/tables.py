@@ -141,6 +141,7 @@ def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) ->
             state += f", only {load.writers:,} writers at this value size"
         if knobs.load and (load.is_overloaded or load.unsent):
             state += f", {load.overload or f'{load.unsent:,} not sent earlier'}"
+        state += ", finishing earlier writes" if load.is_finishing else ""
         state += f" ({load.problem})" if load.problem else ""
         lost = f"{load.lost:,} of {load.acked:,} acknowledged writes lost"
         lines.append(f"load: {state}; {lost}{' so far, still checking' * load.is_auditing}")

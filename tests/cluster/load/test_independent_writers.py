@@ -5,6 +5,8 @@ import math
 import pytest
 
 from cluster.bench.replication.batching import BatchingBench
+from cluster.load.arrivals import QUEUE_MAX
+from cluster.load.live import KEYS
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.view.batching import batching_of
@@ -43,7 +45,8 @@ def test_arrivals_queue_up_during_an_outage_and_count_as_late(cluster):
     cluster.wait_for(lambda x: x.load and x.load.acked, 60)
     cluster.node.kill(1)
     frame = cluster.wait_for(lambda x: x.load.unsent and not x.load.writes_per_s, 60)
-    assert "16,384 queued" in knob_lines(frame.knobs, frame.load, frame.kind)[-1]
+    assert QUEUE_MAX <= frame.load.queued <= QUEUE_MAX + KEYS
+    assert f"{frame.load.queued:,} queued" in knob_lines(frame.knobs, frame.load, frame.kind)[-1]
     cluster.node.start(1)
     acked = frame.load.acked + 3_000
     late = cluster.wait_for(lambda x: x.load.acked > acked and not x.load.is_auditing, 60).load
@@ -67,3 +70,15 @@ def test_the_bench_measures_each_rate_beside_the_formula(tmp_path):
     rows = BatchingBench(tmp_path, seconds=2).measure(lambda _: None).rows
     assert [x["formula"] for x in rows] == pytest.approx([1.02, 1.2, 2.14, 7, 20], abs=0.01)
     assert rows[-1]["ours"] > 3 * rows[0]["ours"]
+
+
+@pytest.mark.long(30)
+def test_a_turn_of_a_sweep_does_not_measure_the_overload_before_it(cluster):
+    cluster.tune(nic="300kB/s", value_bytes="8KiB", arrivals="poisson", rate=5)
+    high, low = cluster.sweep("rate", [1_000, 5], rounds=1).turns
+    assert (high.is_overloaded, low.is_overloaded, low.writes_per_s < 15) == (True, False, True)
+
+
+def test_poisson_arrivals_do_not_wait_for_answers_that_take_over_a_second(cluster):
+    cluster.tune(disk="900ms", load=True, arrivals="poisson", rate=100)
+    cluster.wait_for(lambda x: x.load and x.load.acked > 600 and not x.load.queued, 60)
