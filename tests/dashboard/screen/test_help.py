@@ -99,7 +99,8 @@ def test_the_help_begins_with_what_was_on_the_screen_in_the_order_of_reading(mak
         rig.press("?")
         assert lines_of(rig)[0] == "On this screen"
         meanings = dict(rig.controller.view.explained)
-        assert list(meanings)[:3] == ["LIVE", "may fail", "▲ leader"]
+        health = ["QUORUM AT RISK", "quorum"] if has_dead else ["may fail", "▲ leader"]
+        assert list(meanings)[:3] == ["LIVE", *health]
         assert meanings[BEHIND.title] == BEHIND.definition
         assert ("╌" in meanings) == has_dead
         assert not {"epoch", "PAUSED", "last", "⠤⠤"} & {*meanings}
