@@ -30,6 +30,7 @@ class SendWindow:
         self._waiting: deque[tuple[Future[Any], tuple[bytes, bytes, float]]] = deque()
         self._size, self._in_flight = puts_min, 0
         self._answered_s: deque[float] = deque()
+        self._resized_s = time.monotonic()
 
     def put_nowait(self, key: bytes, value: bytes, timeout: float, /) -> Any:
         """See `Writable`."""
@@ -69,7 +70,8 @@ class SendWindow:
             self._answered_s.append(now_s := time.monotonic())
             while self._answered_s[0] < now_s - self._ahead_s:
                 self._answered_s.popleft()
-            self._size = self._puts_min + len(self._answered_s) - 1
+            if now_s >= self._resized_s + AHEAD_S:
+                self._size, self._resized_s = self._puts_min + len(self._answered_s), now_s
             self._in_flight -= 1
             room = min(len(self._waiting), self._size - self._in_flight)
             admitted = [self._waiting.popleft() for _ in range(room)]

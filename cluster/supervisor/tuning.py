@@ -381,7 +381,7 @@ class Tuning:
         if timers_of(knobs) != self._first_timers:
             if first.elects_as_etcd:
                 raise UsageError(
-                    "timers: with --realistic, etcd's ports depend on the first ones; give them to: raftdeck up"
+                    "timers: with --realistic, the etcd gateways depend on the first ones; give them to: raftdeck up"
                 )
             # The supervisor's waits must cover a promise of the first length too.
             timers, timeout_ms = timers.bridge_to(timers_of(knobs)), knobs.election_ms_min

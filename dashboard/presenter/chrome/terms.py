@@ -93,7 +93,7 @@ _DISK: Final = (
     Term("naive", "each write has an fsync of its own"),
     Term("amplification", "bytes written to files for each byte of payload", r"(?<=\d)×"),
     Term("prepared", "zeros that make a segment ready; not in the amplification"),
-    Term("payload", "the keys and values that clients wrote, counted once", r"\buser's"),
+    Term("payload", "the keys and values that clients wrote, counted once"),
     Term("median", "half of the times are shorter", r"\bp50\b"),
     Term("p99", "99 of 100 times are shorter"),
     Term("acknowledged", "the client was told that its write is safe"),

@@ -69,7 +69,7 @@ def five_minutes(terminal):
     effect(terminal, "batch wait: 0 ms → 10 ms", "latency, median", lambda _, now: now >= 14)
     yield "wait"
     terminal.press(DOWN + "\r1 MiB\r")
-    effect(terminal, "value size: 1 KiB → 1 MiB", "user's MB/s", lambda old, now: now > old)
+    effect(terminal, "value size: 1 KiB → 1 MiB", "payload MB/s", lambda old, now: now > old)
     yield "large"
     terminal.press(DOWN * 7 + RIGHT * 2)
     terminal.await_text("7 up  3 may fail")

@@ -82,7 +82,7 @@ FIGURES: Final = (
         1,
         lambda s: None if s.figures.of_records else s.batching,
     ),
-    Figure("user's MB/s", "MB/s", "", 1, _megabytes),
+    Figure("payload MB/s", "MB/s", "", 1, _megabytes),
     Figure("write amplification", "amplification", "", -1, lambda s: amplification([s.figures])),
 )
 SPACE: Final = Figure("engines' space", "space", " MB", -1, lambda s: s.figures.engine_mb)
@@ -357,7 +357,7 @@ def caveat(differences: Sequence[Difference], machine: MachineLoad | None) -> Sp
         return machine.warning, "warn"
     if "unsure" in outcomes:
         return "unsure: measured too briefly to tell", "dim"
-    return "noise: the figure varies as much by itself" if "noise" in outcomes else "", "dim"
+    return "noise: the metric varies as much by itself" if "noise" in outcomes else "", "dim"
 
 
 def effect_spans(change: Change, history: History, now_ms: int) -> list[Span]:
