@@ -12,7 +12,7 @@ class KnobValues(TypedDict, total=False):
     load: bool
     """The cluster's own load: it overwrites a fixed set of keys, or calls --client."""
     rate: float | str
-    """Maximum writes and reads per second of the load."""
+    """Writes and reads per second of the load: a ceiling, or the mean of Poisson arrivals."""
     arrivals: Literal["even", "poisson"]
     """even: the rate is a ceiling. poisson: random arrivals, which queue up in an overload."""
     writers: int | str
@@ -70,11 +70,11 @@ class KnobValues(TypedDict, total=False):
     leader_region: str
     """A region, or a node such as n2, that leads whenever it is ready, also under load."""
     hardware: str
-    """A preset or a TOML file, which sets disks, cards and regions at once."""
+    """A preset or a TOML file, which sets disks, NICs and regions at once."""
     disk: str
     """Each node's emulated disk, as in 10MB/s,500iops,2ms. For one node: n3=1MB/s."""
     nic: str
-    """Each node's emulated card, which its links and clients share."""
+    """Each node's emulated NIC, which its links and clients share."""
     regions: str
     """Where the nodes are, as in us:2,eu:2,asia:1. To move one: n3=eu."""
     round_trips: str
