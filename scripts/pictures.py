@@ -116,7 +116,7 @@ SHOTS: Final = {
     "hardware": Shot(
         {"nodes": 5, "disk": "10MB/s,500iops,2ms", "nic": "2MB/s", "regions": "us:2,eu:2,asia:1"},
         (("tune --load on --value-bytes 16KiB", 50),),
-        until=r"(?s).*is(&#160;|\s)full",
+        until=r"(?s).*is(&#160;|\s)saturated",
         size=(120, 28),
     ),
     "etcd": Shot(
