@@ -437,6 +437,8 @@ def _store(spec: ClusterSpec, found: ClusterSpec | None) -> None:
     """Write nothing if nothing has changed, so that a cluster can start on a full disk."""
     from node.identity import write_atomically
 
+    # Each start takes the actions from the recipe. Without them, the file of an etcd cluster is as in earlier releases.
+    spec = replace(spec, declared=tuple(one for one in spec.declared if not one.is_action))
     path = spec.data_dir / SPEC_FILE
     if found != spec or json.loads(path.read_bytes())["format"] != spec._format:
         write_atomically(path, spec.to_json())

@@ -22,6 +22,8 @@ class DeclaredFault:
     has_end: bool = False
     nodes: tuple[int, ...] = ()
     """Those of its part; empty in a recipe without parts."""
+    is_action: bool = False
+    """An operator's action, such as a compaction. It needs no proof, and its failure casts no doubt on a verdict."""
 
 
 def declared_named(declared: Sequence[DeclaredFault], name: str) -> list[DeclaredFault]:

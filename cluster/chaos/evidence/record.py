@@ -27,9 +27,11 @@ import msgspec
 from cluster.chaos.compat import stored_finding, told_rules
 from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.crash import CrashRecord
+from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.files import as_toml
 from cluster.chaos.scenario.script import Scenario, Step
 from cluster.check.finding import Finding
+from cluster.system.declared import DECLARED
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.names import NodeNames
 from cluster.view.events import Event
@@ -215,6 +217,14 @@ class Evidence:
     played: list[PlayedStep] = field(default_factory=list, kw_only=True)
     told_rules: list[str] = field(default_factory=list, kw_only=True)
     """The broken rules of Raft that a failed step names, so that they need no finding of their own."""
+    actions: list[str] = field(default_factory=list, kw_only=True)
+    """The names of the declared faults that are an operator's actions."""
+
+    def is_action(self, command: str) -> bool:
+        """Tell whether the command of a step, or the text of a fault, is an operator's action."""
+        if not self.actions or command.split()[:2] != ["node", DECLARED]:
+            return False
+        return parse_command(command).options["name"] in self.actions
 
     @property
     def names(self) -> NodeNames:

@@ -138,8 +138,12 @@ def _faults_struck(evidence: Evidence) -> Finding:
     """Every fault must have struck. Optional ones may hide each other, so half of them are enough.
 
     A fault on links that a user's nodes never use cannot strike, and need not. The faults of a nemesis are
-    judged by their kinds (`coverage`).
+    judged by their kinds (`coverage`). An operator's action may fail.
     """
+    counted = {
+        n: x for n, x in evidence.faults.items() if x.strikes or not evidence.is_action(x.text)
+    }
+    evidence = replace(evidence, faults=counted)
     bypasses = [event.text for event in evidence.events if event.kind == "bypass"]
     links = [one for one in evidence.faults.values() if one.action.startswith("net-")]
     bypasses += [

@@ -222,7 +222,8 @@ class Player:
         self, step: Step, number: int, played: PlayedStep
     ) -> Generator[None, None, CommandError | None]:
         """Run the command until it succeeds. Return the last error if it never does."""
-        deadline = self.now() + (_OPTIONAL_S if step.optional else self._timeout_s)
+        may_fail = step.optional or self.evidence.is_action(step.do)
+        deadline = self.now() + (_OPTIONAL_S if may_fail else self._timeout_s)
         while True:
             try:
                 self._do(step, number, played)
@@ -413,6 +414,12 @@ class Player:
     def _give_up(self, step: Step, error: CommandError) -> Problem | None:
         """Handle a command that could not be run."""
         what = step.do or f"wait until {step.when}"
+        if self.evidence.is_action(step.do) and not isinstance(error, UsageError):
+            self.evidence.played[-1].command = step.do  # its beginning may be what a bug needs
+            self._announce(f"  no effect: {what}: {error}")
+            if (note := f"an action had no effect: {what}") not in self.evidence.notes:
+                self.evidence.notes.append(note)
+            return None
         if not step.optional:
             return Verdict.UNKNOWN, f"`{what}` could not be done: {error}"
         self.evidence.left_out.append(what)

@@ -3,6 +3,8 @@
 The supervisor runs the commands, because the node may be down. They reach the servers as a client does. A failed
 step leaves the cluster in a state that the recipe did not plan, so the run can then neither pass nor fail. A failed
 proof only means that the fault does not count. Nor does it count on a node where the proof held without it.
+
+An operator's action must be safe to interrupt, so its failed step also only means that it does not count.
 """
 
 from __future__ import annotations
@@ -81,7 +83,7 @@ def _play(faults: Faults, fault: Running, name: str) -> Operation:
     if not problem and any(target.table.end for target in begun):
         fault.last_from(fault.now_ns())
         yield from fault.hold()
-    elif begun and not problem:
+    elif begun and not problem and not begun[0].table.action:
         fault.notes.append("it has no `end`, so its effect lasts")
     for target in begun:
         try:
@@ -99,10 +101,11 @@ def _strike(fault: Running, target: _Target) -> Operation:
     try:
         yield from target.run("begin")
     except _StepError as error:
-        fault.doubt = str(error)
-        return fault.doubt
+        fault.doubt = "" if target.table.action else str(error)
+        return str(error)
     try:
-        said = yield from target.call("prove", target.table.prove, is_repeated=True)
+        proof = target.table.prove
+        said = (yield from target.call("prove", proof, is_repeated=True)) if proof.command else ""
     except _StepError as error:
         return str(error)
     if target.held_before:
@@ -140,6 +143,7 @@ class _Target:
         self.table: Fault = self._server.recipe.faults[name]
         self.node_name = self._spec.names(node)
         self._lasting = faults.lasting
+        self._starts = operations.processes[node].starts
         self.held_before = ""
         """If the proof also held without the fault: the note that says so."""
 
@@ -168,7 +172,7 @@ class _Target:
 
     def _try_proof(self, place: str) -> Operation:
         """Run the proof once while it should still fail."""
-        if (self._node, self._name) in self._lasting:
+        if self.table.action or (self._node, self._name) in self._lasting:
             return
         found = dict(self._found)
         with contextlib.suppress(_StepError):
@@ -234,7 +238,7 @@ class _Target:
             return not place.startswith("end") and monotonic() >= self._fault.cut_off_s
 
         def is_late() -> bool:
-            return monotonic() >= deadline or is_cut_off()
+            return monotonic() >= deadline or is_cut_off() or self._is_interrupted()
 
         while True:
             try:
@@ -244,6 +248,8 @@ class _Target:
             said = repr(output[-SHOWN_BYTES:].strip())
             if code is None and is_cut_off():
                 raise _StepError(f"{where}: it was cut short, because the cluster went down")
+            if code != 0 and self._is_interrupted():
+                raise _StepError(f"{where}: the node has ended meanwhile")
             if code is None:  # the last attempt may have had little time
                 late = f"{program} has not ended after {call.timeout_s:g} s: {said}"
                 raise _StepError(f"{where}: {failure or late}")
@@ -258,6 +264,11 @@ class _Target:
             if not is_repeated or monotonic() + RETRY_S > deadline:
                 raise _StepError(f"{where}: {failure}")
             yield from sleep(RETRY_S)
+
+    def _is_interrupted(self) -> bool:
+        """Tell whether this is an action whose node has ended since it began."""
+        process = self._operations.processes[self._node]
+        return self.table.action and not (process.alive and process.starts == self._starts)
 
     def _filler(self) -> Filler:
         data_dir, node = self._spec.data_dir, self._node

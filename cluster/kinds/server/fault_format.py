@@ -51,9 +51,11 @@ class Fault(msgspec.Struct, frozen=True, omit_defaults=True):
     """A `[faults.NAME]`. Without an `end`, its effect lasts."""
 
     begin: tuple[FaultStep, ...]
-    prove: Proof
+    prove: Proof = Proof()
     end: tuple[FaultStep, ...] = ()
     help: str = ""
+    action: bool = False
+    """An operator's action has taken effect when its commands have succeeded."""
 
     def steps(self, phase: str) -> dict[str, FaultStep]:
         """Return the steps of "begin" or "end" by their places, such as "begin 2"."""
@@ -153,7 +155,9 @@ def _check_fault(name: str, fault: Fault) -> None:
         raise ValueError(f"{key}: --nemesis already has this word; choose another name")
     if not fault.begin:
         raise ValueError(f"{key}.begin: is empty")
-    if not fault.prove.command:
+    if fault.action and (fault.end or any(step.node for step in fault.begin)):
+        raise ValueError(f"{key}: an action has only commands, and no `end`; remove action = true")
+    if not (fault.prove.command or fault.action):
         raise ValueError(f"{key}.prove: give a command that succeeds only if the fault took effect")
     is_up = True
     for place, step in (fault.steps("begin") | fault.steps("end")).items():

@@ -7,6 +7,7 @@ import json
 import os
 import re
 import shutil
+import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from itertools import zip_longest
@@ -140,7 +141,7 @@ def _server(source: _Source, additions: _Additions, parts: Mapping[str, Recipe])
     if additions.properties and path == RECIPES / "etcd.toml":
         raise UsageError("etcd does not support --property; give flags after --")
     directory = path.absolute().parent
-    values = {"recipe_dir": str(directory)} | _installation(recipe, place)
+    values = {"recipe_dir": str(directory), "python": sys.executable} | _installation(recipe, place)
     values |= _check_placeholders(recipe, [*values, *["program"] * bool(recipe.program)], parts)
     _check_additions(recipe, *additions)
     if recipe.program and "program" not in values:

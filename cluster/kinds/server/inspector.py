@@ -75,6 +75,7 @@ class ServerInspector(Inspector):
         self.cluster.wait_ready(self._timeout_s)
         frame = self._await_all()
         self.evidence.system = title_of(frame)
+        self.evidence.actions = [one.name for one in frame.declared if one.is_action]
         return frame
 
     def connect(self) -> Transport:

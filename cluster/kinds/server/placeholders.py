@@ -73,7 +73,13 @@ class Server(msgspec.Struct, frozen=True):
         """The faults of the recipe, or of its parts."""
         owners = zip(self.members or [self], [x.nodes for x in self.parts] or [()], strict=False)
         return tuple(
-            DeclaredFault(name=name, help=fault.help, has_end=bool(fault.end), nodes=nodes)
+            DeclaredFault(
+                name=name,
+                help=fault.help,
+                has_end=bool(fault.end),
+                nodes=nodes,
+                is_action=fault.action,
+            )
             for owner, nodes in owners
             for name, fault in owner.recipe.faults.items()
         )
