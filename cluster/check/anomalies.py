@@ -6,6 +6,7 @@ from collections import Counter
 from collections.abc import Hashable, Iterable, Sequence
 from typing import Any, Final
 
+from cluster.check import replicas
 from cluster.check.finding import Anomaly as Anomaly  # noqa: PLC0414
 from cluster.check.finding import Culprit, Finding, Topic, Verdict
 from cluster.check.history import FINAL as FINAL  # noqa: PLC0414
@@ -59,6 +60,8 @@ def with_culprits(finding: Finding, operations: Iterable[Operation]) -> Finding:
 
 def explanation(finding: Finding) -> list[str]:
     """Return the lines that a summary shows below the reason: the first anomalies, as `check` prints them."""
+    if finding.judge == replicas.NAME:
+        return [printable(x) for x in finding.lines[:_EXPLAINED_LINES] if x != finding.reason]
     if finding.counts is None:
         culprits = (finding.culprits or ())[:_EXPLAINED_LINES]
         return [printable(_at(one.call_ns) + one.text) for one in culprits]

@@ -52,6 +52,16 @@ def check_replicas(replicas: Sequence[Replica]) -> Finding:
     return Finding(NAME, Verdict.PASS, reason, [], facts)
 
 
+def diverged(how: str, lines: Sequence[str]) -> Finding:
+    """Return the failure of replicas that differ. `lines` name the elements."""
+    return Finding(NAME, Verdict.FAIL, f"the replicas have diverged: {how}", [*lines[:_SHOWN_MAX]])
+
+
+def not_compared(why: str) -> Finding:
+    """Return the finding of a run that cannot make this check, and can pass without it."""
+    return Finding(NAME, Verdict.PASS, "not checked", notes=[f"not checked: {NAME}, because {why}"])
+
+
 def _differences(one: Replica, two: Replica) -> list[str]:
     """Return the first few keys on which two replicas differ."""
     if one.items == two.items:

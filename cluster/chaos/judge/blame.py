@@ -20,7 +20,7 @@ from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.workloads.last_reads import is_change
-from cluster.check.anomalies import Anomaly
+from cluster.check.anomalies import Anomaly, final_reads
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import History, Operation, Status
 from cluster.check.report.setting import node_of
@@ -45,6 +45,8 @@ _EXPLAINED_MIN: Final = 0.9
 """A split is named only if all faults together explain this share of the losses."""
 _ENDED_MIN: Final = 0.5
 """Otherwise, the faults that end nodes must explain more than this share."""
+_AWAY: Final = ("down", "starting", "stale", "dim", "warn")
+"""The states of a node between its end and its return."""
 _NAMED_MAX: Final = 3
 _ENDS: Final = ("killed", "stopped", "power cut")
 _REPORT_MS: Final = 1_000
@@ -102,6 +104,8 @@ def blame(evidence: Evidence, history: History, finding: Finding) -> Finding:
         other = f" If it does, look further. {advice}" if advice else ""
         synced = "" if size else " the directory"
         advice = f"Does the node sync{synced} before it answers?{other}"
+    elif missed := _missed_while_down(evidence, history, sample):
+        return finding.changed(cause=missed)
     elif suspects:
         proof = _proof(suspects[0], fitting)
         cause = f"The time of the damage points to {listed(evidence, suspects)}: {proof}."
@@ -110,6 +114,31 @@ def blame(evidence: Evidence, history: History, finding: Finding) -> Finding:
     if suspects and (count := len(fitting)) < len(intervals):
         cause += f" That explains {count:,} of {len(intervals):,} anomalies."
     return finding.changed(cause=cause, advice=advice)
+
+
+def _missed_while_down(evidence: Evidence, history: History, anomalies: Sequence[Anomaly]) -> str:
+    """Name the fault of the only node that lacks elements, if they were added while that node was down."""
+    finals = [
+        (node_of(x), set(x.result)) for x in final_reads(history)[0] if isinstance(x.result, tuple)
+    ]
+    somewhere = set[object]().union(*(held for _, held in finals))
+    lacking = {node for node, held in finals if held != somewhere}
+    writes = [x.operations[0] for x in anomalies if x.name == "lost" and not x.between]
+    times = [(op.call_ns or 0) / 1e9 for op in writes if op.f == "read" or op.argument in somewhere]
+    if len(lacking) != 1 or not times:
+        return ""
+    for fault in (one for one in evidence.faults.values() if one.strikes and _ends_node(one)):
+        for node in (x for x in fault.nodes if evidence.names(x) in lacking):
+            began_s, down_s = evidence.at(fault.began_unix_ms), struck_s(evidence, fault)
+            later = (x for x in evidence.samples if x.at_s > down_s)
+            back_s = next((x.at_s for x in later if x.states.get(node) not in _AWAY), math.inf)
+            during = sum(began_s - _LAG_S <= at_s <= back_s + _LAG_S for at_s in times)
+            if during >= _EXPLAINED_MIN * len(anomalies):
+                return (
+                    f"Only {evidence.names(node)} lacks the writes, and they date from the time that"
+                    f" it was down after {listed(evidence, [fault])}."
+                )
+    return ""
 
 
 def _dated(anomaly: Anomaly, history: History) -> Anomaly:

@@ -54,9 +54,10 @@ class Gateway:
 
     def ask(self, path: str, **fields: bytes) -> dict[str, Any]:
         """Send a request. Raises `ClientError`."""
-        return self._send(path, _encoded(**fields))
+        return self.send(path, _encoded(**fields))
 
-    def _send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
+    def send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
+        """Send a request whose fields are encoded already. Raises `ClientError`."""
         target = self._target
         if self.takes_turns:
             self._target = (target + 1) % len(self.ports)
@@ -108,7 +109,7 @@ class Gateway:
             else:
                 compares.append({"target": "VALUE", **_encoded(key=key, value=expected)})
             puts.append({"request_put": _encoded(key=key, value=value)})
-        answer = self._send("kv/txn", {"compare": compares, "success": puts})
+        answer = self.send("kv/txn", {"compare": compares, "success": puts})
         code = OutcomeCode.OK if answer.get("succeeded") else OutcomeCode.BATCH_ABORTED
         return Outcome(code, int(answer["header"]["revision"]))
 

@@ -129,14 +129,7 @@ def check_calls(faults: Mapping[str, Fault], starts: Sequence[Start], run: Seque
     for name, fault in faults.items():
         _check_fault(name, fault)
     for place, call in calls_of(faults, starts):
-        for key, pattern in call.patterns().items():
-            if not call.command:
-                raise ValueError(f"{place} {key}: needs a command, whose output it checks")
-            try:
-                re.compile(pattern)
-            except (re.error, OverflowError) as error:
-                text = f"{place} {key}: is not a valid regular expression: {error}"
-                raise ValueError(text) from None
+        check_patterns(place, call)
         for key in ("args", "program"):
             if getattr(call, key, "") and f"{{{key}}}" not in run:
                 raise ValueError(f"{place} {key}: no [[run]] command has the word {{{key}}}")
@@ -145,6 +138,18 @@ def check_calls(faults: Mapping[str, Fault], starts: Sequence[Start], run: Seque
             raise ValueError(f'start {number} rank: give it once, with when = "bootstrap"')
         if start.when == "bootstrap" and start.on != "all":
             raise ValueError(f"start {number} on: `rank` chooses the node that bootstraps")
+
+
+def check_patterns(place: str, call: Call) -> None:
+    """Raise ValueError for a mistake in `expect` or `absent`."""
+    for key, pattern in call.patterns().items():
+        if not call.command:
+            raise ValueError(f"{place} {key}: needs a command, whose output it checks")
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError) as error:
+            text = f"{place} {key}: is not a valid regular expression: {error}"
+            raise ValueError(text) from None
 
 
 def _check_fault(name: str, fault: Fault) -> None:

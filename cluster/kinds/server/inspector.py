@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import heapq
+import math
 import time
 from functools import cached_property
 
@@ -13,6 +14,7 @@ from cluster.chaos.play.player import Player, heal_all
 from cluster.check.finding import Verdict
 from cluster.kinds.server.cut_off import restart_notes
 from cluster.kinds.server.log_warnings import LogWarnings
+from cluster.kinds.server.replicas import compare_replicas
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
 from cluster.system.arrivals import open_arrivals
@@ -29,6 +31,8 @@ class ServerInspector(Inspector):
 
     _healed_ns = 0
     """Only a check that began after this time shows that a server has come back."""
+    _compared_ns = math.inf
+    """Later requests are not those of the clients."""
 
     @property
     def _timeout_s(self) -> float:
@@ -67,7 +71,10 @@ class ServerInspector(Inspector):
             for part in frame.nodes:
                 times = scope.arrivals.setdefault(part.node, [])
                 at_s = round((self._arrivals[part.node] - self.began_ns) / 1e9, 3)
-                if at_s > (times[-1] if times else 0):
+                if (
+                    at_s > (times[-1] if times else 0)
+                    and self._arrivals[part.node] < self._compared_ns
+                ):
                     times.append(at_s)
 
     def first_frame(self) -> ClusterFrame:
@@ -133,9 +140,11 @@ class ServerInspector(Inspector):
         return lines
 
     def check(self, recovery: Verdict) -> None:
-        """Judge the claims to lead."""
+        """Judge the claims to lead, and compare the replicas."""
         self._overlaps.judge_terms(self.evidence)
         self._overlaps.judge(self.evidence)
+        self._compared_ns = clock.monotonic_ns()
+        self.evidence.found += compare_replicas(self.cluster, self.evidence, recovery)
 
     def _backoff_s(self) -> float:
         """Return how much longer the kernel lets the faults of the switch last."""

@@ -14,12 +14,14 @@ from cluster.kinds.server.cut_off import CutOff, check_cut_off
 from cluster.kinds.server.fault_format import (
     Call,
     Fault,
+    Proof,
     Start,
     call_commands,
     call_templates,
     calls_of,
     check_calls,
     check_found,
+    check_patterns,
 )
 from cluster.kinds.server.probe_format import Probe, RoleProbe, check_probe, probe_templates
 from cluster.system.documents import prepared
@@ -102,12 +104,19 @@ class Recipe(msgspec.Struct, frozen=True):
     """What a node waits for before it starts: "first", or the names of parts."""
     start: tuple[Start, ...] = ()
     faults: dict[str, Fault] = {}
+    digest: Proof | None = None
+    version: Proof | None = None
     network: Network | None = None
     cut_off: CutOff | None = None
 
     def calls(self) -> Iterator[tuple[str, Call]]:
-        """Yield each step and proof of the faults, and each `[[start]]`, with its place."""
-        return calls_of(self.faults, self.start)
+        """Yield each step and proof of the faults, each `[[start]]` and each query, with its place."""
+        yield from calls_of(self.faults, self.start)
+        yield from self.queries()
+
+    def queries(self) -> Iterator[tuple[str, Proof]]:
+        """Yield `[digest]` and `[version]` with their keys."""
+        return ((key, x) for key, x in (("digest", self.digest), ("version", self.version)) if x)
 
     @property
     def port_names(self) -> tuple[str, ...]:
@@ -221,6 +230,9 @@ def _check(recipe: Recipe) -> None:
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')
     for key, command in recipe.commands():
         _check_command(key, command)
+    for key, query in recipe.queries():
+        _check_command(f"{key}.command", query.command)
+        check_patterns(key, query)
     check_calls(recipe.faults, recipe.start, [x for y in recipe.run for x in words_of(y.command)])
     uses = ((key, name) for key, text in recipe.templates() for name in names_in(text))
     check_found(recipe.faults, recipe.start, uses)

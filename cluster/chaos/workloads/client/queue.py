@@ -115,6 +115,12 @@ class Queue(ClientWorkload):
             why = "one did not come back in time" if self._abandoned else "no consumer got one"
             note = f"not shown: that a value without an ack is delivered again; {why} (see workload.redelivery_s)"
             yield Finding("redelivery", Verdict.PASS, "not checked", notes=[note])
+        elif not self._missing:
+            how = "set workload.redelivery_s" if self._has_ack else "give the client a method `ack`"
+            note = (
+                f"not checked: that a value without an ack is delivered again; to check it, {how}"
+            )
+            yield Finding("redelivery", Verdict.PASS, "not checked", notes=[note])
 
     @property
     def _needs_probe(self) -> bool:

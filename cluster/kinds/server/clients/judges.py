@@ -16,10 +16,12 @@ from cluster.check.anomalies import final_reads
 from cluster.check.budget import Budget
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
 from cluster.check.history import History, Operation, Status
+from cluster.check.report.setting import node_of
 from cluster.kinds.server.clients.calls import CALLS
 from cluster.kinds.server.clients.chances import with_chances
 
 THE_CLIENT: Final = "the client"
+_ELEMENTS_MAX: Final = 8
 _OF_FAILED_WRITES: Final = frozenset(("failed-add", "failed-send", "G1a"))
 _NOTHING_READ: Final = (
     "no client has read a write of another, so either the server stores nothing, or the client is at"
@@ -53,6 +55,8 @@ def judge_history(evidence: Evidence, history: History, budget: Budget) -> Judge
         return with_chances(judgement, evidence, history)
 
     def advised(one: Finding) -> Finding:
+        if one.topic is Topic.CONVERGENCE:
+            one = _with_replicas(one, history)
         if _rests_on_failed_write(one, history):
             return one.changed(advice=_TOO_DEFINITE)
         if options.workload in CALLS and _are_separate(history):
@@ -73,6 +77,35 @@ def excused(evidence: Evidence, finding: Finding) -> Finding:
     if finding.topic in (Topic.STEP, Topic.SERVICE) and _has_mistake(evidence):
         return finding.doubted("not checked, because of the client")
     return finding
+
+
+def _with_replicas(finding: Finding, history: History) -> Finding:
+    """Say whether the nodes differ from each other, or have all lost the same writes."""
+    results = {node_of(op): op.result for op in final_reads(history)[0]}
+    if len(results) < 2 or not {"lost", "wrong-sum"}.intersection(finding.counts or ()):
+        return finding
+    sets = {node: set(x) for node, x in sorted(results.items()) if isinstance(x, tuple)}
+    somewhere = set[Hashable]().union(*sets.values())
+    parts = [f"{node} lacks {_some(somewhere - x)}" for node, x in sets.items() if x != somewhere]
+    if not sets and len(set(results.values())) > 1:
+        parts = [f"{node} has {value}" for node, value in sorted(results.items())]
+    notes = [
+        f"the replicas have diverged: {'; '.join(parts)}"
+        if parts
+        else "the replicas agree with each other"
+    ]
+    added = {op.argument for op in history.operations if op.f != "read" and op.status is Status.OK}
+    if sets and (gone := added - somewhere):
+        notes.append(f"lost writes: every replica lacks {_some(gone)}")
+    return finding.changed(
+        notes=[*finding.notes, *notes], facts=finding.facts | {"diverged": bool(parts)}
+    )
+
+
+def _some(elements: set[Hashable]) -> str:
+    texts = sorted((f"{x!r:.40}" for x in elements), key=lambda text: (len(text), text))
+    rest = len(texts) - _ELEMENTS_MAX
+    return ", ".join(texts[:_ELEMENTS_MAX]) + (f" and {rest:,} more" if rest > 0 else "")
 
 
 def _differ(history: History) -> bool:

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.evidence.record import Evidence, Sample
 from cluster.chaos.judge.blame import blame
 from cluster.chaos.report.files import page
 from cluster.chaos.report.result import RunResult
@@ -195,3 +195,14 @@ def test_a_late_fault_of_another_node_is_not_blamed(late):
 @pytest.mark.parametrize("early", [fault("kill", 1_000), cut(1_000)])
 def test_a_fault_is_not_blamed_if_most_writes_are_lost_without_one(early):
     assert not cause([early], add(1, 500), add(2, 3_000), add(3, 4_000), add(4, 5_000))
+
+
+@pytest.mark.parametrize(("added_ms", "is_named"), [(4_000, True), (8_000, False)])
+def test_a_kill_is_named_if_its_node_lacks_the_writes_of_its_downtime(added_ms, is_named):
+    history = history_of(add(7, added_ms), read([7], 9_000, "final"), read([], 9_100, "final"))
+    for one, process in zip(history.operations, ("c2@n2", "c2@n2", "c1@n1"), strict=True):
+        one.process = process
+    (finding,) = judge(history, "eventual-set", Rules(Budget())).findings
+    samples = [Sample(2, {1: "down"}, []), Sample(5, {1: "follower"}, [])]
+    evidence = Evidence(Scenario("t"), 1, faults={1: fault("kill", 1_000)}, samples=samples)
+    assert ("`kill n1`" in blame(evidence, history, finding).cause) is is_named

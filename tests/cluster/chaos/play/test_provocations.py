@@ -149,3 +149,14 @@ def test_a_judge_that_allows_a_loss_in_an_outage_gets_a_warning(tmp_path):
     assert world.play() == []
     (found,) = judge_by_file(world.history, path, Budget()).findings
     assert "warning: after one more crash" in found.notes[0]
+
+
+def test_a_queue_that_met_no_error_says_that_redelivery_was_not_checked():
+    def calm():
+        yield 3
+        world.clients.scheduler.stop()
+
+    world = World("client queue", 1, SECONDS, delivers_once=True)
+    world._faults = calm
+    assert world.play() == []
+    assert any("set workload.redelivery_s" in x for one in world.evidence.found for x in one.notes)

@@ -47,3 +47,4 @@ def test_the_hint_tells_separate_nodes_from_a_replica_that_lags(shared, hint):
     findings = judge_history(evidence, history, Budget()).findings
     [failed] = [one for one in findings if one.verdict == "fail"]
     assert hint in failed.advice
+    assert failed.notes[0].startswith("the replicas have diverged: n1 lacks ")

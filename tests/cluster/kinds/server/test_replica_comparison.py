@@ -1,0 +1,70 @@
+"""Replicas that differ fail. Lag, compactions and further writes do not."""
+
+from itertools import count
+from types import SimpleNamespace
+
+import pytest
+
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.script import Scenario
+from cluster.check.finding import Verdict
+from cluster.client.types import IndefiniteError
+from cluster.kinds.server import replicas
+from cluster.kinds.server.etcd_replicas import compare_members
+from tests.support.servers import servers, toy_recipe
+
+
+def member(revision=lambda: 7, version="1", digest=1, compacted="-1"):
+    item = {"key": "YQ==", "create_revision": "2", "mod_revision": "5", "version": version}
+    fields = {"version": "3.6", "hash": digest, "compact_revision": compacted, "kvs": [item]}
+    return lambda *_: {"header": {"cluster_id": "1", "revision": revision()}, **fields}
+
+
+def silent(*_):
+    raise IndefiniteError("no answer")
+
+
+@pytest.mark.parametrize(
+    ("other", "verdict", "said"),
+    [
+        (member(), "pass", "equal hashes"),
+        (member(digest=2, compacted="3"), "pass", "not checked: the hashes"),
+        (silent, "pass", "not checked: replica equality"),
+        (member(lambda: 8), "fail", "n2 had revision 8, and then n1 had only 7"),
+        (member(version="2", digest=2), "fail", "n2 (revisions 2 to 5, version 2"),
+        (member(digest=2), "fail", "different hashes"),
+    ],
+)
+def test_members_of_etcd_fail_only_for_a_proved_difference(other, verdict, said):
+    found = compare_members({"n1": member(), "n2": other})
+    assert (found.verdict, said in repr(found)) == (verdict, True)
+
+
+def test_a_revision_that_grows_during_the_comparison_passes():
+    busy = member(count(7).__next__)
+    assert "equal hashes" in compare_members({"n1": busy, "n2": busy}).reason
+
+
+@pytest.fixture
+def fast_clock(monkeypatch):
+    monkeypatch.setattr(replicas, "time", SimpleNamespace(monotonic=count().__next__, sleep=float))
+
+
+@pytest.mark.usefixtures("fast_clock")
+@pytest.mark.parametrize(
+    ("late", "said"), [("000000111111x", "same digest"), ("01" * 30, "kept changing")]
+)
+def test_a_digest_that_lags_or_keeps_changing_passes(late, said):
+    digests = iter(late)
+    found = replicas.compare_digests(lambda: {"n1": "x", "n2": next(digests)}, 10)
+    assert (found.verdict, said in repr(found)) == ("pass", True)
+
+
+@pytest.mark.long(3)
+@pytest.mark.process
+@pytest.mark.usefixtures("fast_clock")
+def test_the_digest_of_a_recipe_shows_the_lines_that_differ(home):
+    more = '[digest]\ncommand = ["sh", "-c", "echo same; cat role"]'
+    with servers(home, toy_recipe(home, more=more), nodes=2) as cluster:
+        (found,) = replicas.compare_replicas(cluster, Evidence(Scenario("t"), 1), Verdict.PASS)
+    assert (found.verdict, found.lines) == ("fail", ["n1: boss", "n2: worker"])
