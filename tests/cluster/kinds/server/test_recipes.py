@@ -84,10 +84,8 @@ def test_a_missing_program_gets_one_line_on_how_to_install_it(tmp_path, monkeypa
 def test_a_path_names_etcd_and_a_relative_program_is_beside_its_recipe(tmp_path):
     (program := tmp_path / "etcd").touch(0o700)
     for given in (program, tmp_path, toy_recipe(tmp_path, sys.executable, "./etcd")):
-        assert find_server(given).programs == {
-            "{program}": str(program),
-            "{python}": sys.executable,
-        }
+        of_actions = {} if str(given).endswith(".toml") else {"{python}": sys.executable}
+        assert find_server(given).programs == {"{program}": str(program), **of_actions}
 
 
 @pytest.mark.parametrize(
