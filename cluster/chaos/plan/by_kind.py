@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 from typing import Any, ClassVar, Final
 
+from cluster.chaos.plan.programs import server_of
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS, WORKLOADS
@@ -20,7 +21,10 @@ STRETCH: Final = {"etcd": 2, "kafka": 5}
 
 
 class Planner:
-    """Needs a scenario, and takes it as it is written. Each method may raise `UsageError`."""
+    """Needs a scenario or a nemesis, and takes it as it is written. Each method may raise `UsageError`."""
+
+    default_nodes = ScenarioCluster().nodes
+    """Of a test that names no scenario."""
 
     def traffic(self, request: TestRequest, _nodes: int, /) -> Traffic:
         """Return the `[workload]` of a test that names no scenario."""
@@ -32,7 +36,12 @@ class Planner:
             raise UsageError(f"the workload {workload} needs your own node; name it with --bin")
         if workload in CLIENT_WORKLOADS and workload not in WORKLOADS:
             raise UsageError(f"the workload {workload} needs --server and --client")
-        raise UsageError("name a scenario, a file, or all; see: raftdeck test --list")
+        if request.overrides.faults is None:
+            raise UsageError("name a scenario, a file, or all; see: raftdeck test --list")
+        name, _ = server_of(request.program, request.cluster) or ("raftdeck", None)
+        nodes = len(request.cluster.spec.node_ids) if request.cluster else self.default_nodes
+        shape = ScenarioCluster(request.overrides.nodes or nodes)
+        return without_steps(name, shape, self.traffic(request, shape.nodes))
 
     def adapt(self, scenario: Scenario, _request: TestRequest, /) -> Scenario:
         """Return a loaded scenario for these nodes, before the options replace its keys."""

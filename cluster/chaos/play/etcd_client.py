@@ -6,17 +6,20 @@ import contextlib
 import http.client
 import json
 from base64 import b64decode, b64encode
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
+from itertools import count
 from typing import Any, Final
 
 from cluster.client.types import (
+    ClientError,
     DefiniteError,
     GetResult,
     IndefiniteError,
     KeyValue,
     Range,
     RangeResult,
+    prefix_end,
 )
 from cluster.system.endpoints import HOST
 from node.kv.commands import Opcode, Operation, OutcomeCode
@@ -24,6 +27,11 @@ from node.kv.outcomes import Outcome
 
 TIMEOUT_S: Final = 1.0
 """After this time a client gives up, and asks another member next."""
+_OPERATIONS_MAX: Final = 128
+"""etcd's default limit for the comparisons of a transaction, and for its writes."""
+_BALLAST: Final = b"raftdeck-ballast/"
+_BALLAST_KEYS: Final = 2 * _OPERATIONS_MAX
+"""So an expensive transaction makes every member read up to 128 * 256 = 32,768 keys."""
 
 
 def post(
@@ -51,10 +59,18 @@ class Gateway:
     takes_turns: bool = field(default=False, kw_only=True)
     """Whether each request goes to the next member. Otherwise only a failure changes the member."""
     timeout_s: float = field(default=TIMEOUT_S, kw_only=True)
+    expensive_percent: int = field(default=0, kw_only=True)
+    """This share of the writes gets comparisons that always hold, and that are slow to apply."""
+    _writes: Iterator[int] = field(default_factory=count, init=False)
+    _has_ballast: bool = field(default=False, init=False)
+
+    def member(self) -> Gateway:
+        """Return a client of only the member that is asked next."""
+        return Gateway([self.ports[self._target]], timeout_s=self.timeout_s)
 
     def ask(self, path: str, **fields: bytes) -> dict[str, Any]:
         """Send a request. Raises `ClientError`."""
-        return self.send(path, _encoded(**fields))
+        return self.send(path, encoded(**fields))
 
     def send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
         """Send a request whose fields are encoded already. Raises `ClientError`."""
@@ -77,6 +93,8 @@ class Gateway:
 
     def put(self, key: bytes, value: bytes) -> Outcome:
         """Set a key."""
+        if padding := self._padding():
+            return self._commit(padding, [{"request_put": encoded(key=key, value=value)}])
         return Outcome(
             OutcomeCode.OK, int(self.ask("kv/put", key=key, value=value)["header"]["revision"])
         )
@@ -105,14 +123,41 @@ class Gateway:
                 raise DefiniteError("this client's transactions can only compare and set")
             key, expected, value = operation.body
             if operation.flags:  # the key must be absent
-                compares.append({"target": "VERSION", "version": 0, **_encoded(key=key)})
+                compares.append({"target": "VERSION", "version": 0, **encoded(key=key)})
             else:
-                compares.append({"target": "VALUE", **_encoded(key=key, value=expected)})
-            puts.append({"request_put": _encoded(key=key, value=value)})
-        answer = self.send("kv/txn", {"compare": compares, "success": puts})
+                compares.append({"target": "VALUE", **encoded(key=key, value=expected)})
+            puts.append({"request_put": encoded(key=key, value=value)})
+        return self.transact(compares, puts)
+
+    def transact(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
+        """Send a transaction whose parts are encoded already."""
+        return self._commit([*self._padding()[len(compares) :], *compares], steps)
+
+    def _padding(self) -> list[object]:
+        """Return the comparisons that make the next write expensive; none if it is an ordinary one."""
+        if next(self._writes) * self.expensive_percent % 100 >= self.expensive_percent:
+            return []
+        if not self._has_ballast:
+            puts = [
+                {"request_put": encoded(key=b"%s%d" % (_BALLAST, n))} for n in range(_BALLAST_KEYS)
+            ]
+            try:
+                for first in range(0, _BALLAST_KEYS, _OPERATIONS_MAX):
+                    self._commit([], puts[first : first + _OPERATIONS_MAX])
+            except ClientError as error:
+                raise DefiniteError(f"not sent, because the ballast is missing: {error}") from None
+            self._has_ballast = True
+        span = encoded(key=_BALLAST, range_end=prefix_end(_BALLAST))
+        return [
+            {"target": "VERSION", "result": "LESS", "version": 1 << 50, **span}
+        ] * _OPERATIONS_MAX
+
+    def _commit(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
+        answer = self.send("kv/txn", {"compare": compares, "success": steps})
         code = OutcomeCode.OK if answer.get("succeeded") else OutcomeCode.BATCH_ABORTED
         return Outcome(code, int(answer["header"]["revision"]))
 
 
-def _encoded(**fields: bytes) -> dict[str, str]:
+def encoded(**fields: bytes) -> dict[str, str]:
+    """Return fields of bytes as the gateway expects them."""
     return {name: b64encode(value).decode() for name, value in fields.items()}

@@ -8,11 +8,13 @@ from typing import Any
 
 from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.etcd_client import TIMEOUT_S, Gateway
+from cluster.chaos.play.etcd_watches import call_watched
 from cluster.chaos.workloads.base import Client, Workload
 from cluster.chaos.workloads.requests import Batch, Get, Put
 from cluster.client import api
 from cluster.client.types import Range
 from cluster.system.names import NUMBERED
+from node.kv import model
 
 
 def call_store(store: api.Client | Gateway, request: object) -> object:
@@ -26,17 +28,21 @@ def call_store(store: api.Client | Gateway, request: object) -> object:
             return store.put(key, value)
         case Batch(operations):
             return store.batch(operations)
+        case model.Txn() | model.Compact() | model.ReadEvents() if isinstance(store, Gateway):
+            return call_watched(store, request)
     raise TypeError(f"a key-value store does not support the request {request!r}")
 
 
 class GatewayTransport(Transport):
     """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
 
-    def __init__(self, ports: Sequence[int], *, answer_s: float = 0) -> None:
+    def __init__(
+        self, ports: Sequence[int], *, answer_s: float = 0, expensive_percent: int = 0
+    ) -> None:
         """`answer_s` is what emulated hardware adds to a request."""
         gateway = partial(Gateway, timeout_s=TIMEOUT_S + 3 * answer_s)
         self._gateways = {NUMBERED(node): gateway([port]) for node, port in enumerate(ports, 1)}
-        self._gateways[""] = gateway(ports)
+        self._gateways[""] = gateway(ports, expensive_percent=expensive_percent)
 
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""

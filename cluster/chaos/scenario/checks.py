@@ -63,7 +63,12 @@ def check(scenario: Scenario) -> None:
     latest = 0.0
     for number, step in enumerate(scenario.step, 1):
         try:
-            if 0 < step.at < latest or step.at > scenario.seconds:
+            if step.at > scenario.seconds:
+                raise UsageError(
+                    f"at = {step.at:g} is not between {latest:g} and {scenario.seconds:g}, when the"
+                    " scenario ends; raise `seconds` at the top of the file"
+                )
+            if 0 < step.at < latest:
                 raise UsageError(
                     f"at = {step.at:g} is not between {latest:g} and {scenario.seconds:g}"
                 )

@@ -206,6 +206,8 @@ class Traffic(_Table, frozen=True):
     """Whether the clients of lin-kv send requests again, which must then take effect once."""
     redelivery_s: Annotated[float, Meta(ge=0, le=600)] | None = None
     """Within this time, a queue promises to deliver a value again whose consumer has ended."""
+    expensive_percent: Annotated[int, Meta(ge=0, le=100)] = 0
+    """On etcd's API, this share of the writes is sent in a transaction that is slow to apply."""
 
 
 class Invariants(_Table, frozen=True):

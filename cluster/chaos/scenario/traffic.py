@@ -24,10 +24,13 @@ _IGNORED_BY: Final = {"value_bytes": ("bank", "percolator", "list-append", "file
 def unused_keys(scenario: Scenario) -> list[str]:
     """Return the settings of `[workload]` that its kind has no use for."""
     kind = scenario.workload.kind
+    of_api = () if scenario.workload.api == "etcd" else ("expensive_percent",)
     return [
         text
         for key, text in scenario.chosen("workload").items()
-        if kind not in _USED_BY.get(key, (kind,)) or kind in _IGNORED_BY.get(key, ())
+        if kind not in _USED_BY.get(key, (kind,))
+        or kind in _IGNORED_BY.get(key, ())
+        or key in of_api
     ]
 
 

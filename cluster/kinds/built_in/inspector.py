@@ -69,7 +69,12 @@ class BuiltInInspector(Inspector):
             addresses = self.cluster.etcd_endpoints().values()
             ports = [int(address.rpartition(":")[2]) for address in addresses]
             timeout_s = factor * TIMEOUT_S + 3 * self.evidence.scenario.answer_s
-            gateway = Gateway(ports, takes_turns=True, timeout_s=timeout_s)
+            gateway = Gateway(
+                ports,
+                takes_turns=True,
+                timeout_s=timeout_s,
+                expensive_percent=self.evidence.scenario.workload.expensive_percent,
+            )
         return StoreTransport(self.cluster, factor, gateway)
 
     def begin(self) -> None:

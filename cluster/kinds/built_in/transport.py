@@ -69,6 +69,8 @@ class StoreTransport(Transport):
                 return self._call_node(NodeId(int(client.node.removeprefix("n"))), request)
             case Get() | Range() | Put() | Batch():
                 return call_store(self._gateway or self._leader, request)
+            case model.Txn() | model.Compact() | model.ReadEvents() if self._gateway:
+                return call_store(self._gateway, request)
             case Acquire(name, lease, wait_s):
                 return Store(self._leader).acquire(name, lease, wait_s)
         return Store(self._leader).do(request)

@@ -93,7 +93,9 @@ class ServerInspector(Inspector):
             return KafkaTransport(self.cluster)
         addresses = self.cluster.server_endpoints().values()
         return GatewayTransport(
-            [int(x.rpartition(":")[2]) for x in addresses], answer_s=self.evidence.scenario.answer_s
+            [int(x.rpartition(":")[2]) for x in addresses],
+            answer_s=self.evidence.scenario.answer_s,
+            expensive_percent=self.evidence.scenario.workload.expensive_percent,
         )
 
     def player(self) -> Player:

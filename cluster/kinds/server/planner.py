@@ -26,6 +26,8 @@ from cluster.system.exits import UsageError
 class ServerPlanner(Planner):
     """The API of the server decides the workload."""
 
+    default_nodes = DEFAULT_NODES
+
     def traffic(self, request: TestRequest, nodes: int, /) -> Traffic:
         """See `Planner`."""
         pace = KAFKA_PACE if _api(request) == "kafka" else {}
@@ -37,7 +39,10 @@ class ServerPlanner(Planner):
             raise UsageError(
                 "name your client of this server with --client (docs/how-to/test-with-a-client.md)"
             )
-        return super().blank(request)
+        scenario = super().blank(request)
+        if _api(request) == "kafka" and request.overrides.kind is None:
+            return replace(scenario, name="log", workload=replace(scenario.workload, kind="log"))
+        return scenario
 
     def adapt(self, scenario: Scenario, request: TestRequest, /) -> Scenario:
         """See `Planner`. A command may speak any protocol, and then gets the pace of etcd."""

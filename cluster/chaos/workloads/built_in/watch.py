@@ -29,7 +29,7 @@ class Watched(Register):
     model = "watch"
     requests = "transactions, compactions and watches"
     promise = "No event is lost, duplicated, split or reordered, and revisions never decrease."
-    apis = ("raftdeck",)
+    apis = ("raftdeck", "etcd")
     needs_one_group = True
     needs_few_keys = True
 

@@ -1,0 +1,37 @@
+"""Expensive writes and watches on etcd's JSON gateway."""
+
+import pytest
+
+from cluster.chaos.play import etcd_watches
+from cluster.chaos.play.etcd_client import Gateway
+from cluster.client.types import IndefiniteError
+from node.kv import model
+
+
+@pytest.mark.parametrize("percent", [0, 30, 100])
+def test_a_share_of_the_writes_is_expensive_and_keeps_its_own_comparison(monkeypatch, percent):
+    sent, answer = [], {"succeeded": True, "header": {"revision": 2}}
+    monkeypatch.setattr(Gateway, "send", lambda *call: sent.append(call[2]) or answer)
+    gateway = Gateway([0], expensive_percent=percent)
+    for _ in range(100):
+        gateway.transact(["own"], ["put"])
+    writes = [x["compare"] for x in sent if x["success"] == ["put"]]
+    assert sorted(map(len, writes)) == [1] * (100 - percent) + [128] * percent
+    assert all("own" in compares for compares in writes)
+    assert len(sent) == (102 if percent else 100)
+
+
+def test_only_a_compaction_excuses_an_event_without_its_previous_value(monkeypatch):
+    def send(_gateway, _path, body):
+        if body.get("revision", oldest) < oldest:
+            raise IndefiniteError("no answer")
+        return {"kvs": [{"mod_revision": 9}]}
+
+    events = [model.KeyEvent(model.Item(b"a", b"", 2, 9, 3), None)]
+    monkeypatch.setattr(Gateway, "send", send)
+    monkeypatch.setattr(etcd_watches, "_stream", lambda *_: events)
+    request, oldest = model.ReadEvents(b"a", b"b", 5), 8
+    assert etcd_watches.call_watched(Gateway([0]), request).events == events
+    oldest = 9
+    with pytest.raises(model.RefusedError):
+        etcd_watches.call_watched(Gateway([0]), request)
