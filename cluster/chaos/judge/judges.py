@@ -64,6 +64,20 @@ def judge_run(evidence: Evidence, directory: Path, budget: Budget) -> JudgedRun:
     return _explain(evidence, run, directory / "data")
 
 
+def certain_failure(running: Evidence) -> Finding | None:
+    """Return a failure of an unfinished run that no further evidence can excuse.
+
+    A fault may report its strike later than the crash that it has caused, so every fault counts as struck.
+    """
+    failed = [one for one in running.found if one.verdict is Verdict.FAIL]
+    if not failed and all(event.kind != "crashed" for event in running.events):
+        return None
+    faults = {x.number: replace(x, strikes=1) for x in [*running.faults.values()]}
+    evidence = replace(running, faults=faults)
+    found = without_accusations(evidence, [_no_crash(evidence), *failed], _unexplained(evidence))
+    return next((one for one in found if one.verdict is Verdict.FAIL), None)
+
+
 def _check_history(evidence: Evidence, directory: Path, budget: Budget) -> JudgedRun:
     history = History()
     if not evidence.model:

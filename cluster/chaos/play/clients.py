@@ -30,6 +30,7 @@ from cluster.chaos.workloads.catalog import short_name
 from cluster.chaos.workloads.last_reads import CHANGES_MIN, LAST_READS
 from cluster.chaos.workloads.messages import MessageWorkload
 from cluster.chaos.workloads.own.sending import OwnWorkload
+from cluster.chaos.workloads.store import StoreWorkload
 from cluster.check.finding import Finding, Verdict
 from cluster.check.recorder import HistoryRecorder
 from cluster.load.workload import WorkloadError
@@ -116,6 +117,11 @@ class Clients(Closing):
         return self._workload.writes
 
     @property
+    def has_missed_write(self) -> bool:
+        """Whether a read has provably lacked an acknowledged write."""
+        return isinstance(self._workload, StoreWorkload) and self._workload.has_missed_write
+
+    @property
     def has_steady_readers(self) -> bool:
         """Whether each node is read all the time."""
         return self._readers is not None and self._readers.are_steady
@@ -160,10 +166,16 @@ class Clients(Closing):
         self.scheduler.writes_min = 0
         return self._workload.writes >= CHANGES_MIN
 
-    def finish(self, tell: Callable[[str], None] = lambda _: None) -> None:
+    def finish(
+        self,
+        tell: Callable[[str], None] = lambda _: None,
+        *,
+        has_failed: Callable[[], bool] = lambda: False,
+    ) -> None:
         """After the end of all faults, stop and make the final requests. Raises what a thread has raised."""
         self.scheduler.stop()
         self._join()
+        self._abandon_if(has_failed)
         if self.is_broken:
             self.scheduler.abandon()
         evidence = self._evidence
@@ -178,6 +190,7 @@ class Clients(Closing):
                 evidence.scope.are_writes_over = True
                 evidence.notes.append(f"no write succeeded after the last fault: {last.excuse}")
             self._await_every_node()
+            self._abandon_if(has_failed)
         limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
         limit_s += 2 * (evidence.scenario.workload.redelivery_s or 0)
         for phase in self.scheduler.ending(tell, limit_s):
@@ -209,6 +222,11 @@ class Clients(Closing):
         self._is_closed = True
         self._transport.cancel()
         self._pool.shutdown()
+
+    def _abandon_if(self, has_failed: Callable[[], bool]) -> None:
+        if not self.scheduler.has_given_up and has_failed():
+            self.scheduler.abandon()
+            self._evidence.notes.append("not checked: the final reads, because the run had failed")
 
     def _await_every_node(self) -> None:
         """With the other workloads, the inspector asks each node for its state."""

@@ -88,6 +88,14 @@ class Inspector(ABC):
     def refresh(self) -> None:  # noqa: B027 - optional
         """Bring those parts of the evidence up to date that are otherwise taken at the end."""
 
+    def has_failed(self) -> bool:
+        """Tell whether the run will certainly fail, so that it need not wait for anything."""
+        return False
+
+    def ends_steps(self) -> bool:
+        """Tell whether the remaining steps cannot change the verdict."""
+        return self.has_failed()
+
     def recover(self) -> str:
         """End all faults, and wait for the nodes. Return what they have reached. Raises `CommandError`."""
         heal_all(self.cluster)

@@ -51,9 +51,13 @@ def play(run: Run, inspector: Inspector) -> None:
     scenario = evidence.scenario
     has_faults = bool(scenario.faults or scenario.nemesis.faults)
     clients = None if scenario.cluster.hold else run.start_workload(expects_faults=has_faults)
+    is_cut_short = False
     with cluster.as_step(scenario.name[:60]):
         for _ in _all_steps(run, inspector):
             if clients is not None and clients.is_broken:
+                break
+            if is_cut_short := inspector.ends_steps():
+                evidence.found.append(_ended_early("steps", "the remaining steps"))
                 break
             time.sleep(TICK_S)
         if scenario.tunes and cluster.tune().load:
@@ -61,12 +65,20 @@ def play(run: Run, inspector: Inspector) -> None:
     ending = "All faults end" if evidence.faults else "The time is over"
     if clients is not None and clients.is_broken:
         ending = "The clients cannot go on"
+    if is_cut_short:
+        ending = "The failure is certain"
     inspector.say(f"{ending}. The last requests and the checks follow.")
     if clients is None:
         with cluster.as_step(LAST_STEP):
             heal_all(cluster)
         run.start_workload().await_writes()
     run.finish()
+
+
+def _ended_early(check: str, left_out: str) -> Finding:
+    """It is unknown, so that a run cannot pass if later evidence excuses its failure after all."""
+    reason = f"the run had failed, so it left out {left_out}"
+    return Finding(check, Verdict.UNKNOWN, reason, topic=Topic.EARLY_END)
 
 
 def _all_steps(run: Run, inspector: Inspector) -> Iterator[None]:
@@ -156,7 +168,8 @@ class Run(Closing):
             self._finish()
 
     def _finish(self) -> None:
-        self._await_strikes()
+        if not self._inspector.has_failed():
+            self._await_strikes()
         recovery = self._recover()
         self._evidence.found.append(recovery)
         if recovery.verdict is Verdict.PASS:
@@ -164,7 +177,7 @@ class Run(Closing):
             self._scope.healed_s = self.now()
         if (clients := self._inspector.clients) is not None:
             clients.scheduler.see(self._cluster.frame())
-            clients.finish(self._inspector.say)
+            clients.finish(self._inspector.say, has_failed=self._inspector.has_failed)
             if kinds := self._total_crashes(clients):
                 clients.read_across(partial(self._crash_again, kinds))
         self._inspector.check(recovery.verdict)
@@ -281,6 +294,9 @@ class Run(Closing):
 
     def _recover(self) -> Finding:
         try:
+            if self._inspector.has_failed():
+                heal_all(self._cluster)  # this shows whether a crashed node can start again
+                return _ended_early("recovery", "the wait for the nodes")
             return Finding("recovery", Verdict.PASS, self._inspector.recover())
         except LateSupervisorError:
             raise

@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import hashlib
 from abc import abstractmethod
+from collections import defaultdict
 from collections.abc import Hashable, Iterator
 from itertools import accumulate, count
 from random import Random
@@ -54,6 +55,10 @@ class StoreWorkload(Workload):
         self._has_last_change = False
         self._numbers = count(1)
         self._newest = 0
+        self._added: defaultdict[int, int] = defaultdict(int)
+        """By set or counter, the acknowledged adds."""
+        self.has_missed_write = False
+        """Whether a set or counter was read with fewer adds than were acknowledged before."""
         self._weights = list(accumulate(n**-options.skew for n in range(1, options.keys + 1)))
 
     @abstractmethod
@@ -181,6 +186,8 @@ class StoreWorkload(Workload):
             self._recorder.fail(process, compared("batch_aborted"))
         else:
             self._recorder.answered(process, outcome)
+        if f == "add" and outcome.code == OutcomeCode.OK:
+            self._added[which] += 1
         return outcome.code == OutcomeCode.OK
 
     def _skewed(self, rng: Random) -> int:

@@ -7,6 +7,7 @@ import math
 import time
 from functools import cached_property
 
+from cluster.chaos.judge.judges import certain_failure
 from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.etcd_transport import GatewayTransport
 from cluster.chaos.play.inspector import RECOVERY_S, Inspector
@@ -105,6 +106,17 @@ class ServerInspector(Inspector):
             self.clients.await_writes()
             player.count_from_now()
         return player
+
+    def has_failed(self) -> bool:
+        """See `Inspector`. The evidence may have a crash before it has the fault that explains it."""
+        if certain_failure(self.evidence) is None:
+            return False
+        self.evidence.take(self.cluster.faults(self.evidence.began_unix_ms))
+        return certain_failure(self.evidence) is not None
+
+    def ends_steps(self) -> bool:
+        """See `Inspector`. After a missing write, only the final checks tell a loss from a diverged replica."""
+        return bool(self.clients and self.clients.has_missed_write) or self.has_failed()
 
     def recover(self) -> str:
         """See `Inspector`."""

@@ -34,7 +34,7 @@ def compare_replicas(
     if not (parts := [nodes for nodes in parts if len(nodes) > 1]):
         return
     if recovery is not Verdict.PASS:
-        yield not_compared("not all nodes were ready")
+        yield not_compared("the run ended before all nodes were ready")
     elif any(x.strikes and x.action.startswith(_DAMAGING) for x in [*evidence.faults.values()]):
         yield not_compared("a server need not notice damaged files")
     elif found := [one for nodes in parts if (one := _of_part(cluster, evidence, nodes))]:

@@ -24,5 +24,8 @@ class Counter(StoreWorkload):
         return (yield from self._write("add", which, 1, ask(Put(self._key(which), value))))
 
     def _look(self, which: int) -> Routine[Seen]:
+        least = self._added[which]
         found: GetResult = yield Get(self._key(which))
-        return 0 if found.item is None else found.item.version, found.revision
+        total = 0 if found.item is None else found.item.version
+        self.has_missed_write |= total < least
+        return total, found.revision

@@ -34,4 +34,7 @@ class GrowingSet(StoreWorkload):
         return (yield from self._write("add", which, number, ask(Put(key, value))))
 
     def _look(self, which: int) -> Routine[Seen]:
-        return tuple(sorted((yield from self._parts(which)))), None
+        least = self._added[which]
+        elements = yield from self._parts(which)
+        self.has_missed_write |= len(elements) < least
+        return tuple(sorted(elements)), None
