@@ -1,8 +1,8 @@
-"""Writes a failure as one folder that runs on another machine. It has no logs, history or data.
+"""Writes a failure as one folder that runs on another machine. It has no log files, history or data.
 
-README.md        the page for a tracker; the finding is cleaned by `cluster.operate.redaction`
+README.md        the page for a tracker; the finding and the log lines are cleaned by `cluster.operate.redaction`
 repro.sh         runs scenario.toml, from any directory
-versions.json    as in a bundle, and the system under test
+versions.json    as in a bundle, the system under test, and the libraries of a user's client
 server/, client/, node/, workload/   the user's files, unchanged
 """
 
@@ -11,7 +11,7 @@ from __future__ import annotations
 import dataclasses
 import json
 import re
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from pathlib import Path
 from textwrap import indent
 from typing import Final
@@ -19,6 +19,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.chaos.evidence.record import SIMULATED
+from cluster.chaos.plan.by_kind import setup_for
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.scenario.files import as_short_toml
 from cluster.chaos.scenario.script import Scenario
@@ -26,6 +27,7 @@ from cluster.chaos.workloads.catalog import is_file, short_name
 from cluster.check.anomalies import explanation
 from cluster.operate.bundle import versions
 from cluster.operate.redaction import Redactor
+from cluster.shrink.context import leader_lines, log_lines
 from cluster.shrink.markdown import code, escaped
 from cluster.shrink.packing import Packer
 from cluster.shrink.search import Smallest, size_of, step_lines
@@ -46,19 +48,34 @@ def write_folder(folder: Path, best: Smallest, plan: Plan) -> Packer:
     options = ["--simulated"] if system == SIMULATED else packer.options(plan)
     command = " ".join([f'raftdeck test scenario.toml --seed {evidence.seed} "$@"', *options])
     best = dataclasses.replace(best, scenario=_masked(best.scenario, packer))
-    needs = [*([escaped(system)] if plan.scenario.cluster.server else []), *packer.needs]
+    libraries = (
+        setup_for(plan.scenario.kind).client_libraries(plan.program) if plan.program else None
+    )
+    needs = [*_under_test(system, plan.scenario.cluster.server, libraries), *packer.needs]
+    tested = {"tested": system, **({"client": libraries} if libraries else {})}
     files = {
         "scenario.toml": as_short_toml(
             replace(best.scenario, title=title, workload=traffic, changes="")
         ),
         "repro.sh": f'#!/bin/sh\ncd "$(dirname "$0")" || exit 2\nexec {command}\n',
-        "versions.json": json.dumps({"tested": system, **versions()}, indent=1) + "\n",
+        "versions.json": json.dumps({**tested, **versions()}, indent=1) + "\n",
         "README.md": _page(title, best, needs, command, packer.hide),
     }
     for name, text in files.items():
         (folder / name).write_text(text, encoding="utf-8")
     (folder / "repro.sh").chmod(0o755)
     return packer
+
+
+def _under_test(system: str, server: str, libraries: Mapping[str, str] | None) -> Iterator[str]:
+    """Name the versions of the server and the client, or say that they are missing."""
+    if system == server:
+        yield f"{escaped(server)}, whose version is missing: add it here, or give the recipe a `[version]`"
+    elif server:
+        yield escaped(system)
+    if libraries is not None:
+        known = ", ".join(f"{name} {version}" for name, version in libraries.items())
+        yield f"for the client: {escaped(known) or 'its libraries, whose versions are missing'}"
 
 
 def _masked(scenario: Scenario, packer: Packer) -> Scenario:
@@ -76,11 +93,13 @@ def _page(
     title: str, best: Smallest, needs: Sequence[str], command: str, hide: Callable[[str], str]
 ) -> str:
     scenario, finding, installed = best.scenario, best.finding, versions()
-    told = "\n".join([finding.reason, *explanation(finding)])
+    told = "\n".join([finding.reason, *explanation(finding), *finding.notes])
     told = told.replace("→ 'no such key'", "→ no such key")  # quoted text counts as private
     told = _HISTORY_LINE.sub("", hide(told))
     transactions = re.findall(r"\bT\d+\b", told)
     clean = Redactor(best.result.directory.absolute() / "data", transactions)
+    leaders = leader_lines(best.result.evidence)
+    logged = log_lines(best.result.evidence, best.result.directory, finding.at_s)
     paragraphs = [
         f"# {escaped(title)}",
         "\n".join(f"    {clean.text(line)}" for line in told.splitlines()),
@@ -90,6 +109,11 @@ def _page(
             f" {scenario.cluster.nodes} ({size_of(scenario)}); {best.frequency}."
         ),
         "\n".join(f"- {line}" for line in step_lines(scenario)),
+        "## Leaders",
+        "\n".join(f"- {line}" for line in leaders) or "No node was seen to lead.",
+        "## Log lines",
+        "\n".join(f"    {clean.text(hide(line)):.400}" for line in logged)
+        or "No crash and no new warning was recorded.",
         "## Run it again",
         "Run `sh repro.sh` in this folder. Exit code 1 means that the test failed. The script runs:",
         indent(command.replace(' "$@"', ""), "    "),

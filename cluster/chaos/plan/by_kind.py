@@ -82,6 +82,10 @@ class Setup:
         """Return the options that change this program, without secrets."""
         return []
 
+    def client_libraries(self, _program: NodeProgram, /) -> Mapping[str, str] | None:
+        """Return the known versions of what a user's client imports; None without such a client."""
+        return None
+
 
 def setup_for(kind: NodeKind) -> Setup:
     """Return the setup of a kind of node. Raises `UnsupportedFaultError`."""

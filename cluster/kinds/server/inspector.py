@@ -15,6 +15,7 @@ from cluster.chaos.play.player import Player, heal_all
 from cluster.check.finding import Verdict
 from cluster.kinds.server.cut_off import restart_notes
 from cluster.kinds.server.log_warnings import LogWarnings
+from cluster.kinds.server.queries import declared_versions
 from cluster.kinds.server.replicas import compare_replicas
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
@@ -83,6 +84,11 @@ class ServerInspector(Inspector):
         self.cluster.wait_ready(self._timeout_s)
         frame = self._await_all()
         self.evidence.system = title_of(frame)
+        try:
+            if versions := declared_versions(self.cluster):
+                self.evidence.system = f"{frame.server} {', '.join(versions)}"
+        except ValueError as error:
+            self.evidence.notes.append(f"[version] has failed: {error}")
         self.evidence.actions = [one.name for one in frame.declared if one.is_action]
         return frame
 

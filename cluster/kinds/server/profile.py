@@ -37,6 +37,9 @@ class _Setup(Setup):
         words[:end] = [x for x in words[:end] if x.startswith(("--client-option=", "--property="))]
         return masked(words)
 
+    def client_libraries(self, program: NodeProgram, /) -> dict[str, str] | None:
+        return client.libraries() if (client := client_of(program)) else None
+
 
 class _Judge(Judge):
     def judge_nodes(self, _run: Evidence, _: History, findings: list[Finding], /) -> list[Finding]:

@@ -20,6 +20,7 @@ from cluster.kinds.server.placeholders import Filler, Server
 from cluster.local import LocalCluster
 from cluster.switch.entry import CLIENTS, command_inside
 from cluster.system.names import NUMBERED
+from cluster.system.text import printable
 from node.config import NodeConfig
 from node.system.orphans import GroupGuard, new_group
 
@@ -30,6 +31,17 @@ def server_at(cluster: LocalCluster, node: int) -> Server:
     """Return what a node runs. It comes from the run directory, and never from the data directory."""
     config = NodeConfig.load(cluster.run_dir / f"{NUMBERED(node)}.json")
     return msgspec.json.decode(str(config.entry_options["server"]), type=Server).of_node(node)
+
+
+def declared_versions(cluster: LocalCluster) -> list[str]:
+    """Return the first line that `[version]` prints, for each part that has it. Raises ValueError."""
+    firsts = {part.nodes[0]: part.name for part in cluster.spec.parts} or {1: ""}
+    found = []
+    for node, part in firsts.items():
+        if call := server_at(cluster, node).recipe.version:
+            lines = query(cluster, node, call).splitlines()
+            found += [printable(f"{part} {line:.80}".strip()) for line in lines[:1]]
+    return found
 
 
 def query(cluster: LocalCluster, node: int, call: Proof) -> str:

@@ -11,13 +11,16 @@ from types import SimpleNamespace
 import pytest
 from markdown_it import MarkdownIt
 
+from cluster.chaos.evidence.record import Evidence, Sample
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.scenario.files import load
-from cluster.chaos.scenario.script import Scenario, Step
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.check.finding import Finding, Verdict
+from cluster.kinds.server.clients.program import find_client
 from cluster.shrink.folder import write_folder
 from cluster.shrink.packing import Packer
 from cluster.shrink.search import Smallest
+from cluster.view.events import Event
 from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
 
@@ -157,7 +160,7 @@ def test_plain_settings_stay_unless_their_name_suggests_a_login(tmp_path):
 def test_the_folder_hides_a_value_in_every_text_and_renders_no_markup_of_the_user(tmp_path):
     step = Step(do="node kill n1", when="any logs `<b>` *x* elephant", say="log in with elephant")
     scenario = Scenario("t", step=(step,), hint="elephant")
-    run = SimpleNamespace(evidence=SimpleNamespace(seed=1), directory=tmp_path)
+    run = SimpleNamespace(evidence=Evidence(scenario, 1), directory=tmp_path)
     best = Smallest(scenario, run, Finding("<b>", Verdict.FAIL, r"refused\n493817"))
     write_folder(tmp_path, best, Plan(scenario=scenario, bin=["`*a*`", "ann:elephant", "493817"]))
     page = MarkdownIt().render((tmp_path / "README.md").read_text("utf-8"))
@@ -165,3 +168,36 @@ def test_the_folder_hides_a_value_in_every_text_and_renders_no_markup_of_the_use
     assert not [tag for tag in ("<b>", "<em>") if tag in page]
     texts = "".join(file.read_text("utf-8") for file in tmp_path.iterdir())
     assert not [value for value in ("elephant", "493817") if value in texts]
+
+
+@pytest.mark.long(3)
+def test_the_page_has_the_leaders_and_redacted_log_lines_and_misses_the_version(tmp_path):
+    scenario = Scenario("t", cluster=ScenarioCluster(server="db"))
+    warning = 'n1 warns: {"level":"warn","msg":"slow sync of zq7secret","key":"value"}'
+    events = [
+        Event(0, 500, "system", "warning", 1, warning),
+        Event(1, 900, "system", "crashed", 2, ""),
+    ]
+    samples = [Sample(0, {}, [(2, 1)]), Sample(1, {}, [(2, 1)]), Sample(2, {}, [])]
+    (tmp_path / "logs").mkdir()
+    (tmp_path / "logs/n2.log").write_text("empty log\n--- raftdeck: crashed\nready\n")
+    run = SimpleNamespace(
+        evidence=Evidence(scenario, 1, "db", samples=samples, events=events), directory=tmp_path
+    )
+    write_folder(
+        tmp_path, Smallest(scenario, run, Finding("x", Verdict.FAIL, "")), Plan(scenario=scenario)
+    )
+    page = (tmp_path / "README.md").read_text("utf-8")
+    assert "- from 0.0 s: n1 in term 2\n- from 2.0 s: no leader\n" in page
+    assert "n1 warns: warn: slow sync of […]\n    n2: empty log\n\n" in page
+    assert "db, whose version is missing" in page
+
+
+@pytest.mark.long(3)
+@pytest.mark.process
+def test_a_client_names_only_the_libraries_that_it_imports(tmp_path):
+    (tmp_path / "c.py").write_text(
+        "import psutil\nclass Client:\n  def read(self):\n    import zmq"
+    )
+    found = find_client(tmp_path / "c.py").libraries()
+    assert found.keys() & {"psutil", "pyzmq", "pytest"} == {"psutil", "pyzmq"}

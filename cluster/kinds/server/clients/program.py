@@ -96,6 +96,20 @@ class FoundClient(msgspec.Struct, frozen=True):
         """Have a new process import the file. Raises TimeoutError or `EndedError`."""
         return process.ask({"type": "describe", "options": self.options}, START_S)
 
+    def libraries(self) -> dict[str, str]:
+        """Return the versions of its Python and of what it imports; empty if they are unknown."""
+        if not self.python:
+            return {}
+        try:
+            with (
+                tempfile.TemporaryDirectory() as scratch,
+                contextlib.closing(self.start(Path(scratch, "log"))) as process,
+            ):
+                self.describe(process)
+                return dict(process.ask({"type": "libraries"}, START_S).get("versions", {}))
+        except (OSError, EndedError):
+            return {}
+
 
 def option_value(text: str) -> Any:
     """Return the value of a `--client-option`: JSON if it is that, and otherwise the text."""

@@ -1,8 +1,9 @@
 """Serves the class `Client` of a user's file as JSON lines: `python runner.py FILE`.
 
 It runs in the user's own Python, from 3.8 on, so it imports only the standard library. It speaks the protocol of
-any other client (docs/reference/clients.md), with two additions. A request names in `result` the field of its reply,
+any other client (docs/reference/clients.md), with three additions. A request names in `result` the field of its reply,
 and has its own fields in `arguments`. And `describe` returns the methods, or what is wrong with the file.
+After it, `libraries` returns the versions of what the file imports.
 """
 
 from __future__ import annotations
@@ -14,6 +15,7 @@ import inspect
 import json
 import numbers
 import os
+import re
 import sys
 import threading
 import traceback
@@ -86,6 +88,8 @@ class Runner:
         try:
             if kind == "describe":
                 return {"type": "describe_ok", "methods": self._load(request["options"])}
+            if kind == "libraries" and "arguments" not in request:  # a workload may use this word
+                return {"type": "libraries_ok", "versions": _libraries(self._path)}
             if kind == "init":
                 self._open(request)
                 return {"type": "init_ok"}
@@ -178,6 +182,27 @@ class Runner:
         return (
             f"{type(error).__name__}: {' '.join(str(error).split())[:_TEXT_MAX]}".rstrip() + place
         )
+
+
+def _libraries(path: str) -> dict[str, str]:
+    """Name only what is loaded, or imported by a method: other distributions of the environment may be private."""
+    modules = {name.partition(".")[0] for name in [*sys.modules] if not name.startswith("_")}
+    with open(path, encoding="utf-8", errors="replace") as file:
+        modules.update(re.findall(r"^\s+(?:from|import) +(\w+)", file.read(), re.MULTILINE))
+    from importlib import metadata
+
+    found = {
+        one.metadata["Name"]: one.version
+        for one in metadata.distributions()
+        if not modules.isdisjoint(
+            re.findall(
+                r"^\w+(?=[/.]|$)",
+                one.read_text("RECORD") or one.read_text("top_level.txt") or "",
+                re.MULTILINE,
+            )
+        )
+    }
+    return {"python": sys.version.split()[0], **dict(sorted(found.items()))}
 
 
 def _is_async(method: object) -> bool:

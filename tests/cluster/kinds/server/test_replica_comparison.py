@@ -11,6 +11,7 @@ from cluster.check.finding import Verdict
 from cluster.client.types import IndefiniteError
 from cluster.kinds.server import replicas
 from cluster.kinds.server.etcd_replicas import compare_members
+from cluster.kinds.server.queries import declared_versions
 from tests.support.servers import servers, toy_recipe
 
 
@@ -68,3 +69,11 @@ def test_the_digest_of_a_recipe_shows_the_lines_that_differ(home):
     with servers(home, toy_recipe(home, more=more), nodes=2) as cluster:
         (found,) = replicas.compare_replicas(cluster, Evidence(Scenario("t"), 1), Verdict.PASS)
     assert (found.verdict, found.lines) == ("fail", ["n1: boss", "n2: worker"])
+
+
+@pytest.mark.long(3)
+@pytest.mark.process
+def test_the_version_of_a_recipe_is_the_group_of_its_pattern(home):
+    more = '[version]\ncommand = "echo toy v1.2"\nexpect = "v(.+)"'
+    with servers(home, toy_recipe(home, more=more), nodes=1) as cluster:
+        assert declared_versions(cluster) == ["1.2"]
