@@ -57,7 +57,7 @@ def play(run: Run, inspector: Inspector) -> None:
             if clients is not None and clients.is_broken:
                 break
             if is_cut_short := inspector.ends_steps():
-                evidence.found.append(_ended_early("steps", "the remaining steps"))
+                run.leave_out("the remaining steps")
                 break
             time.sleep(TICK_S)
         if scenario.tunes and cluster.tune().load:
@@ -73,12 +73,6 @@ def play(run: Run, inspector: Inspector) -> None:
             heal_all(cluster)
         run.start_workload().await_writes()
     run.finish()
-
-
-def _ended_early(check: str, left_out: str) -> Finding:
-    """It is unknown, so that a run cannot pass if later evidence excuses its failure after all."""
-    reason = f"the run had failed, so it left out {left_out}"
-    return Finding(check, Verdict.UNKNOWN, reason, topic=Topic.EARLY_END)
 
 
 def _all_steps(run: Run, inspector: Inspector) -> Iterator[None]:
@@ -115,7 +109,7 @@ class Run(Closing):
         self._scope = evidence.scope = Scope()
         self._history = directory / HISTORY if directory else Path(os.devnull)
         frame = inspector.first_frame()
-        self._is_finished = False
+        self._is_finished = self._is_cut_short = False
         self._event = max((event.sequence for event in frame.events), default=0)
         self._looked_ms = frame.unix_ms
         # Both origins are the same instant, so that operations and messages are drawn in their order.
@@ -162,6 +156,11 @@ class Run(Closing):
             return False  # `finish` meets the same problem, and reports it
         return True
 
+    def leave_out(self, what: str) -> None:
+        """Note what the run skips because its failure is certain."""
+        self._evidence.notes.append(f"not checked: {what}, because the run had failed")
+        self._is_cut_short = True
+
     def finish(self) -> None:
         """End all faults and the workload, and make the checks that need the cluster."""
         with self._cluster.as_step(LAST_STEP):
@@ -171,7 +170,8 @@ class Run(Closing):
         if not self._inspector.has_failed():
             self._await_strikes()
         recovery = self._recover()
-        self._evidence.found.append(recovery)
+        if recovery.verdict is not Verdict.UNKNOWN:
+            self._evidence.found.append(recovery)
         if recovery.verdict is Verdict.PASS:
             self._evidence.take(self._cluster.faults(self._evidence.began_unix_ms))
             self._scope.healed_s = self.now()
@@ -183,7 +183,8 @@ class Run(Closing):
         self._inspector.check(recovery.verdict)
         self._stopping.set()
         self._watching.result()
-        self._is_finished = True
+        # A run that was cut short must not pass if later evidence has excused its failure.
+        self._is_finished = not self._is_cut_short or self._inspector.ends_steps()
 
     def close(self) -> None:
         """End the threads, and write the evidence. The cluster keeps running."""
@@ -296,7 +297,8 @@ class Run(Closing):
         try:
             if self._inspector.has_failed():
                 heal_all(self._cluster)  # this shows whether a crashed node can start again
-                return _ended_early("recovery", "the wait for the nodes")
+                self.leave_out("the recovery")
+                return Finding("recovery", Verdict.UNKNOWN, "not checked")
             return Finding("recovery", Verdict.PASS, self._inspector.recover())
         except LateSupervisorError:
             raise

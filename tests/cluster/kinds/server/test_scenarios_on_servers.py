@@ -28,6 +28,7 @@ OF_DISKS = [
 ONLY_BY_NAME = [
     "amnesia-rejoin",
     "broken-minority",
+    "crash-mid-compaction",
     "disk-swap",
     "enospc-rolling",
     "wal-truncate-mid",
