@@ -64,6 +64,20 @@ def judge_run(evidence: Evidence, directory: Path, budget: Budget) -> JudgedRun:
     return _explain(evidence, run, directory / "data")
 
 
+def certain_failure(running: Evidence) -> Finding | None:
+    """Return a failure of an unfinished run that no further evidence can excuse.
+
+    A fault may report its strike later than the crash that it has caused, so every fault counts as struck.
+    """
+    failed = [one for one in running.found if one.verdict is Verdict.FAIL]
+    if not failed and all(event.kind != "crashed" for event in running.events):
+        return None
+    faults = {x.number: replace(x, strikes=1) for x in [*running.faults.values()]}
+    evidence = replace(running, faults=faults)
+    found = without_accusations(evidence, [_no_crash(evidence), *failed], _unexplained(evidence))
+    return next((one for one in found if one.verdict is Verdict.FAIL), None)
+
+
 def _check_history(evidence: Evidence, directory: Path, budget: Budget) -> JudgedRun:
     history = History()
     if not evidence.model:
@@ -138,8 +152,12 @@ def _faults_struck(evidence: Evidence) -> Finding:
     """Every fault must have struck. Optional ones may hide each other, so half of them are enough.
 
     A fault on links that a user's nodes never use cannot strike, and need not. The faults of a nemesis are
-    judged by their kinds (`coverage`).
+    judged by their kinds (`coverage`). An operator's action may fail.
     """
+    counted = {
+        n: x for n, x in evidence.faults.items() if x.strikes or not evidence.is_action(x.text)
+    }
+    evidence = replace(evidence, faults=counted)
     bypasses = [event.text for event in evidence.events if event.kind == "bypass"]
     links = [one for one in evidence.faults.values() if one.action.startswith("net-")]
     bypasses += [
