@@ -20,6 +20,9 @@ JOURNAL: Final = "unsynced"
 WATCH: Final = "watch"
 """The option of a host that says whether it watches them. Without it, power-loss mode decides."""
 
+FROM_START: Final = "fault.{}"
+"""In the run directory, with a node's number: a fault as JSON, which its next process sets before any operation."""
+
 NEEDS_POWER_LOSS: Final = frozenset({"powercut", "torn", "lie"})
 """Faults that only a node in power-loss mode can simulate."""
 
@@ -29,7 +32,7 @@ FIELDS: Final[Mapping[str, tuple[str, ...]]] = {
     "fail": ("for_ms", "on", "times", "odds", "seed", "number"),
     "full": ("for_ms", "quota", "writes", "number"),
     "short": ("for_ms", "times", "odds", "seed", "number"),
-    "at": ("for_ms", "point", "effect", "times", "number"),
+    "at": ("for_ms", "point", "effect", "times", "files", "number"),
     "flip": ("segment", "offset", "bit", "seed"),
     "torn": ("seed",),
     "powercut": ("seed",),

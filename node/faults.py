@@ -14,6 +14,7 @@ Everything here runs on the main thread. The faults themselves strike on the thr
 
 from __future__ import annotations
 
+import contextlib
 import os
 import reprlib
 import signal
@@ -26,6 +27,7 @@ from typing import Any, Final, get_args
 
 import msgspec
 
+from node import crash_points
 from node.config import NodeConfig
 from node.console import say
 from node.fault_fields import DELAY_MS as DELAY_MS  # noqa: PLC0414 - users import it from here
@@ -33,6 +35,7 @@ from node.fault_fields import DELAY_MS_MAX as DELAY_MS_MAX  # noqa: PLC0414 - us
 from node.fault_fields import FIELDS as FIELDS  # noqa: PLC0414 - users import it from here
 from node.fault_fields import FOR_MS as FOR_MS  # noqa: PLC0414 - users import it from here
 from node.fault_fields import FOR_MS_MAX as FOR_MS_MAX  # noqa: PLC0414 - users import it from here
+from node.fault_fields import FROM_START
 from node.fault_fields import NEEDS_POWER_LOSS as NEEDS_POWER_LOSS  # noqa: PLC0414 - users import it from here
 from node.fault_fields import NUMBERS as NUMBERS  # noqa: PLC0414 - users import it from here
 from node.fault_fields import WORDS as WORDS  # noqa: PLC0414 - users import it from here
@@ -85,6 +88,7 @@ class FaultRequest:
             odds=self.number("odds", 100),
             seed=self.number("seed", 0),
             number=self.number("number", 0),
+            files=str(self.values.get("files", "")),
             **words,
         )
 
@@ -111,6 +115,10 @@ def decode_fault(args: Mapping[str, Any]) -> FaultRequest:
 
 
 def _checked(name: str, value: object) -> int | str:
+    if name == "files":
+        if not isinstance(value, str):
+            raise FaultError(f"files: expected a pattern, got {reprlib.repr(value)}")
+        return value
     if name in WORDS:
         if not isinstance(value, str) or value not in WORDS[name]:
             raise FaultError(
@@ -152,6 +160,11 @@ class DiskFaults:
         self._board.emulate(config.hardware.disk(config.node))
         self.emulated = self._board.emulated
         self.filesystem = FaultFilesystem(self._cache or disk, self._board)
+        if path := config.entry_options.get(crash_points.OPTION):
+            self._board.observe(crash_points.PointLog(str(path), config.node).see)
+        with contextlib.suppress(FileNotFoundError):
+            waiting = config.run_dir / FROM_START.format(config.node)
+            self._set(decode_fault(msgspec.json.decode(waiting.read_bytes())).standing())
 
     def state(self) -> DiskState:
         """Return the state for the node's status."""

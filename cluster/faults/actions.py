@@ -175,6 +175,7 @@ def _disk(
     defaults = {"for_ms": FOR_MS, "delay_ms": DELAY_MS, "odds": 100}
     own = {name: defaults.get(name) for name in FIELDS[fault] if name in OPTIONS}
     own |= {"files": None} if fault == "flip" else {}
+    own |= {"restart": None} if fault == "at" else {}
     counts = {"heal": "", "show": "", "flip": "bits flipped"}.get(fault, "operations hit")
     return Action(
         f"disk-{fault}",
@@ -466,7 +467,7 @@ _NODES_AND_DISKS: Final = (
     ),
     _disk(
         "at",
-        "Kill the node, fail or stall once, at a named point of the write path.",
+        "Kill the node, cut its power, fail or stall once, at a named point of the write path.",
         " wal.sync.before kill",
         sim=Simulation(
             {

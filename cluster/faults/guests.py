@@ -52,7 +52,7 @@ def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
     if "messages" in given and kind.lacks("messages"):
         why = kind.lacks("messages")
         raise UnsupportedFaultError(f"{verb.command} --messages does not work with {nodes}: {why}")
-    if "files" in given and not kind.has_own_files:
+    if "files" in given and not kind.has_own_files and verb.name != "disk-at":
         raise UnsupportedFaultError(
             f"{verb.command} --files is only for a cluster with --server or --bin"
         )

@@ -389,13 +389,15 @@ class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
                 "snap.dir-sync.before",
                 "snap.dir-sync.after",
             ],
-            action: Literal["kill", "error", "stall"],
+            action: Literal["kill", "error", "stall", "powercut"],
             *,
             seconds: Time = ...,
             times: int | str = ...,
+            files: str | bytes = ...,
+            restart: bool = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Kill the node, fail or stall once, at a named point of the write path."""
+            """Kill the node, cut its power, fail or stall once, at a named point of the write path."""
 
         def lie(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None

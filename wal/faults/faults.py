@@ -19,6 +19,7 @@ import threading
 from collections import deque
 from collections.abc import Callable
 from dataclasses import dataclass
+from fnmatch import fnmatchcase
 from typing import Final, Literal, get_args
 
 import msgspec
@@ -70,6 +71,8 @@ class DiskFault:
     """Its number among all faults of a cluster; 0: it has none."""
     writes: str = "growing"
     """full: with "all", overwrites need space too, as on a copy-on-write file system."""
+    files: str = ""
+    """at: only the files whose path ends like this pattern."""
 
     def __post_init__(self) -> None:
         """Refuse a fault that would never take effect, or would end the log's thread."""
@@ -99,7 +102,7 @@ class DiskFault:
             case "lie":
                 what = "syncs report success and store nothing"
             case _:
-                what = f"{self.effect} at {self.point}"
+                what = f"{self.effect} at {self.point}{self.files and ' of '}{self.files}"
         often = f", {self.times} times" if self.times > 1 else ", once" if self.times else ""
         share = f", {self.odds} % of them" if self.odds < 100 else ""
         return f"{what}{share}{often}, for {self.for_ms / 1000:g} s"
@@ -172,6 +175,7 @@ class FaultBoard:
         self._tell = tell
         self._changed = threading.Condition()
         self._releases = 0
+        self._observer: Callable[[str, str], None] | None = None
         self._standing: list[_Standing] = []
         self._over: deque[_Standing] = deque(maxlen=REPORTS_MAX)
 
@@ -195,6 +199,12 @@ class FaultBoard:
         """Set `sync_delay_us`. The delays of faults add to it."""
         with self._changed:
             self.sync_delay_us = delay_us
+            self._arm()
+
+    def observe(self, observer: Callable[[str, str], None]) -> None:
+        """From now on, call a function with the point and the path of each operation, on that operation's thread."""
+        with self._changed:
+            self._observer = observer
             self._arm()
 
     def emulate(self, disk: Disk) -> None:
@@ -321,10 +331,14 @@ class FaultBoard:
         point = f"{directory.rpartition('/')[2]}.{operation}.{moment}"
         if self.usual_place and point not in POINTS:
             point = f"{self.usual_place}.{operation}.{moment}"
+        if self._observer is not None and point in POINTS:
+            self._observer(point, path)
         with self._changed:
             self._sweep()
             found = [each for each in self._standing if each.fault.point == point]
         for each in found:
+            if each.fault.files and not fnmatchcase(path, f"*/{each.fault.files}"):
+                continue
             if not self._bite(each, operation, path):
                 continue
             if each.fault.effect == "kill":
@@ -385,7 +399,7 @@ class FaultBoard:
         self._arm()
 
     def _arm(self) -> None:
-        self.has_faults = bool(self._standing or self.sync_delay_us)
+        self.has_faults = bool(self._standing or self.sync_delay_us or self._observer)
         self.armed = self.has_faults or self.emulated.is_on
         self.on_armed(self.armed)
 

@@ -8,6 +8,7 @@ unsynced changes afterwards, on a thread (`node.host_disk`).
 
 from __future__ import annotations
 
+import json
 import resource
 import time
 from collections.abc import Mapping
@@ -38,7 +39,7 @@ from cluster.system.exits import (
 from cluster.view.faults import CutTruth
 from cluster.view.frames import ProcessState
 from node.disk.support import static_refusal
-from node.fault_fields import FIELDS, FILES, JOURNAL
+from node.fault_fields import FIELDS, FILES, FROM_START, JOURNAL
 from node.faults import POWER_CUT
 from wal.faults.draws import Stream
 
@@ -190,7 +191,8 @@ def _keep_rules(faults: Faults, fault: Running) -> Operation:
 def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
     """Return the arguments of the admin verb `fault`."""
     kind, spec = fault.verb.word, faults.operations.spec
-    if fault.verb.name in spec.kind.needs_power_loss and not spec.power_loss:
+    cuts_power = fault.given.get("effect") == "powercut"
+    if (cuts_power or fault.verb.name in spec.kind.needs_power_loss) and not spec.power_loss:
         check_watchable(fault.verb.command, spec.kind)
         if spec.kind.needs_watcher:
             raise UnsupportedFaultError(
@@ -202,6 +204,8 @@ def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
             " power-loss mode (up --power-loss), so a killed node loses nothing",
         )
     known = {**fault.given, "seed": fault.seed % (1 << 63), "number": fault.number}
+    if cuts_power:  # the node only ends itself, and `_disk` then undoes its unsynced changes
+        known["effect"] = "kill"
     return {"kind": kind} | {name: known[name] for name in FIELDS[kind] if name in known}
 
 
@@ -225,7 +229,10 @@ def _flip(faults: Faults, fault: Running) -> Operation:
 def _disk(faults: Faults, fault: Running) -> Operation:
     """Set a disk fault. With `--for`, a node that it has ended is started when it is over."""
     operations, args = faults.operations, _disk_request(faults, fault)
+    if is_set := bool(fault.given.get("restart")):
+        yield from together([_restart_with(faults, node, args) for node in fault.nodes])
     lives, living = faults.lives(fault), _processes(faults, fault)
+    uncut: list[int] = []
 
     def is_gone() -> bool:
         # A node that the fault has ended could not report that, but its output says it.
@@ -237,6 +244,8 @@ def _disk(faults: Faults, fault: Running) -> Operation:
                 fault.struck(not any(fault.strikes.values()))
                 how = f" with {each.exited}" if each.exited else ""
                 fault.notes.append(f"{fault.names(each.node)} ended{how}")
+                if fault.given.get("effect") == "powercut" and not each.alive:
+                    uncut.append(each.node)
         awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
         return not living and not awaits_restart
 
@@ -257,18 +266,43 @@ def _disk(faults: Faults, fault: Running) -> Operation:
         request = {"kind": "heal", "number": fault.number}
         return together([operations.tell(each.node, "fault", request) for each in living])
 
+    def cut_power() -> Operation:
+        while uncut:
+            cut = {"kind": "powercut", "seed": fault.seed}
+            fault.notes.append((yield from _cut(faults, fault, uncut.pop(), cut)))
+
     try:
-        yield from together([inject(each) for each in living])
+        yield from together([inject(each) for each in living if not is_set])
     except CommandError:
         yield from heal()  # a refused fault must not stand on the nodes that took it
         raise
     fault.last_from(time.monotonic_ns())
-    yield from fault.hold(is_gone)
+    fault.stands = True
+    while not (fault.is_over or is_gone()):
+        yield from fault.hold(lambda: is_gone() or bool(uncut))
+        yield from cut_power()
     yield from heal()
     yield from operations.fresh_frame()
     is_gone()
+    yield from cut_power()
     if "for_ms" in fault.given:
         yield from _revive_crashed(faults, fault, lives)
+
+
+def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operation:
+    """Restart a node, which sets a disk fault before its first operation."""
+    operations, path = faults.operations, faults.run_dir / FROM_START.format(node)
+    if operations.spec.on:
+        raise UnsupportedFaultError("disk at --restart needs nodes on this machine")
+    yield from operations.kill(node)
+    path.write_text(json.dumps(args))
+    try:
+        yield from operations.start(node)
+    except CommandError:
+        if operations.processes[node].alive:  # otherwise the fault was faster than its first answer
+            raise
+    finally:
+        path.unlink()
 
 
 def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:

@@ -1,0 +1,61 @@
+"""Lists the crash points that a node passes, for `raftdeck test --search`.
+
+Each line of the file is a `Sighting` as JSON. All lives of all nodes append to one file.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import time
+from typing import Final
+
+import msgspec
+
+OPTION: Final = "crash_points"
+"""The option of a node's program that names the file."""
+REPEAT_MS: Final = 250
+"""A point is listed again after this time, so the number of its lines tells how rare it is."""
+POINTS_MAX: Final = 256
+"""Of one life. A program with random file names would have no end of them."""
+_NUMBERED: Final = re.compile(r"[0-9A-Za-z]*[0-9][0-9A-Za-z]*")
+_SPECIAL: Final = re.compile(r"[^0-9A-Za-z_./*-]|^-")
+
+
+class Sighting(msgspec.Struct, frozen=True, array_like=True):
+    """A node is about to do an operation."""
+
+    unix_ms: int
+    node: int
+    pid: int
+    place: str
+    """A point of `disk at` without its moment, such as "wal.rename"."""
+    files: str
+
+
+def pattern_of(path: str) -> str:
+    """Return the last two names of a path without their numbers, as `disk at --files` takes them."""
+    return _SPECIAL.sub("?", _NUMBERED.sub("*", "/".join(path.split("/")[-2:])))
+
+
+class PointLog:
+    """Any thread. Two threads may list the same point twice, which does no harm."""
+
+    def __init__(self, path: str, node: int) -> None:
+        self._descriptor = os.open(path, os.O_WRONLY | os.O_APPEND | os.O_CREAT, 0o600)
+        self._node = node
+        self._listed_ms: dict[tuple[str, str], int] = {}
+
+    def see(self, point: str, path: str) -> None:
+        """See `FaultBoard.observe`."""
+        place, _, moment = point.rpartition(".")
+        if moment != "before" or place.endswith(".write"):
+            return
+        key, now_ms = (place, pattern_of(path)), time.time_ns() // 1_000_000
+        has_room = key in self._listed_ms or len(self._listed_ms) < POINTS_MAX
+        if has_room and now_ms >= self._listed_ms.get(key, 0) + REPEAT_MS:
+            self._listed_ms[key] = now_ms
+            line = msgspec.json.encode(Sighting(now_ms, self._node, os.getpid(), *key))
+            with contextlib.suppress(OSError):  # it would count as an error of the node's own disk
+                os.write(self._descriptor, line + b"\n")
