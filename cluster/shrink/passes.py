@@ -25,8 +25,24 @@ def passes_for(scenario: Scenario, topic: Topic, *, is_simulated: bool) -> Seque
     is_limited = limits.gap_s_max is not None or limits.availability_min is not None
     if topic is Topic.ELECTIONS or (topic is Topic.SERVICE and is_limited):
         return (_timed_faults,)
-    passes = (_last_steps, _end, _steps, _calm, _durations)
+    passes = (_sections, _last_steps, _end, _steps, _calm, _durations)
     return passes if is_simulated else (*passes, _clients)  # the simulator has its own clients
+
+
+def _sections(search: Search[Scenario]) -> None:
+    """Remove whole sections, each of which begins with a title. The one before the failure is tried alone first."""
+    whole, sections = search.plan, list[list[Step]]()
+    for step in whole.step:
+        if step.title or not sections:
+            sections.append([])
+        sections[-1].append(step)
+
+    def fails(kept: Sequence[list[Step]]) -> bool:
+        return bool(kept) and search.tries(_without_calm(_with_groups(whole, kept)))
+
+    begun = [x for x in sections if x[0].at <= search.failure.at_ns / 1e9]
+    if len(sections) > 1 and not fails(begun[-1:]):
+        minimal(sections, fails)
 
 
 def _last_steps(search: Search[Scenario]) -> None:

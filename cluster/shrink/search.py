@@ -170,6 +170,10 @@ class Shrinker:
             if finding.at_s is None
             else _planned_s(self.best.result.evidence, finding.at_s)
         )
+        if any(one.topic is Topic.STEP for one in self.best.result.problems):
+            at_s = min(
+                [at_s, *(x.step.at for x in self.best.result.evidence.played[-1:] if x.step.at)]
+            )
         seed = self._failed.evidence.seed
         return SeedFailure(seed, finding.judge, finding.reason, round(at_s * 1e9))
 
