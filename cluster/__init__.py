@@ -8,6 +8,7 @@ Each is imported when it is first asked for: `raftdeck --help` needs none of the
 
 Each layer imports only from those below it. The import contracts in pyproject.toml enforce this.
 
+    search                           many short runs that look for unknown bugs
     bench, shrink                    benchmarks and claims; a bug report from a failed test
     gateways, sim                    etcd's and Kafka's APIs, the registry, Flight and the exporter; the simulator
     deck, operate                    the pytest fixture; backups, stored clusters and diagnosis

@@ -175,6 +175,7 @@ def _system(document: Mapping[str, Any], path: Path, additions: _Additions) -> S
     whole = Recipe(
         recipes[serving].ports,
         (),
+        search=recipes[serving].search,
         start_timeout_s=min(START_TIMEOUT_S_MAX, sum(x.start_timeout_s for x in recipes.values())),
         stop_timeout_s=min(
             max(x.stop_timeout_s for x in recipes.values()), STOP_S_MAX / (len(parts) + 1)

@@ -83,6 +83,21 @@ class NodeList(msgspec.Struct, frozen=True):
     """Whether each item is an argument of its own where the list is a whole word of a command."""
 
 
+class Setting(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A `[search.settings.NAME]`: a safe choice that makes rare code common."""
+
+    args: Words = ""
+    properties: dict[str, str | int | float | bool] = {}
+
+
+class Search(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`[search]`, which only `test --search` reads."""
+
+    settings: dict[str, Setting] = {}
+    counts: dict[str, str] = {}
+    """Regular expressions for the nodes' output, by the name under which the report counts them."""
+
+
 class Recipe(msgspec.Struct, frozen=True):
     """How to run one node of a server."""
 
@@ -108,6 +123,7 @@ class Recipe(msgspec.Struct, frozen=True):
     version: Proof | None = None
     network: Network | None = None
     cut_off: CutOff | None = None
+    search: Search = Search()
 
     def calls(self) -> Iterator[tuple[str, Call]]:
         """Yield each step and proof of the faults, each `[[start]]` and each query, with its place."""
@@ -195,6 +211,7 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
         raise ValueError(_NAME_PORTS)
     recipe = converted(document, Recipe, "")
     _check(recipe)
+    _check_search(document.get("search", {}), recipe)
     if recipe.cut_off:
         check_cut_off(recipe.cut_off)
         if found := PLACEHOLDER.search(recipe.cut_off.expect):
@@ -252,6 +269,22 @@ def _check(recipe: Recipe) -> None:
         raise ValueError(
             "role.commit: the indexes of several leaders cannot be compared; remove it"
         )
+
+
+def _check_search(table: dict[str, Any], recipe: Recipe) -> None:
+    for name, written in table.get("settings", {}).items():
+        setting = converted(written, Setting, f"search.settings.{name}")
+        if not _NAME.fullmatch(name) or not (setting.args or setting.properties):
+            raise ValueError(
+                f"search.settings.{name}: give it a plain name, and `args` or `properties`"
+            )
+        if setting.args:
+            _check_command(f"search.settings.{name}.args", setting.args)
+    for name, pattern in recipe.search.counts.items():
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError) as error:
+            raise ValueError(f"search.counts.{name}: not a regular expression: {error}") from None
 
 
 def _check_command(key: str, command: Words) -> None:

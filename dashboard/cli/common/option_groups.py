@@ -65,7 +65,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         **_REQUESTS,
         "Where it runs": "--cluster --engine --on",
         **_HARDWARE,
-        "Results": "--out --junit --json --shrink --shrink-seconds",
+        "Results": "--out --junit --json --search --shrink --shrink-seconds",
     },
     "run": {
         COMMON: "--etcd --kafka --nemesis --nodes --timeout --seed --repeat",

@@ -33,7 +33,7 @@ from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import fitted, note, print_json
 from dashboard.cli.common.settings import hardware_options
 from dashboard.cli.common.workloads import NameOrFile
-from dashboard.cli.testing import grading, shrinking
+from dashboard.cli.testing import grading, searching, shrinking
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
@@ -57,7 +57,7 @@ class _Series:
     example="raftdeck test --list\nraftdeck test one-way-leader\n"
     "raftdeck test all --junit results.xml\nraftdeck test random --seconds 900\n"
     "raftdeck test mine.toml --simulated --repeat 100\n"
-    "raftdeck test pause-leader-read --server etcd\n"
+    "raftdeck test pause-leader-read --server etcd\nraftdeck test --server etcd --search 20m\n"
     "raftdeck test --server mongo.toml --client client.py -w g-set --nemesis partition,powercut\n"
     "raftdeck test own-raft --bin ./my_raft.py --junit results.xml\n"
     "raftdeck test --bin ./my_node.py -w lin-kv --time-limit 20 --nemesis partition,kill",
@@ -149,6 +149,7 @@ class _Series:
     metavar="FILE",
     help="Also write the verdicts as JUnit XML.",
 )
+@searching.option
 @shrinking.options
 @servers.server_options
 @own_client.client_options
@@ -170,6 +171,8 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     too, they are any server, your client sends the requests, and no scenario is needed. See
     docs/how-to/test-with-a-client.md.
 
+    With --search, raftdeck draws the scenarios itself. See docs/how-to/search.md.
+
     With --shrink, the first failure is made small, and becomes a folder for a bug report. The directory
     of a failed run can replace the scenario. See docs/how-to/shrink.md.
 
@@ -179,6 +182,11 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     """
     if listing:
         return _list(as_json=as_json)
+    if given.get("search") is not None:
+        request = _request_of(given)
+        return searching.search(
+            request, searching.limit_of(wanted, given, request), given, as_json=as_json
+        )
     shrink_s = shrinking.limit_of(given)
     request, series = _request_of(given), _series_of(given, is_graded=any(map(_is_track, wanted)))
     if series.is_graded and not request.bin:

@@ -1,0 +1,225 @@
+"""The loop of a search: draw a run, play it, learn from it, and shrink each new failure."""
+
+from __future__ import annotations
+
+import re
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+from time import monotonic
+from typing import Final
+
+from cluster.chaos.evidence.record import REPORT, Evidence, new_directory
+from cluster.chaos.report.result import RunResult
+from cluster.chaos.runner import run_plan
+from cluster.chaos.scenario.script import Scenario
+from cluster.check.finding import Finding, Topic, Verdict
+from cluster.check.history import Status
+from cluster.search import failures
+from cluster.search.draw import RUN_S, SETTING, WORKLOAD, Drawn, draw_run
+from cluster.search.episodes import AT_POINTS, kind_of
+from cluster.search.points import learn_points
+from cluster.search.report import clock_text
+from cluster.search.space import NAME, Space
+from cluster.search.state import Failure, State, count
+from cluster.shrink.folder import write_folder
+from cluster.shrink.search import Shrinker, step_lines
+from cluster.system.exits import CommandError
+
+FAILURES_MAX: Final = 20
+KEPT_RUNS_MAX: Final = 3
+"""Of each failure. Only the shrunk run keeps the nodes' data, and all other runs are removed."""
+ERRORS_MAX: Final = 3
+"""A search ends after so many runs in a row that could not start."""
+DOUBTS_MAX: Final = 20
+SCRATCH: Final = "running"
+_START_S_MAX: Final = 15
+_WORKING: Final = ("leader", "follower")
+
+
+class Campaign:
+    """One search in its directory."""
+
+    def __init__(
+        self, space: Space, state: State, directory: Path, tell: Callable[[str], None]
+    ) -> None:
+        self._space, self._state, self._directory, self._tell = space, state, directory, tell
+        self._began_s = monotonic() - state.spent_s
+        self._limit_s = self._shrink_s = 0.0
+        self._errors = 0
+
+    def run(self, limit_s: float, shrink_s: float) -> None:
+        """Search until no run fits into the limit. Any exception leaves a state from which it can continue."""
+        state, self._limit_s, self._shrink_s = self._state, limit_s, shrink_s
+        try:
+            while self._left_s > RUN_S and len(state.failures) < FAILURES_MAX:
+                self._save()
+                if (drawn := draw_run(self._space, state)) is None:
+                    self._tell("no ingredient is left")
+                    break
+                self._take_turn(drawn)
+            state.is_over = True
+        finally:
+            self._save()
+
+    @property
+    def _left_s(self) -> float:
+        return self._limit_s - (monotonic() - self._began_s)
+
+    def _save(self) -> None:
+        shutil.rmtree(self._directory / SCRATCH, ignore_errors=True)
+        self._state.spent_s = round(monotonic() - self._began_s, 1)
+        self._state.save(self._directory)
+
+    def _take_turn(self, drawn: Drawn) -> None:
+        state, setup = self._state, drawn.setup
+        scenario = self._space.scenario(setup, drawn.steps, drawn.seconds)
+        words = [" + ".join(drawn.kinds), f"{setup.nodes} nodes", setup.workload, *setup.settings]
+        self._tell(f"[{clock_text(self._left_s)} left] run {state.runs + 1}: {', '.join(words)}")
+        try:
+            result = self._play(drawn, scenario)
+        except CommandError as error:
+            self._not_started(drawn, error)
+            return
+        self._learn(drawn, result)
+        if (finding := failures.failure_in(result)) is None:
+            self._conclude(result)
+            return
+        symptom, suspects = failures.symptom_of(finding), failures.suspects_in(result.evidence)
+        self._tell(f"  fail: {symptom}: {finding.reason.splitlines()[0]}")
+        if known := failures.known_failure(state, symptom, suspects):
+            count(state.outcomes, Verdict.FAIL)
+            known.runs += 1
+            if len(known.reports) < KEPT_RUNS_MAX:
+                known.reports.append(self._keep(result))
+            self._exclude(known, drawn, suspects)
+        elif failures.may_be_slowness(result, finding) and not self._repeats(drawn, scenario):
+            self._doubt(f"{symptom} failed, but not in two more runs")
+            if state.outcomes[Verdict.UNKNOWN] <= DOUBTS_MAX:
+                self._tell(f"  report: {self._keep(result)}")
+        else:
+            self._new_failure(drawn, result, finding)
+
+    def _play(self, drawn: Drawn, scenario: Scenario, directory: Path | None = None) -> RunResult:
+        """Only the search's own runs list points. The shrinker's run as `repro.sh` will."""
+        plan = self._space.plan(drawn.setup, scenario)
+        if directory is None:
+            directory = new_directory(self._directory / SCRATCH, NAME, drawn.seed)
+            if not AT_POINTS.keys().isdisjoint(self._space.kinds):
+                plan = self._space.listing_points(plan, directory)
+        return run_plan(plan, drawn.seed, directory)
+
+    def _repeats(self, drawn: Drawn, scenario: Scenario) -> bool:
+        self._tell("  running it again, because a busy machine can cause that too")
+        try:
+            return any(failures.failure_in(self._play(drawn, scenario)) for _ in range(2))
+        except CommandError:
+            return False
+
+    def _not_started(self, drawn: Drawn, error: CommandError) -> None:
+        state, why = self._state, str(error).splitlines()[0]
+        if new := [x for x in drawn.setup.settings if x not in state.working_settings]:
+            state.excluded[SETTING + new[0]] = f"the nodes did not start with it: {why}"
+            self._tell(f"  going on without the {SETTING}{new[0]}: {why}")
+            return
+        self._errors += 1
+        if self._errors >= ERRORS_MAX or not state.runs:
+            state.is_over = not state.runs  # its settings were blamed wrongly
+            raise error
+        self._doubt(f"it did not run: {why}")
+
+    def _learn(self, drawn: Drawn, result: RunResult) -> None:
+        state, evidence, self._errors = self._state, result.evidence, 0
+        state.system = Path(evidence.command[0]).name if evidence.command else evidence.system
+        state.has_roles |= bool(evidence.leaders)
+        state.working_settings.update(drawn.setup.settings)
+        state.start_s = _start_s(evidence) or state.start_s
+        for kind in drawn.kinds:
+            count(state.kinds, kind)
+        for title, is_hit in failures.episodes_of(evidence):
+            kind, _, name = title.partition(": ")
+            if name:
+                count(state.points[name].tries, AT_POINTS[kind])
+                count(state.points[name].hits, AT_POINTS[kind], is_hit)
+        learn_points(state, drawn.setup, evidence, result.directory)
+        count(state.reached, "successful operations", result.history.count(Status.OK))
+        count(state.reached, "faults", sum(bool(x.strikes) for x in evidence.faults.values()))
+        if state.has_roles:
+            count(state.reached, "leader changes", max(0, len(evidence.leaders) - 1))
+        if evidence.scenario.kind.runs_raft:
+            count(
+                state.reached,
+                "snapshots sent",
+                sum(bool(x.snapshot_bytes) for x in evidence.returns),
+            )
+        for log in result.directory.glob("logs/n[0-9]*.log") if self._space.counts else ():
+            text = log.read_text("utf-8", errors="replace")
+            for name, pattern in self._space.counts.items():
+                count(state.reached, name, len(re.findall(pattern, text)))
+
+    def _conclude(self, result: RunResult) -> None:
+        if first := next(iter(result.problems), None):
+            is_stall = first.topic is Topic.STEP and first.verdict is Verdict.FAIL
+            what = "stalled until all faults had ended" if is_stall else first.judge
+            self._doubt(f"{what}: {first.reason.splitlines()[0]}")
+        else:
+            count(self._state.outcomes, Verdict.PASS)
+            self._tell(f"  pass, {result.history.count(Status.OK):,} operations")
+
+    def _doubt(self, why: str) -> None:
+        doubts, kind = self._state.doubts, why.partition(": ")[0]
+        count(self._state.outcomes, Verdict.UNKNOWN)
+        count(doubts, next((x for x in doubts if x.partition(": ")[0] == kind), why))
+        self._tell(f"  unknown: {why}")
+
+    def _keep(self, result: RunResult) -> str:
+        """Move a run out of the scratch directory, without the nodes' data. Return its report."""
+        shutil.rmtree(result.directory / "data", ignore_errors=True)
+        result.directory = result.directory.rename(self._directory / result.directory.name)
+        return str(result.directory / REPORT)
+
+    def _new_failure(self, drawn: Drawn, result: RunResult, finding: Finding) -> None:
+        state, suspects = self._state, failures.suspects_in(result.evidence)
+        failure = Failure(
+            failures.symptom_of(finding), finding.reason.splitlines()[0], failures.traits_of(suspects),
+            round(monotonic() - self._began_s), [*drawn.kinds], [self._keep(result)],
+        )  # fmt: skip
+        count(state.outcomes, Verdict.FAIL)
+        state.failures.append(failure)
+        self._save()
+        shrinker = Shrinker(
+            result, lambda scenario, place: self._play(drawn, scenario, place), self._directory,
+            lambda line: self._tell(f"  {line}"),
+        )  # fmt: skip
+        best = shrinker.shrink(max(0, min(self._shrink_s, self._left_s - RUN_S)))
+        folder = new_directory(self._directory, f"failure-{len(state.failures)}", drawn.seed)
+        write_folder(folder, best, self._space.plan(drawn.setup, best.scenario))
+        failure.folder, failure.frequency = str(folder), best.frequency
+        failure.steps = step_lines(best.scenario)
+        suspects = failures.suspects_in(best.result.evidence) or suspects
+        failure.traits = failures.traits_of(suspects)
+        failure.kinds = [*dict.fromkeys(map(kind_of, suspects))]
+        self._exclude(failure, drawn, suspects if best.scenario.faults else [])
+        if best.is_interrupted:
+            raise KeyboardInterrupt
+
+    def _exclude(self, failure: Failure, drawn: Drawn, suspects: list[str]) -> None:
+        """A failure that needs no fault is blamed on its workload."""
+        state = self._state
+        causes = (
+            failures.blamed(failure, suspects) if suspects else [WORKLOAD + drawn.setup.workload]
+        )
+        for one in (x for x in causes if x not in state.excluded):
+            state.excluded[one] = f"suspected of failure {state.failures.index(failure) + 1}"
+            self._tell(f"  going on without: {one}")
+
+
+def _start_s(evidence: Evidence) -> float:
+    """Return a little more than the shortest time from the restart of a node until it worked; 0 if it is unknown."""
+    times = []
+    for event in (x for x in evidence.events if x.kind == "started" and x.node):
+        began_s = evidence.at(event.unix_ms)
+        later = (x for x in evidence.samples if x.at_s > began_s)
+        if ready := next((x for x in later if x.states.get(event.node or 0) in _WORKING), None):
+            times.append(ready.at_s - began_s)
+    return min(_START_S_MAX, round(min(times) + 1, 1)) if times else 0

@@ -1,0 +1,152 @@
+"""The steps of one fault. An episode prepares its victim, injects the fault, and waits for acknowledged writes. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.chaos.scenario.script import Step
+from cluster.search.points import DURING, LEADING, RECOVERING
+from cluster.search.state import Point
+from wal.faults.draws import Stream
+
+FAULTS: Final[Mapping[str, str]] = {
+    "kill": "node kill {}",
+    "pause": "node pause {}",
+    "partition": "net partition {}",
+    "cut link": "net cut {} --peer {peer}",
+    "one-way link": "net deaf {}",
+    "delay": "net delay {} --by 300ms",
+    "slow disk": "disk slow {} --by 300ms",
+    "power cut": "disk powercut {}",
+    "torn write": "disk torn {}",
+}
+"""The commands of the kinds that are repeated throughout a run."""
+EARLY: Final[Mapping[str, str]] = {"early kill": "kill", "early power cut": "power cut"}
+"""These end all nodes just after their first start, and then go on as the kind on the right."""
+AT_POINTS: Final[Mapping[str, str]] = {
+    "kill at a point": "kill",
+    "power cut at a point": "powercut",
+}
+LASTING: Final = "lasting fault"
+ACTION: Final = "action "
+"""The name of an operator's action follows."""
+LOSES_POWER: Final = ("power cut", "torn write", "early power cut", "power cut at a point")
+_ENDING: Final = ("kill", "power cut", "torn write")
+_ABSENCE_S: Final = 3.0
+"""A node misses the writes of this long."""
+_POINT_S: Final = 4.0
+"""How long a crash waits for its point."""
+
+
+class Timeline:
+    """Appends episodes. Each begins with a step whose title is its ingredient."""
+
+    def __init__(self, draws: Stream, nodes: int, *, has_roles: bool, start_s: float) -> None:
+        self.steps: list[Step] = []
+        self.at_s = 0.0
+        self._draws, self._has_roles, self._start_s = draws, has_roles, start_s
+        self._nodes = nodes
+        self.ready = "healthy=all"
+        """What the nodes must reach after each fault."""
+        self._spared = ""
+        """The end of a selector that leaves out the node with a lasting fault."""
+
+    def early(self, kind: str) -> None:
+        """End all nodes before they have stored much."""
+        self._begin(kind, calm_s=0)
+        self._inject(FAULTS[EARLY[kind]].format("all"), 0.3)
+        self._recover()
+
+    def lasting(self) -> None:
+        """Break one node until the end."""
+        self._begin(LASTING)
+        command = FAULTS[self._draws.pick(("kill", "partition", "one-way link"))]
+        self._add(do=command.format(self._one()), name="broken")
+        self._spared = ",-broken"
+        self._recover()
+
+    def fault(self, kind: str) -> None:
+        """Inject a fault of `FAULTS`."""
+        self._begin(kind)
+        draws, when = self._draws, ""
+        seconds = draws.pick((0.1, 0.1, 0.5, 2) if kind in _ENDING else (1, 2, 4))
+        history = draws.below(8) if kind != "cut link" and self._nodes > 2 else None
+        victim = self._one()
+        if history == 0:
+            self._inject(f"net partition {victim}", _ABSENCE_S, name="behind")
+            victim, self.at_s = "behind", self.at_s + draws.between(0, 10) / 10
+        elif history == 1:
+            self._add(do=f"node kill {victim} --for 500ms", name="restarted")
+            delay_ms = draws.between(0, round(1500 * self._start_s))
+            victim, when = "it", f"{delay_ms}ms after restarted starts"
+            self.at_s += 0.1
+        elif history == 2 and self._has_roles and self._nodes == 3:
+            # Only the other follower has the newest writes, so only it can lead next.
+            self._add(do=f"net partition follower --for {_ABSENCE_S}s", name="behind")
+            self.at_s += _ABSENCE_S - 0.2
+            self._add(do=f"node kill leader --for {seconds + 1}s", name="old")
+            victim = "up,-behind,-old"
+        elif history == 3 and kind in _ENDING:
+            victim = draws.pick(("majority", "all"))
+        if kind == "cut link":
+            victim, peer = self._two()
+            self._inject(FAULTS[kind].format(victim, peer=peer), seconds)
+        else:
+            self._inject(FAULTS[kind].format(victim), seconds, when=when)
+        self._recover()
+
+    def action(self, name: str) -> None:
+        """Let an operator do routine work on one node."""
+        self._begin(ACTION + name)
+        self._add(do=f"node fault {self._one()} {name}")
+        self._recover()
+
+    def crash(self, kind: str, point: Point) -> None:
+        """Bring a node into the activity of a point, and end it there."""
+        self._begin(f"{kind}: {point.name}")
+        role = "leader" if point.activity == LEADING else "follower"
+        victim = (role if self._has_roles else "random") + self._spared
+        where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
+        seconds = _POINT_S
+        if point.activity == RECOVERING:
+            if self._nodes > 2 and self._draws.below(2):
+                self._inject(f"net partition {victim}", _ABSENCE_S, name="behind")
+                victim, self.at_s = "behind", self.at_s - 0.2
+            where, seconds = f"{where} --restart", round(self._start_s + 1, 1)
+        self._add(do=f"disk at {victim} {where} --for {seconds:g}s", name="victim")
+        if point.activity.startswith(DURING):
+            self._add(do=f"node fault victim {point.activity.removeprefix(DURING)}")
+        self.steps.append(Step(at=round(self.at_s, 2), expect="strike"))
+        self._add(do="disk heal victim")  # this starts it again
+        self._recover()
+
+    def _one(self) -> str:
+        has_roles = self._has_roles and self._nodes > 1
+        return self._draws.pick(("leader", "follower") if has_roles else ("random",)) + self._spared
+
+    def _two(self) -> tuple[str, str]:
+        return ("follower", "leader") if self._has_roles else ("n1", "n2")
+
+    def _begin(self, ingredient: str, calm_s: float = 0.5) -> None:
+        self.at_s += calm_s
+        self.steps.append(Step(at=round(self.at_s, 2), title=ingredient))
+
+    def _add(self, *, do: str, name: str = "", when: str = "") -> None:
+        """The step has its own seed, so it keeps its victim when the shrinker removes others."""
+        at_s, seed = round(self.at_s, 2), self._draws.below(1 << 20)
+        self.steps.append(Step(at=at_s, do=do, name=name, when=when, optional=True, seed=seed))
+
+    def _inject(self, command: str, seconds: float, *, name: str = "", when: str = "") -> None:
+        self._add(do=f"{command} --for {seconds:g}s", name=name, when=when)
+        self.at_s += seconds
+
+    def _recover(self) -> None:
+        self.at_s += 0.3
+        for expect in ("writes",) if self._spared else (self.ready, "writes"):
+            self.steps.append(Step(at=round(self.at_s, 2), expect=expect))
+
+
+def kind_of(ingredient: str) -> str:
+    """Return the title of an episode without its crash point."""
+    return ingredient.partition(": ")[0]

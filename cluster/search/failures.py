@@ -1,0 +1,89 @@
+"""Groups failed runs by their symptom, and decides which ingredient a search goes on without. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from typing import Final
+
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.report.result import RunResult
+from cluster.check.finding import Finding, Topic, Verdict
+from cluster.search.episodes import ACTION, AT_POINTS, LOSES_POWER, kind_of
+from cluster.search.points import DURING
+from cluster.search.state import Failure, State
+
+_POWER: Final = "power cut"
+_POINT_RUNS_MAX: Final = 4
+"""If one failure needs more of its points left out, any crash of that kind probably causes it."""
+
+
+def failure_in(result: RunResult) -> Finding | None:
+    """Return the first failed check. The steps only wait for the system, and are no promise of it."""
+    failed = (x for x in result.problems if x.verdict is Verdict.FAIL)
+    return next((x for x in failed if x.topic is not Topic.STEP), None)
+
+
+def symptom_of(finding: Finding) -> str:
+    """Return the check, with its first kind of anomaly."""
+    return ": ".join([finding.judge, *(x.name for x in finding.anomalies[:1])])
+
+
+def may_be_slowness(result: RunResult, finding: Finding) -> bool:
+    """Tell whether a busy machine alone could cause a failure."""
+    has_crash = any(x.topic is Topic.CRASH for x in result.problems)
+    return finding.topic in (Topic.SERVICE, Topic.RECOVERY, Topic.CONVERGENCE) and not has_crash
+
+
+def episodes_of(evidence: Evidence) -> Iterator[tuple[str, bool]]:
+    """Yield the ingredient of each episode that began, and whether it took effect."""
+    title, is_hit = "", False
+    for played in evidence.played:
+        if played.step.title:
+            if title:
+                yield title, is_hit
+            title, is_hit = played.step.title, False
+        fault = evidence.faults.get(played.fault)
+        if fault and fault.strikes:
+            is_hit |= fault.action == "disk-at" or kind_of(title) not in AT_POINTS
+    if title:
+        yield title, is_hit
+
+
+def suspects_in(evidence: Evidence) -> list[str]:
+    """Return the ingredients that took effect, or else all, the latest last."""
+    episodes = [*episodes_of(evidence)]
+    return [title for title, is_hit in episodes if is_hit] or [title for title, _ in episodes]
+
+
+def traits_of(ingredients: Iterable[str]) -> list[str]:
+    """See `Failure.traits`. Data that a kill loses is another bug than data that a power cut loses."""
+    found = set()
+    for one in ingredients:
+        if kind_of(one) in LOSES_POWER:
+            found.add(_POWER)
+        if one.startswith(ACTION):
+            found.add(one)
+        if action := one.partition(f", {DURING}")[2]:
+            found.add(ACTION + action)
+    return sorted(found)
+
+
+def known_failure(state: State, symptom: str, suspects: Sequence[str]) -> Failure | None:
+    """Return the failure that a run repeats."""
+    traits = traits_of(suspects)
+    same = (x for x in state.failures if x.symptom == symptom)
+    return next((x for x in same if x.traits == traits or {*x.traits} & {*traits}), None)
+
+
+def blamed(failure: Failure, suspects: Sequence[str]) -> list[str]:
+    """Return the ingredients to leave out after a run of a failure; none while several kinds may be its cause."""
+    kinds = [*dict.fromkeys(map(kind_of, suspects))]
+    if failure.runs > 1:
+        if _POWER in failure.traits and failure.kinds != kinds:
+            return [*LOSES_POWER]
+        kinds = ([x for x in kinds if x in failure.kinds] or kinds)[-1:]
+    if len(kinds) != 1:
+        return []
+    if kinds[0] in AT_POINTS and failure.runs < _POINT_RUNS_MAX:
+        return [*dict.fromkeys(suspects)]
+    return kinds

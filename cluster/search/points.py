@@ -1,0 +1,97 @@
+"""Collects the crash points that a run has seen, and orders them for the next crashes."""
+
+from __future__ import annotations
+
+import contextlib
+import math
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.commands import parse_command
+from cluster.search.state import Point, Setup, State
+from cluster.system.declared import DECLARED
+from node.crash_points import Sighting
+
+SIGHTINGS: Final = "crash-points.jsonl"
+LEADING: Final = "while leading"
+SERVING: Final = "while serving"
+RECOVERING: Final = "while recovering"
+DURING: Final = "during "
+"""The name of an operator's action follows."""
+POINTS_MAX: Final = 2_000
+_SETUPS_MAX: Final = 6
+_AFTER_ACTION_MS: Final = 100
+_MOMENTS: Final = {
+    "rename": ("before", "after"),
+    "sync": ("before", "after"),
+    "dir-sync": ("before",),
+}
+"""A crash before any other operation leaves the files as one after the previous operation does."""
+
+
+def learn_points(state: State, setup: Setup, evidence: Evidence, directory: Path) -> None:
+    """Add what the nodes have listed. No step can reach the time before the first one."""
+    first_ms: dict[int, int] = {}
+    for seen in _sightings(directory / SIGHTINGS):
+        began_ms = first_ms.setdefault(seen.pid, seen.unix_ms)
+        if not 0 < evidence.at(seen.unix_ms) < evidence.seconds:
+            continue
+        is_early = evidence.began_unix_ms < began_ms > seen.unix_ms - 1000 * state.start_s
+        has_restarted = any(
+            (x.kind, x.node) == ("started", seen.node) and x.unix_ms <= began_ms
+            for x in (evidence.events if is_early else ())
+        )
+        activity = _activity(evidence, seen)
+        if has_restarted and not activity.startswith(DURING):
+            activity = RECOVERING
+        for moment in _MOMENTS.get(seen.place.partition(".")[2], ("after",)):
+            new = Point(f"{seen.place}.{moment}", seen.files, activity)
+            if new.name in state.points or len(state.points) < POINTS_MAX:
+                point = state.points.setdefault(new.name, new)
+                point.sightings += 1
+                if setup not in point.setups:
+                    point.setups = [*point.setups, setup][-_SETUPS_MAX:]
+
+
+def _sightings(path: Path) -> Iterator[Sighting]:
+    for line in path.read_bytes().splitlines() if path.exists() else ():
+        with contextlib.suppress(msgspec.DecodeError):  # the disk was full in the middle of it
+            yield msgspec.json.decode(line, type=Sighting)
+
+
+def _activity(evidence: Evidence, seen: Sighting) -> str:
+    for fault in evidence.faults.values():
+        end_ms = (fault.ended_unix_ms or seen.unix_ms) + _AFTER_ACTION_MS
+        is_running = seen.node in fault.nodes and fault.began_unix_ms <= seen.unix_ms <= end_ms
+        if fault.action == DECLARED and is_running:
+            return f"{DURING}{parse_command(fault.text).options['name']}"
+    at_s = evidence.at(seen.unix_ms)
+    leaders = next((x.leaders for x in reversed(evidence.samples) if x.at_s <= at_s), [])
+    return LEADING if any(node == seen.node for _, node in leaders) else SERVING
+
+
+def by_priority(state: State, effect: str) -> list[Point]:
+    """Return the points, the untried and rare ones first. A crash at the same operation in another activity counts too.
+
+    A rare point soon gets its next try, because a bug may show only under another workload.
+    """
+    hits, sightings = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
+    operations = defaultdict[str, set[str]](set)
+    for x in state.points.values():
+        hits[x.point, x.files] += x.hits.get(effect, 0)
+        sightings[x.point, x.files] += x.sightings
+        operations[x.files].add(x.point.split(".")[1])
+
+    def rank(x: Point) -> tuple[float, int]:
+        key, misses = (x.point, x.files), x.tries.get(effect, 0) - x.hits.get(effect, 0)
+        # A file that is only created and removed is probably scratch.
+        is_scratch = operations[x.files] == {"create", "unlink"}
+        turns = 0.5 + hits[key] + x.hits.get(effect, 0) / 2 + 2 * misses + 2 * is_scratch
+        return turns * math.log2(2 + sightings[key]), -x.sightings
+
+    return sorted(state.points.values(), key=rank)

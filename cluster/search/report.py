@@ -1,0 +1,105 @@
+"""The result of a search as text, as JSON and as JUnit XML. Pure."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import msgspec
+
+from cluster.chaos.report.files import junit
+from cluster.check.finding import Verdict
+from cluster.search.state import State
+from cluster.system.text import printable
+
+SEARCH_SCHEMA: Final = "raftdeck.search/1"
+_STEPS_SHOWN: Final = 6
+
+
+def clock_text(seconds: float) -> str:
+    """Return minutes and seconds, as in 12:05."""
+    return "{}:{:02}".format(*divmod(max(0, round(seconds)), 60))
+
+
+def verdict_of(state: State) -> Verdict:
+    """A search passes if it has reached its end, and most of its runs have passed."""
+    if state.failures:
+        return Verdict.FAIL
+    is_shown = state.is_over and 2 * state.outcomes.get(Verdict.PASS, 0) > state.runs
+    return Verdict.PASS if is_shown else Verdict.UNKNOWN
+
+
+def _points_hit(state: State) -> int:
+    return sum(any(x.hits.values()) for x in state.points.values())
+
+
+def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
+    reached = [f"{number:,} {name}" for name, number in state.reached.items()]
+    if state.points:
+        reached.append(f"{_points_hit(state)} of {len(state.points)} crash points")
+    if reached:
+        yield f"reached: {', '.join(reached)}"
+        yield f"runs with: {', '.join(f'{kind} ({runs})' for kind, runs in state.kinds.items())}"
+    by_reason: dict[str, list[str]] = {}
+    for name, why in left_out.items():
+        by_reason.setdefault(why, []).append(name)
+    yield from (f"left out: {'; '.join(names)} ({why})" for why, names in by_reason.items())
+    yield from (f"unknown ({runs}): {why}" for why, runs in state.doubts.items())
+
+
+def as_text(state: State, left_out: Mapping[str, str]) -> str:
+    """Return the verdict, what the search has reached, and each distinct failure."""
+    outcomes = ", ".join(f"{state.outcomes.get(x, 0)} {x}" for x in Verdict)
+    head = f"{verdict_of(state):<7} search, seed {state.seed}: {state.system or 'no run has ended'}"
+    lines = [f"{head}, {clock_text(state.spent_s)} min; runs: {outcomes}"]
+    lines += _coverage(state, left_out)
+    for number, one in enumerate(state.failures, 1):
+        when = f"first after {clock_text(one.found_s)} min, in {one.runs} of {state.runs} runs"
+        steps = one.steps if len(one.steps) <= _STEPS_SHOWN else [f"{len(one.steps)} steps"]
+        details = [one.reason, *steps, one.frequency, f"report: {one.reports[0]}"]
+        details.append(one.folder and f"folder: {one.folder}")
+        lines += [f"failure {number}: {one.symptom} ({when})", *(f"  {x}" for x in details if x)]
+    return printable("\n        ".join(lines), keep="\n")
+
+
+def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
+    """Return the JSON document."""
+    return {
+        "schema": SEARCH_SCHEMA,
+        "verdict": verdict_of(state).value,
+        "system": state.system,
+        "seed": state.seed,
+        "seconds": state.spent_s,
+        "complete": state.is_over,
+        "runs": {x.value: state.outcomes.get(x, 0) for x in Verdict},
+        "kinds": state.kinds,
+        "reached": state.reached,
+        "crash_points": [
+            {"point": x.point, "files": x.files, "activity": x.activity, "tries": x.tries, "hits": x.hits}
+            for x in state.points.values()
+        ],
+        "left_out": dict(left_out),
+        "unknown": state.doubts,
+        "failures": msgspec.to_builtins(state.failures),
+    }  # fmt: skip
+
+
+def as_junit(state: State, left_out: Mapping[str, str]) -> bytes:
+    """Return a test case for each failure, or one for the whole search."""
+    shared = {"seed": state.seed, "statement": [*_coverage(state, left_out)]}
+
+    def case(
+        name: str, verdict: Verdict, reason: str, seconds: float, report: str
+    ) -> dict[str, Any]:
+        check = {"name": name, "verdict": verdict.value, "reason": reason}
+        own = {"scenario": name, "seconds": seconds, "report": report}
+        return {**shared, **own, "verdict": verdict.value, "checks": [check]}
+
+    cases = [
+        case(f"failure {number}: {x.symptom}", Verdict.FAIL, x.reason, x.found_s, x.reports[0])
+        for number, x in enumerate(state.failures, 1)
+    ]
+    why = "too few runs have passed" if state.is_over else "it has not ended"
+    return junit(
+        cases or [case("search", verdict_of(state), why, state.spent_s, "none")], missing=0
+    )

@@ -1,0 +1,119 @@
+"""What a search knows. It is stored after each run, so that an interrupted search can continue."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import msgspec
+from msgspec import Struct
+
+from cluster.system.exits import UsageError
+
+STATE: Final = "search.json"
+VERSION: Final = 1
+
+
+class Setup(Struct, frozen=True):
+    """A run without its faults."""
+
+    nodes: int
+    workload: str
+    rate_factor: float = 1
+    value_bytes: int = 0
+    """0: the workload's own."""
+    is_expensive: bool = False
+    settings: tuple[str, ...] = ()
+
+
+class Point(Struct):
+    """A crash point: an operation on a kind of file, during an activity of the node."""
+
+    point: str
+    """As for `disk at`."""
+    files: str
+    activity: str
+    sightings: int = 0
+    setups: list[Setup] = []
+    """The last few under which a run has seen it."""
+    tries: dict[str, int] = {}
+    hits: dict[str, int] = {}
+    """Both by effect: "kill" or "powercut"."""
+
+    @property
+    def name(self) -> str:
+        """A text such as "before the rename of data/log.*, while recovering"."""
+        _, operation, moment = self.point.split(".")
+        return f"{moment} the {operation} of {self.files}, {self.activity}"
+
+
+class Failure(Struct):
+    """Failed runs with one symptom."""
+
+    symptom: str
+    reason: str
+    traits: list[str]
+    """The ingredients that tell it from other failures with this symptom: a power cut, and actions."""
+    found_s: float
+    kinds: list[str]
+    """The kinds of fault that all its runs have had."""
+    reports: list[str]
+    runs: int = 1
+    steps: list[str] = []
+    frequency: str = ""
+    folder: str = ""
+    """The bug report; empty until the failure is shrunk."""
+
+
+class State(Struct):
+    """One search."""
+
+    identity: str
+    """A digest of the nodes and the options. It reveals no secret among them."""
+    seed: int
+    version: int = VERSION
+    system: str = ""
+    spent_s: float = 0
+    is_over: bool = False
+    outcomes: dict[str, int] = {}
+    kinds: dict[str, int] = {}
+    """How many runs each kind of fault has had."""
+    reached: dict[str, int] = {}
+    working_settings: set[str] = set()
+    has_roles: bool = False
+    start_s: float = 2
+    """How long a node took to be ready after its last restart."""
+    points: dict[str, Point] = {}
+    failures: list[Failure] = []
+    excluded: dict[str, str] = {}
+    """The ingredients that are no longer drawn, each with the reason."""
+    doubts: dict[str, int] = {}
+    """Why runs were inconclusive."""
+
+    @property
+    def runs(self) -> int:
+        """How many runs have ended."""
+        return sum(self.outcomes.values())
+
+    def save(self, directory: Path) -> None:
+        """Replace the file. Raises OSError."""
+        new = directory / f"{STATE}.new"
+        new.write_bytes(msgspec.json.encode(self))
+        new.replace(directory / STATE)
+
+
+def read_state(directory: Path) -> State:
+    """Read what `State.save` wrote. Raises `UsageError`."""
+    advice = "remove that directory, or choose another --out"
+    try:
+        state = msgspec.json.decode((directory / STATE).read_bytes(), type=State)
+    except (OSError, ValueError, msgspec.DecodeError) as error:
+        raise UsageError(f"{directory / STATE}: {error}; {advice}") from None
+    if state.version != VERSION:
+        raise UsageError(f"{directory / STATE}: another release of raftdeck wrote it; {advice}")
+    return state
+
+
+def count(counts: dict[str, int], name: str, amount: int = 1) -> None:
+    """Add to one of the counters."""
+    counts[name] = counts.get(name, 0) + amount

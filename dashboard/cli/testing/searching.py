@@ -1,0 +1,160 @@
+"""`raftdeck test --search`: its option, its directory, its time limit and its output."""
+
+from __future__ import annotations
+
+import contextlib
+import fcntl
+import hashlib
+import json
+import random
+import signal
+from collections.abc import Iterator, Mapping, Sequence
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final
+
+import click
+
+from cluster.chaos.plan.request import TestRequest
+from cluster.system.exits import Exit, UsageError, is_interrupt
+from dashboard.cli.common.output import file_errors, fitted, note, print_json
+from wal.common.quantities import read_quantity
+
+if TYPE_CHECKING:
+    from cluster.search.space import Space
+    from cluster.search.state import State
+
+LIMIT_S_MIN: Final = 30
+LIMIT_S_MAX: Final = 7 * 24 * 3_600
+SHRINK_SHARE: Final = 0.1
+SHRINK_S_MAX: Final = 600
+option: Final = click.option(
+    "--search",
+    metavar="TIME",
+    help="Search for bugs for this long, such as 20m, with many short and different runs. Repeat the command to continue after Ctrl-C.",
+)
+
+
+def limit_of(wanted: Sequence[str], given: Mapping[str, Any], request: TestRequest) -> float:
+    """Return the seconds of the search. Raises `UsageError`."""
+    own = request.overrides
+    others = {
+        "the scenario": wanted, "--seconds": own.seconds, "--repeat": given["repeat"] > 1,
+        "the --nemesis options": own.faults or own.interval_s or own.on or own.peer,
+        "--simulated": request.is_simulated, "--cluster": request.cluster, "--on": request.on,
+    }  # fmt: skip
+    if names := [name for name, value in others.items() if value]:
+        raise UsageError(
+            f"--search draws its own runs on new nodes of this machine; leave out {' and '.join(names)}"
+        )
+    try:
+        seconds = float(read_quantity(given["search"], "s"))
+    except ValueError as error:
+        raise UsageError(f"--search: {error}") from None
+    if not LIMIT_S_MIN <= seconds <= LIMIT_S_MAX:
+        raise UsageError(f"--search: give a time from {LIMIT_S_MIN}s to 168h, as in --search 20m")
+    return seconds
+
+
+def search(request: TestRequest, limit_s: float, given: Mapping[str, Any], *, as_json: bool) -> int:
+    """Run or continue a search, and print its result. Return the exit code. Raises `CommandError`."""
+    from cluster.search import report
+    from cluster.search.campaign import Campaign
+    from cluster.search.space import Space
+
+    space = Space(request)
+    shrink_s = given["shrink_seconds"] or min(SHRINK_S_MAX, SHRINK_SHARE * limit_s)
+    with (
+        file_errors(given["out"]),
+        _opened(request, given["out"], given["first"]) as (directory, state),
+    ):
+        note(
+            f"{'continuing the' if state.runs else 'a'} search with seed {state.seed}, in {directory}"
+        )
+        for kind, why in space.left_out.items():
+            note(f"left out: {kind}: {why}")
+        _write(state, space, directory, given["junit"])
+        try:
+            with _deadline(limit_s - state.spent_s, state):
+                Campaign(space, state, directory, note).run(limit_s, shrink_s)
+        except BaseException as error:
+            if not is_interrupt(error):
+                raise
+        finally:
+            _write(state, space, directory, given["junit"])
+    if as_json:
+        print_json(report.as_document(state, _left_out(state, space)))
+    else:
+        click.echo(fitted(report.as_text(state, _left_out(state, space))))
+    if not state.is_over:
+        note("the search was interrupted; the same command continues it")
+    return int(report.verdict_of(state).exit_code if state.is_over else Exit.INTERRUPTED)
+
+
+def _left_out(state: State, space: Space) -> dict[str, str]:
+    from cluster.search.episodes import AT_POINTS
+
+    return {
+        **{
+            kind: "no run saw a crash point" if kind in AT_POINTS and not state.points else "the time was too short"
+            for kind in space.kinds
+            if kind not in state.kinds
+        },
+        **space.left_out,
+        **state.excluded,
+    }  # fmt: skip
+
+
+def _write(state: State, space: Space, directory: Path, junit: Path | None) -> None:
+    from cluster.search.report import as_document, as_junit
+
+    left_out = _left_out(state, space)
+    (directory / "results.json").write_text(json.dumps(as_document(state, left_out), indent=1))
+    if junit is not None:
+        with file_errors(junit):
+            junit.write_bytes(as_junit(state, left_out))
+
+
+@contextlib.contextmanager
+def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple[Path, State]]:
+    """Lock an interrupted search of the same nodes and options, or else a new one."""
+    from cluster.chaos.evidence.record import new_directory
+    from cluster.search.state import STATE, State, read_state
+
+    program = request.program and request.program.encode()
+    identity = hashlib.sha256(repr((program, request.bin, request.overrides)).encode()).hexdigest()
+
+    def candidates() -> Iterator[tuple[Path, State]]:
+        for path in sorted(out.glob(f"*-search-*/{STATE}"), reverse=True):
+            state = read_state(path.parent)
+            if state.identity == identity and seed in (None, state.seed) and not state.is_over:
+                yield path.parent, state
+        state = State(
+            identity, random.SystemRandom().randrange(1_000_000) if seed is None else seed
+        )
+        yield new_directory(out, "search", state.seed), state
+
+    for directory, state in candidates():
+        with (directory / "lock").open("w") as lock:
+            try:
+                fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
+            except BlockingIOError:  # that search is still running
+                continue
+            yield directory, state
+            return
+
+
+@contextlib.contextmanager
+def _deadline(seconds: float, state: State) -> Iterator[None]:
+    """End the last run at the time limit, as Ctrl-C would."""
+
+    def expire(*_: object) -> None:
+        state.is_over = True
+        raise KeyboardInterrupt
+
+    before = signal.signal(signal.SIGALRM, expire)
+    signal.setitimer(signal.ITIMER_REAL, max(1, seconds))
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_REAL, 0)
+        signal.signal(signal.SIGALRM, before)

@@ -1,0 +1,111 @@
+"""What a search draws, how it groups failures, and what it stores."""
+
+import pytest
+
+from cluster.chaos.plan.request import Overrides, TestRequest
+from cluster.chaos.scenario.checks import check
+from cluster.chaos.scenario.commands import parse_command
+from cluster.check.finding import Verdict
+from cluster.search import failures, report
+from cluster.search.draw import draw_run
+from cluster.search.episodes import LOSES_POWER, kind_of
+from cluster.search.points import LEADING, RECOVERING, SERVING, by_priority
+from cluster.search.space import Space
+from cluster.search.state import STATE, Failure, Point, Setup, State, count, read_state
+from cluster.system.exits import UsageError
+from node.crash_points import pattern_of
+from tests.support.commands import call_raftdeck
+
+
+def knowing(*points):
+    return State("", 1, has_roles=True, points={x.name: x for x in points})
+
+
+def point(files, sightings=1, activity=SERVING, **fields):
+    return Point("wal.sync.after", files, activity, sightings, [Setup(3, "set")], **fields)
+
+
+def runs_of(space, state, number):
+    for _ in range(number):
+        yield (drawn := draw_run(space, state))
+        count(state.outcomes, "pass")
+        for kind in drawn.kinds:
+            count(state.kinds, kind)
+
+
+@pytest.mark.parametrize("nodes", [None, 1])
+def test_every_kind_is_drawn_and_each_run_is_a_scenario_with_at_most_two(nodes):
+    space = Space(TestRequest(overrides=Overrides(nodes=nodes)))
+    state = knowing(point("a", activity=RECOVERING), point("b", activity=LEADING))
+    for drawn in runs_of(space, state, 40):
+        check(space.scenario(drawn.setup, drawn.steps, drawn.seconds))
+        assert len(drawn.kinds) <= 2
+        assert sum(x.expect == "writes" for x in drawn.steps) == sum(
+            bool(x.title) for x in drawn.steps
+        )
+    assert state.kinds.keys() == {*space.kinds}
+    assert ("partition" in space.left_out) == (nodes == 1)
+
+
+def test_an_excluded_ingredient_is_never_drawn_again():
+    space, state = Space(TestRequest()), knowing(point("a"), point("b"))
+    state.excluded = dict.fromkeys(
+        [*LOSES_POWER, "kill", f"kill at a point: {point('a').name}"], ""
+    )
+    titles = {x.title for drawn in runs_of(space, state, 40) for x in drawn.steps}
+    assert state.excluded.keys().isdisjoint([*titles, *map(kind_of, titles)])
+    state.excluded = dict.fromkeys(space.kinds, "")
+    assert draw_run(space, state) is None
+
+
+def test_rare_and_untried_points_come_first():
+    tried = point("tried", 5, tries={"kill": 1}, hits={"kill": 1})
+    state = knowing(tried, point("common", 500), point("rare", 5))
+    assert [x.files for x in by_priority(state, "kill")] == ["rare", "common", "tried"]
+
+
+@pytest.mark.parametrize(
+    ("path", "pattern"),
+    [("/n1/files/v-2/log.1000a", "v-*/log.*"), ("/x/-a b/k='[x]',y", "?a?b/k???x???y")],
+)
+def test_a_file_is_named_without_its_numbers_in_one_word(path, pattern):
+    line = f"disk at n1 wal.sync.after kill --files {pattern_of(path)}"
+    assert parse_command(line).options["files"] == pattern
+
+
+def test_a_loss_by_a_kill_is_not_hidden_by_one_in_a_power_cut():
+    known = Failure("set: lost", "", failures.traits_of(["power cut"]), 0, ["power cut"], [])
+    state = State("", 1, failures=[known])
+    assert failures.known_failure(state, "set: lost", ["kill"]) is None
+    assert failures.known_failure(state, "set: lost", ["kill", "torn write"]) is known
+    assert failures.blamed(known, ["kill", "power cut"]) == []
+    assert failures.blamed(known, ["power cut"]) == ["power cut"]
+    known.runs += 1
+    assert failures.blamed(known, ["kill", "torn write"]) == [*LOSES_POWER]
+
+
+@pytest.mark.parametrize(
+    ("is_over", "unknown", "verdict"),
+    [(True, 1, "pass"), (True, 2, "unknown"), (False, 0, "unknown")],
+)
+def test_only_a_finished_search_with_mostly_passes_passes(is_over, unknown, verdict):
+    state = State("", 1, is_over=is_over, outcomes={"pass": 2, "unknown": unknown})
+    assert report.verdict_of(state) is Verdict(verdict)
+    assert (b"<error" in report.as_junit(state, {})) == (verdict == "unknown")
+
+
+def test_the_state_is_read_back_and_a_damaged_one_is_refused(tmp_path):
+    (state := knowing(point("a"))).save(tmp_path)
+    assert read_state(tmp_path) == state
+    (tmp_path / STATE).write_bytes(b'{"identity": "\xff')
+    with pytest.raises(UsageError, match="remove that directory"):
+        read_state(tmp_path)
+
+
+@pytest.mark.parametrize(
+    ("words", "error"),
+    [("20", "from 30s"), ("soon", "--search: "), ("1m random", "leave out the scenario"), ("1m --simulated", "--simulated")],
+)  # fmt: skip
+def test_wrong_options_are_refused(words, error, tmp_path):
+    done = call_raftdeck("test", "--out", tmp_path, "--search", *words.split())
+    assert (done.returncode, error in done.stderr) == (2, True)
