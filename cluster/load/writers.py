@@ -54,6 +54,8 @@ class Writers:
         with self._lock:
             connection = self._with_room(region_of(key, self.placement.regions))
             future = connection.client.put_nowait(key, value, timeout)
+            if self.placement.client_batching:
+                return future
             connection.pending.add(future)
         future.add_done_callback(connection.pending.discard)
         return future
