@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -28,12 +29,12 @@ from cluster.system.exits import CommandError
 
 FAILURES_MAX: Final = 20
 KEPT_RUNS_MAX: Final = 3
-"""Of each failure. Only the shrunk run keeps the nodes' data, and all other runs are removed."""
+"""Of each failure. Only the shrunk run keeps the nodes' data. Runs without a failure are removed."""
 ERRORS_MAX: Final = 3
 """A search ends after so many runs in a row that could not start."""
-DOUBTS_MAX: Final = 20
 SCRATCH: Final = "running"
 _START_S_MAX: Final = 15
+_RUN_S_MAX: Final = 60
 _WORKING: Final = ("leader", "follower")
 
 
@@ -41,18 +42,31 @@ class Campaign:
     """One search in its directory."""
 
     def __init__(
-        self, space: Space, state: State, directory: Path, tell: Callable[[str], None]
+        self,
+        space: Space,
+        state: State,
+        directory: Path,
+        tell: Callable[[str], None],
+        publish: Callable[[], None] = lambda: None,
     ) -> None:
-        self._space, self._state, self._directory, self._tell = space, state, directory, tell
+        """`tell` gets lines of progress, and `publish` is called whenever the state is stored."""
+        self._space, self._state, self._directory = space, state, directory.absolute()
+        self._tell, self._publish = tell, publish
         self._began_s = monotonic() - state.spent_s
         self._limit_s = self._shrink_s = 0.0
+        self._run_s = RUN_S
+        """How long the last run took. No run begins with less time left."""
         self._errors = 0
+        self._refused: set[str] = set()
 
     def run(self, limit_s: float, shrink_s: float) -> None:
         """Search until no run fits into the limit. Any exception leaves a state from which it can continue."""
         state, self._limit_s, self._shrink_s = self._state, limit_s, shrink_s
         try:
-            while self._left_s > RUN_S and len(state.failures) < FAILURES_MAX:
+            while (
+                self._left_s > self._run_s
+                and len(state.failures) + len(state.unconfirmed) < FAILURES_MAX
+            ):
                 self._save()
                 if (drawn := draw_run(self._space, state)) is None:
                     self._tell("no ingredient is left")
@@ -70,35 +84,61 @@ class Campaign:
         shutil.rmtree(self._directory / SCRATCH, ignore_errors=True)
         self._state.spent_s = round(monotonic() - self._began_s, 1)
         self._state.save(self._directory)
+        self._publish()
 
     def _take_turn(self, drawn: Drawn) -> None:
         state, setup = self._state, drawn.setup
-        scenario = self._space.scenario(setup, drawn.steps, drawn.seconds)
         words = [" + ".join(drawn.kinds), f"{setup.nodes} nodes", setup.workload, *setup.settings]
         self._tell(f"[{clock_text(self._left_s)} left] run {state.runs + 1}: {', '.join(words)}")
+        began_s = monotonic()
         try:
-            result = self._play(drawn, scenario)
+            result = self._play(drawn, self._space.scenario(setup, drawn.steps, drawn.seconds))
         except CommandError as error:
             self._not_started(drawn, error)
             return
+        self._run_s = min(_RUN_S_MAX, monotonic() - began_s)
         self._learn(drawn, result)
-        if (finding := failures.failure_in(result)) is None:
+        if finding := failures.failure_in(result):
+            self._failed(drawn, result, finding)
+        else:
             self._conclude(result)
-            return
+
+    def _failed(
+        self, drawn: Drawn, result: RunResult, finding: Finding, *, is_repeat: bool = False
+    ) -> None:
+        state = self._state
         symptom, suspects = failures.symptom_of(finding), failures.suspects_in(result.evidence)
-        self._tell(f"  fail: {symptom}: {finding.reason.splitlines()[0]}")
+        self._tell(f"  fail: {finding.judge}: {finding.reason.splitlines()[0]}")
         if known := failures.known_failure(state, symptom, suspects):
             count(state.outcomes, Verdict.FAIL)
             known.runs += 1
             if len(known.reports) < KEPT_RUNS_MAX:
                 known.reports.append(self._keep(result))
             self._exclude(known, drawn, suspects)
-        elif failures.may_be_slowness(result, finding) and not self._repeats(drawn, scenario):
-            self._doubt(f"{symptom} failed, but not in two more runs")
-            if state.outcomes[Verdict.UNKNOWN] <= DOUBTS_MAX:
-                self._tell(f"  report: {self._keep(result)}")
-        else:
+        elif is_repeat or not failures.may_be_slowness(finding):
             self._new_failure(drawn, result, finding)
+        else:
+            self._confirm(drawn, result, finding)
+
+    def _confirm(self, drawn: Drawn, result: RunResult, first: Finding) -> None:
+        """Play a run up to twice more. It is stored before that, because the time may end meanwhile."""
+        state, report = self._state, self._keep(result)
+        count(state.outcomes, Verdict.UNKNOWN)
+        state.unconfirmed[report] = f"{first.judge}: {first.reason.splitlines()[0]}"
+        for _ in range(2):
+            self._save()
+            self._tell("  running it again, because a busy machine can cause that too")
+            try:
+                again = self._play(drawn, result.evidence.scenario)
+            except CommandError:
+                continue
+            finding = failures.failure_in(again)
+            if finding and finding.judge == first.judge:
+                del state.unconfirmed[report]
+                count(state.outcomes, Verdict.UNKNOWN, -1)
+            if finding and (finding.judge == first.judge or not failures.may_be_slowness(finding)):
+                self._failed(drawn, again, finding, is_repeat=True)
+                return
 
     def _play(self, drawn: Drawn, scenario: Scenario, directory: Path | None = None) -> RunResult:
         """Only the search's own runs list points. The shrinker's run as `repro.sh` will."""
@@ -109,16 +149,12 @@ class Campaign:
                 plan = self._space.listing_points(plan, directory)
         return run_plan(plan, drawn.seed, directory)
 
-    def _repeats(self, drawn: Drawn, scenario: Scenario) -> bool:
-        self._tell("  running it again, because a busy machine can cause that too")
-        try:
-            return any(failures.failure_in(self._play(drawn, scenario)) for _ in range(2))
-        except CommandError:
-            return False
-
     def _not_started(self, drawn: Drawn, error: CommandError) -> None:
         state, why = self._state, str(error).splitlines()[0]
         if new := [x for x in drawn.setup.settings if x not in state.working_settings]:
+            if new[0] not in self._refused:  # once may be an accident, so the same run follows
+                self._refused.add(new[0])
+                return
             state.excluded[SETTING + new[0]] = f"the nodes did not start with it: {why}"
             self._tell(f"  going on without the {SETTING}{new[0]}: {why}")
             return
@@ -191,10 +227,18 @@ class Campaign:
             result, lambda scenario, place: self._play(drawn, scenario, place), self._directory,
             lambda line: self._tell(f"  {line}"),
         )  # fmt: skip
-        best = shrinker.shrink(max(0, min(self._shrink_s, self._left_s - RUN_S)))
+        best = shrinker.shrink(max(0, min(self._shrink_s, self._left_s - self._run_s)))
         folder = new_directory(self._directory, f"failure-{len(state.failures)}", drawn.seed)
-        write_folder(folder, best, self._space.plan(drawn.setup, best.scenario))
+        packed = write_folder(folder, best, self._space.plan(drawn.setup, best.scenario))
         failure.folder, failure.frequency = str(folder), best.frequency
+        failure.notes = [f"it needs {one}" for one in packed.needs]
+        if packed.unchecked:
+            failure.notes.append(
+                f"before you share it, look for secrets in {', '.join(packed.unchecked)}"
+            )
+        if not best.is_complete:
+            script = shlex.quote(str(best.result.directory / "repro.sh"))
+            failure.notes.append(f"to shrink it further, run: sh {script} --shrink")
         failure.steps = step_lines(best.scenario)
         suspects = failures.suspects_in(best.result.evidence) or suspects
         failure.traits = failures.traits_of(suspects)

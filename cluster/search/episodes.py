@@ -6,7 +6,7 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.chaos.scenario.script import Step
-from cluster.search.points import DURING, LEADING, RECOVERING
+from cluster.search.points import DURING, ELECTING, LEADING, RECOVERING
 from cluster.search.state import Point
 from wal.faults.draws import Stream
 
@@ -105,7 +105,7 @@ class Timeline:
     def crash(self, kind: str, point: Point) -> None:
         """Bring a node into the activity of a point, and end it there."""
         self._begin(f"{kind}: {point.name}")
-        role = "leader" if point.activity == LEADING else "follower"
+        role = "leader" if point.activity == LEADING or self._nodes == 1 else "follower"
         victim = (role if self._has_roles else "random") + self._spared
         where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
         seconds = _POINT_S
@@ -117,6 +117,9 @@ class Timeline:
         self._add(do=f"disk at {victim} {where} --for {seconds:g}s", name="victim")
         if point.activity.startswith(DURING):
             self._add(do=f"node fault victim {point.activity.removeprefix(DURING)}")
+        if point.activity == ELECTING:
+            self._inject("node kill leader", 2)
+            self.at_s += 1
         self.steps.append(Step(at=round(self.at_s, 2), expect="strike"))
         self._add(do="disk heal victim")  # this starts it again
         self._recover()

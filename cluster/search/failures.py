@@ -2,36 +2,45 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.result import RunResult
+from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.search.episodes import ACTION, AT_POINTS, LOSES_POWER, kind_of
 from cluster.search.points import DURING
 from cluster.search.state import Failure, State
+from cluster.shrink.search import anomalies_of
 
+_CRASH_CHARACTERS: Final = 80
 _POWER: Final = "power cut"
 _POINT_RUNS_MAX: Final = 4
 """If one failure needs more of its points left out, any crash of that kind probably causes it."""
 
 
 def failure_in(result: RunResult) -> Finding | None:
-    """Return the first failed check. The steps only wait for the system, and are no promise of it."""
-    failed = (x for x in result.problems if x.verdict is Verdict.FAIL)
-    return next((x for x in failed if x.topic is not Topic.STEP), None)
+    """Return the most certain failed check. The steps only wait for the system, and are no promise of it."""
+    failed = (x for x in result.problems if x.verdict is Verdict.FAIL and x.topic is not Topic.STEP)
+    return min(failed, key=may_be_slowness, default=None)
 
 
 def symptom_of(finding: Finding) -> str:
-    """Return the check, with its first kind of anomaly."""
-    return ": ".join([finding.judge, *(x.name for x in finding.anomalies[:1])])
+    """Return the check, with its first kind of anomaly, or with the words of a crash."""
+    details = anomalies_of(finding)[:1]
+    if finding.topic is Topic.CRASH:
+        words = (x for x in finding.reason.splitlines()[0].split() if not re.search(r"[\d/]", x))
+        details = [" ".join(words)[-_CRASH_CHARACTERS:]]
+    return ": ".join([finding.judge, *details])
 
 
-def may_be_slowness(result: RunResult, finding: Finding) -> bool:
-    """Tell whether a busy machine alone could cause a failure."""
-    has_crash = any(x.topic is Topic.CRASH for x in result.problems)
-    return finding.topic in (Topic.SERVICE, Topic.RECOVERY, Topic.CONVERGENCE) and not has_crash
+def may_be_slowness(finding: Finding) -> bool:
+    """Tell whether a busy machine alone could cause a failure. Lag does not explain what all replicas lack."""
+    if finding.topic is Topic.CONVERGENCE:
+        return finding.facts.get("diverged") is not False
+    return finding.topic in (Topic.SERVICE, Topic.RECOVERY) or finding.judge == LAST_READS
 
 
 def episodes_of(evidence: Evidence) -> Iterator[tuple[str, bool]]:

@@ -21,9 +21,12 @@ SIGHTINGS: Final = "crash-points.jsonl"
 LEADING: Final = "while leading"
 SERVING: Final = "while serving"
 RECOVERING: Final = "while recovering"
+ELECTING: Final = "in an election"
 DURING: Final = "during "
 """The name of an operator's action follows."""
 POINTS_MAX: Final = 2_000
+_ELECTION_S: Final = 0.6
+"""A probe tells of a change of the leader this much later."""
 _SETUPS_MAX: Final = 6
 _AFTER_ACTION_MS: Final = 100
 _MOMENTS: Final = {
@@ -71,7 +74,12 @@ def _activity(evidence: Evidence, seen: Sighting) -> str:
         if fault.action == DECLARED and is_running:
             return f"{DURING}{parse_command(fault.text).options['name']}"
     at_s = evidence.at(seen.unix_ms)
-    leaders = next((x.leaders for x in reversed(evidence.samples) if x.at_s <= at_s), [])
+    near = [x.leaders for x in evidence.samples if abs(x.at_s - at_s) <= _ELECTION_S]
+    leaders = near[0] if near else []
+    if any(x != leaders for x in near) or (
+        not leaders and any(x.leaders for x in evidence.samples)
+    ):
+        return ELECTING
     return LEADING if any(node == seen.node for _, node in leaders) else SERVING
 
 

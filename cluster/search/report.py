@@ -26,7 +26,7 @@ def verdict_of(state: State) -> Verdict:
     if state.failures:
         return Verdict.FAIL
     is_shown = state.is_over and 2 * state.outcomes.get(Verdict.PASS, 0) > state.runs
-    return Verdict.PASS if is_shown else Verdict.UNKNOWN
+    return Verdict.PASS if is_shown and not state.unconfirmed else Verdict.UNKNOWN
 
 
 def _points_hit(state: State) -> int:
@@ -45,6 +45,8 @@ def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
         by_reason.setdefault(why, []).append(name)
     yield from (f"left out: {'; '.join(names)} ({why})" for why, names in by_reason.items())
     yield from (f"unknown ({runs}): {why}" for why, runs in state.doubts.items())
+    for report, why in state.unconfirmed.items():
+        yield f"failed only once, perhaps on a busy machine: {why}; report: {report}"
 
 
 def as_text(state: State, left_out: Mapping[str, str]) -> str:
@@ -57,7 +59,7 @@ def as_text(state: State, left_out: Mapping[str, str]) -> str:
         when = f"first after {clock_text(one.found_s)} min, in {one.runs} of {state.runs} runs"
         steps = one.steps if len(one.steps) <= _STEPS_SHOWN else [f"{len(one.steps)} steps"]
         details = [one.reason, *steps, one.frequency, f"report: {one.reports[0]}"]
-        details.append(one.folder and f"folder: {one.folder}")
+        details += [one.folder and f"folder: {one.folder}", *one.notes]
         lines += [f"failure {number}: {one.symptom} ({when})", *(f"  {x}" for x in details if x)]
     return printable("\n        ".join(lines), keep="\n")
 
@@ -80,6 +82,7 @@ def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
         ],
         "left_out": dict(left_out),
         "unknown": state.doubts,
+        "unconfirmed": state.unconfirmed,
         "failures": msgspec.to_builtins(state.failures),
     }  # fmt: skip
 
@@ -99,7 +102,7 @@ def as_junit(state: State, left_out: Mapping[str, str]) -> bytes:
         case(f"failure {number}: {x.symptom}", Verdict.FAIL, x.reason, x.found_s, x.reports[0])
         for number, x in enumerate(state.failures, 1)
     ]
-    why = "too few runs have passed" if state.is_over else "it has not ended"
+    why = "too many runs were inconclusive" if state.is_over else "it has not ended"
     return junit(
         cases or [case("search", verdict_of(state), why, state.spent_s, "none")], missing=0
     )

@@ -28,7 +28,7 @@ from node.crash_points import OPTION
 from node.disk.support import refusal as watcher_refusal
 
 NAME: Final = "search"
-EXPENSIVE_PERCENT: Final = 30
+EXPENSIVE_PERCENT: Final = 20
 _OWN_SETTINGS: Final[Mapping[str, Mapping[str, Any]]] = {
     "small-segments": {"segment_kib": 64},
     "no-pre-vote": {"pre_vote": False},
@@ -150,4 +150,4 @@ class Space:
             self.plan(setup, scenario)
         except CommandError as error:
             return str(error)
-        return watcher_refusal() if scenario.needs_watching else ""
+        return (watcher_refusal() or "") if scenario.needs_watching else ""

@@ -63,13 +63,15 @@ class Failure(Struct):
     frequency: str = ""
     folder: str = ""
     """The bug report; empty until the failure is shrunk."""
+    notes: list[str] = []
+    """What the folder needs, and where it may have secrets."""
 
 
 class State(Struct):
     """One search."""
 
     identity: str
-    """A digest of the nodes and the options. It reveals no secret among them."""
+    """A digest of the nodes and the options."""
     seed: int
     version: int = VERSION
     system: str = ""
@@ -85,6 +87,8 @@ class State(Struct):
     """How long a node took to be ready after its last restart."""
     points: dict[str, Point] = {}
     failures: list[Failure] = []
+    unconfirmed: dict[str, str] = {}
+    """By their reports, the failures that a busy machine could cause and that have not come again."""
     excluded: dict[str, str] = {}
     """The ingredients that are no longer drawn, each with the reason."""
     doubts: dict[str, int] = {}

@@ -197,8 +197,9 @@ def _is_same(wanted: Finding, found: Finding) -> bool:
     """The same check must fail, with the kind of anomaly that came first."""
     if (found.verdict, found.judge, found.step) != (Verdict.FAIL, wanted.judge, wanted.step):
         return False
-    return set(_anomalies(wanted)[:1]) <= set(_anomalies(found))
+    return set(anomalies_of(wanted)[:1]) <= set(anomalies_of(found))
 
 
-def _anomalies(finding: Finding) -> list[str]:
+def anomalies_of(finding: Finding) -> list[str]:
+    """Return the kinds of anomaly, under names that do not vary from run to run."""
     return [_SAME_ANOMALY.get(one.name, one.name) for one in finding.anomalies]

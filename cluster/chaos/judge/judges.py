@@ -69,7 +69,8 @@ def certain_failure(running: Evidence) -> Finding | None:
 
     A fault may report its strike later than the crash that it has caused, so every fault counts as struck.
     """
-    failed = [one for one in running.found if one.verdict is Verdict.FAIL]
+    # After a failed step, the final checks can still tell a stall from a hang or a loss.
+    failed = [x for x in running.found if x.verdict is Verdict.FAIL and x.topic is not Topic.STEP]
     if not failed and all(event.kind != "crashed" for event in running.events):
         return None
     faults = {x.number: replace(x, strikes=1) for x in [*running.faults.values()]}

@@ -244,7 +244,9 @@ def _disk(faults: Faults, fault: Running) -> Operation:
                 fault.struck(not any(fault.strikes.values()))
                 how = f" with {each.exited}" if each.exited else ""
                 fault.notes.append(f"{fault.names(each.node)} ended{how}")
-                if fault.given.get("effect") == "powercut" and not each.alive:
+                if fault.given.get("effect") == "powercut" and each.alive:
+                    fault.notes.append("it was started again before its power could be cut")
+                elif fault.given.get("effect") == "powercut":
                     uncut.append(each.node)
         awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
         return not living and not awaits_restart

@@ -6,9 +6,11 @@ import contextlib
 import fcntl
 import hashlib
 import json
+import os
 import random
 import signal
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -72,15 +74,15 @@ def search(request: TestRequest, limit_s: float, given: Mapping[str, Any], *, as
         )
         for kind, why in space.left_out.items():
             note(f"left out: {kind}: {why}")
-        _write(state, space, directory, given["junit"])
+        publish = partial(_write, state, space, directory, given["junit"])
         try:
             with _deadline(limit_s - state.spent_s, state):
-                Campaign(space, state, directory, note).run(limit_s, shrink_s)
+                Campaign(space, state, directory, note, publish).run(limit_s, shrink_s)
         except BaseException as error:
             if not is_interrupt(error):
+                if state.runs:
+                    note(report.as_text(state, _left_out(state, space)))
                 raise
-        finally:
-            _write(state, space, directory, given["junit"])
     if as_json:
         print_json(report.as_document(state, _left_out(state, space)))
     else:
@@ -114,6 +116,18 @@ def _write(state: State, space: Space, directory: Path, junit: Path | None) -> N
             junit.write_bytes(as_junit(state, left_out))
 
 
+def _versions(request: TestRequest) -> list[int]:
+    """Return when the programs were changed. After a fix, a search begins anew."""
+    from cluster.kinds.server.clients.program import client_of
+
+    words = [*request.bin, request.overrides.kind or ""]
+    if request.program and (server := request.program.server):
+        words += [path for one in (server, *server.members) for path in one.programs.values()]
+        client = client_of(request.program)
+        words += [word.rpartition("=")[2] for word in client.flags] if client else []
+    return [os.stat(word).st_mtime_ns for word in words if os.path.isfile(word)]
+
+
 @contextlib.contextmanager
 def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple[Path, State]]:
     """Lock an interrupted search of the same nodes and options, or else a new one."""
@@ -121,11 +135,16 @@ def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple
     from cluster.search.state import STATE, State, read_state
 
     program = request.program and request.program.encode()
-    identity = hashlib.sha256(repr((program, request.bin, request.overrides)).encode()).hexdigest()
+    tested = program, request.bin, request.overrides, _versions(request)
+    identity = hashlib.sha256(repr(tested).encode()).hexdigest()
 
     def candidates() -> Iterator[tuple[Path, State]]:
         for path in sorted(out.glob(f"*-search-*/{STATE}"), reverse=True):
-            state = read_state(path.parent)
+            try:
+                state = read_state(path.parent)
+            except UsageError as error:
+                note(f"warning: this search cannot continue: {error}")
+                continue
             if state.identity == identity and seed in (None, state.seed) and not state.is_over:
                 yield path.parent, state
         state = State(
