@@ -170,6 +170,10 @@ class Shrinker:
             if finding.at_s is None
             else _planned_s(self.best.result.evidence, finding.at_s)
         )
+        if any(one.topic is Topic.STEP for one in self.best.result.problems):
+            at_s = min(
+                [at_s, *(x.step.at for x in self.best.result.evidence.played[-1:] if x.step.at)]
+            )
         seed = self._failed.evidence.seed
         return SeedFailure(seed, finding.judge, finding.reason, round(at_s * 1e9))
 
@@ -193,8 +197,9 @@ def _is_same(wanted: Finding, found: Finding) -> bool:
     """The same check must fail, with the kind of anomaly that came first."""
     if (found.verdict, found.judge, found.step) != (Verdict.FAIL, wanted.judge, wanted.step):
         return False
-    return set(_anomalies(wanted)[:1]) <= set(_anomalies(found))
+    return set(anomalies_of(wanted)[:1]) <= set(anomalies_of(found))
 
 
-def _anomalies(finding: Finding) -> list[str]:
+def anomalies_of(finding: Finding) -> list[str]:
+    """Return the kinds of anomaly, under names that do not vary from run to run."""
     return [_SAME_ANOMALY.get(one.name, one.name) for one in finding.anomalies]

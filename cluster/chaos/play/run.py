@@ -51,9 +51,13 @@ def play(run: Run, inspector: Inspector) -> None:
     scenario = evidence.scenario
     has_faults = bool(scenario.faults or scenario.nemesis.faults)
     clients = None if scenario.cluster.hold else run.start_workload(expects_faults=has_faults)
+    is_cut_short = False
     with cluster.as_step(scenario.name[:60]):
         for _ in _all_steps(run, inspector):
             if clients is not None and clients.is_broken:
+                break
+            if is_cut_short := inspector.ends_steps():
+                run.leave_out("the remaining steps")
                 break
             time.sleep(TICK_S)
         if scenario.tunes and cluster.tune().load:
@@ -61,6 +65,8 @@ def play(run: Run, inspector: Inspector) -> None:
     ending = "All faults end" if evidence.faults else "The time is over"
     if clients is not None and clients.is_broken:
         ending = "The clients cannot go on"
+    if is_cut_short:
+        ending = "The failure is certain"
     inspector.say(f"{ending}. The last requests and the checks follow.")
     if clients is None:
         with cluster.as_step(LAST_STEP):
@@ -103,7 +109,7 @@ class Run(Closing):
         self._scope = evidence.scope = Scope()
         self._history = directory / HISTORY if directory else Path(os.devnull)
         frame = inspector.first_frame()
-        self._is_finished = False
+        self._is_finished = self._is_cut_short = False
         self._event = max((event.sequence for event in frame.events), default=0)
         self._looked_ms = frame.unix_ms
         # Both origins are the same instant, so that operations and messages are drawn in their order.
@@ -150,27 +156,35 @@ class Run(Closing):
             return False  # `finish` meets the same problem, and reports it
         return True
 
+    def leave_out(self, what: str) -> None:
+        """Note what the run skips because its failure is certain."""
+        self._evidence.notes.append(f"not checked: {what}, because the run had failed")
+        self._is_cut_short = True
+
     def finish(self) -> None:
         """End all faults and the workload, and make the checks that need the cluster."""
         with self._cluster.as_step(LAST_STEP):
             self._finish()
 
     def _finish(self) -> None:
-        self._await_strikes()
+        if not self._inspector.has_failed():
+            self._await_strikes()
         recovery = self._recover()
-        self._evidence.found.append(recovery)
+        if recovery.verdict is not Verdict.UNKNOWN:
+            self._evidence.found.append(recovery)
         if recovery.verdict is Verdict.PASS:
             self._evidence.take(self._cluster.faults(self._evidence.began_unix_ms))
             self._scope.healed_s = self.now()
         if (clients := self._inspector.clients) is not None:
             clients.scheduler.see(self._cluster.frame())
-            clients.finish(self._inspector.say)
+            clients.finish(self._inspector.say, has_failed=self._inspector.has_failed)
             if kinds := self._total_crashes(clients):
                 clients.read_across(partial(self._crash_again, kinds))
         self._inspector.check(recovery.verdict)
         self._stopping.set()
         self._watching.result()
-        self._is_finished = True
+        # A run that was cut short must not pass if later evidence has excused its failure.
+        self._is_finished = not self._is_cut_short or self._inspector.ends_steps()
 
     def close(self) -> None:
         """End the threads, and write the evidence. The cluster keeps running."""
@@ -281,6 +295,10 @@ class Run(Closing):
 
     def _recover(self) -> Finding:
         try:
+            if self._inspector.has_failed():
+                heal_all(self._cluster)  # this shows whether a crashed node can start again
+                self.leave_out("the recovery")
+                return Finding("recovery", Verdict.UNKNOWN, "not checked")
             return Finding("recovery", Verdict.PASS, self._inspector.recover())
         except LateSupervisorError:
             raise

@@ -51,9 +51,11 @@ class Fault(msgspec.Struct, frozen=True, omit_defaults=True):
     """A `[faults.NAME]`. Without an `end`, its effect lasts."""
 
     begin: tuple[FaultStep, ...]
-    prove: Proof
+    prove: Proof = Proof()
     end: tuple[FaultStep, ...] = ()
     help: str = ""
+    action: bool = False
+    """An operator's action has taken effect when its commands have succeeded."""
 
     def steps(self, phase: str) -> dict[str, FaultStep]:
         """Return the steps of "begin" or "end" by their places, such as "begin 2"."""
@@ -127,14 +129,7 @@ def check_calls(faults: Mapping[str, Fault], starts: Sequence[Start], run: Seque
     for name, fault in faults.items():
         _check_fault(name, fault)
     for place, call in calls_of(faults, starts):
-        for key, pattern in call.patterns().items():
-            if not call.command:
-                raise ValueError(f"{place} {key}: needs a command, whose output it checks")
-            try:
-                re.compile(pattern)
-            except (re.error, OverflowError) as error:
-                text = f"{place} {key}: is not a valid regular expression: {error}"
-                raise ValueError(text) from None
+        check_patterns(place, call)
         for key in ("args", "program"):
             if getattr(call, key, "") and f"{{{key}}}" not in run:
                 raise ValueError(f"{place} {key}: no [[run]] command has the word {{{key}}}")
@@ -145,6 +140,18 @@ def check_calls(faults: Mapping[str, Fault], starts: Sequence[Start], run: Seque
             raise ValueError(f"start {number} on: `rank` chooses the node that bootstraps")
 
 
+def check_patterns(place: str, call: Call) -> None:
+    """Raise ValueError for a mistake in `expect` or `absent`."""
+    for key, pattern in call.patterns().items():
+        if not call.command:
+            raise ValueError(f"{place} {key}: needs a command, whose output it checks")
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError) as error:
+            text = f"{place} {key}: is not a valid regular expression: {error}"
+            raise ValueError(text) from None
+
+
 def _check_fault(name: str, fault: Fault) -> None:
     key = f"faults.{name}"
     if not _NAME.fullmatch(name):
@@ -153,7 +160,9 @@ def _check_fault(name: str, fault: Fault) -> None:
         raise ValueError(f"{key}: --nemesis already has this word; choose another name")
     if not fault.begin:
         raise ValueError(f"{key}.begin: is empty")
-    if not fault.prove.command:
+    if fault.action and (fault.end or any(step.node for step in fault.begin)):
+        raise ValueError(f"{key}: an action has only commands, and no `end`; remove action = true")
+    if not (fault.prove.command or fault.action):
         raise ValueError(f"{key}.prove: give a command that succeeds only if the fault took effect")
     is_up = True
     for place, step in (fault.steps("begin") | fault.steps("end")).items():

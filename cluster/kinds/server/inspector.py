@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import heapq
+import math
 import time
 from functools import cached_property
 
+from cluster.chaos.judge.judges import certain_failure
 from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.etcd_transport import GatewayTransport
 from cluster.chaos.play.inspector import RECOVERY_S, Inspector
@@ -13,6 +15,8 @@ from cluster.chaos.play.player import Player, heal_all
 from cluster.check.finding import Verdict
 from cluster.kinds.server.cut_off import restart_notes
 from cluster.kinds.server.log_warnings import LogWarnings
+from cluster.kinds.server.queries import declared_versions
+from cluster.kinds.server.replicas import compare_replicas
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.local import LocalCluster, node_error
 from cluster.system.arrivals import open_arrivals
@@ -29,6 +33,8 @@ class ServerInspector(Inspector):
 
     _healed_ns = 0
     """Only a check that began after this time shows that a server has come back."""
+    _compared_ns = math.inf
+    """Later requests are not those of the clients."""
 
     @property
     def _timeout_s(self) -> float:
@@ -67,7 +73,10 @@ class ServerInspector(Inspector):
             for part in frame.nodes:
                 times = scope.arrivals.setdefault(part.node, [])
                 at_s = round((self._arrivals[part.node] - self.began_ns) / 1e9, 3)
-                if at_s > (times[-1] if times else 0):
+                if (
+                    at_s > (times[-1] if times else 0)
+                    and self._arrivals[part.node] < self._compared_ns
+                ):
                     times.append(at_s)
 
     def first_frame(self) -> ClusterFrame:
@@ -75,6 +84,12 @@ class ServerInspector(Inspector):
         self.cluster.wait_ready(self._timeout_s)
         frame = self._await_all()
         self.evidence.system = title_of(frame)
+        try:
+            if versions := declared_versions(self.cluster):
+                self.evidence.system = f"{frame.server} {', '.join(versions)}"
+        except ValueError as error:
+            self.evidence.notes.append(f"[version] has failed: {error}")
+        self.evidence.actions = [one.name for one in frame.declared if one.is_action]
         return frame
 
     def connect(self) -> Transport:
@@ -85,7 +100,9 @@ class ServerInspector(Inspector):
             return KafkaTransport(self.cluster)
         addresses = self.cluster.server_endpoints().values()
         return GatewayTransport(
-            [int(x.rpartition(":")[2]) for x in addresses], answer_s=self.evidence.scenario.answer_s
+            [int(x.rpartition(":")[2]) for x in addresses],
+            answer_s=self.evidence.scenario.answer_s,
+            expensive_percent=self.evidence.scenario.workload.expensive_percent,
         )
 
     def player(self) -> Player:
@@ -95,6 +112,17 @@ class ServerInspector(Inspector):
             self.clients.await_writes()
             player.count_from_now()
         return player
+
+    def has_failed(self) -> bool:
+        """See `Inspector`. The evidence may have a crash before it has the fault that explains it."""
+        if certain_failure(self.evidence) is None:
+            return False
+        self.evidence.take(self.cluster.faults(self.evidence.began_unix_ms))
+        return certain_failure(self.evidence) is not None
+
+    def ends_steps(self) -> bool:
+        """See `Inspector`. After a missing write, only the final checks tell a loss from a diverged replica."""
+        return bool(self.clients and self.clients.has_missed_write) or self.has_failed()
 
     def recover(self) -> str:
         """See `Inspector`."""
@@ -132,9 +160,11 @@ class ServerInspector(Inspector):
         return lines
 
     def check(self, recovery: Verdict) -> None:
-        """Judge the claims to lead."""
+        """Judge the claims to lead, and compare the replicas."""
         self._overlaps.judge_terms(self.evidence)
         self._overlaps.judge(self.evidence)
+        self._compared_ns = clock.monotonic_ns()
+        self.evidence.found += compare_replicas(self.cluster, self.evidence, recovery)
 
     def _backoff_s(self) -> float:
         """Return how much longer the kernel lets the faults of the switch last."""

@@ -14,12 +14,14 @@ from cluster.kinds.server.cut_off import CutOff, check_cut_off
 from cluster.kinds.server.fault_format import (
     Call,
     Fault,
+    Proof,
     Start,
     call_commands,
     call_templates,
     calls_of,
     check_calls,
     check_found,
+    check_patterns,
 )
 from cluster.kinds.server.probe_format import Probe, RoleProbe, check_probe, probe_templates
 from cluster.system.documents import prepared
@@ -81,6 +83,21 @@ class NodeList(msgspec.Struct, frozen=True):
     """Whether each item is an argument of its own where the list is a whole word of a command."""
 
 
+class Setting(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A `[search.settings.NAME]`: a safe choice that makes rare code common."""
+
+    args: Words = ""
+    properties: dict[str, str | int | float | bool] = {}
+
+
+class Search(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`[search]`, which only `test --search` reads."""
+
+    settings: dict[str, Setting] = {}
+    counts: dict[str, str] = {}
+    """Regular expressions for the nodes' output, by the name under which the report counts them."""
+
+
 class Recipe(msgspec.Struct, frozen=True):
     """How to run one node of a server."""
 
@@ -102,12 +119,20 @@ class Recipe(msgspec.Struct, frozen=True):
     """What a node waits for before it starts: "first", or the names of parts."""
     start: tuple[Start, ...] = ()
     faults: dict[str, Fault] = {}
+    digest: Proof | None = None
+    version: Proof | None = None
     network: Network | None = None
     cut_off: CutOff | None = None
+    search: Search = Search()
 
     def calls(self) -> Iterator[tuple[str, Call]]:
-        """Yield each step and proof of the faults, and each `[[start]]`, with its place."""
-        return calls_of(self.faults, self.start)
+        """Yield each step and proof of the faults, each `[[start]]` and each query, with its place."""
+        yield from calls_of(self.faults, self.start)
+        yield from self.queries()
+
+    def queries(self) -> Iterator[tuple[str, Proof]]:
+        """Yield `[digest]` and `[version]` with their keys."""
+        return ((key, x) for key, x in (("digest", self.digest), ("version", self.version)) if x)
 
     @property
     def port_names(self) -> tuple[str, ...]:
@@ -186,6 +211,7 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
         raise ValueError(_NAME_PORTS)
     recipe = converted(document, Recipe, "")
     _check(recipe)
+    _check_search(document.get("search", {}), recipe)
     if recipe.cut_off:
         check_cut_off(recipe.cut_off)
         if found := PLACEHOLDER.search(recipe.cut_off.expect):
@@ -221,6 +247,9 @@ def _check(recipe: Recipe) -> None:
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')
     for key, command in recipe.commands():
         _check_command(key, command)
+    for key, query in recipe.queries():
+        _check_command(f"{key}.command", query.command)
+        check_patterns(key, query)
     check_calls(recipe.faults, recipe.start, [x for y in recipe.run for x in words_of(y.command)])
     uses = ((key, name) for key, text in recipe.templates() for name in names_in(text))
     check_found(recipe.faults, recipe.start, uses)
@@ -240,6 +269,22 @@ def _check(recipe: Recipe) -> None:
         raise ValueError(
             "role.commit: the indexes of several leaders cannot be compared; remove it"
         )
+
+
+def _check_search(table: dict[str, Any], recipe: Recipe) -> None:
+    for name, written in table.get("settings", {}).items():
+        setting = converted(written, Setting, f"search.settings.{name}")
+        if not _NAME.fullmatch(name) or not (setting.args or setting.properties):
+            raise ValueError(
+                f"search.settings.{name}: give it a plain name, and `args` or `properties`"
+            )
+        if setting.args:
+            _check_command(f"search.settings.{name}.args", setting.args)
+    for name, pattern in recipe.search.counts.items():
+        try:
+            re.compile(pattern)
+        except (re.error, OverflowError) as error:
+            raise ValueError(f"search.counts.{name}: not a regular expression: {error}") from None
 
 
 def _check_command(key: str, command: Words) -> None:
