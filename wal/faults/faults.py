@@ -18,7 +18,7 @@ import signal
 import threading
 from collections import deque
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from fnmatch import fnmatchcase
 from typing import Final, Literal, get_args
 
@@ -71,7 +71,7 @@ class DiskFault:
     """Its number among all faults of a cluster; 0: it has none."""
     writes: str = "growing"
     """full: with "all", overwrites need space too, as on a copy-on-write file system."""
-    files: str = ""
+    files: str = field(default="", kw_only=True)
     """at: only the files whose path ends like this pattern."""
 
     def __post_init__(self) -> None:
