@@ -35,7 +35,8 @@ KEYS: Final = 1_024
 """With more writers, each has one key."""
 IN_FLIGHT_MIN: Final = 64
 OPEN_AHEAD_S: Final = 2.5
-"""Poisson arrivals are sent at once unless a write takes longer. After an overload, a change waits about as long."""
+OPEN_AHEAD_BYTES: Final = 256 << 10
+"""Poisson arrivals in flight: these bytes, plus what the cluster answers in that time. A change must wait for them."""
 BYTES_MAX: Final = 16 << 20
 """The values of one size together, which also bounds those under way. A leader sends no more than this ahead."""
 WINDOW_S: Final = LOAD_WINDOW_S
@@ -285,6 +286,8 @@ class LiveLoad:
             self._window_s = WINDOW_S
         elif median_ms := latencies.quantile_ms(0.5):
             self._window_s = max(WINDOW_S, 2 * median_ms / 1000)
+            if shape.is_poisson:  # the wait in the queue says nothing about batches
+                self._window_s = min(self._window_s, 2 * OPEN_AHEAD_S)
         while len(self._window) > 1 and self._window[1].began_s <= self._sliced_s - self._window_s:
             self._window.popleft()
 
@@ -352,7 +355,8 @@ class LiveLoad:
         own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
         sender = SendWindow(own or target, shape.window) if shape.window else None
         if arrivals and not sender:
-            sender = SendWindow(own or target, IN_FLIGHT_MIN, OPEN_AHEAD_S)
+            puts_min = max(2 * SYNCS_AHEAD, OPEN_AHEAD_BYTES // shape.value_bytes)
+            sender = SendWindow(own or target, puts_min, OPEN_AHEAD_S)
         client: Writable = sender or own or target
         checker = regions = None
         if shape.read_percent and own:

@@ -148,7 +148,7 @@ class LoadFigures:
     @property
     def is_overloaded(self) -> bool:
         """Whether more operations are queued than the few that always wait for the load's own thread."""
-        return self.queued > max(2, self.writes_per_s / 10)
+        return self.queued > max(2, (self.writes_per_s + self.reads_per_s) / 10)
 
     @property
     def overload(self) -> str:

@@ -122,8 +122,10 @@ class Sweep:
     def unsteady(self) -> str:
         """Say how many turns never reached a steady state; empty if there are none."""
         if values := [turn.value for turn in self.turns if turn.is_overloaded]:
-            where = f"from {min(values):g}/s" if self.knob == "rate" else f"in {len(values)} turns"
-            return f"overloaded {where}: writes queued up"
+            where = f"in {len(values)} of {len(self.turns)} turns"
+            if self.knob == "rate":
+                where = f"at {', '.join(f'{x:g}/s' for x in dict.fromkeys(values))}"
+            return f"overloaded {where}"
         count = sum(turn.is_steady is False for turn in self.turns)
         return f"the rate was not steady in {count} of {len(self.turns)} turns" if count else ""
 

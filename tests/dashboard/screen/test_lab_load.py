@@ -52,7 +52,7 @@ def test_a_sweep_of_the_rate_draws_latency_against_throughput(rig):
     top, middle, bottom = (x.rindex("●") for x in text.splitlines()[2:] if "●" in x)
     assert top == middle > bottom
     assert "400 writes/s" in text
-    assert "overloaded from 500/s" in text
+    assert "overloaded at 500/s, 900/s" in text
     assert "Latency in ms against throughput" in sweep_svg(sweep)
 
 
