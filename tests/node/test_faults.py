@@ -32,7 +32,7 @@ def opened(config: NodeConfig, disk: DiskFaults) -> Log:
 @pytest.mark.parametrize("kind", sorted(FIELDS))
 def test_every_kind_can_be_asked_for_with_what_belongs_to_it(kind: str) -> None:
     values: dict[str, Any] = dict.fromkeys(FIELDS[kind], 1)
-    words = {"on": "write", "effect": "kill", "writes": "all"}
+    words = {"on": "write", "effect": "kill", "writes": "all", "files": "*.wal"}
     values |= {n: w for n, w in words.items() if n in values}
     if "point" in values:
         values["point"] = "wal.sync.before"

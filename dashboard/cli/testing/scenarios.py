@@ -183,10 +183,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     if listing:
         return _list(as_json=as_json)
     if given.get("search") is not None:
-        request = _request_of(given)
-        return searching.search(
-            request, searching.limit_of(wanted, given, request), given, as_json=as_json
-        )
+        return searching.search(wanted, _request_of(given), given, as_json=as_json)
     shrink_s = shrinking.limit_of(given)
     request, series = _request_of(given), _series_of(given, is_graded=any(map(_is_track, wanted)))
     if series.is_graded and not request.bin:

@@ -36,7 +36,7 @@ option: Final = click.option(
 )
 
 
-def limit_of(wanted: Sequence[str], given: Mapping[str, Any], request: TestRequest) -> float:
+def _limit_of(wanted: Sequence[str], given: Mapping[str, Any], request: TestRequest) -> float:
     """Return the seconds of the search. Raises `UsageError`."""
     own = request.overrides
     others = {
@@ -57,13 +57,15 @@ def limit_of(wanted: Sequence[str], given: Mapping[str, Any], request: TestReque
     return seconds
 
 
-def search(request: TestRequest, limit_s: float, given: Mapping[str, Any], *, as_json: bool) -> int:
+def search(
+    wanted: Sequence[str], request: TestRequest, given: Mapping[str, Any], *, as_json: bool
+) -> int:
     """Run or continue a search, and print its result. Return the exit code. Raises `CommandError`."""
     from cluster.search import report
     from cluster.search.campaign import Campaign
     from cluster.search.space import Space
 
-    space = Space(request)
+    limit_s, space = _limit_of(wanted, given, request), Space(request)
     shrink_s = given["shrink_seconds"] or min(SHRINK_S_MAX, SHRINK_SHARE * limit_s)
     with (
         file_errors(given["out"]),
