@@ -467,7 +467,7 @@ _NODES_AND_DISKS: Final = (
     ),
     _disk(
         "at",
-        "Kill the node, cut its power, fail or stall once, at a named point of the write path.",
+        "Crash the node, fail or stall once, at a named point of the write path.",
         " wal.sync.before kill",
         sim=Simulation(
             {

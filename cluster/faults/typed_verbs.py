@@ -397,7 +397,7 @@ class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
             restart: bool = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Kill the node, cut its power, fail or stall once, at a named point of the write path."""
+            """Crash the node, fail or stall once, at a named point of the write path."""
 
         def lie(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None

@@ -372,7 +372,7 @@ def _check_listeners(recipe: Recipe) -> None:
 
 
 def _check_additions(recipe: Recipe, args: Sequence[str], properties: Mapping[str, str]) -> None:
-    takes_args = any(ARGS in words_of(command) for _, command in recipe.commands())
+    takes_args = any(ARGS in words_of(command) for _, command in recipe.all_commands())
     takes_properties = any("properties" in names_in(text) for _, text in recipe.templates())
     if args and not takes_args:
         advice = "; use --property NAME=VALUE" * takes_properties
@@ -386,7 +386,7 @@ def _check_additions(recipe: Recipe, args: Sequence[str], properties: Mapping[st
 
 def _programs(recipe: Recipe, values: Mapping[str, str], directory: Path) -> dict[str, str]:
     found = {}
-    for key, command in recipe.commands():
+    for key, command in recipe.all_commands():
         first = words_of(command)[0]
         if late := [name for name in names_in(first) if name not in values]:
             advice = "a program is on PATH or beside the recipe, and never in the data directory"

@@ -149,6 +149,11 @@ class Recipe(msgspec.Struct, frozen=True):
             yield from ((f"{table} {number}", step) for number, step in enumerate(steps, 1))
 
     def commands(self) -> Iterator[tuple[str, Words]]:
+        """As `all_commands`, without the operator's actions."""
+        actions = tuple(f"faults.{name}." for name, one in self.faults.items() if one.action)
+        return (one for one in self.all_commands() if not one[0].startswith(actions))
+
+    def all_commands(self) -> Iterator[tuple[str, Words]]:
         """Yield each command with its key."""
         yield from ((f"{place} command", step.command) for place, step in self.steps())
         yield from ((f"{key}.command", one.command) for key, one in self.probes() if one.command)
@@ -156,7 +161,7 @@ class Recipe(msgspec.Struct, frozen=True):
 
     def templates(self) -> Iterator[tuple[str, str]]:
         """Yield each text that may have placeholders, with its key."""
-        for key, command in self.commands():
+        for key, command in self.all_commands():
             yield from ((key, word) for word in words_of(command) if word != ARGS)
         for place, step in self.steps():
             yield from ((f"{place} env.{name}", text) for name, text in step.env.items())
@@ -245,7 +250,7 @@ def _check(recipe: Recipe) -> None:
     for nodes in ("first", "others"):
         if not any(step.on in ("all", nodes) for step in recipe.run):
             raise ValueError(f'run: no command has on = "{nodes}" or "all"')
-    for key, command in recipe.commands():
+    for key, command in recipe.all_commands():
         _check_command(key, command)
     for key, query in recipe.queries():
         _check_command(f"{key}.command", query.command)

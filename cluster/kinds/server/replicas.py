@@ -17,6 +17,7 @@ from cluster.kinds.server.layout import read_layout
 from cluster.kinds.server.queries import query, server_at
 from cluster.local import LocalCluster
 from cluster.system.text import printable
+from wal.common.system import clock
 
 STILL_S_MIN: Final = 10.0
 """Digests must differ for this long without a change, because a replica may lag."""
@@ -35,6 +36,9 @@ def compare_replicas(
         return
     if recovery is not Verdict.PASS:
         yield not_compared("the run ended before all nodes were ready")
+    elif not evidence.model and cluster.spec.etcd:
+        # Unusual requests alone can make etcd 3.6.17 diverge, which must not fail the test of a client.
+        yield not_compared("the requests came from your program")
     elif any(x.strikes and x.action.startswith(_DAMAGING) for x in [*evidence.faults.values()]):
         yield not_compared("a server need not notice damaged files")
     elif found := [one for nodes in parts if (one := _of_part(cluster, evidence, nodes))]:
@@ -64,9 +68,9 @@ def _of_part(cluster: LocalCluster, evidence: Evidence, nodes: Sequence[int]) ->
 
 def compare_digests(read: Callable[[], Mapping[str, str]], still_s: float) -> Finding:
     """Read the digests until they agree, or have not changed for `still_s`. `read` raises ValueError."""
-    began_s = changed_s = time.monotonic()
+    began_s = changed_s = clock.monotonic()
     last: Mapping[str, str] = {}
-    while (now_s := time.monotonic()) <= began_s + 3 * still_s:
+    while (now_s := clock.monotonic()) <= began_s + 3 * still_s:
         try:
             digests = read()
         except ValueError as error:
@@ -76,7 +80,7 @@ def compare_digests(read: Callable[[], Mapping[str, str]], still_s: float) -> Fi
         if len(set(digests.values())) == 1:
             return Finding(NAME, Verdict.PASS, f"{len(digests)} replicas have the same digest")
         if digests != last:
-            last, changed_s = digests, time.monotonic()
+            last, changed_s = digests, clock.monotonic()
         elif now_s >= changed_s + still_s:
             common = set.intersection(*(set(text.splitlines()) for text in digests.values()))
             own = {

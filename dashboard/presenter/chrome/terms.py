@@ -244,6 +244,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
     ),
     "wal": (
         Term("frame", "one record of the file: a head, and its payload"),
+        Term("batches/fsync", "with writes/request × requests/batch: entries per fsync", r"\brequest\b|×|\bbatches\b"),
         Term("BATCH", "a frame of Raft's entries; 100+20 is 20 from index 100 on"),
         Term("CRC", "a checksum, by which damage is noticed"),
         Term("✓", "the frame is intact"),

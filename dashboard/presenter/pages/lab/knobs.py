@@ -24,6 +24,8 @@ def _sections(frame: ClusterFrame | None) -> dict[str, list[str]]:
     """Return the controls by the titles of their sections. Those of records and of the pace show only when they apply."""
     knobs = frame.knobs if frame and frame.knobs else Knobs()
     live = [knob for knob in KNOBS.values() if not (knob.needs_restart or knob.lacks_effect(knobs))]
+    # A page of 36 rows has no room for one more knob, so only the palette switches this one on.
+    live = [knob for knob in live if knob.name != "client_batching" or knobs.client_batching]
 
     def names(part: str) -> list[str]:
         return [knob.name for knob in live if knob.part == part and knob.name not in _OF_RAFT]

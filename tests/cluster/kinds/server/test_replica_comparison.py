@@ -48,7 +48,8 @@ def test_a_revision_that_grows_during_the_comparison_passes():
 
 @pytest.fixture
 def fast_clock(monkeypatch):
-    monkeypatch.setattr(replicas, "time", SimpleNamespace(monotonic=count().__next__, sleep=float))
+    monkeypatch.setattr(replicas, "time", SimpleNamespace(sleep=float))
+    monkeypatch.setattr(replicas, "clock", SimpleNamespace(monotonic=count().__next__))
 
 
 @pytest.mark.usefixtures("fast_clock")
