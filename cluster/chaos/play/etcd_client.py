@@ -5,10 +5,10 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
+import threading
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
-from itertools import count
 from typing import Any, Final
 
 from cluster.client.types import (
@@ -24,6 +24,7 @@ from cluster.client.types import (
 from cluster.system.endpoints import HOST
 from node.kv.commands import Opcode, Operation, OutcomeCode
 from node.kv.outcomes import Outcome
+from wal.common.system import clock
 
 TIMEOUT_S: Final = 1.0
 """After this time a client gives up, and asks another member next."""
@@ -60,8 +61,9 @@ class Gateway:
     """Whether each request goes to the next member. Otherwise only a failure changes the member."""
     timeout_s: float = field(default=TIMEOUT_S, kw_only=True)
     expensive_percent: int = field(default=0, kw_only=True)
-    """This share of the writes gets comparisons that always hold, and that are slow to apply."""
-    _writes: Iterator[int] = field(default_factory=count, init=False)
+    """For at most this share of the time, one write is under way with true comparisons that are slow to apply."""
+    _expensive: threading.Lock = field(default_factory=threading.Lock, init=False)
+    _cheap_until_s: float = field(default=0, init=False)
     _has_ballast: bool = field(default=False, init=False)
 
     def member(self) -> Gateway:
@@ -93,8 +95,9 @@ class Gateway:
 
     def put(self, key: bytes, value: bytes) -> Outcome:
         """Set a key."""
-        if padding := self._padding():
-            return self._commit(padding, [{"request_put": encoded(key=key, value=value)}])
+        with self._padding() as padding:
+            if padding:
+                return self._commit(padding, [{"request_put": encoded(key=key, value=value)}])
         return Outcome(
             OutcomeCode.OK, int(self.ask("kv/put", key=key, value=value)["header"]["revision"])
         )
@@ -131,12 +134,28 @@ class Gateway:
 
     def transact(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
         """Send a transaction whose parts are encoded already."""
-        return self._commit([*self._padding()[len(compares) :], *compares], steps)
+        with self._padding() as padding:
+            return self._commit([*padding[len(compares) :], *compares], steps)
 
-    def _padding(self) -> list[object]:
-        """Return the comparisons that make the next write expensive; none if it is an ordinary one."""
-        if next(self._writes) * self.expensive_percent % 100 >= self.expensive_percent:
-            return []
+    @contextlib.contextmanager
+    def _padding(self) -> Iterator[list[object]]:
+        """Yield the comparisons that make a write expensive; none if it is an ordinary one.
+
+        etcd also applies a write whose client has given up. Without the pauses, its backlog would grow without end.
+        """
+        began_s, percent = clock.monotonic(), self.expensive_percent
+        if not (
+            percent and began_s >= self._cheap_until_s and self._expensive.acquire(blocking=False)
+        ):
+            yield []
+            return
+        try:
+            yield self._slow_comparisons()
+        finally:
+            self._cheap_until_s = began_s + (clock.monotonic() - began_s) * 100 / percent
+            self._expensive.release()
+
+    def _slow_comparisons(self) -> list[object]:
         if not self._has_ballast:
             puts = [
                 {"request_put": encoded(key=b"%s%d" % (_BALLAST, n))} for n in range(_BALLAST_KEYS)

@@ -1,5 +1,7 @@
 """Expensive writes and watches on etcd's JSON gateway."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.chaos.play import etcd_watches
@@ -8,10 +10,14 @@ from cluster.client.types import IndefiniteError
 from node.kv import model
 
 
-@pytest.mark.parametrize("percent", [0, 30, 100])
-def test_a_share_of_the_writes_is_expensive_and_keeps_its_own_comparison(monkeypatch, percent):
+@pytest.mark.parametrize("percent", [0, 25, 100])
+def test_writes_are_expensive_for_a_share_of_the_time_and_keep_their_comparison(
+    monkeypatch, percent
+):
     sent, answer = [], {"succeeded": True, "header": {"revision": 2}}
     monkeypatch.setattr(Gateway, "send", lambda *call: sent.append(call[2]) or answer)
+    clock = SimpleNamespace(monotonic=lambda: sum(x["success"] == ["put"] for x in sent))
+    monkeypatch.setattr("cluster.chaos.play.etcd_client.clock", clock)
     gateway = Gateway([0], expensive_percent=percent)
     for _ in range(100):
         gateway.transact(["own"], ["put"])
@@ -19,6 +25,20 @@ def test_a_share_of_the_writes_is_expensive_and_keeps_its_own_comparison(monkeyp
     assert sorted(map(len, writes)) == [1] * (100 - percent) + [128] * percent
     assert all("own" in compares for compares in writes)
     assert len(sent) == (102 if percent else 100)
+
+
+def test_no_write_is_expensive_while_another_one_is_under_way(monkeypatch):
+    gateway, paths = Gateway([0], expensive_percent=100), []
+
+    def send(_gateway, path, body):
+        paths.append(path)
+        if len(paths) == 3:  # the ballast takes two
+            gateway.put(b"b", b"")
+        return {"succeeded": True, "header": {"revision": 2}}
+
+    monkeypatch.setattr(Gateway, "send", send)
+    gateway.put(b"a", b"")
+    assert paths[2:] == ["kv/txn", "kv/put"]
 
 
 def test_only_a_compaction_excuses_an_event_without_its_previous_value(monkeypatch):
