@@ -114,10 +114,17 @@ class Player:
     _delay: float = 0.0
     _claims: set[tuple[int, int]] | None = field(default=None, init=False)
     """The leaders before the last command, until the player waits. An election can be faster than a command."""
+    _within_s: float | None = field(default=None, init=False)
+    look_s: float = field(default=0, init=False)
+    """The least time between two frames while a step waits for the nodes."""
     _busy_s: ClassVar[float] = BUSY_S
 
     @property
     def _timeout_s(self) -> float:
+        return self._within_s or self._usual_timeout_s
+
+    @property
+    def _usual_timeout_s(self) -> float:
         return self.evidence.scenario.kind.step_timeout_s or STEP_TIMEOUT_S
 
     def count_from_now(self) -> None:
@@ -137,7 +144,9 @@ class Player:
             elif self.now() > scenario.seconds + self._delay + self._timeout_s:
                 self.evidence.left_out.append(step.do)
                 continue
+            self._within_s = step.within_s
             problem = yield from self.play_step(step, number)
+            self._within_s = None
             if problem is not None:
                 verdict, text = problem
                 finding = Finding(
@@ -299,7 +308,7 @@ class Player:
             wrote = yield from self._wait_for_write(self._timeout_s)
             return "" if wrote else f"no write was acknowledged within {self._timeout_s:.0f} s"
         if what == "strike":
-            struck = yield from self._until(self._has_struck)
+            struck = yield from self._until(self._has_struck, pause_s=self.look_s)
             return "" if struck else f"the fault did not take effect within {self._timeout_s:.0f} s"
         if what.startswith(LEADER_NOT):
             return (yield from self._expect_successor(what.removeprefix(LEADER_NOT)))
@@ -309,7 +318,7 @@ class Player:
             found = [] if same else differences(self._reported())
             return f"not within {self._timeout_s:.0f} s: {'; '.join(found)}" if found else ""
         conditions = parse_conditions(what)
-        held = yield from self._until(lambda: conditions(self._reported()))
+        held = yield from self._until(lambda: conditions(self._reported()), pause_s=self.look_s)
         if held:
             return ""
         return f"not within {self._timeout_s:.0f} s: {conditions.missing(self._reported())}"
@@ -353,13 +362,15 @@ class Player:
         return all(one.strikes for one in self.system.frame().faults if one.number == self._fault)
 
     def _until(
-        self, condition: Callable[[], bool], seconds: float | None = None
+        self, condition: Callable[[], bool], seconds: float | None = None, *, pause_s: float = 0
     ) -> Generator[None, None, bool]:
         deadline = self.now() + (self._timeout_s if seconds is None else seconds)
         while not condition():
-            if self.now() > deadline:
+            if (looked_s := self.now()) > deadline:
                 return False
             yield
+            while pause_s and self.now() < looked_s + pause_s:
+                yield
         return True
 
     # ---- what subclasses override ------------------------------------------------------------
@@ -403,7 +414,8 @@ class Player:
         scenario = self.evidence.scenario
         left_s = max(1, scenario.seconds - step.at)
         if parse_command(step.do).verb.duration == "limit":
-            left_s += self._timeout_s * (1 + sum(bool(one.expect) for one in scenario.step))
+            usual_s = self._usual_timeout_s
+            left_s += usual_s + sum(one.within_s or usual_s for one in scenario.step if one.expect)
         return {"for_ms": min(FOR_MS_MAX, round(1000 * left_s))}
 
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:

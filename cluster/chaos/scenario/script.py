@@ -207,7 +207,7 @@ class Traffic(_Table, frozen=True):
     redelivery_s: Annotated[float, Meta(ge=0, le=600)] | None = None
     """Within this time, a queue promises to deliver a value again whose consumer has ended."""
     expensive_percent: Annotated[int, Meta(ge=0, le=100)] = 0
-    """On etcd's API, this share of the writes is sent in a transaction that is slow to apply."""
+    """On etcd's API, a write that is slow to apply is under way for at most this share of the time."""
 
 
 class Invariants(_Table, frozen=True):
@@ -265,6 +265,8 @@ class Step(_Table, frozen=True):
     """A moment that the step waits for after `at`, such as "n2 starts" (`cluster.chaos.scenario.moments`)."""
     seed: Annotated[int, Meta(ge=0)] | None = None
     """For the choices of `do`. Without it, they follow from the seed of the run and the number of the step."""
+    within_s: Annotated[float, Meta(gt=0, le=600)] | None = None
+    """How long the step waits for its moment, its command or its expectation. Without it, the kind of cluster decides."""
 
     @property
     def fault(self) -> str:

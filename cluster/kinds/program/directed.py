@@ -312,7 +312,7 @@ class DirectedPlayer(Player):
         if what in ("sessions", "sessions twice", "once"):
             probes = self._retried.retries() if what == "once" else self._retried.new_cases()
             return (yield from self._expect_answers(probes, 2 if what == "sessions twice" else 1))
-        late = f"within {STEP_TIMEOUT_S:.0f} s"
+        late = f"within {self._timeout_s:.0f} s"
         if what == "one leader":
             is_met = yield from self._until(self._steady_leader())
             problem = f"{late}, the nodes did not agree on one leader for {STEADY_S:g} s"
@@ -390,9 +390,13 @@ class DirectedPlayer(Player):
         }
 
     def _until(
-        self, condition: Callable[[], bool], seconds: float | None = STEP_TIMEOUT_S
+        self, condition: Callable[[], bool], seconds: float | None = None, *, pause_s: float = 0
     ) -> Generator[None, None, bool]:
-        return (yield from super()._until(lambda: self._has_failed() or condition(), seconds))
+        return (
+            yield from super()._until(
+                lambda: self._has_failed() or condition(), seconds, pause_s=pause_s
+            )
+        )
 
     # ---- requests ----------------------------------------------------------------------------
 

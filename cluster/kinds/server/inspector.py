@@ -18,6 +18,7 @@ from cluster.kinds.server.log_warnings import LogWarnings
 from cluster.kinds.server.queries import declared_versions
 from cluster.kinds.server.replicas import compare_replicas
 from cluster.kinds.server.split_brain import Overlaps
+from cluster.kinds.server.starting import STATUS_S
 from cluster.local import LocalCluster, node_error
 from cluster.system.arrivals import open_arrivals
 from cluster.system.exits import CommandError, WaitTimeoutError
@@ -108,6 +109,7 @@ class ServerInspector(Inspector):
     def player(self) -> Player:
         """Wait for writes that a fault could lose. The first transactions of a new Kafka take seconds."""
         player = super().player()
+        player.look_s = STATUS_S
         if self.clients is not None:
             self.clients.await_writes()
             player.count_from_now()

@@ -17,7 +17,8 @@ from wal.common.system.clock import monotonic
 
 LINES_MAX: Final = 30
 """In Go and Java, the reason of a crash stands above a stack or a usage text."""
-_LOOK_S: Final = 0.05
+STATUS_S: Final = 0.15
+"""The pause of a wait for servers. Their hosts ask them about this often, and each frame takes CPU time from their start."""
 _TAIL_BYTES: Final = 256 << 10
 _LINE_BYTES_MAX: Final = 400
 _HOST_MARK: Final = " raftdeck: "
@@ -43,7 +44,7 @@ def await_servers(
         if monotonic() > deadline:
             text = f"not within {timeout_s:g} s: {late[1]}"
             raise WaitTimeoutError(f"{text}\n{last_lines(spec, late[0])}")
-        time.sleep(_LOOK_S)
+        time.sleep(STATUS_S)
 
 
 def start_error(spec: ClusterSpec, node: int) -> OperationFailedError:

@@ -11,11 +11,11 @@ from typing import Final
 
 from cluster.kinds.server.cut_off import may_cut_off, restart_mark
 from cluster.kinds.server.layout import reserved_layout
-from cluster.kinds.server.starting import last_lines, last_output, start_error
+from cluster.kinds.server.starting import STATUS_S, last_lines, last_output, start_error
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observe.observer import REPEAT_S, Observer
+from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.supervision import Supervision
 from cluster.system.arrivals import PAUSED_FILE, THAW_S
 from cluster.system.endpoints import Published
@@ -104,7 +104,7 @@ class ServerSupervision(Supervision):
             if waited_s > self._spec.start_timeout_ms / 1000:
                 text = f"{name} runs, but is not ready after {waited_s:.0f} s"
                 raise UnfitEnvironmentError(f"{text}\n{last_lines(self._spec, node)}")
-            while monotonic() < began + waited_s + REPEAT_S:
+            while monotonic() < began + waited_s + STATUS_S:
                 yield
         raise start_error(self._spec, node)
 
