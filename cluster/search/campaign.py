@@ -17,7 +17,7 @@ from cluster.chaos.scenario.script import Scenario
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import Status
 from cluster.search import failures
-from cluster.search.draw import RUN_S, SETTING, WORKLOAD, Drawn, draw_run
+from cluster.search.draw import EXPENSIVE, RUN_S, SETTING, WORKLOAD, Drawn, draw_run
 from cluster.search.episodes import AT_POINTS, kind_of
 from cluster.search.points import learn_points
 from cluster.search.report import clock_text
@@ -89,6 +89,7 @@ class Campaign:
     def _take_turn(self, drawn: Drawn) -> None:
         state, setup = self._state, drawn.setup
         words = [" + ".join(drawn.kinds), f"{setup.nodes} nodes", setup.workload, *setup.settings]
+        words += [EXPENSIVE] if setup.is_expensive else []
         self._tell(f"[{clock_text(self._left_s)} left] run {state.runs + 1}: {', '.join(words)}")
         began_s = monotonic()
         try:
@@ -112,6 +113,7 @@ class Campaign:
         if known := failures.known_failure(state, symptom, suspects):
             count(state.outcomes, Verdict.FAIL)
             known.runs += 1
+            known.is_expensive &= drawn.setup.is_expensive
             if len(known.reports) < KEPT_RUNS_MAX:
                 known.reports.append(self._keep(result))
             self._exclude(known, drawn, suspects)
@@ -218,7 +220,7 @@ class Campaign:
         state, suspects = self._state, failures.suspects_in(result.evidence)
         failure = Failure(
             failures.symptom_of(finding), finding.reason.splitlines()[0], failures.traits_of(suspects),
-            round(monotonic() - self._began_s), [*drawn.kinds], [self._keep(result)],
+            round(monotonic() - self._began_s), [*drawn.kinds], [self._keep(result)], is_expensive=drawn.setup.is_expensive,
         )  # fmt: skip
         count(state.outcomes, Verdict.FAIL)
         state.failures.append(failure)
@@ -248,11 +250,13 @@ class Campaign:
             raise KeyboardInterrupt
 
     def _exclude(self, failure: Failure, drawn: Drawn, suspects: list[str]) -> None:
-        """A failure that needs no fault is blamed on its workload."""
+        """A failure that needs no fault is blamed on its workload. It costs least to go on without an unusual load."""
         state = self._state
         causes = (
             failures.blamed(failure, suspects) if suspects else [WORKLOAD + drawn.setup.workload]
         )
+        if failure.is_expensive and not failure.traits:
+            causes = [EXPENSIVE]
         for one in (x for x in causes if x not in state.excluded):
             state.excluded[one] = f"suspected of failure {state.failures.index(failure) + 1}"
             self._tell(f"  going on without: {one}")

@@ -19,7 +19,8 @@ RUN_S: Final = 14.0
 EPISODES_MAX: Final = 8
 WORKLOAD: Final = "workload "
 SETTING: Final = "setting "
-_WEIGHTS: Final = {"kill at a point": 10, "power cut at a point": 4, "kill": 3, "early kill": 2}
+EXPENSIVE: Final = "expensive transactions"
+_WEIGHTS: Final = {"kill at a point": 10, "early kill": 4, "kill": 3, "power cut at a point": 2.5}
 """Runs for each run of another kind. Crash points are many, and most storage bugs need a crash."""
 
 
@@ -47,7 +48,7 @@ def draw_run(space: Space, state: State) -> Drawn | None:
         seen = draws.pick(_open_setups(state, points[0]))
         setup = replace(setup, settings=seen.settings, rate_factor=max(1, seen.rate_factor))
         if points[0].tries != points[0].hits:
-            setup = seen
+            setup = replace(seen, is_expensive=seen.is_expensive and setup.is_expensive)
         fitting = (x for x in points if any({*s.settings} <= {*seen.settings} for s in x.setups))
         distinct = {(x.point, x.files): x for x in reversed([*fitting])}
         points = [x for x in points if distinct.get((x.point, x.files)) is x]
@@ -102,7 +103,9 @@ def _setup(space: Space, state: State, workloads: Sequence[str], draws: Stream) 
         workload=draws.pick(workloads),
         rate_factor=draws.pick((0.1, 0.5, 1, 1, 2)),
         value_bytes=draws.pick((0, 0, 4 << 10, 64 << 10)),
-        is_expensive=not draws.below(3),
+        is_expensive=not draws.below(2)
+        and space.has_transactions
+        and EXPENSIVE not in state.excluded,
         settings=(*(x for x in settings if x in state.working_settings and draws.below(3)), *new),
     )
 

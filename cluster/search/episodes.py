@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Final
 
+from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.chaos.scenario.script import Step
 from cluster.search.points import DURING, ELECTING, LEADING, RECOVERING
 from cluster.search.state import Point
@@ -35,8 +36,9 @@ LOSES_POWER: Final = ("power cut", "torn write", "early power cut", "power cut a
 _ENDING: Final = ("kill", "power cut", "torn write")
 _ABSENCE_S: Final = 3.0
 """A node misses the writes of this long."""
-_POINT_S: Final = 4.0
+_POINT_S: Final = 6.0
 """How long a crash waits for its point."""
+_RESTART_S_MAX: Final = STEP_TIMEOUT_S - 4
 
 
 class Timeline:
@@ -47,6 +49,10 @@ class Timeline:
         self.at_s = 0.0
         self._draws, self._has_roles, self._start_s = draws, has_roles, start_s
         self._nodes = nodes
+        self._patience_s = max(STEP_TIMEOUT_S, round(5 * start_s))
+        """A longer stall ends the steps. The final checks then wait as long as in any test."""
+        self._total_eighths = draws.pick((1, 3, 5))
+        """How many of eight crashes end a majority or all nodes."""
         self.ready = "healthy=all"
         """What the nodes must reach after each fault."""
         self._spared = ""
@@ -87,7 +93,7 @@ class Timeline:
             self.at_s += _ABSENCE_S - 0.2
             self._add(do=f"node kill leader --for {seconds + 1}s", name="old")
             victim = "up,-behind,-old"
-        elif history == 3 and kind in _ENDING:
+        elif history and history < 3 + self._total_eighths and kind in _ENDING:
             victim = draws.pick(("majority", "all"))
         if kind == "cut link":
             victim, peer = self._two()
@@ -113,7 +119,10 @@ class Timeline:
             if self._nodes > 2 and self._draws.below(2):
                 self._inject(f"net partition {victim}", _ABSENCE_S, name="behind")
                 victim, self.at_s = "behind", self.at_s - 0.2
-            where, seconds = f"{where} --restart", round(self._start_s + 1, 1)
+            where, seconds = (
+                f"{where} --restart",
+                round(min(_RESTART_S_MAX, 1.5 * self._start_s + 1), 1),
+            )
         self._add(do=f"disk at {victim} {where} --for {seconds:g}s", name="victim")
         if point.activity.startswith(DURING):
             self._add(do=f"node fault victim {point.activity.removeprefix(DURING)}")
@@ -147,7 +156,9 @@ class Timeline:
     def _recover(self) -> None:
         self.at_s += 0.3
         for expect in ("writes",) if self._spared else (self.ready, "writes"):
-            self.steps.append(Step(at=round(self.at_s, 2), expect=expect))
+            self.steps.append(
+                Step(at=round(self.at_s, 2), expect=expect, within_s=self._patience_s)
+            )
 
 
 def kind_of(ingredient: str) -> str:

@@ -35,14 +35,20 @@ _MOMENTS: Final = {
     "dir-sync": ("before",),
 }
 """A crash before any other operation leaves the files as one after the previous operation does."""
+_LESS_TELLING: Final = {
+    "kill": ("sync.before", "sync.after", "dir-sync.before"),
+    "powercut": ("create.after", "truncate.after", "unlink.after", "rename.before"),
+}
+"""A sync does not change what a kill leaves, and a power cut undoes what is not synced."""
 
 
 def learn_points(state: State, setup: Setup, evidence: Evidence, directory: Path) -> None:
     """Add what the nodes have listed. No step can reach the time before the first one."""
     first_ms: dict[int, int] = {}
+    first_step_s = evidence.story[0][0] if evidence.story else 0
     for seen in _sightings(directory / SIGHTINGS):
         began_ms = first_ms.setdefault(seen.pid, seen.unix_ms)
-        if not 0 < evidence.at(seen.unix_ms) < evidence.seconds:
+        if not first_step_s < evidence.at(seen.unix_ms) < evidence.seconds:
             continue
         is_early = evidence.began_unix_ms < began_ms > seen.unix_ms - 1000 * state.start_s
         has_restarted = any(
@@ -100,6 +106,7 @@ def by_priority(state: State, effect: str) -> list[Point]:
         # A file that is only created and removed is probably scratch.
         is_scratch = operations[x.files] == {"create", "unlink"}
         turns = 0.5 + hits[key] + x.hits.get(effect, 0) / 2 + 2 * misses + 2 * is_scratch
+        turns += x.point.partition(".")[2] in _LESS_TELLING[effect]
         return turns * math.log2(2 + sightings[key]), -x.sightings
 
     return sorted(state.points.values(), key=rank)

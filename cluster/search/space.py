@@ -28,7 +28,7 @@ from node.crash_points import OPTION
 from node.disk.support import refusal as watcher_refusal
 
 NAME: Final = "search"
-EXPENSIVE_PERCENT: Final = 20
+EXPENSIVE_PERCENT: Final = 70
 _OWN_SETTINGS: Final[Mapping[str, Mapping[str, Any]]] = {
     "small-segments": {"segment_kib": 64},
     "no-pre-vote": {"pre_vote": False},
@@ -53,6 +53,7 @@ class Space:
         own = () if request.bin or server else (*_OWN_SETTINGS, _SHORT_LOG)
         self.settings = (*own, *self._table.settings)
         self.has_guests = bool(request.bin)
+        self.has_transactions = self._blank(self.sizes[0], self.workloads[0]).workload.api == "etcd"
         self.counts = self._table.counts
         self.left_out: dict[str, str] = {}
         """The kinds of fault that cannot reach these nodes, each with the reason."""
@@ -70,7 +71,7 @@ class Space:
         )
         if setup.value_bytes and has_sizes:
             traffic = sized
-        if setup.is_expensive and traffic.api == "etcd":
+        if setup.is_expensive:
             traffic = replace(traffic, expensive_percent=EXPENSIVE_PERCENT)
         for name in () if self._server else setup.settings:
             shape = replace(shape, **_OWN_SETTINGS.get(name, {}))

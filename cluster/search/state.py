@@ -59,6 +59,8 @@ class Failure(Struct):
     """The kinds of fault that all its runs have had."""
     reports: list[str]
     runs: int = 1
+    is_expensive: bool = False
+    """Whether all its runs have had expensive transactions."""
     steps: list[str] = []
     frequency: str = ""
     folder: str = ""

@@ -22,7 +22,7 @@ def knowing(*points):
 
 
 def point(files, sightings=1, activity=SERVING, **fields):
-    return Point("wal.sync.after", files, activity, sightings, [Setup(3, "set")], **fields)
+    return Point("wal.create.after", files, activity, sightings, [Setup(3, "set")], **fields)
 
 
 def runs_of(space, state, number):
@@ -62,6 +62,12 @@ def test_rare_and_untried_points_come_first():
     tried = point("tried", 5, tries={"kill": 1}, hits={"kill": 1})
     state = knowing(tried, point("common", 500), point("rare", 5))
     assert [x.files for x in by_priority(state, "kill")] == ["rare", "common", "tried"]
+
+
+@pytest.mark.parametrize(("effect", "first"), [("kill", "truncate"), ("powercut", "sync")])
+def test_a_crash_comes_first_where_it_leaves_a_new_state(effect, first):
+    state = knowing(*(Point(f"wal.{x}.after", "log", SERVING) for x in ("sync", "truncate")))
+    assert by_priority(state, effect)[0].point == f"wal.{first}.after"
 
 
 @pytest.mark.parametrize(
