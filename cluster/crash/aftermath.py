@@ -1,6 +1,10 @@
 """Cuts the power after a full disk or an error, in each run in which the program went on.
 
 Code that handles an error has its own writes and acknowledgements, and an undisturbed run never reaches them.
+
+The check gets no exit code after a cut. If it rejects a state, it runs again with the exit code that the program had
+without the cut, and the state fails only if it is rejected twice. If the check needs the exit code even for the run's
+final state, it cannot evaluate the cuts of that run, and a rejected state gives only a warning.
 """
 
 from __future__ import annotations

@@ -1,4 +1,9 @@
-"""Runs the user's setup and check, which are lines of the shell or functions."""
+"""Runs the user's setup and check, which are lines of the shell or functions.
+
+A function's result of 0, or an empty one, passes if the function also returns it for the undamaged files. Its integers
+are then exit codes, unless it runs no process and returns another number for the final state. A coroutine, a generator
+or an array of truth values raises TypeError.
+"""
 
 from __future__ import annotations
 

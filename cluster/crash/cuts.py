@@ -2,6 +2,9 @@
 
 Whatever puts a failure in doubt makes the verdict `unknown`: a check that hangs or contradicts itself, or a check
 that has never passed on anything that the program wrote.
+
+It is also `unknown` if the program changes nothing, if it fails without a fault, if no cut could lose any data, or if
+the time ends before half of the kinds of step were tried.
 """
 
 from __future__ import annotations

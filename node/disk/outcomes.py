@@ -7,6 +7,10 @@ holds all this against a real kernel.
 
 The ext4-like model can leave more than a given ext4 does. For example, it lets `fdatasync` leave an earlier rename
 unstored, which ext4 does only if the write needs no new block.
+
+It misses two states of ext4. One lacks earlier writes to other pages, which a synchronous write has not stored. The
+other has lost the length after a rename over a file whose space was reserved with `FALLOC_FL_KEEP_SIZE`. The strict
+model has the second.
 """
 
 from __future__ import annotations

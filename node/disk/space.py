@@ -2,6 +2,9 @@
 
 A block that a file has already needs no space, be it written or reserved. A hole does. In doubt an operation needs
 less and frees more, because a full disk must never refuse what a real one accepts.
+
+So this disk is more lenient than a real one in three cases. A removed file frees its space at once, even if it is
+open. A file with reserved blocks may use them for its holes. `splice` and stores through `mmap` never fail.
 """
 
 from __future__ import annotations

@@ -7,6 +7,9 @@ asked, and the call runs. A sync gives the turn back when it starts, unless ther
 a sync then waits, without the turn, until the owner says that its time is over. So does a write from time to time.
 
 When the owner closes the socket, the watcher kills the program and ends. When the watcher dies, the kernel does so.
+
+A program can notice the watcher. A signal never makes a disk call fail with EINTR, but an ignored signal can interrupt
+`epoll_wait`, as under strace. A removed file that is not empty keeps one link until its removal is durable.
 """
 
 from __future__ import annotations

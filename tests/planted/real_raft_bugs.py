@@ -4,6 +4,27 @@
 
 To add one, add it to `BUGS`, show in `real_raft_schedules` that it can happen, and give it a row in
 docs/reference/real-raft-bugs.md.
+
+What exposes each bug:
+
+    etcd-8243        A bare majority without a leader includes a node that has missed an election.
+    etcd-5664        A follower crashes between the two writes.
+    etcd-7331        A client reads the previous leader's last write during that time.
+    canonical-196    The voters lose their leader, and their statuses show that the votes are gone.
+    hashicorp-697    A deposed leader's log reaches beyond the snapshot, and no newer snapshot follows.
+    nuraft-668       An outdated candidate asks a node that has taken a snapshot of its whole log, and has no entry since.
+    ccf-8094         Voters begin a pre-vote, and then hear from their leader again.
+    redislabs-49     Such an append arrives after the follower's first snapshot.
+    scylladb-10578   A client reads while a follower has conflicting entries.
+    yugabyte-32875   Such an append arrives during a sync, and the follower loses the entries in a crash.
+    tikv-10476       That node leads, and sends a snapshot to an empty node before it applies an entry.
+    hashicorp-248    A follower begins a snapshot just before the leader's arrives, and then restarts.
+    camunda-57393    A leader that is cut off gets a change.
+    canonical-250    A node takes a snapshot while it has such a change, which the next leader replaces.
+    openraft-1808    A deposed leader with such a change needs a snapshot.
+    async-raft-133   It learns of a change only from a snapshot.
+    raft-rs-57       A bare majority needs a node that has missed its own promotion.
+    copycat-23       Two leaders in a row make different changes to four voters, and each change then gets a majority.
 """
 
 from __future__ import annotations

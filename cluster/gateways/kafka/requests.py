@@ -1,4 +1,24 @@
-"""The table of Kafka's requests: their versions, and who answers each."""
+"""The table of Kafka's requests: their versions, and who answers each.
+
+These responses differ from Kafka's, besides those in docs/reference/kafka-api.md:
+
+- For the logs of a view, Produce and DeleteTopics fail with INVALID_TOPIC_EXCEPTION, and other harmful changes with
+  POLICY_VIOLATION.
+- With `--realistic` and `acks=1`, a Produce response may lack the log start offset, and DescribeProducers lists the
+  extra producer of `backlog`.
+- Any broker answers DeleteRecords and DescribeProducers. With `--realistic`, only the leader deletes, and only replicas
+  describe. A producer's last timestamp and coordinator epoch are -1.
+- DescribeGroups omits the authorized operations. A rebalance does not wait for a client after MEMBER_ID_REQUIRED.
+- An expired transaction is aborted when a client next meets it, or within about 10 s if it has written records.
+- EndTxn returns when the markers are durable. If the coordinator moves within the next second, the state shows as
+  PrepareCommit or PrepareAbort until the id is used again. Without `--realistic`, repeating the last outcome succeeds
+  even after InitProducerId.
+- Without `--realistic`, a broker with a full or stalled disk gives up its groups, and one that is cut off still names
+  the partition leaders. A planned change of leader waits up to an election timeout for the batches in flight.
+- With `--realistic`, topics have Kafka 4.3's configs: `segment.bytes` is at least 1 MiB, a timestamp may be one hour
+  ahead, and the configs that Kafka 4 has removed are unknown.
+- A log from `raftdeck dlog create --compact` has no segments until a Kafka client changes one of its compaction configs.
+"""
 
 from __future__ import annotations
 

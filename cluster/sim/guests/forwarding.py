@@ -2,6 +2,16 @@
 
 A client's request arrives at most once, and a correct program may rely on that when it forwards one. The
 simulator cannot read every encoding, so it also looks at the circumstances in which a node sends a message.
+
+| Message between nodes | By default | With `--nemesis duplicate` |
+|---|---|---|
+| It has the type of a request, except in `broadcast` and `g-set`. | once | once |
+| In `lin-kv`, its sender is not a leader, and it contains "read", "write" or "cas". | once | once |
+| In `lin-kv`, its sender is not a leader, and it may be an encoded request. | once | may be duplicated |
+| Any other message | may be duplicated in `lin-kv`, `broadcast` and `g-set` | may be duplicated |
+
+A message may be an encoded request if a request directly caused it, or if its type and field names appear only while
+the sender may hold an unanswered request.
 """
 
 from __future__ import annotations

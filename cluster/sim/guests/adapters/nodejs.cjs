@@ -4,7 +4,9 @@
 // then emits `beforeExit` exactly when the program waits, and that ends a step.
 //
 // A new process or worker for each life would cost more than the rest of a seed. So a reset restores
-// the global objects, and loads all modules again. Where that cannot work, no reset is offered.
+// the global objects, and loads all modules again. Where that cannot work, no reset is offered:
+// before Node.js 20.12, and if the program reads stdin with `readSync`, loads an ES module with `require`,
+// is started with `--import` or `--require`, or defines a global property that cannot be deleted.
 "use strict";
 
 const { AsyncResource } = require("node:async_hooks");
