@@ -2,6 +2,9 @@
 
 The clusters run one after the other, and not by turns. Otherwise the pages that Kafka leaves unsynced would slow
 down raftdeck's syncs.
+
+Kafka runs without the fault proxy, and with its default threads and timeouts. Its transactions have two writes each, and
+come from 20 producers. A failover lasts from `kill -9` of a partition's leader until the next acknowledged write.
 """
 
 from __future__ import annotations

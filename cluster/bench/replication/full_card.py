@@ -1,4 +1,9 @@
-"""The rows of `bench replication` in which a leader's card is full: elections, catching up, and a slow follower."""
+"""The rows of `bench replication` in which a leader's card is full: elections, catching up, and a slow follower.
+
+The goal of every row is no election. A node that catches up should get 0.8 of the capacity that new writes leave free,
+and the clients half of C / (n - 1). Its time runs from its first contact until it has caught up. Beside a slow follower,
+the clients should get 0.9 of C / 2.
+"""
 
 from __future__ import annotations
 

@@ -1,6 +1,10 @@
 """The part `hardware` of `bench replication`: settings in which emulated hardware decides, beside its limit and a real etcd.
 
 Each side of a row gets a new cluster with default settings, and one turn: the hardware does not vary as a processor does.
+
+etcd and the etcd gateway get gRPC on one connection, and the Kafka gateway gets confluent-kafka's default producer.
+At a fixed rate, latency counts from when an operation was due. Our producer has at most five batches in flight, so a
+record of `far-log` waits a tenth of a round trip for its batch.
 """
 
 from __future__ import annotations

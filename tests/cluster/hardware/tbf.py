@@ -3,6 +3,21 @@
 It moves into a network namespace of its own first. Each setting runs the same writers twice, with `--nic` and with tbf.
 For tbf, our nodes talk TCP on loopback, and their client is not shaped. etcd runs on packets, with a tbf on the
 interface of each node and of the clients. The kernel has no part in the distance: both runs emulate it.
+
+These results are from two cores with Linux 7.3 and etcd 3.6.17, with 8 s for each side:
+
+| nodes | NIC | writers | MB/s | with tbf | median ms | with tbf |
+|---|---|---|---|---|---|---|
+| 3 of raftdeck | out 2 MB/s | 1 × 400 kB | 0.945 | 0.944 | 423 | 427 |
+| 5 of raftdeck | out 3 MB/s | 4 × 64 kB | 0.720 | 0.690 | 355 | 363 |
+| 3 of raftdeck | followers: in 1 MB/s | 4 × 64 kB | 0.961 | 0.935 | 266 | 274 |
+| 3 of etcd, on packets | 0.5 MB/s | 8 × 16 kB | 0.225 | 0.231 | 570 | 555 |
+| 3 of etcd, on packets | out 0.5 MB/s | 4 × 32 kB | 0.233 | 0.237 | 550 | 544 |
+| 3 of etcd, on packets | 0.5 MB/s, round trip 50 ms | 16 × 16 kB | 0.225 | 0.231 | 1,139 | 1,109 |
+| 3 of etcd, behind the proxy | 0.5 MB/s | 8 × 16 kB | 0.236 | 0.231 | 545 | 555 |
+
+Under tbf, our nodes also pay for encryption, the pacer's pieces and Ethernet's headers. The comparison times whole
+writes, because a rate between two statuses can exceed a link's limit when a large request is acknowledged at once.
 """
 
 import http.client

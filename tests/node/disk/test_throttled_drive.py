@@ -1,6 +1,18 @@
 """The emulated disk agrees with ext4 on a drive that QEMU throttles. With `-s`, each setting prints a row.
 
 The rates are so low that the processor hardly matters. QEMU's throttle cannot delay a flush, so no row has a sync time.
+
+These are kB/s and the median time of a round, on two cores at a load average of 9:
+
+| a round | disk | QEMU | a node | a watched program |
+|---|---|---|---|---|
+| 64 KiB | `500kB/s` | 500, 131 ms | 499, 131 ms | 492, 133 ms |
+| 4 KiB | `10MB/s,10iops` | 41.0, 100 ms | 40.8, 100 ms | 40.3, 102 ms |
+| 100 bytes | `40kB/s` | 0.95, 103 ms | 0.97, 103 ms | 0.96, 104 ms |
+| 5 scattered pages | `10MB/s,20iops` | 80.6, 250 ms | 81.7, 251 ms | 80.6, 254 ms |
+| 64 KiB by each of two writers | `500kB/s` | 499, 262 ms | 500, 262 ms | 497, 264 ms |
+| 24 buffered writes of 16 KiB | `1MB/s,50iops` | 999, 393 ms | 999, 394 ms | 977, 402 ms |
+| a read of 64 KiB | `500kB/s` | 499, 131 ms | 500, 131 ms | not emulated |
 """
 
 import os
