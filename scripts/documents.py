@@ -113,7 +113,7 @@ def files(stored: Mapping[str, Measurement], command: str) -> dict[str, str]:
         parts += (_paragraph(by_name[name]) for name in document.claims)
     parts += [
         "## All claims",
-        "Each link leads to the document's claims, with their figures and rules.",
+        "Each link leads to the document's claims, with their results and rules.",
     ]
     parts.append("\n".join(claims_page.summary(found, "../reference/claims.md")))
     text = "\n\n".join(part.strip("\n") for part in parts) + "\n"
