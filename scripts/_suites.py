@@ -1,4 +1,15 @@
-"""Divides the long tests into shares for CI, and knows the names that `--long` accepts."""
+"""Divides the long tests into shares for CI, and knows the names that `--long` accepts.
+
+The number of commits chooses the share of a CI run; in a shallow clone, the hash does. To repeat a part of a share,
+narrow it with `-k`, because a path changes how the tests are divided.
+
+Known bugs of particular Python versions:
+
+- In Debian 12's 3.11.2, asyncio ignores `pause_reading` inside `connection_made`, and a possessive group in a regular
+  expression keeps the text of a repetition that failed halfway.
+- In 3.14.8, a Ctrl-C at the start of any `with lock:` can leave the lock held, so the long test that interrupts each
+  call of an append hangs there.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,8 @@
-"""Try seeded pairs of faults on real clusters, and print one line for each pair."""
+"""Try seeded pairs of faults on real clusters, and print one line for each pair.
+
+A pair is two faults, on the same node or on two. One of them ends, and the cluster must then behave as under the other
+alone. A failed seed names its pair and a directory with the evidence; delete that directory when you are done.
+"""
 
 import argparse
 import itertools
