@@ -216,7 +216,7 @@ class StateMachine(Protocol):
         """
 
     def query_all(self, queries: Sequence[object]) -> list[object]:
-        """Answer read queries (docs/reference/formats.md) from the current state. Raises ValueError if one is malformed.
+        """Answer read queries (`node.lanes.client_wire`) from the current state. Raises ValueError if one is malformed.
 
         If the reply would be too large, only the first queries are answered.
         """

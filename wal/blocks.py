@@ -16,7 +16,7 @@ a new one.
 
 Rewriting block n while it holds durable frames assumes what the page cache assumes as well, which
 writes whole pages too: that a sector which is overwritten by bytes that it holds already keeps them,
-whatever happens to the power (docs/explanation/wal.md). The alternative, padding every write to a block with a
+whatever happens to the power (docs/explanation/durability.md). The alternative, padding every write to a block with a
 frame of its own, costs half a block of disk per write, and every reader a kind of record.
 """
 

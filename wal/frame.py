@@ -16,6 +16,17 @@ verbatim over the wire and into every log; the frame prefix is local to one log.
 The frame CRC covers prefix and header; the body has its own CRC in the header: one pass over the
 payload per node. It leaves the header's own CRC out: over a whole header, which ends in its CRC, any
 CRC-32C comes to the same, and would bind the prefix to no header in particular (format 1 did that).
+
+    kind          term                base_index               body
+    BATCH         its term            its first index          `count` u32 lengths, then the entries
+    HARD_STATE    the current term    0                        u64 vote, then the group's configuration
+    TRUNCATE      0                   the first index removed  none
+    RELEASE       that of the index   the last index released  none
+    CHECKPOINT    0                   the segment number       see `wal.segment`
+    SEAL, OPEN    0                   0                        none
+
+A node's configuration has, for each membership change: u64 index, u64 term, u32 length, and the membership.
+The low four bits of `flags` name the codec: 0 none, 1 lz4, 2 zstd (`wal.compression`).
 """
 
 from __future__ import annotations
@@ -60,7 +71,7 @@ assert _HEAD.size == FRAME_BYTES_MIN
 
 
 class Kind(IntEnum):
-    """The kinds of records (docs/reference/formats.md)."""
+    """The kinds of records. The module's docstring has their fields."""
 
     BATCH = 1
     HARD_STATE = 2

@@ -13,6 +13,9 @@ When a full disk has left little of the reserve, the rest is kept for releases t
 then go only to the bookmark (`wal.bookmark`), which takes no new space. The trimmed index is the highest of the three.
 
 `wal.plain_records` reads the records back, and `wal.plain_guard` notices if the log's file is deleted.
+
+On disk, the log belongs to node 0 of the cluster `raftdeck-openwal`, and has group 0 and term 1. The configuration is
+the trimmed index as a u64. A batch without a body stands for records that a repair has lost.
 """
 
 from __future__ import annotations

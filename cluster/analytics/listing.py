@@ -1,4 +1,12 @@
-"""Finds the files that a table's name stands for: a path, a pattern or a directory."""
+"""Finds the files that a table's name stands for: a path, a pattern or a directory.
+
+If a directory has several formats, the first rule that applies chooses the table:
+
+1. The CSV or JSON files, if `--output` saved all the Parquet files from a query of this directory.
+2. The CSV files, if they outnumber the Parquet files and all have the same header.
+3. The Parquet files, if there are any.
+4. The files in the format of the first one by name, without hidden files.
+"""
 
 from __future__ import annotations
 

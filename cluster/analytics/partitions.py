@@ -1,4 +1,15 @@
-"""Gives the keys of KEY=VALUE directories their types, by DuckDB's rules. It does no I/O."""
+"""Gives the keys of KEY=VALUE directories their types, by DuckDB's rules. It does no I/O.
+
+A key such as `dt=20260203` can be an integer or a date, so its uses in the query decide:
+
+    dt % 100, max(dt), dt > 20260101            an integer
+    dt LIKE '2026%', dt < '202603'              text in the whole query, with a warning
+    CAST(dt AS DATE), dt < DATE '2026-03-01'    text, which converts to the date
+    both arithmetic and dates                   an integer in the arithmetic, a date in casts and comparisons
+    dt < to_char(now(), '%Y%m')                 text in that comparison only
+
+A key that is also a column of the Parquet files, as Polars writes it, is read from the files.
+"""
 
 from __future__ import annotations
 

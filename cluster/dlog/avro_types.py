@@ -2,6 +2,11 @@
 
 The Python package `avro` has other rules: it takes any name of a field, and refuses letters beyond ASCII and the
 reference `{"type": "NAME"}`. As in Confluent's registry, the default values of fields are not checked.
+
+The rules are those of Avro 1.12.1. Two follow 1.11.4, because 1.12.1 loses the empty namespace there: the alias `.Old`
+names a type without a namespace, and a record without one can be used within itself from a type that has one.
+
+A reference may come before its definition. It is stored as `"NAME"` after the definition, which every library can read.
 """
 
 from __future__ import annotations

@@ -10,6 +10,18 @@ supervisor that was killed leaves its files, and no lock. The run directory itse
 file in it: a cleaner of temporary files may remove a file (and systemd-tmpfiles leaves a locked directory
 alone). In the data directory it is the file LOCK, because NFS does not lock directories.
 
+docs/reference/formats.md shows the data directory. It also has these internal files:
+
+    log-ends/nI.dlog                           the durable position of a node's distributed log
+    timeline  timeline.stamp                   with --kafka: detect a restore (`cluster.system.timeline`)
+    message-counts                             with --bin: see `node.guest.counts`
+    ports.json                                 with --server: {"1": {"client": [PROXY OR LISTENER, SERVER], …}, …}
+    changes.json                               what declared faults have changed (`cluster.kinds.server.changes`)
+    HOST_NAMES                                 empty; with --network packets: the nodes have host names of their own
+    started/nI                                 empty; with a recipe's [[start]]: the node has been ready once
+    nI/SET_UP                                  with --server: the recipe's setup has succeeded
+    nI/INCARNATION                             how often the node was started; only for status, and may be deleted
+
 The run directory holds:
 
     supervisor.lock                            JSON: who holds the lock

@@ -1,4 +1,8 @@
-"""What the Raft group of a partition stores about it. Only its sequencer writes it, as the group's leader."""
+"""What the Raft group of a partition stores about it. Only its sequencer writes it, as the group's leader.
+
+The key is the partition's id in decimal. The value is the byte `FORMAT`, and a `PartitionState` as msgpack.
+Format 1 lacks that byte and `Epoch.opened_ms`.
+"""
 
 from __future__ import annotations
 

@@ -14,6 +14,9 @@ full sync of the state file flushes that cache before the file says `closed`.
 
 A full disk is no error here. The engine keeps its batches in memory (`overflow`), and a state that cannot be
 written only means that the next start rebuilds the engine.
+
+In `engine/GROUP/`, the file `OWNER` names the cluster and the group. `ENGINE` names the engine; without that file,
+it is the engine of `CLUSTER.json`.
 """
 
 from __future__ import annotations

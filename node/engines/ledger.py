@@ -6,6 +6,9 @@
 
 The values are on the disk. The keys are in memory, each with the place of its newest entry. Opening reads and
 checks the whole file, and a read checks its entry.
+
+`head.json` has `size`, `root`, `public_key`, and the Ed25519 `signature` of "raftdeck ledger head SIZE ROOT".
+A scan hashes each entry that it reads. A faster scan would need a sorted copy, which the hashes would not protect.
 """
 
 from __future__ import annotations

@@ -16,6 +16,9 @@
 A client builds an `Operation`, which checks the sizes. When it sends the operation, it packs the
 header with session and sequence number, and copies key and value once into the request. A replica
 calls `decode`, which returns None for anything that `encode` cannot have produced.
+
+The value of a batch is its nested entries, each after a u32 length. The detail of an OK outcome is the u64 session
+id for an open_session, and the result as msgpack for a request.
 """
 
 from __future__ import annotations

@@ -11,6 +11,17 @@ The index makes a delayed copy of an open_session harmless: it opens another ses
 
 An open_session without a nonce gets its index as the id, and so do the leases of that session. Logs from
 before the nonce have only such entries. All hashed ids are above all indexes, so the two kinds never meet.
+
+Other numbers must also stay unique across a restart or a restore, because messages and clients outlive both:
+
+* A term is durable before any message depends on it. A restore can repeat a term, but it stops every process.
+* Read rounds, heartbeat rounds and calls count up from the start time of their process (`node.lanes.lives`).
+* A reply returns on the connection of its request, so a request id ends with either process.
+* The ids of clusters, partitions, producers and Percolator transactions are random, and so are group members' names.
+* A partition's epoch is a term, so it also records when it opened (`node.dlog.epochs`).
+* Transactional epochs and numbers jump ahead to the clock (`cluster.dlog.transactions`).
+
+Revisions and offsets do repeat after a restore.
 """
 
 from __future__ import annotations

@@ -14,6 +14,14 @@ Reply: part 0 = msgpack `[2, request_id, status, group, leader, term, text]`, an
                  part 1: u64 first revision   part 2: u32 count
     to a READ    part 1: msgpack list of results; fewer than queries if the reply was full
 
+A reply is full after `READ_REPLY_BYTES_MAX`, and the client then repeats the remaining queries. An item is
+`[key, value, create_revision, mod_revision, version]`.
+
+    query                     result
+    [1, key]                  [revision, item or nil]
+    [2, start, end, limit]    [revision, items, more]    an empty end: no bound; limit 0: the server's limit
+    [3, bytes]                [bytes]                    a query of `node.kv.model`, and its result
+
 A client with `via` sends a part with a `TARGET` in front of each request (`node.lanes.relay`).
 A client that names its region has the ZeroMQ identity `@REGION/RANDOM`.
 

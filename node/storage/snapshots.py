@@ -21,6 +21,9 @@ A snapshot must not delay the log, which lies on the same disk. Without care, a 
 cache, and then every fsync of the log waits behind it. So the file is synced in pieces (`node.storage.pace`), and
 after each sync the thread rests for as long as that took. A snapshot therefore takes at most half of the
 disk's time, and less of a busy disk.
+
+Format 4 is current. Formats 1 to 3 have no history and no leases, formats 1 and 2 have no membership, and format 1
+has the whole session table in the chunk of the head (`node.kv.chunks`).
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """A file system that adds the faults and the emulated disk of a `FaultBoard` to another file system.
 
-Real nodes use it. Without a fault it only checks one flag per operation (docs/explanation/durability.md has the cost). If
+Real nodes use it. Without a fault it only checks one flag per operation. If
 an fsync fails, Linux drops the data that it covered (fsyncgate): a later sync reports success but does not
 write it. In power-loss mode (`wal.faults.power_loss`) this is simulated. Otherwise the data stays in the
 kernel's cache, and the node may still read it after a restart.
