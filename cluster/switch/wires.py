@@ -6,6 +6,7 @@ fault or on a slow emulated card, the kernel cuts and sums the packets itself, s
 
 A TUN device would need no Ethernet, but it is point-to-point, and libraries for discovery skip it as they skip a VPN.
 Each kernel knows the hardware addresses of the others from the start, so no ARP delays a packet or outlasts a cut.
+`/sys/class/net` still lists the interfaces of the machine.
 """
 
 from __future__ import annotations

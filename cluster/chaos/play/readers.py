@@ -2,6 +2,9 @@
 
 The ordinary clients of a node that is cut off soon wait for a write, and then nobody would notice its old answers.
 Jepsen reserves readers for the same reason. They send nothing in a run without faults, so its figures do not change.
+
+If the workload forbids stale reads, each of them reads ten times a second, mostly the key that changed last. With
+other workloads, it sends one request during each fault, unless another client has done so.
 """
 
 from __future__ import annotations

@@ -2,6 +2,11 @@
 
 The clients go on writing after a fault, and raftdeck cannot steer a user's writes to new keys. So they may overwrite
 what a crash has lost before anything reads it. Here no write comes between the crash and the reads.
+
+`judge` does not see these reads. If no node repeats an answer, `judging` calls it a second time, with the new answer in
+place of the one that `final` got. If it then finds a problem, a third call also shows it the outage, as one failed and
+one unanswered read. The run fails only if a problem remains. Without a `Model`, only the reads before the first write
+of `final` are repeated, so that a cache may forget what `final` has put into it.
 """
 
 from __future__ import annotations

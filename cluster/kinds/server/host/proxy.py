@@ -12,6 +12,10 @@ would. A `connect` hangs during a cut (`doors`).
 It succeeds all the same on a system without gates, and at a node that was frozen before the cut. The server then
 sees the connection only after the cut. A caller that waits for an answer times out, as it would have in `connect`.
 But one that hangs up at once has taken the success as its answer, so the cut proves nothing.
+
+A caller that has closed its socket before the survey may have been a peer, so its bytes wait until no link to the
+node is cut. It may also have been a client, so client faults affect it, but do not count it as proof. `net delay`,
+`jitter` and `bandwidth` miss such a connection.
 """
 
 from __future__ import annotations
