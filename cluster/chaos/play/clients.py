@@ -64,6 +64,9 @@ class Transport(Closing):
     def prepare(self, client: Client) -> None:
         """Connect a client before its first request, if that takes long or may be impossible during a fault."""
 
+    def begin_final(self) -> None:
+        """Prepare for the final requests, which may read everything that the run has written."""
+
     def cancel(self) -> None:
         """End the open calls early, if that is possible. `close` follows when they have returned."""
 
@@ -193,6 +196,7 @@ class Clients(Closing):
             self._abandon_if(has_failed)
         limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
         limit_s += 2 * (evidence.scenario.workload.redelivery_s or 0)
+        self._transport.begin_final()
         for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)
             self._join()

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from functools import partial
-from typing import Any
+from typing import Any, Final
 
 from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.etcd_client import TIMEOUT_S, Gateway
@@ -15,6 +15,9 @@ from cluster.client import api
 from cluster.client.types import Range
 from cluster.system.names import NUMBERED
 from node.kv import model
+
+FINAL_TIMEOUT_S: Final = 10.0
+"""A read of all keys or events can have tens of megabytes. With the usual timeout, no retry could succeed."""
 
 
 def call_store(store: api.Client | Gateway, request: object) -> object:
@@ -47,6 +50,11 @@ class GatewayTransport(Transport):
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
         return call_store(self._gateways[client.node], request)
+
+    def begin_final(self) -> None:
+        """See `Transport`."""
+        for gateway in self._gateways.values():
+            gateway.timeout_s = max(gateway.timeout_s, FINAL_TIMEOUT_S)
 
     def close(self) -> None:
         """Do nothing: each request has its own connection."""

@@ -8,6 +8,7 @@ from cluster.chaos.play import etcd_watches
 from cluster.chaos.play.etcd_client import Gateway
 from cluster.client.types import IndefiniteError
 from node.kv import model
+from tests.support.commands import call_raftdeck
 
 
 @pytest.mark.parametrize("percent", [0, 25, 100])
@@ -55,3 +56,19 @@ def test_only_a_compaction_excuses_an_event_without_its_previous_value(monkeypat
     oldest = 9
     with pytest.raises(model.RefusedError):
         etcd_watches.call_watched(Gateway([0]), request)
+
+
+@pytest.mark.long(10)
+@pytest.mark.process
+@pytest.mark.usefixtures("pinned_etcd")
+def test_final_reads_that_take_longer_than_a_usual_request_pass(home, monkeypatch):
+    def read_slowly(gateway, request):
+        if gateway.timeout_s < 5:
+            raise IndefiniteError("no answer")
+        return read(gateway, request)
+
+    read = Gateway.range
+    monkeypatch.setattr(Gateway, "range", read_slowly)
+    (scenario := home / "t.toml").write_text('title = "T"\nseconds = 2\ncluster = { nodes = 1 }\n')
+    done = call_raftdeck("test", scenario, "--server", "etcd", "-w", "set", "--out", home / "runs")
+    assert done.returncode == 0, done.stdout
