@@ -120,9 +120,8 @@ def _falling_revisions(
     highest = [0, *accumulate((revision for _, revision in told), max)]
     for revision, op in acked + [one for one in at.items() if one[1].status is not Status.OK]:
         if revision <= (before := highest[bisect_left(told, (op.call,))]):
-            yield Anomaly(
-                "wrong-revision", f"the revision fell from {before} to {revision}: {op}", [op]
-            )
+            how = f"fell from {before} to" if revision < before else "stayed at"
+            yield Anomaly("wrong-revision", f"the revision {how} {revision}: {op}", [op])
 
 
 def _collect_changes(

@@ -39,7 +39,8 @@ def read(*events, first=1, last=2, key=None):
         ([read(A1, B1, (2, "a", 2, None), B2)], "fail: before revision 2"),
         ([read(*EVENTS, (3, "a", 9, 2), last=3)], "fail: nobody wrote 9"),
         ([read(*EVENTS, (3, "a", 2, 2), last=3)], "fail: one write has the revisions 2 and 3"),
-        ([("write", (("a", 3),), None, 2)], "fail: the revision fell"),
+        ([("write", (("a", 3),), None, 2)], "fail: the revision stayed at 2"),
+        ([("write", (("a", 3),), None, 1)], "fail: the revision fell from 2 to 1"),
     ],
 )
 def test_watches(rows, words):
