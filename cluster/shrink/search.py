@@ -92,10 +92,12 @@ class Shrinker:
         run: Callable[[Scenario, Path], RunResult],
         out: Path,
         tell: Callable[[str], None],
+        *,
+        wanted: Finding | None = None,
     ) -> None:
-        """`run` plays a scenario in a directory. `tell` gets a line for each run."""
+        """`run` plays a scenario in a directory. `tell` gets a line for each run. By default, the first failure is `wanted`."""
         self._failed, self._run, self._out, self._tell = failed, run, out, tell
-        self._wanted = _first_failure(failed)
+        self._wanted = wanted or _first_failure(failed)
         self.best = Smallest(steps_of(failed), failed, self._wanted)
         self._tried: list[Scenario] = []
         self._directories: list[Path] = []
@@ -180,10 +182,16 @@ class Shrinker:
 
 def _planned_s(evidence: Evidence, at_s: float) -> float:
     """Return a time of the run as a time of its scenario. The steps begin late, and may be delayed further."""
+    reached_s = max((x.step.at for x in evidence.played), default=0)
+    later = [step.at for step in evidence.scenario.step if step.at > reached_s]
     for played in reversed(evidence.played):
-        fault = evidence.faults.get(played.fault)
-        if fault and not played.step.when and (began_s := evidence.at(fault.began_unix_ms)) <= at_s:
-            return (played.step.at or played.at_s) + at_s - began_s
+        if (fault := evidence.faults.get(played.fault)) and not played.step.when:
+            planned_s, began_s = played.step.at or played.at_s, evidence.at(fault.began_unix_ms)
+            if began_s <= at_s:  # however long it took, the failure came before the next fault
+                return min(
+                    [planned_s + at_s - began_s, *(x - 0.001 for x in later if x > planned_s)]
+                )
+            later.append(planned_s)
     return at_s
 
 

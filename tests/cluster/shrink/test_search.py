@@ -4,13 +4,14 @@ from itertools import count
 
 import pytest
 
-from cluster.chaos.evidence.record import SIMULATED, Evidence
+from cluster.chaos.evidence.record import SIMULATED, Evidence, PlayedStep
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.script import Invariants, Scenario, Step
 from cluster.check.finding import Anomaly, Finding, Judgement, Topic, Verdict
 from cluster.shrink.folder import write_folder
 from cluster.shrink.search import Shrinker
+from cluster.view.faults import FaultTruth
 
 STEPS = tuple(Step(at=10 * n, do=f"node kill n{n} --for 3s") for n in range(1, 10))
 LONG = Scenario("t", "t", seconds=100, step=STEPS)
@@ -62,6 +63,17 @@ def test_only_the_faults_of_the_same_finding_stay(shrink, tmp_path, otherwise):
 def test_the_first_try_is_the_fault_before_the_finding(shrink, capsys):
     shrink(needing("n6"))
     assert "1 fault, 8 clients, 5.0 s: the same finding" in capsys.readouterr().out.splitlines()[1]
+
+
+def test_a_finding_in_a_step_that_took_long_is_not_blamed_on_later_steps(shrink, capsys):
+    played = [PlayedStep(step, step.at, fault=n) for n, step in enumerate(STEPS[:2], 1)]
+    faults = {n: FaultTruth(n, "kill", (n,), "", 10_000 * n, None, None, 1, "") for n in (1, 2)}
+
+    def judge(scenario):
+        return failure(at_s=55) if any("n2" in x.do for x in scenario.step) else PASS
+
+    shrink(judge, played=played, faults=faults)
+    assert "1 fault, 8 clients, 7.0 s: the same finding" in capsys.readouterr().out.splitlines()[1]
 
 
 def test_a_scenario_that_fails_only_once_is_not_kept(shrink):
