@@ -25,7 +25,7 @@ from cluster.chaos.play.watch import BUSY_S, Watch, claims_in
 from cluster.chaos.scenario.commands import Command, parse_command
 from cluster.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import aimed
-from cluster.chaos.scenario.script import LEADER_NOT, AimedStep, Step, TimedStep
+from cluster.chaos.scenario.script import EQUAL_REPLICAS, LEADER_NOT, AimedStep, Step, TimedStep
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options
@@ -117,6 +117,8 @@ class Player:
     _within_s: float | None = field(default=None, init=False)
     look_s: float = field(default=0, init=False)
     """The least time between two frames while a step waits for the nodes."""
+    compare: Callable[[], list[Finding]] | None = field(default=None, init=False)
+    """Compares the replicas, if that is possible while clients write."""
     _busy_s: ClassVar[float] = BUSY_S
 
     @property
@@ -178,6 +180,8 @@ class Player:
             self._claims = None
         if step.send and (problem := (yield from self._send(step.send))):
             return Verdict.UNKNOWN, problem
+        if step.expect == EQUAL_REPLICAS:
+            return self._expect_equal_replicas()
         if step.expect.startswith(RETURN_OF):
             return (yield from self._expect_return(parse_return(step.expect)))
         if step.expect and (problem := (yield from self._expect(step.expect))):
@@ -322,6 +326,18 @@ class Player:
         if held:
             return ""
         return f"not within {self._timeout_s:.0f} s: {conditions.missing(self._reported())}"
+
+    def _expect_equal_replicas(self) -> Problem | None:
+        """A difference fails the check of the replicas, because no fault excuses it."""
+        if self.compare is None:
+            return Verdict.UNKNOWN, "only the members of a real etcd can be compared during a run"
+        for found in self.compare():
+            if found.verdict is Verdict.FAIL:
+                self.evidence.found.append(found.with_facts(at_s=round(self.now(), 3)))
+                return Verdict.FAIL, "the replicas differ"
+            for note in found.notes:
+                self._announce(f"  {note}")
+        return None
 
     def _expect_return(self, wanted: ExpectedReturn) -> Generator[None, None, Problem | None]:
         first = self.system.frame()

@@ -58,7 +58,8 @@ from node.hardware.notation import NONE, texts_of
 from wal import SyncPolicy
 from wal.faults.draws import Stream
 
-EXPECTATIONS: Final = ("writes", "no writes", "strike")
+EQUAL_REPLICAS: Final = "equal replicas"
+EXPECTATIONS: Final = ("writes", "no writes", "strike", EQUAL_REPLICAS)
 """What a step can expect, besides the conditions of `status --wait`."""
 DIRECTED: Final = (
     "reads", "one leader", "no leader", "no new leader", "campaigns", "caught up", "compacted",

@@ -12,7 +12,8 @@ from cluster.chaos.play.clients import Transport
 from cluster.chaos.play.etcd_transport import GatewayTransport
 from cluster.chaos.play.inspector import RECOVERY_S, Inspector
 from cluster.chaos.play.player import Player, heal_all
-from cluster.check.finding import Verdict
+from cluster.check.finding import Finding, Verdict
+from cluster.check.replicas import NAME as REPLICAS
 from cluster.kinds.server.cut_off import restart_notes
 from cluster.kinds.server.log_warnings import LogWarnings
 from cluster.kinds.server.queries import declared_versions
@@ -34,8 +35,8 @@ class ServerInspector(Inspector):
 
     _healed_ns = 0
     """Only a check that began after this time shows that a server has come back."""
-    _compared_ns = math.inf
-    """Later requests are not those of the clients."""
+    _comparing_ns = (math.inf, math.inf)
+    """From when to when the replicas were last compared. Those requests are not the clients'."""
 
     @property
     def _timeout_s(self) -> float:
@@ -74,10 +75,9 @@ class ServerInspector(Inspector):
             for part in frame.nodes:
                 times = scope.arrivals.setdefault(part.node, [])
                 at_s = round((self._arrivals[part.node] - self.began_ns) / 1e9, 3)
-                if (
-                    at_s > (times[-1] if times else 0)
-                    and self._arrivals[part.node] < self._compared_ns
-                ):
+                first_ns, last_ns = self._comparing_ns
+                is_own = first_ns <= self._arrivals[part.node] <= last_ns
+                if at_s > (times[-1] if times else 0) and not is_own:
                     times.append(at_s)
 
     def first_frame(self) -> ClusterFrame:
@@ -110,6 +110,8 @@ class ServerInspector(Inspector):
         """Wait for writes that a fault could lose. The first transactions of a new Kafka take seconds."""
         player = super().player()
         player.look_s = STATUS_S
+        if self.cluster.spec.apis == ["etcd"] and not self.cluster.spec.parts:
+            player.compare = self._compare
         if self.clients is not None:
             self.clients.await_writes()
             player.count_from_now()
@@ -165,8 +167,14 @@ class ServerInspector(Inspector):
         """Judge the claims to lead, and compare the replicas."""
         self._overlaps.judge_terms(self.evidence)
         self._overlaps.judge(self.evidence)
-        self._compared_ns = clock.monotonic_ns()
-        self.evidence.found += compare_replicas(self.cluster, self.evidence, recovery)
+        if all(one.judge != REPLICAS for one in self.evidence.found):
+            self.evidence.found += self._compare(recovery)
+
+    def _compare(self, recovery: Verdict = Verdict.PASS) -> list[Finding]:
+        self._comparing_ns = (first_ns := clock.monotonic_ns(), math.inf)
+        found = [*compare_replicas(self.cluster, self.evidence, recovery)]
+        self._comparing_ns = first_ns, clock.monotonic_ns()
+        return found
 
     def _backoff_s(self) -> float:
         """Return how much longer the kernel lets the faults of the switch last."""

@@ -1,5 +1,6 @@
 """Replicas that differ fail. Lag, compactions and further writes do not."""
 
+import json
 from itertools import count
 from types import SimpleNamespace
 
@@ -12,6 +13,7 @@ from cluster.client.types import IndefiniteError
 from cluster.kinds.server import replicas
 from cluster.kinds.server.etcd_replicas import compare_members
 from cluster.kinds.server.queries import declared_versions
+from tests.support.commands import call_raftdeck
 from tests.support.servers import servers, toy_recipe
 
 
@@ -78,3 +80,26 @@ def test_the_version_of_a_recipe_is_the_group_of_its_pattern(home):
     more = '[version]\ncommand = "echo toy v1.2"\nexpect = "v(.+)"'
     with servers(home, toy_recipe(home, more=more), nodes=1) as cluster:
         assert declared_versions(cluster) == ["1.2"]
+
+
+@pytest.mark.long(10)
+@pytest.mark.process
+@pytest.mark.usefixtures("pinned_etcd")
+@pytest.mark.parametrize("differs", [False, True])
+def test_a_step_compares_the_members_and_a_difference_ends_the_run(differs, home, monkeypatch):
+    def compare(members):
+        def with_other_hash(path, body):
+            return members["n3"](path, body) | {"hash": 1}
+
+        return compare_members({**members, "n3": with_other_hash} if differs else members)
+
+    monkeypatch.setattr(replicas, "compare_members", compare)
+    (scenario := home / "t.toml").write_text(
+        'title = "T"\nseconds = 3\ncluster = { nodes = 3 }\nstep = [{ at = 1, expect = "equal replicas" },'
+        ' { do = "node pause follower --for 1s" }]\n'
+    )
+    done = call_raftdeck("test", scenario, "--server", "etcd", "--out", home / "runs", "--json")
+    assert done.returncode == differs, done.stdout
+    (found,) = json.loads(done.stdout)["runs"]
+    (check,) = [x for x in found["checks"] if x["name"] == "replica equality"]
+    assert (check["verdict"], found["faults"]) == (("fail", 0) if differs else ("pass", 1))
