@@ -17,8 +17,8 @@ from cluster.chaos.scenario.script import Scenario
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.history import Status
 from cluster.search import failures
-from cluster.search.draw import EXPENSIVE, RUN_S, SETTING, WORKLOAD, Drawn, draw_run
-from cluster.search.episodes import AT_POINTS, kind_of
+from cluster.search.draw import RUN_S, SETTING, WORKLOAD, Drawn, draw_run
+from cluster.search.episodes import AT_POINTS, EXPENSIVE, kind_of
 from cluster.search.points import learn_points
 from cluster.search.report import clock_text
 from cluster.search.space import NAME, Space
@@ -108,12 +108,12 @@ class Campaign:
         self, drawn: Drawn, result: RunResult, finding: Finding, *, is_repeat: bool = False
     ) -> None:
         state = self._state
-        symptom, suspects = failures.symptom_of(finding), failures.suspects_in(result.evidence)
+        symptom = failures.symptom_of(finding)
+        suspects = failures.suspects_in(result.evidence, finding)
         self._tell(f"  fail: {finding.judge}: {finding.reason.splitlines()[0]}")
         if known := failures.known_failure(state, symptom, suspects):
             count(state.outcomes, Verdict.FAIL)
-            known.runs += 1
-            known.is_expensive &= drawn.setup.is_expensive
+            _repeated(known, drawn)
             if len(known.reports) < KEPT_RUNS_MAX:
                 known.reports.append(self._keep(result))
             self._exclude(known, drawn, suspects)
@@ -217,7 +217,7 @@ class Campaign:
         return str(result.directory / REPORT)
 
     def _new_failure(self, drawn: Drawn, result: RunResult, finding: Finding) -> None:
-        state, suspects = self._state, failures.suspects_in(result.evidence)
+        state, suspects = self._state, failures.suspects_in(result.evidence, finding)
         failure = Failure(
             failures.symptom_of(finding), finding.reason.splitlines()[0], failures.traits_of(suspects),
             round(monotonic() - self._began_s), [*drawn.kinds], [self._keep(result)], is_expensive=drawn.setup.is_expensive,
@@ -227,7 +227,7 @@ class Campaign:
         self._save()
         shrinker = Shrinker(
             result, lambda scenario, place: self._play(drawn, scenario, place), self._directory,
-            lambda line: self._tell(f"  {line}"),
+            lambda line: self._tell(f"  {line}"), wanted=finding,
         )  # fmt: skip
         best = shrinker.shrink(max(0, min(self._shrink_s, self._left_s - self._run_s)))
         folder = new_directory(self._directory, f"failure-{len(state.failures)}", drawn.seed)
@@ -242,24 +242,35 @@ class Campaign:
             script = shlex.quote(str(best.result.directory / "repro.sh"))
             failure.notes.append(f"to shrink it further, run: sh {script} --shrink")
         failure.steps = step_lines(best.scenario)
-        suspects = failures.suspects_in(best.result.evidence) or suspects
+        suspects = failures.suspects_in(best.result.evidence, best.finding) or suspects
         failure.traits = failures.traits_of(suspects)
         failure.kinds = [*dict.fromkeys(map(kind_of, suspects))]
+        known = failures.known_failure(state, failure.symptom, suspects)
+        if known and known is not failure:  # the shrinker has removed what told them apart
+            state.failures.pop()
+            shutil.rmtree(folder)
+            shutil.rmtree(best.result.directory)
+            shutil.rmtree(result.directory, ignore_errors=True)
+            failure = _repeated(known, drawn)
         self._exclude(failure, drawn, suspects if best.scenario.faults else [])
         if best.is_interrupted:
             raise KeyboardInterrupt
 
     def _exclude(self, failure: Failure, drawn: Drawn, suspects: list[str]) -> None:
-        """A failure that needs no fault is blamed on its workload. It costs least to go on without an unusual load."""
+        """A failure that needs no fault is blamed on its workload."""
         state = self._state
         causes = (
             failures.blamed(failure, suspects) if suspects else [WORKLOAD + drawn.setup.workload]
         )
-        if failure.is_expensive and not failure.traits:
-            causes = [EXPENSIVE]
         for one in (x for x in causes if x not in state.excluded):
             state.excluded[one] = f"suspected of failure {state.failures.index(failure) + 1}"
             self._tell(f"  going on without: {one}")
+
+
+def _repeated(failure: Failure, drawn: Drawn) -> Failure:
+    failure.runs += 1
+    failure.is_expensive &= drawn.setup.is_expensive
+    return failure
 
 
 def _start_s(evidence: Evidence) -> float:

@@ -7,8 +7,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.chaos.scenario.script import Step
-from cluster.search.episodes import ACTION, AT_POINTS, EARLY, FAULTS, LASTING, Timeline
+from cluster.chaos.scenario.script import EQUAL_REPLICAS, Step
+from cluster.search.episodes import ACTION, AT_POINTS, EARLY, EXPENSIVE, FAULTS, LASTING, Timeline
 from cluster.search.points import DURING, by_priority
 from cluster.search.space import Space
 from cluster.search.state import Point, Setup, State
@@ -19,7 +19,6 @@ RUN_S: Final = 14.0
 EPISODES_MAX: Final = 8
 WORKLOAD: Final = "workload "
 SETTING: Final = "setting "
-EXPENSIVE: Final = "expensive transactions"
 _WEIGHTS: Final = {"kill at a point": 10, "early kill": 4, "kill": 3, "power cut at a point": 2.5}
 """Runs for each run of another kind. Crash points are many, and most storage bugs need a crash."""
 
@@ -55,6 +54,8 @@ def draw_run(space: Space, state: State) -> Drawn | None:
     line = Timeline(draws, setup.nodes, has_roles=state.has_roles, start_s=state.start_s)
     if space.has_guests:  # a user's program need not report its health
         line.ready = "up=all"
+    if space.compares_early and setup.nodes > 1:
+        line.checks.append(EQUAL_REPLICAS)
     _add_episodes(line, chosen, points, state)
     return Drawn(draws.below(1_000_000), setup, chosen, line.steps, round(line.at_s + 1, 1))
 
@@ -124,7 +125,7 @@ def _open_points(state: State, kind: str) -> list[Point]:
     return [
         x
         for x in by_priority(state, AT_POINTS[kind])
-        if f"{kind}: {x.name}" not in state.excluded
+        if f"{kind}: {x.place}" not in state.excluded
         and ACTION + x.activity.removeprefix(DURING) not in state.excluded
         and _open_setups(state, x)
     ]

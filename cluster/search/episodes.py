@@ -32,6 +32,7 @@ AT_POINTS: Final[Mapping[str, str]] = {
 LASTING: Final = "lasting fault"
 ACTION: Final = "action "
 """The name of an operator's action follows."""
+EXPENSIVE: Final = "expensive transactions"
 LOSES_POWER: Final = ("power cut", "torn write", "early power cut", "power cut at a point")
 _ENDING: Final = ("kill", "power cut", "torn write")
 _ABSENCE_S: Final = 3.0
@@ -55,6 +56,8 @@ class Timeline:
         """How many of eight crashes end a majority or all nodes."""
         self.ready = "healthy=all"
         """What the nodes must reach after each fault."""
+        self.checks = ["writes"]
+        """What follows that. The earlier a run fails, the fewer episodes are suspects."""
         self._spared = ""
         """The end of a selector that leaves out the node with a lasting fault."""
 
@@ -155,7 +158,7 @@ class Timeline:
 
     def _recover(self) -> None:
         self.at_s += 0.3
-        for expect in ("writes",) if self._spared else (self.ready, "writes"):
+        for expect in ("writes",) if self._spared else (self.ready, *self.checks):
             self.steps.append(
                 Step(at=round(self.at_s, 2), expect=expect, within_s=self._patience_s)
             )

@@ -10,7 +10,8 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.check.finding import Finding, Topic, Verdict
-from cluster.search.episodes import ACTION, AT_POINTS, LOSES_POWER, kind_of
+from cluster.check.replicas import NAME as REPLICAS
+from cluster.search.episodes import ACTION, AT_POINTS, EXPENSIVE, LOSES_POWER, kind_of
 from cluster.search.points import DURING
 from cluster.search.state import Failure, State
 from cluster.shrink.search import anomalies_of
@@ -22,9 +23,12 @@ _POINT_RUNS_MAX: Final = 4
 
 
 def failure_in(result: RunResult) -> Finding | None:
-    """Return the most certain failed check. The steps only wait for the system, and are no promise of it."""
+    """Return the most certain failed check. The steps only wait for the system, and are no promise of it.
+
+    Diverged replicas come first, because each workload shows them with another symptom.
+    """
     failed = (x for x in result.problems if x.verdict is Verdict.FAIL and x.topic is not Topic.STEP)
-    return min(failed, key=may_be_slowness, default=None)
+    return min(failed, key=lambda x: (may_be_slowness(x), x.judge != REPLICAS), default=None)
 
 
 def symptom_of(finding: Finding) -> str:
@@ -40,6 +44,10 @@ def may_be_slowness(finding: Finding) -> bool:
     """Tell whether a busy machine alone could cause a failure. Lag does not explain what all replicas lack."""
     if finding.topic is Topic.CONVERGENCE:
         return finding.facts.get("diverged") is not False
+    return _is_outage(finding)
+
+
+def _is_outage(finding: Finding) -> bool:
     return finding.topic in (Topic.SERVICE, Topic.RECOVERY) or finding.judge == LAST_READS
 
 
@@ -58,10 +66,16 @@ def episodes_of(evidence: Evidence) -> Iterator[tuple[str, bool]]:
         yield title, is_hit
 
 
-def suspects_in(evidence: Evidence) -> list[str]:
-    """Return the ingredients that took effect, or else all, the latest last."""
+def suspects_in(evidence: Evidence, finding: Finding) -> list[str]:
+    """Return the ingredients that took effect, or else all, the latest last.
+
+    Each episode ends with checks. If the failure has ended the steps, the earlier episodes have passed theirs.
+    """
     episodes = [*episodes_of(evidence)]
-    return [title for title, is_hit in episodes if is_hit] or [title for title, _ in episodes]
+    is_whole = any(x.topic is Topic.STEP and x.verdict is Verdict.PASS for x in evidence.found)
+    is_dated = finding.topic is Topic.CRASH or (finding.judge == REPLICAS and finding.at_s)
+    suspects = [title for title, is_hit in episodes if is_hit] or [title for title, _ in episodes]
+    return suspects[-1:] if not is_whole and (is_dated or _is_outage(finding)) else suspects
 
 
 def traits_of(ingredients: Iterable[str]) -> list[str]:
@@ -87,12 +101,16 @@ def known_failure(state: State, symptom: str, suspects: Sequence[str]) -> Failur
 def blamed(failure: Failure, suspects: Sequence[str]) -> list[str]:
     """Return the ingredients to leave out after a run of a failure; none while several kinds may be its cause."""
     kinds = [*dict.fromkeys(map(kind_of, suspects))]
+    if failure.is_expensive and not failure.traits:  # an unusual load is the cheapest to do without
+        return [EXPENSIVE]
     if failure.runs > 1:
+        if actions := [x for x in traits_of(suspects) if x in failure.traits and x != _POWER]:
+            return actions
         if _POWER in failure.traits and failure.kinds != kinds:
             return [*LOSES_POWER]
         kinds = ([x for x in kinds if x in failure.kinds] or kinds)[-1:]
     if len(kinds) != 1:
         return []
     if kinds[0] in AT_POINTS and failure.runs < _POINT_RUNS_MAX:
-        return [*dict.fromkeys(suspects)]
+        return [*dict.fromkeys(title.rpartition(", ")[0] for title in suspects)]
     return kinds

@@ -54,6 +54,7 @@ class Space:
         self.settings = (*own, *self._table.settings)
         self.has_guests = bool(request.bin)
         self.has_transactions = self._blank(self.sizes[0], self.workloads[0]).workload.api == "etcd"
+        self.compares_early = bool(server and server.recipe.api == "etcd" and not server.members)
         self.counts = self._table.counts
         self.left_out: dict[str, str] = {}
         """The kinds of fault that cannot reach these nodes, each with the reason."""

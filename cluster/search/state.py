@@ -41,10 +41,15 @@ class Point(Struct):
     """Both by effect: "kill" or "powercut"."""
 
     @property
-    def name(self) -> str:
-        """A text such as "before the rename of data/log.*, while recovering"."""
+    def place(self) -> str:
+        """A text such as "before the rename of data/log.*"."""
         _, operation, moment = self.point.split(".")
-        return f"{moment} the {operation} of {self.files}, {self.activity}"
+        return f"{moment} the {operation} of {self.files}"
+
+    @property
+    def name(self) -> str:
+        """The place and the activity."""
+        return f"{self.place}, {self.activity}"
 
 
 class Failure(Struct):

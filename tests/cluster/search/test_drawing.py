@@ -2,10 +2,12 @@
 
 import pytest
 
+from cluster.chaos.evidence.record import Evidence, PlayedStep
 from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.commands import parse_command
-from cluster.check.finding import Verdict
+from cluster.chaos.scenario.script import Scenario, Step
+from cluster.check.finding import Finding, Topic, Verdict
 from cluster.search import failures, report
 from cluster.search.draw import draw_run
 from cluster.search.episodes import LOSES_POWER, kind_of
@@ -50,10 +52,12 @@ def test_every_kind_is_drawn_and_each_run_is_a_scenario_with_at_most_two(nodes):
 def test_an_excluded_ingredient_is_never_drawn_again():
     space, state = Space(TestRequest()), knowing(point("a"), point("b"))
     state.excluded = dict.fromkeys(
-        [*LOSES_POWER, "kill", f"kill at a point: {point('a').name}"], ""
+        [*LOSES_POWER, "kill", f"kill at a point: {point('a').place}"], ""
     )
     titles = {x.title for drawn in runs_of(space, state, 40) for x in drawn.steps}
-    assert state.excluded.keys().isdisjoint([*titles, *map(kind_of, titles)])
+    assert state.excluded.keys().isdisjoint(
+        [*(x.rpartition(", ")[0] for x in titles), *map(kind_of, titles)]
+    )
     state.excluded = dict.fromkeys(space.kinds, "")
     assert draw_run(space, state) is None
 
@@ -88,6 +92,25 @@ def test_a_loss_by_a_kill_is_not_hidden_by_one_in_a_power_cut():
     assert failures.blamed(known, ["power cut"]) == ["power cut"]
     known.runs += 1
     assert failures.blamed(known, ["kill", "torn write"]) == [*LOSES_POWER]
+
+
+def test_a_second_crash_during_an_action_leaves_out_the_action_and_no_kind():
+    first, second = (f"kill at a point: after the sync of {x}, during compact" for x in "ab")
+    known = Failure("set", "", failures.traits_of([first]), 0, ["kill at a point"], [])
+    assert failures.blamed(known, [first]) == ["kill at a point: after the sync of a"]
+    known.runs += 1
+    assert failures.blamed(known, [second]) == ["action compact"]
+
+
+@pytest.mark.parametrize(
+    ("topic", "steps", "suspects"),
+    [(Topic.CRASH, "fail", ["kill"]), (Topic.RECOVERY, "fail", ["kill"]), (Topic.CRASH, "pass", ["pause", "kill"]), (Topic.DATA, "fail", ["pause", "kill"])],
+)  # fmt: skip
+def test_only_a_failure_that_ends_the_steps_clears_the_earlier_episodes(topic, steps, suspects):
+    played = [PlayedStep(Step(title=x), 0) for x in ("pause", "kill")]
+    found = [Finding("steps", Verdict(steps), "", topic=Topic.STEP)]
+    evidence = Evidence(Scenario("t"), 1, found=found, played=played)
+    assert failures.suspects_in(evidence, Finding("x", Verdict.FAIL, "", topic=topic)) == suspects
 
 
 @pytest.mark.parametrize(
