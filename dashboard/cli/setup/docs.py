@@ -42,6 +42,7 @@ _REPLACED: Final = {
     "flight": "how-to/analytics",
     "schema-registry": "how-to/kafka",
     "metric-names": "how-to/metrics",
+    "unique-numbers": "explanation/durability",
 }
 """Pages that the messages or the manual of a release name, and those that have their subject now."""
 _WIDTH_MAX: Final = 120

@@ -40,6 +40,7 @@ from tests.support.paths import ROOT
         (["how-to/flight"], "how-to/analytics.md"),
         (["how-to/schema-registry"], "how-to/kafka.md"),
         (["reference/metric-names"], "how-to/metrics.md"),
+        (["reference/unique-numbers"], "explanation/durability.md"),
         (["changelog"], "../CHANGELOG.md"),
     ],
 )
