@@ -1,6 +1,6 @@
 """`ClusterSpec`: the settings of a cluster, stored as `CLUSTER.json` in its data directory.
 
-    {"format": 2, "cluster_id": "0f…", "name": "deck", "nodes": 5, "groups": 1,
+    {"format": 5, "cluster_id": "0f…", "name": "deck", "nodes": 5, "groups": 1,
      "members": [1, 2, 3, 5, 6], "leaving": [], "last_node": 6,
      "heartbeat_ms": 50, "election_ms_min": 150, "election_ms_max": 300,
      "wal": {"segment_bytes": 67108864, "fill_step_bytes": 4194304, "prepare": "recycle", …},
@@ -9,6 +9,9 @@
 
 Cluster id, name, nodes and groups are fixed when the data directory is made, and only `tune` changes the engine.
 The rest may change from one `up` to the next.
+
+Versions 1 to 5 have the same fields. Version 6 adds `learners` and `has_had_learners`, and a restored cluster without
+learners has version 5 again. Releases before 0.4 refuse the key `last_voters`.
 """
 
 from __future__ import annotations

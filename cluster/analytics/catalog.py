@@ -8,6 +8,9 @@
 
 C is the id of the cluster. A restore moves the keys to the new id.
 A file counts only while it is listed. Each segment of a partition begins where the last one ends.
+
+Format 2 added the column `_unread` to the files. The archiver rewrites a file that has other columns than its table. If
+a segment begins with a gap, the START in its file's name is the offset after that gap.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
 A log belongs to a view if the view's key has its id. So no name is reserved, and a view that is removed frees its logs.
 
-    the state        takes no records, no trim, no retention and no compaction
+    the state        takes no records, no trim, no retention, no compaction and no further partitions
     the results      take no records; they may be trimmed or expire, unless they are the current rows of groups
     both             can be removed only with the view, or after the view has lost one of its logs
     the source       of an SQL view or of an archive cannot become compacted

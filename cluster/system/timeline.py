@@ -10,6 +10,8 @@ The second would not do for a running cluster: a copy from the same run can be w
 
 A doubt, such as a crash between two writes, counts as a restore, so neither file is synced. A rollback of the whole
 filesystem also restores the inodes, and is not noticed.
+
+`timeline` is the line "ID CTIME", or after a stop "ID INODE BIRTH". `timeline.stamp` is empty.
 """
 
 from __future__ import annotations

@@ -1,6 +1,8 @@
 """Unique numbers without a consensus: the sparse counter and Snowflake ids (the DLog document, §4).
 
 `raftdeck bench ids` measures what the document claims for them. No class here is thread-safe.
+
+Only that benchmark uses the sparse counter, because its file alone cannot reveal that it is an older copy.
 """
 
 from __future__ import annotations

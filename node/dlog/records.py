@@ -4,6 +4,8 @@ A producer encodes the *payload* of a batch once. The sequencer adds a *head*. B
 change the order of their fields; only add fields that have a default.
 
     payload    u32 length · msgpack [record, …]        nil stands for a record that compaction has removed
+
+Heads from before version 3 of `CLUSTER.json` lack `codec`.
 """
 
 from __future__ import annotations

@@ -10,6 +10,9 @@ before it or after it. An engine without the file comes from an earlier release,
 
 Damage in LMDB's list of free pages shows only in a write, and can crash the process there. So if a process
 has ended in a write, the next one invalidates the sums during its first write: a second crash causes a rebuild.
+
+Layout: `CHECKSUM` has two little-endian u64. A record's CRC-32C covers its key and value, and starts from the length of
+the key.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""Entries: the operations of the key-value store as bytes (docs/reference/formats.md).
+"""Entries: the operations of the key-value store as bytes, all little endian.
 
     off size field
      0   1   opcode           0 noop 1 open_session 2 put 3 delete 4 cas 5 batch
@@ -19,6 +19,9 @@ calls `decode`, which returns None for anything that `encode` cannot have produc
 
 The value of a batch is its nested entries, each after a u32 length. The detail of an OK outcome is the u64 session
 id for an open_session, and the result as msgpack for a request.
+
+Versions: an open_session of version 0 has no nonce. A noop of version 1 never has flag bit 1 (`as_first_of_term`), and
+a request of version 1 always has the flags 0. These entries are still read.
 """
 
 from __future__ import annotations

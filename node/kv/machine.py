@@ -1,4 +1,4 @@
-"""The key-value state machine (docs/reference/formats.md): applies committed batches and returns outcomes.
+"""The key-value state machine: applies committed batches and returns outcomes.
 
 Theory of operation. This file decodes entries, and lets `sessions` apply each at most once. `state` holds the
 keys, their history and the leases, on top of an engine. `writes` and `reads` are etcd's requests.

@@ -1,4 +1,4 @@
-"""Frames of the client lane, for both of its ends (docs/reference/formats.md).
+"""Frames of the client lane, for both of its ends.
 
 Request: part 0 = msgpack `[2, kind, request_id, cluster_id, group, extra]`.
 

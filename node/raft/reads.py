@@ -25,6 +25,9 @@ confirmed round started so recently. Two modes use this:
 heartbeat asks the followers for a promise (`Heartbeat.lease`), which they keep even if their connection to
 the leader breaks. So a group without lease reads replaces a dead leader at once, and a group with them
 waits for the end of the lease.
+
+A membership change ends a lease, and a leader that has offered its leadership has none for the rest of its term. A
+restarted node does not know what it promised, so it does not vote during its first timeout.
 """
 
 from __future__ import annotations

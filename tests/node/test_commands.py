@@ -1,4 +1,4 @@
-"""The entry codec (docs/reference/formats.md)."""
+"""The entry codec (`node.kv.commands`)."""
 
 from __future__ import annotations
 

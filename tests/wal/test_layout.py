@@ -1,4 +1,4 @@
-"""The bytes on disk: goldens of every layout, and round trips (docs/reference/formats.md)."""
+"""The bytes on disk: goldens of every layout, and round trips (`wal.frame`)."""
 
 from __future__ import annotations
 

@@ -7,6 +7,9 @@ and the sectors that the device wrote between two `sync`s. The device also count
 The paper makes single puts. A store grows in batches, which is much faster, and takes single synced puts at
 each size. Each sync writes whole pages, which `wchar` does not show. These stores only append, so here
 `write_bytes` is usable: `single_pages` has the store's own pages, and `single_device` adds the file system's.
+
+The bench also syncs one byte of a mapped file, which shows the size of the kernel's folios. They decide the cost of a
+sync from BadgerDB 3 on; version 2 appended with `write`.
 """
 
 from __future__ import annotations

@@ -2,6 +2,8 @@
 
 A cluster of raftdeck is frozen between its turns, so that it takes no CPU time from the others. Kafka is not, because
 the sessions of its brokers would end.
+
+The goals are Kafka's rate on ten nodes, and at most twice the CPU time of three nodes for a transaction.
 """
 
 from __future__ import annotations

@@ -1,4 +1,7 @@
-"""HTTP/1.1 on an etcd port: the probes, /version, /metrics, and the way to the JSON gateway."""
+"""HTTP/1.1 on an etcd port: the probes, /version, /metrics, and the way to the JSON gateway.
+
+aiohttp is imported at the start, because an import at the first HTTP request made clients time out on a busy machine.
+"""
 
 from __future__ import annotations
 

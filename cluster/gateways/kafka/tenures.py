@@ -9,6 +9,8 @@ coordinator again. An old offset commit can overwrite a newer one in the same wa
 2. It refuses a request that may have arrived before its tenure began. A client that still waits sends it again.
 
 So no other broker has written for this name between the arrival of a request and its effect.
+
+`/dlog/tenures/silences/G` has the seconds that each member of the group G has been silent since its coordinator moved.
 """
 
 from __future__ import annotations

@@ -20,7 +20,7 @@ from node.kv.machine import KeyValueMachine
 from node.raft.types import GroupId
 
 _EVERYTHING: Final = [2, b"", b"", 0]
-"""The query for all keys (docs/reference/formats.md)."""
+"""The query for all keys (`node.lanes.client_wire`)."""
 
 
 def history_of(operations: Iterable[Op]) -> History:

@@ -94,7 +94,7 @@ class Replay:
             self._change([(3, key, None, b"") for key in keys])
 
     def apply(self, base_index: int, count: int, body: Buffer) -> None:
-        """Apply one batch body (docs/reference/formats.md)."""
+        """Apply one batch body (`node.kv.commands`)."""
         data = bytes(body)
         start = 4 * count
         for position in range(count):

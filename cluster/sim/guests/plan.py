@@ -1,4 +1,8 @@
-"""What one seed stands for when the nodes are a user's program: the load, the delays and the faults."""
+"""What one seed stands for when the nodes are a user's program: the load, the delays and the faults.
+
+A schedule of version 1 lacks some fields, and replays unchanged. Without `"rings": "majority"`, a ring leaves each node
+only two neighbours.
+"""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The real client over real sockets (docs/reference/formats.md)."""
+"""The real client over real sockets (`node.lanes.client_wire`)."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""Which failures of a client are definite, and which are not (docs/reference/formats.md)."""
+"""Which failures of a client are definite, and which are not (`node.lanes.client_wire`)."""
 
 from __future__ import annotations
 

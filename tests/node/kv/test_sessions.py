@@ -1,4 +1,4 @@
-"""Sessions (docs/reference/formats.md, thesis §6.3): never twice, bounded, the same everywhere."""
+"""Sessions (`node.kv.sessions`, thesis §6.3): never twice, bounded, the same everywhere."""
 
 from __future__ import annotations
 

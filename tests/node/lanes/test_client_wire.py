@@ -1,4 +1,4 @@
-"""The frames of the client lane (docs/reference/formats.md), from both ends."""
+"""The frames of the client lane (`node.lanes.client_wire`), from both ends."""
 
 from __future__ import annotations
 
