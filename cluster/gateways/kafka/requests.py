@@ -15,6 +15,8 @@ These responses differ from Kafka's, besides those in docs/reference/kafka-api.m
   even after InitProducerId.
 - Without `--realistic`, a broker with a full or stalled disk gives up its groups, and one that is cut off still names
   the partition leaders. A planned change of leader waits up to an election timeout for the batches in flight.
+- A busy broker keeps its roles, however late its status is. If no fault explains why the leader of group 0 does not
+  hear a running node, the node counts as cut off only after 9 s.
 - With `--realistic`, topics have Kafka 4.3's configs: `segment.bytes` is at least 1 MiB, a timestamp may be one hour
   ahead, and the configs that Kafka 4 has removed are unknown.
 - A log from `raftdeck dlog create --compact` has no segments until a Kafka client changes one of its compaction configs.
