@@ -91,7 +91,7 @@ SHOTS: Final = {
     "sweep": Shot(
         {"nodes": 3},
         (("lab", 2), ("sweep nodes=3,5,7", 30)),
-        until=r"(?s).*9(&#160;|\s)turns",
+        until=r"(?s).*9(&#160;|\s)runs",
     ),
     "records": Shot(
         {"nodes": 5},

@@ -59,9 +59,9 @@ def sweep_svg(sweep: Sweep) -> str:
     check_type("sweep", sweep, Sweep, "a Sweep")
     knob, machine = KNOBS[sweep.knob], sweep.machine
     labels = {at: knob.show(value) for at, value in enumerate(sweep.values)}
-    legend = f"by {knob.label}: median and range of {sweep.rounds} turn{'s' * (sweep.rounds > 1)}"
+    legend = f"by {knob.label}: median and range of {sweep.rounds} run{'s' * (sweep.rounds > 1)}"
     if len(sweep.turns) < sweep.turns_planned:
-        legend = f"by {knob.label}: only {len(sweep.turns)} of {sweep.turns_planned} turns"
+        legend = f"by {knob.label}: only {len(sweep.turns)} of {sweep.turns_planned} runs"
     notes: dict[str, dict[int, float]] = (
         {host_warning(sweep) or machine.warning: {}} if machine and machine.warning else {}
     )

@@ -65,6 +65,7 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
     """Read "nodes=3,5,7", "nodes", or "regions=us,eu|us,asia" for values with commas. Raises `UsageError`."""
     name, has_values, rest = text.partition("=")
     name = name.strip().lower().removeprefix("--")
+    name = "nic" if name == "network card" else name  # its label in earlier releases
     name = next((x.name for x in KNOBS.values() if x.label == name), name.replace("-", "_"))
     values = (
         [word.strip() for word in rest.split("|" if "|" in rest else ",")] if has_values else []
@@ -134,4 +135,4 @@ def host_warning(sweep: Sweep) -> str:
     """Name the values whose figures are the host's, and not those of emulated hardware; empty if there are none."""
     if not (limited := sweep.host_limited) or not (knob := KNOBS.get(sweep.knob)):
         return ""
-    return f"host too slow at {knob.label} {' and '.join(map(knob.show, limited))}"
+    return f"computer too slow at {knob.label} {' and '.join(map(knob.show, limited))}"

@@ -262,7 +262,7 @@ _ROWS: Final = (
     Knob("leader_region", "leader region", "leader", "TEXT", "A region, or a node such as n2, that leads whenever it is ready, also under load.", ("", "us", "eu", "asia")),
     Knob("hardware", "hardware", "hardware", "TEXT", "A preset or a TOML file, which sets disks, NICs and regions at once.", tuple(PRESETS), swept=("classroom", "slow", "global")),
     Knob("disk", "disk", "hardware", "TEXT", "Each node's emulated disk, as in 10MB/s,500iops,2ms. For one node: n3=1MB/s.", ("500kB/s", "1MB/s", "2MB/s", "10MB/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
-    Knob("nic", "network card", "hardware", "TEXT", "Each node's emulated NIC, which its links and clients share.", ("500kB/s", "1MB/s", "2MB/s", "100Mbit/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
+    Knob("nic", "NIC", "hardware", "TEXT", "Each node's emulated NIC, which its links and clients share.", ("500kB/s", "1MB/s", "2MB/s", "100Mbit/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
     Knob("regions", "regions", "hardware", "TEXT", "Where the nodes are, as in us:2,eu:2,asia:1. To move one: n3=eu.", ("", "us", "us,eu", "us,eu,asia"), swept=("us", "us,eu", "us,eu,asia")),
     Knob("round_trips", "round trips", "hardware", "TEXT", "Between all regions, or as in us:eu=80ms. none: the known distances.", ("", "10ms", "50ms", "100ms", "200ms"), swept=("10ms", "50ms", "200ms")),
     Knob("client_region", "client region", "hardware", "TEXT", "Where the load and other clients are. none: in the first region.", ("", "us", "eu", "asia"), swept=("us", "eu", "asia")),

@@ -64,7 +64,7 @@ def commit_index(frame: ClusterFrame, group: int) -> int | None:
 
 
 def role_notes(frame: ClusterFrame, group: int, standing: Mapping[int, Standing]) -> dict[int, str]:
-    """Return what stands beside each node's role, such as "ousted" or "cut off"; empty if the role says all."""
+    """Return what stands beside each node's role, such as "deposed" or "cut off"; empty if the role says all."""
     cut_off = {
         node
         for own in frame.by_part()
@@ -207,7 +207,7 @@ PACKETS_IN: Final = Column("in/s", "packets that it received in the last second"
 DROPPED: Final = Column("dropped/s", "packets that it sent, and that did not arrive", _of_packets(lambda x: x.dropped_per_s))
 REGION: Final = Column("region", "where its emulated machine is", header="REGION")
 DISK_USE: Final = Column("disk %", "how much of the time its emulated disk is busy", _busy_percent("disk"), "DISK%")
-CARD_USE: Final = Column("NIC %", "how busy its network card is, in the busier direction", _busy_percent("sent", "received"), "NIC%")
+CARD_USE: Final = Column("NIC %", "how busy its NIC is, in the busier direction", _busy_percent("sent", "received"), "NIC%")
 OF_TRAFFIC: Final = OPERATIONS, ERRORS, LATENCY, WAITING, PACKETS_OUT, PACKETS_IN, DROPPED
 
 COLUMNS: Final = (

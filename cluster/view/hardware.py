@@ -18,7 +18,7 @@ from node.hardware.machines import Hardware
 from node.hardware.notation import texts_of, with_rate_units
 from wal.common.quantities import MS
 
-HOSTS_FIGURES: Final = "the host cannot keep up, so the results measure this computer"
+HOSTS_FIGURES: Final = "this computer cannot keep up, so it limits the results"
 _BUSY: Final = 0.4
 """If three devices take turns, the busiest has at least a third of the time."""
 _LABELS: Final = {"nic": "NIC", "round_trips": "round trips", "client_region": "clients in"}

@@ -80,13 +80,13 @@ class Standing(NamedTuple):
     @property
     def role(self) -> str:
         """One of Raft's three roles. A node that reports none has the state of its process, such as KILLED."""
-        if self.word == "OUSTED":
+        if self.word == "DEPOSED":
             return "leader"
         return self.word if self.word == RUNNING.word else _ROLE_OF_SIGN.get(self.sign, self.word)
 
     @property
     def note(self) -> str:
-        """What stands beside the role, such as "ousted" or "pre-vote"; empty if the role says all."""
+        """What stands beside the role, such as "deposed" or "pre-vote"; empty if the role says all."""
         return "" if self.role == self.word else self.word.lower()
 
     @property
@@ -144,30 +144,30 @@ OBSTACLES: Final[Mapping[Obstacle, Standing]] = {
     Obstacle.DISK_FULL: Standing("", "DISK FULL", "warn"),
     Obstacle.DISK_STALLED: Standing("", "STALLED", "warn"),
     Obstacle.NO_PROGRESS: Standing("", "STUCK", "warn"),
-    Obstacle.UNHEARD: Standing("", "UNHEARD", "warn"),
-    Obstacle.NO_RECORDS: Standing("", "LOGS CUT", "warn"),
+    Obstacle.UNHEARD: Standing("", "NO REPLIES", "warn"),
+    Obstacle.NO_RECORDS: Standing("", "NO RECORDS", "warn"),
     Obstacle.NOT_READY: NOT_READY._replace(sign=""),
 }
 """Without a sign of its own, the node keeps that of its role."""
 _NO_LEADER: Final = "NO LEADER"
 MEANINGS: Final = {
-    "UNAWARE": "has not heard from the leader yet",
+    "NO CONTACT": "has not heard from the leader yet",
     _NO_LEADER: "a follower, while nobody leads",
-    "OUSTED": "still believes that it leads",
+    "DEPOSED": "a former leader that still thinks it leads",
     "CANDIDATE": "asks for votes",
     "PRE-VOTE": "asks whether it could win",
     "FROZEN": "its process is paused",
     "SILENT": "runs, but does not report",
-    "LATE": "its status is late; it may well be at work",
-    "NOT READY": "fails its check of health",
+    "LATE": "its status is late; it may still be working",
+    "NOT READY": "fails its health check",
     "LEARNER": "gets entries, but has no vote",
     "SNAPSHOT": "waits for a snapshot",
     "BEHIND": "lacks many entries",
     "DISK FULL": "cannot store entries",
     "STALLED": "waits for its disk",
     "STUCK": "stores no new entries",
-    "UNHEARD": "the leader does not hear it",
-    "LOGS CUT": "records do not reach it",
+    "NO REPLIES": "the leader gets no replies from it",
+    "NO RECORDS": "a fault blocks distributed logs",
 }
 """What a screen says about the words that do not explain themselves."""
 FAULTS: Final = frozenset(
@@ -275,7 +275,9 @@ def standings(frame: ClusterFrame, group: int) -> dict[int, Standing]:
             ROLES["leader"]._replace(word=word) if node == leader else Standing("?", word, "stale")
         )
     if frame.is_leader_unknown(group):
-        found |= {n: x._replace(word="UNAWARE") for n, x in found.items() if x.word == _NO_LEADER}
+        found |= {
+            n: x._replace(word="NO CONTACT") for n, x in found.items() if x.word == _NO_LEADER
+        }
     return found
 
 
@@ -319,9 +321,9 @@ def _role(
 ) -> Standing:
     role = ROLES[state.role]
     if state.role == "leader" and node != leader:
-        return Standing(role.sign, "OUSTED", "warn")
+        return Standing(role.sign, "DEPOSED", "warn")
     if obstacle is not None:
         return Standing(OBSTACLES[obstacle].sign or role.sign, *OBSTACLES[obstacle][1:])
     if state.role != "follower" or state.leader:
         return role
-    return Standing(role.sign, _NO_LEADER if leader is None else "UNAWARE", "warn")
+    return Standing(role.sign, _NO_LEADER if leader is None else "NO CONTACT", "warn")

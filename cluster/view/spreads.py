@@ -55,7 +55,7 @@ class MachineLoad:
     def warning(self) -> str:
         """What a reader of the figures must know; empty if the machine has room."""
         if self.is_behind or self.is_hidden:
-            return "" if self.is_hidden else "host too slow: it limits the results"
+            return "" if self.is_hidden else "computer too slow: it limits the results"
         if self.is_disturbed:
             return f"machine saturated: other programs use {self.others:.0%}"
         return "machine saturated: CPU limits the results" if self.is_saturated else ""

@@ -122,12 +122,12 @@ class Sweep:
     def unsteady(self) -> str:
         """Say how many turns never reached a steady state; empty if there are none."""
         if values := [turn.value for turn in self.turns if turn.is_overloaded]:
-            where = f"in {len(values)} of {len(self.turns)} turns"
+            where = f"in {len(values)} of {len(self.turns)} runs"
             if self.knob == "rate":
                 where = f"at {', '.join(f'{x:g}/s' for x in dict.fromkeys(values))}"
             return f"overloaded {where}"
         count = sum(turn.is_steady is False for turn in self.turns)
-        return f"the rate was not steady in {count} of {len(self.turns)} turns" if count else ""
+        return f"the rate was not steady in {count} of {len(self.turns)} runs" if count else ""
 
     def curve(self, figure: FigureName = "writes_per_s") -> list[SweepPoint]:
         """Return a figure's median and spread at each value, and how it differs from the first value."""

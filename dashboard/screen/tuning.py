@@ -75,7 +75,7 @@ class Tuning:
         if knob.kind == "SWITCH":
             self.change({knob.name: not value})
         else:
-            title = f"{knob.label.capitalize()}: {knob.values}"
+            title = f"{knob.label[0].upper()}{knob.label[1:]}: {knob.values}"
             self._deck.dialog = Prompt(
                 title, knob.show(value), lambda typed: self.change({knob.name: typed})
             )

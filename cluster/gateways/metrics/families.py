@@ -60,7 +60,7 @@ LEADERLESS: Final = Family("raftdeck_leaderless_groups", "gauge", "Groups withou
 FAULTS: Final = Family("raftdeck_faults", "gauge", "Injected faults that are active.")
 STOPPED: Final = Family("raftdeck_dlog_stopped_partitions", "gauge", "Partitions of distributed logs that do not accept records now.")
 DEVICE_BUSY: Final = Family("raftdeck_device_busy_ratio", "gauge", "Share of the last two seconds in which an emulated disk, or a direction of a NIC, was busy.")
-HOST_BEHIND: Final = Family("raftdeck_host_behind", "gauge", "1 while the host cannot keep up with the emulated hardware.")
+HOST_BEHIND: Final = Family("raftdeck_host_behind", "gauge", "1 while this computer cannot keep up with the emulated hardware.")
 SYNCS: Final = Family("raftdeck_wal_sync_duration_seconds", "histogram", "Time of a write to Raft's log with its sync.")
 
 ETCD_HAS_LEADER: Final = Family("etcd_server_has_leader", "gauge", "1 if the node knows a leader.")

@@ -17,13 +17,13 @@ from dashboard.screen.app import DeckApp
 from node.system.orphans import die_with_parent
 
 ALWAYS_REFUSED: Final = {
-    "sql": "no SQL in a browser: a query can read any file of the host",
-    "export scenario": "no export from a browser: it would write a file on the host",
-    "screenshot": "no screenshot from a browser: it would write a file on the host",
+    "sql": "no SQL in a browser: a query can read any file on the server",
+    "export scenario": "no export from a browser: it would write a file on the server",
+    "screenshot": "no screenshot from a browser: it would write a file on the server",
 }
 """Commands of `dashboard.screen.keymap` that no tab runs, with the reason."""
 READ_ONLY_REFUSED: Final = ALWAYS_REFUSED | {
-    "wal": "read-only: the WAL microscope reads files of the host; it needs serve --allow-faults"
+    "wal": "read-only: the WAL microscope reads files on the server; it needs serve --allow-faults"
 }
 
 

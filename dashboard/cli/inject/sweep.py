@@ -51,7 +51,7 @@ def run_sweep(
         known = len(seen[-1].turns) if seen else 0
         for number, turn in enumerate(sweep.turns[known:], known + 1):
             value = f"{plan.knob.label} {plan.knob.show(turn.value)}"
-            note(f"turn {number} of {sweep.turns_planned}, {value}: {turn_text(turn)}")
+            note(f"run {number} of {sweep.turns_planned}, {value}: {turn_text(turn)}")
         seen.append(sweep)
 
     hang_up = signal.getsignal(signal.SIGHUP)
@@ -60,7 +60,7 @@ def run_sweep(
     try:
         cluster.sweep(plan.knob.name, plan.values, rounds=plan.rounds, watch=watch, **consent)
     except KeyboardInterrupt:
-        note("the sweep is stopped, and the supervisor turns the knobs back")
+        note("the sweep is stopped, and the supervisor restores the knobs")
         raise
     finally:
         signal.signal(signal.SIGHUP, hang_up)

@@ -54,14 +54,14 @@ _knob_options = all_of(
 @_knob_options
 @click.option(
     "--sweep", metavar="KNOB=A,B,C",
-    help="Measure the load at these values in alternating runs, and then turn the knob back. Separate values that have commas by |. `stop` ends a running sweep.",
+    help="Measure the load at these values in alternating runs, and then restore the knob. Separate values that have commas by |. `stop` ends a running sweep.",
 )  # fmt: skip
 @click.option(
     "--rounds",
     "sweep_rounds",
     type=int,
     metavar="N",
-    help=f"With --sweep: turns for each value. [{ROUNDS}]",
+    help=f"With --sweep: the number of runs at each value. [{ROUNDS}]",
 )
 @file_option("--svg", "With --sweep: write the curves to this file.")
 @click.option("--unsafe", is_flag=True, help="Confirm a policy that gives up durability.")
@@ -84,7 +84,7 @@ def tune(*, unsafe: bool, restart: bool, cluster: str | None, as_json: bool, **g
         raise UsageError("--rounds and --svg need a sweep, as in: --sweep nodes=3,5,7")
     if sweep is not None and changes:
         raise UsageError(
-            "a sweep turns one knob; set the others first, with a command of their own"
+            "a sweep changes one knob; set the others first, with a command of their own"
         )
     if sweep == "stop":
         stop_sweep(attach(cluster), as_json=as_json)

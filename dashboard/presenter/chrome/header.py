@@ -46,7 +46,7 @@ def header_row(picture: Picture, view: View, width: int) -> Row:
         is_late = frame.emulation.host_problem
         left += [
             (" ", "head"),
-            (" HOST TOO SLOW ", "bad") if is_late else (" EMULATED ", "readonly"),
+            (" COMPUTER TOO SLOW ", "bad") if is_late else (" EMULATED ", "readonly"),
         ]
     if frame is None or picture.problem:
         words = picture.problem or "waiting for the first status"

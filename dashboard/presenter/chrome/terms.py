@@ -45,7 +45,7 @@ _HEADER: Final = (
     Term("NO REC", "nothing is recorded, so only a few seconds are kept"),
     Term("NOT DURABLE", "not synced to disk, so a power cut can lose it", "not (yet )?durable"),
     Term("EMULATED", "disks, NICs or distances are modelled; K changes them"),
-    Term("HOST TOO SLOW", "your computer limits the speed, not the emulated hardware"),
+    Term("COMPUTER TOO SLOW", "your computer limits the speed, not the emulated hardware"),
     Term("saturated", "always busy, so it limits the rate"),
     Term("… allows", "the highest average rate of the hardware, by formula", "this hardware allows"),
     Term("LOG STOPPED", "a distributed log takes no records; D says why"),
@@ -71,7 +71,7 @@ _RAFT: Final = (
     Term("commit index", "a majority has stored the log up to this entry"),
     Term("committed", "stored by a majority, and so never lost", r"(?i:\bcommits?\b(?! index| +behind))"),
     Term("applied", "executed on the node's keys, after the commit"),
-    Term("heartbeat", "the leader's regular sign of life", r"\bbeats\b"),
+    Term("heartbeat", "the leader's periodic message that shows it is alive", r"\bbeats\b"),
     Term("snapshot", "a copy of the state that replaces the start of the log"),
     Term("group", "one Raft with its own leader and log; , and . choose one", r"\bRaft\b"),
     Term("quiet", "an idle group stops its heartbeats and timers", r"\bquiescent\b"),
@@ -128,7 +128,7 @@ _LOG_MAP: Final = (
     Term("• ▸", "in a log: where the leader knows it to match, and goes on", r"(?<=[\d┃])[•▸]"),
 )
 _MESSAGES: Final = (
-    Term("held", "messages wait for you: s makes a step, > goes on", r"HOLD|‖ held|┄‖"),
+    Term("held", "messages wait for you: s makes a step, > continues", r"HOLD|‖ held|┄‖"),
     Term("─> ┄>", "a message has arrived, or is under way", "─>|<─|┄"),
     Term("Append", "the leader sends entries, and the follower replies", "AppendReply"),
     Term("PreVote", "would you vote for me? It raises no term", "PreVoteReply"),
@@ -140,7 +140,7 @@ DLOG_LEGEND: Final = (
     ("released", "the offset up to which readers get records"),
     ("N/W/R", "copies of a record / needed to write / needed to read"),
     ("repaired", "records that the node has copied from others"),
-    ("unchecked", "records of which it may still need a copy"),
+    ("to check", "records of which it may still need a copy"),
 )
 WRITE_PARTS: Final = {
     "queue": "behind others, or filling a batch", "fsync": "being written and synced",
@@ -238,7 +238,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("■", "the node itself, in the table of links"),
         Term("╳", "nothing was heard on this link for over a second"),
         Term("watches", "subscriptions of clients to the changes of keys"),
-        Term("leases", "timers with whose end their keys are deleted"),
+        Term("leases", "timers that delete their keys when they expire"),
         Term("█▎", "a bar for the share to its right", "[▉-▏]"),
         *_LOG_MAP,
     ),
@@ -250,7 +250,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("✓", "the frame is intact"),
         Term("─┘ fsync", "a sync ended here; the frames above shared it"),
         Term("follows", "the newest frame stays selected"),
-        Term("segment", "one file of the log; its uid tells it from an earlier use", r"\buid\b"),
+        Term("segment", "one file of the log; its uid changes when it is reused", r"\buid\b"),
         Term("sequence", "the number of the frame, so that none is missed"),
         Term("durable position", "how far the log was synced at this write"),
         Term("magic", "fixed bytes by which a frame is recognised", "RDB1"),
@@ -260,7 +260,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
     "keys": (
         Term("revision", "a number that rises with each change of a key"),
         Term("watches", "subscriptions of clients to the changes of keys"),
-        Term("lease", "a timer with whose end its keys are deleted"),
+        Term("lease", "a timer that deletes its keys when it expires"),
     ),
     "dlog": (
         Term("partition", "one ordered part of a distributed log"),
@@ -270,6 +270,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("record", "one item of a distributed log"),
         Term("offset", "the place of a record in its partition"),
         Term("pending", "records that are not released yet"),
+        Term("available", "the operations that work with the reachable nodes"),
         Term("node set", "the nodes that may store the partition's records"),
         Term("copyset", "the nodes that store one record"),
         Term("░▓█", "how many records two nodes have in common", "[░▓█]"),

@@ -90,7 +90,7 @@ def _why_none(
     if view.mode == "held" and not (is_wanted and is_recent):
         return advice("Keys are read only in the present; G returns to it.", width)
     if listing is None:
-        words = "This view may not read keys and values. A terminal on the host can:"
+        words = "This view may not read keys and values. A terminal on the cluster's machine can:"
         return advice(words, width, f"dash {frame.name}")
     if not any(part.fresh for part in frame.nodes if part.node == view.selected):
         return advice(f"{name} does not answer; ↑↓ selects another node's copy.", width)

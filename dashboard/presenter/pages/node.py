@@ -126,7 +126,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
     whose = "by a command" if process.cause == "user" else "by itself"
     where = f" on {process.host}" if process.host else ""
     if frame.kind.child and process.pid:
-        where += f" (the {frame.kind.child}'s host)"
+        where += f" (the {frame.kind.child}'s wrapper)"
     values: Values = [
         ("state", f"{process.state.value}{f' ({why})' if why else ''} for {since}"),
         ("changed", whose),
@@ -144,7 +144,7 @@ def _process(part: NodeFrame, frame: ClusterFrame) -> Values:
     ]
     if snapshot is not None and frame.kind.reports_latency:
         values += [
-            ("loop lag p99", f"{snapshot.loop_lag_p99_ns / 1e6:.1f} ms, last 512 turns"),
+            ("loop lag p99", f"{snapshot.loop_lag_p99_ns / 1e6:.1f} ms, last 512 iterations"),
             ("stalls", f"{snapshot.stalls:,}, longest {duration(snapshot.stall_longest_ns / 1e6)}"),
         ]
     return values

@@ -179,7 +179,7 @@ def role(seen: Seen) -> Span:
 
 
 def note(seen: Seen) -> str:
-    """What stands beside the role, such as "ousted"; empty if the role says all."""
+    """What stands beside the role, such as "deposed"; empty if the role says all."""
     words = seen.note
     follows = seen.standing.role == "follower" and words in ("", "behind")
     if (way := seen.part.returning) and way.phase != WAITING and seen.standing.role == "follower":

@@ -43,7 +43,7 @@ NOTE_CELLS_MIN: Final = 7
 TITLE_FRAME_CELLS: Final = 5
 """What a box draws around its title."""
 _OF_ROLES: Final = (declared.TERM, declared.VOTE, declared.LAST, declared.COMMIT, declared.BEHIND)
-_NOTES: Final = Column("", "what stands beside the role")
+_NOTES: Final = Column("", "a note on the role")
 
 
 @dataclass(frozen=True, slots=True)

@@ -58,7 +58,7 @@ def test_a_sweep_names_the_values_at_which_the_figures_are_the_hosts():
     assert sweep.encode()["host_limited"] == (11,)
     assert all(
         words in sweep_svg(sweep)
-        for words in ("emulated", "host too slow at nodes 11", "not steady in 1 of 2")
+        for words in ("emulated", "computer too slow at nodes 11", "not steady in 1 of 2")
     )
 
 

@@ -149,7 +149,7 @@ def test_a_node_that_a_fault_cuts_off_from_records_is_not_healthy(command, cut):
     assert ALL_WELL(frame) == (not cut)
     for node in cut:
         assert f"n{node} cut off from a log's sequencer" in ALL_WELL.missing(frame)
-        assert standings(frame, 0)[node].word == "LOGS CUT"
+        assert standings(frame, 0)[node].word == "NO RECORDS"
     assert ALL_WELL(under(f"net {command}", cluster(20, (20, 20)))), "without a log"
 
 

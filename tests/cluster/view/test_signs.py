@@ -10,7 +10,7 @@ from cluster.view.signs import OBSTACLES, PROCESSES, ROLES, RUNNING, Standing, v
     [
         (ROLES["leader"], "LEADER", ""),
         (ROLES["pre_candidate"], "CANDIDATE", "pre-vote"),
-        (Standing("▲", "OUSTED", "warn"), "leader", "ousted"),
+        (Standing("▲", "DEPOSED", "warn"), "leader", "deposed"),
         (Standing("○", "DISK FULL", "warn"), "follower", "disk full"),
         *((x, "follower", x.word.lower()) for x in OBSTACLES.values() if x.sign),
         *((x, x.word, "") for x in (RUNNING, *PROCESSES.values())),

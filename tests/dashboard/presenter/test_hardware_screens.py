@@ -20,7 +20,7 @@ def test_bars_limit_and_distances_fit_the_screen(nodes, size):
     limit = f"n1's NIC is saturated: {nodes - 1} copies", "this hardware allows"
     for page, expected in {
         "main": (*limit, "disk %", "NIC %", "━━━━ 100", "n3  asia"),
-        "lab": (*limit, "network card"),
+        "lab": (*limit, " NIC  "),
         "ring": ("86 ms", "162 ms", "223 ms", "asia"),
     }.items():
         text = screen_text(compose(picture, View(page=page), size, Beside()))

@@ -31,7 +31,7 @@ def test_the_first_screen_shows_the_parts_and_their_leaders():
 @pytest.mark.parametrize("frame", [system_frame(), sharded_frame(1, 3)], ids=["parts", "shards"])
 def test_no_page_sees_trouble_in_several_rightful_leaders(frame, page):
     text = screen(frame, page=page)
-    assert [x for x in ("OUSTED", "NO QUORUM", "CUT OFF", "NO LEADER") if x in text.upper()] == []
+    assert [x for x in ("DEPOSED", "NO QUORUM", "CUT OFF", "NO LEADER") if x in text.upper()] == []
 
 
 @pytest.mark.parametrize(

@@ -44,7 +44,7 @@ def screen(frame, **changes):
 def test_a_page_does_not_depend_on_unreported_figures(changes):
     text = screen(frame_with(0, ()), **changes)
     assert text == screen(frame_with(777, ()), **changes)
-    assert [word for word in ("term 0", "program", "UNAWARE", "0.0/0.0") if word in text] == []
+    assert [word for word in ("term 0", "program", "NO CONTACT", "0.0/0.0") if word in text] == []
 
 
 @pytest.mark.parametrize(

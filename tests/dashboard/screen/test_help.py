@@ -25,14 +25,14 @@ _EVERYDAY = """
 active after ago all and answer answered are arrived as asks at base batch begins behind being body but by byte
 bytes calls can cell changed changes client cluster column command copied copies copy core could count cpu cut dash
 data demo detach details disk distributed does down dropped each end ends event events exit expected fault files
-filling fixed flags for force from frozen full get granted has header healthy heard hears here histogram host how
-idle in includes is it its kb kept keys kib killed kind known last leads left length life link links longest loss
-lost may mb measured measuring memory messages microscope mine more ms need needed needs net network never next no
+filling fixed flags for force from frozen full get granted has header healthy heard hears here histogram how
+idle in includes is it iterations its kb kept keys kib killed kind known last leads left length life link links longest loss
+lost machine may mb measured measuring memory messages microscope mine more ms need needed needs net network never next no
 nobody node nodes none not now of off ok on one only or others out overview overwrites own partition paused peer per
 possible prepared present process queue raftdeck rare read readers received refused replies report reported reports
 requests reserved restart returns role row running runs second see select sent set setting several shows side silent
 since size slow socket spare speed start started starting starts state still stored terminal that the them this
-threads time times to together total turns under unlimited up use values version view waiting was way whether which
+threads time times to together total under unlimited up use values version view waiting was way whether which
 while win with write writes written wrote yet you your zeros
 """
 EVERYDAY = frozenset(_EVERYDAY.split())

@@ -20,7 +20,7 @@ def test_the_sweep_of_nodes_draws_the_figures_of_its_caption(tmp_path, size):
                 medians = re.findall(r"^\W*([357]) +([\d.]+) +[\d.]+ to", text, re.MULTILINE)
                 for nodes, median in medians:
                     terminal.await_text(rf"││ {nodes} +{median}  [\d.]+ to")
-                terminal.await_text(r"9 turns[\s\S]*●[\s\S]*●[\s\S]*●")
+                terminal.await_text(r"9 runs[\s\S]*●[\s\S]*●[\s\S]*●")
     assert [nodes for nodes, _ in medians] == ["3", "5", "7"]
 
 

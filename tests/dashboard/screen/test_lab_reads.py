@@ -46,7 +46,7 @@ def test_a_sweep_of_a_timer_has_the_time_without_a_leader_beside_the_elections(r
     rig.press("K")
     assert "10 ms 120 400" in " ".join(screen(rig).split())
     assert "│ timeout from " in [row[:15] for row in screen(rig, (80, 24)).splitlines()]
-    assert "one election in a 3 s turn is about 20/min" in screen(rig, (80, 24))
+    assert "one election in a 3 s run is about 20/min" in screen(rig, (80, 24))
     assert turn_text(turn) == "120 ms without a leader, 400 needless elections/min, 1 writes/s"
 
 

@@ -26,7 +26,7 @@ _TITLE: Final = "Distributed logs", "title"
 _COLUMNS: Final = (
     Column("partition", "left"), Column("state", "left"), Column("leader", "left"), Column("epoch"),
     Column("released"), Column("pending", optional=True), Column("N/W/R", optional=True),
-    Column("still possible", "left"), Column("node set", "left", optional=True, width_max=24),
+    Column("available", "left"), Column("node set", "left", optional=True, width_max=24),
     Column("sealed epochs", "left", optional=True, width_max=24),
 )  # fmt: skip
 _NARROW: Final = 100
@@ -157,7 +157,7 @@ def _storage(frame: ClusterFrame, view: View, size: Size) -> tuple[Row, ...]:
     for copyset, records in copysets.items():
         shared.update(dict.fromkeys(product(copyset, repeat=2), records))
     nodes, most = [part.node for part in frame.nodes], max(shared.values(), default=1)
-    head = " node  stored repaired unchecked " + "".join(f"{node:>3}" for node in nodes)
+    head = " node  stored repaired  to check " + "".join(f"{node:>3}" for node in nodes)
     rows: list[Row] = [((head, "dim"),)]
     shown = [part.node for part in nodes_shown(frame, view, size.height - 3)]
     for node in shown:

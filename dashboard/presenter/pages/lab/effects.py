@@ -196,7 +196,7 @@ class Change(NamedTuple):
         turns = [
             f"{label}: {old} → {new}" for label, (old, new) in self.turns.items() if old != new
         ]
-        return "; ".join(turns) or f"{', '.join(self.turns)}: turned back"
+        return "; ".join(turns) or f"{', '.join(self.turns)}: changed back"
 
     def explains(self, figure: Figure) -> bool:
         """Tell whether a difference is this change's effect. Amplification also jumps with preallocation."""

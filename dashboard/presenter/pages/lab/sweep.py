@@ -66,7 +66,7 @@ def timer_notes(sweep: Sweep) -> list[str]:
     """Say what limits the figures in the sweep of a timer."""
     notes = []
     if any(turn.elections_per_min for turn in sweep.turns):
-        notes.append("one election in a 3 s turn is about 20/min")
+        notes.append("one election in a 3 s run is about 20/min")
     if _is_of_timer(sweep) and sweep.knobs.has_reads and sweep.knobs.read_mode == "lease":
         notes.append("an election also waits for the lease to end")
     return notes
@@ -147,8 +147,8 @@ def _label(sweep: Sweep) -> str:
 
 def _state(sweep: Sweep) -> str:
     if sweep.state == "measuring":
-        return f"turn {min(len(sweep.turns) + 1, sweep.turns_planned)} of {sweep.turns_planned}"
-    return "turning back" if sweep.state == "restoring" else f"{len(sweep.turns)} turns"
+        return f"run {min(len(sweep.turns) + 1, sweep.turns_planned)} of {sweep.turns_planned}"
+    return "restoring" if sweep.state == "restoring" else f"{len(sweep.turns)} runs"
 
 
 def _plot(spreads: Sequence[Spread | None], labels: Sequence[str], size: Size) -> list[Row]:

@@ -128,7 +128,7 @@ def test_an_unusual_role_is_explained_and_a_change_of_voters_fits_80_columns():
     joint = {"voters": (1, 2), "outgoing": (1, 2, 3)}
     nodes = [node_of(1, 3, 0, role="leader", **joint), node_of(2, 3, 0, leader=0, **joint)]
     text = screen_text(screen([frame_of(0, nodes)]))
-    assert "unaware: has not heard from the leader yet" in text
+    assert "no contact: has not heard from the leader yet" in text
     assert "voters n1 n2 n3 → n1 n2" in text
 
 

@@ -153,7 +153,7 @@ def test_long_entries_keep_their_values_and_held_messages_without_room_are_count
 
 @pytest.mark.parametrize(
     ("changes", "word"),
-    [({}, "UNAWARE"), ({"role": "follower"}, "NO LEADER"), ({"role": "leader"}, "OUSTED")],
+    [({}, "NO CONTACT"), ({"role": "follower"}, "NO LEADER"), ({"role": "leader"}, "DEPOSED")],
 )
 def test_an_unusual_role_is_explained_while_it_is_shown(changes, word):
     text, note = screen_text(screen(cluster(leader=0, **changes))), word.lower()
