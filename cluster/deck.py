@@ -284,7 +284,7 @@ def crash_test(
 
     `command` is a list of words, or a line of the shell. `setup` and `check` are lines of the shell, or functions:
     `setup(directory)` and `check(directory, printed)`. A check with a third parameter `exit_code` gets the program's,
-    or None after a power cut. Without a check, each file of the setup must be wholly old or wholly new.
+    or None after a power cut. Without a check, each file of the setup must have its complete old or new content.
     `faults` is "powercut", "full" or "error", or a list of them. The report is written below `out`.
     Raises `VerdictError` if the verdict is not `pass`, `UsageError` if the check fails without a fault, and
     `UnsupportedFaultError` on a system that cannot watch a program's disk.

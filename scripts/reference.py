@@ -40,7 +40,7 @@ EXITS = {
     Exit.FAILED: "It failed, or what was checked does not hold.",
     Exit.USAGE: "An argument, an option or a file that you gave is wrong.",
     Exit.UNKNOWN: "There is no verdict: a fault had no effect, for example. This is not a pass.",
-    Exit.UNFIT: "The machine or the installation is not fit, or raftdeck has a bug. Run `raftdeck doctor`.",
+    Exit.UNFIT: "The machine or the installation has a problem, or raftdeck has a bug. Run `raftdeck doctor`.",
     Exit.NO_CLUSTER: "There is no such cluster, or it does not run.",
     Exit.NO_QUORUM: "No majority, or not the chosen node, answered in time. The message says whether a write may have happened.",
     Exit.INTERRUPTED: "Ctrl-C or SIGTERM ended it.",
@@ -116,7 +116,7 @@ def faults() -> Iterator[str]:
     yield (
         "A fault is a group, a verb and a selector, as in `raftdeck net delay leader --by 80ms`. It also takes"
         " `--seed`, `--cluster` and `--json`. [chaos-tests.md](chaos-tests.md#how-faults-behave) explains how faults behave."
-        " The last column says whether `raftdeck test --simulated` can play the fault, and how it differs."
+        " The last column says whether `raftdeck test --simulated` can inject the fault, and how it differs."
     )
     for group in dict.fromkeys(action.group for action in ACTIONS):
         yield f"## {group}"
@@ -126,7 +126,13 @@ def faults() -> Iterator[str]:
             if action.group == group
         ]
         yield table(
-            ["verb", "what it does", "options, with defaults", "its proof counts", "simulated"],
+            [
+                "verb",
+                "what it does",
+                "options, with defaults",
+                "evidence of its effect",
+                "simulated",
+            ],
             rows,
         )
     yield "## Selectors"
@@ -227,7 +233,7 @@ def course() -> Iterator[str]:
         (f"`scripts/chaos/{path.name}`", ast.get_docstring(ast.parse(path.read_bytes())))
         for path in sorted(Path(__file__).with_name("chaos").glob("[a-z]*.py"))
     ]
-    yield table(["script", "story"], stories)
+    yield table(["script", "what it shows"], stories)
 
 
 def settings() -> Iterator[str]:
@@ -275,7 +281,7 @@ def exit_codes() -> Iterator[str]:
     yield "## Of raftdeck"
     yield table(["code", "meaning"], ((code.value, EXITS[code]) for code in Exit))
     yield "## Of a node"
-    yield "`raftdeck status` shows these, and `raftdeck logs` the node's last words."
+    yield "`raftdeck status` shows these, and `raftdeck logs` the node's last output."
     yield table(["code", "meaning"], ((code.value, NODE_EXITS[code]) for code in NodeExit))
 
 

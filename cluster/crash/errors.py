@@ -182,7 +182,7 @@ class Errors:
             return self._context.out_of_time(self._name, sweep.runs, self._kinds, run_s)
         if sweep.struck:
             runs = "1 run" if sweep.struck == 1 else f"{sweep.struck:,} runs"
-            return Finding(self._name, Verdict.PASS, f"the files were right after {runs}")
+            return Finding(self._name, Verdict.PASS, f"the files were correct after {runs}")
         if not sweep.is_complete:
             reason = "the time was over before the fault was injected; raise --time-limit"
         elif self._fault == "full":

@@ -132,7 +132,7 @@ class Judge:
     def rule_on(self, trial: Trial) -> Ruling | None:
         """Judge the scratch directory after a run. Return None if it is right."""
         if trial.exit_code is None:
-            usual = f"an undisturbed run takes {self.undisturbed.seconds:.1f} s"
+            usual = f"a run without faults takes {self.undisturbed.seconds:.1f} s"
             return Ruling(Answer.HANGS.value, [usual])
         if self.rule is not None:
             found = contents(self._context.scratch.directory)

@@ -1,4 +1,4 @@
-"""The check for a test that names none: each file of the setup is wholly old or wholly new.
+"""The check for a test that names none: each file of the setup has either its complete old or its complete new content.
 
 Files that the program creates are not judged, because they may be caches or logs. They only excuse a missing file.
 A file that the program keeps needs a backup among them for that, because a log does not replace it.
@@ -20,12 +20,12 @@ from cluster.system.text import printable
 from node.disk import tree
 
 RULE: Final = (
-    "Each file of the setup must be wholly as before, or wholly as after an undisturbed run."
+    "Each file of the setup must be exactly as it was before, or as after a run without faults."
     " After an error and exit code 0, it must be the latter. It may be missing only if its"
-    " backup or all new files of that run are whole. If that run copies and empties it, the old"
-    " content must be whole somewhere. Logs and databases need --check."
+    " backup or all new files of that run are complete. If that run copies and empties it, the old"
+    " content must be complete in some file. Logs and databases need --check."
 )
-DIFFERENT: Final = "Undisturbed runs differ, so name a check, as in: --check ./verify.sh"
+DIFFERENT: Final = "Runs without faults differ, so name a check, as in: --check ./verify.sh"
 _NAMED_MAX: Final = 3
 _VALUE_BYTES_MAX: Final = 16
 """Another file of the setup may get so short a content by chance, as with two counters or versions."""
@@ -103,8 +103,8 @@ class Rule:
         differing += [copy for copy in required if self._after[copy] not in whole]
         if differing:
             raise UsageError(
-                f"two undisturbed runs leave different contents in {printable(differing[0])}, so"
-                " raftdeck cannot tell what is right; name a check, as in: --check ./verify.sh"
+                f"two runs without faults leave different contents in {printable(differing[0])}, so"
+                " raftdeck cannot tell what is correct; name a check, as in: --check ./verify.sh"
             )
 
     def damage(self, found: Mapping[str, Content]) -> dict[str, str]:
@@ -162,7 +162,7 @@ class Rule:
             yield f"warning: after a fault, {text}. If {condition}, use --check."
         if varying := [copy for name, copy in self._find_copies() if name not in self._copies]:
             yield (
-                f"{printable(varying[0])} differs between undisturbed runs, so the rule does not check"
+                f"{printable(varying[0])} differs between runs without faults, so the rule does not check"
                 " it. If it is a backup that must survive, use --check."
             )
         copies = set(self._new.values())

@@ -38,7 +38,7 @@ class Simulation:
     differs: str = ""
     """How the simulated fault differs from the real one."""
     impossible: str = ""
-    """Why the simulator cannot play the verb."""
+    """Why the simulator cannot run the verb."""
 
     def kind_for(self, given: Options) -> str:
         """Return the kind that fits the options best, or else the first one."""
@@ -496,7 +496,7 @@ _FURTHER_FAULTS: Final = (
     _fault("node storm all --every 100ms", "Transfer the leadership among these nodes again and again.", "transfers", every_ms=200),
     replace(_fault("node churn all --count 2", "Add and remove nodes repeatedly. The removed nodes are the selected or the new ones.", "nodes added or removed", count=1, every_ms=500, logs=None, sim=_as("members")), asks=True),
     _fault("node burst all --for 2s", "Flood the whole cluster with writes that change no key.", "writes", sim=Simulation(impossible="the simulator has only its own clients")),
-    _fault("node fault follower upgrade", "Run a fault that the server's recipe declares, on one node after the other.", "nodes with a proof", name=None, sim=Simulation(impossible="it runs the commands of a real server's recipe")),
+    _fault("node fault follower upgrade", "Run a fault that the server's recipe declares, on one node after the other.", "nodes with a confirmed effect", name=None, sim=Simulation(impossible="it runs the commands of a real server's recipe")),
     _fault("net isolate leader --for 5s", "Cut each node off from all others.", key="i"),
     _fault("net partition minority", "Split the cluster: these nodes on one side, the rest on the other. A second selector splits the rest again.", key="P", peer=None, sim=Simulation({"cut": {}, "reset": {}})),
     _link("net cut leader --peer follower", "Cut single links, or single types of messages, both ways."),

@@ -114,7 +114,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "segment": Option("--segment", "N", "Number of the log segment. [the newest]", NUMBERS["segment"]),
     "offset": Option("--offset", "N", "Byte in the segment. [random]", NUMBERS["offset"], unit="bytes"),
     "bit": Option("--bit", "N", "Bit in the byte, 0 to 7. [random]", NUMBERS["bit"]),
-    "files": Option("--files", "TEXT", "Only the files whose path ends like this pattern, such as '*.wal'. Except in `disk at`, it needs --server or --bin. [the fullest file; wipe, at: all]", (1, 1_024)),
+    "files": Option("--files", "TEXT", "Only the files whose path ends like this pattern, such as '*.wal'. Except in `disk at`, it needs --server or --bin. [the file with the most data; wipe, at: all]", (1, 1_024)),
     "logs": Option("--logs", "WORD", "If the change would stop a distributed log: protect refuses it, and stop lets it happen. [protect]", words=("protect", "stop")),
     "name": Option("NAME", "TEXT", "The name of a table [faults.NAME] of the recipe.", (1, 32)),
     "point": Option("POINT", "WORD", "A point of the write path.", words=WORDS["point"]),

@@ -113,7 +113,7 @@ def simulate_scenario(
             Finding("simulator", Verdict.FAIL, outcome.text).with_facts(at_s=at_s)
         )
     else:
-        reason = f"Raft's invariants held in {outcome.turns:,} turns, and the healed replicas agree"
+        reason = f"Raft's invariants held in {outcome.turns:,} loop iterations, and the healed replicas agree"
         evidence.found.append(Finding("simulator", Verdict.PASS, reason))
     if found:
         reason = "some faults or settings differ from the real ones"
@@ -150,7 +150,7 @@ def _refusal(changes: Changes) -> str:
     flags = [KNOBS[name].flag for name in changes if not KNOBS[name].is_simulated]
     if changes.get("sync") == "off":  # its invariants assume durable logs
         flags.append("--sync off")
-    return f"the simulator cannot play tune {', '.join(flags)}" if flags else ""
+    return f"the simulator cannot run tune {', '.join(flags)}" if flags else ""
 
 
 def _plan_of(scenario: Scenario, seed: int) -> Plan:
@@ -408,7 +408,7 @@ class _SimulatedSystem(SteppedSystem):
             procedure = self._rolling
         if verb.simulation.impossible or (procedure is None and not verb.simulation.kinds):
             raise UsageError(
-                f"the simulator cannot play {verb.command}: {verb.simulation.impossible}"
+                f"the simulator cannot run {verb.command}: {verb.simulation.impossible}"
             )
         fault.notes += verb.simulated_differences(fault.given)
         return _until_refused(fault, (procedure or self._of_its_kind)(fault))

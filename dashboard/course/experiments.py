@@ -137,7 +137,7 @@ def disk_failures(
 def logs_and_cluster(lab: Lab, *, machines: Literal["host", "emulated"] = "host") -> Iterator[str]:
     """Run the bench of the throughput paper, and show a short table."""
     if machines == "emulated" and features.refusal("benches that read the kernel's counters"):
-        yield "This bench emulates machines only on Linux. Here, all nodes share the host's disk."
+        yield "This bench emulates machines only on Linux. Here, all nodes share this computer's disk."
         machines = "host"
     yield from _paper_on_host(lab) if machines == "host" else _paper_emulated(lab)
 

@@ -170,7 +170,7 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("lane_sent_bytes_total", "counter", "Bytes sent on a channel.", "lane", "bytes_out", _LANE),
     MetricSpec("lane_received_frames_total", "counter", "Frames received on a channel.", "lane", "frames_in", _LANE),
     MetricSpec("lane_sent_frames_total", "counter", "Frames sent on a channel.", "lane", "frames_out", _LANE),
-    MetricSpec("lane_malformed_frames_total", "counter", "Frames received on a lane and not understood.", "lane", "malformed", _LANE),
+    MetricSpec("lane_malformed_frames_total", "counter", "Frames received on a channel and not understood.", "lane", "malformed", _LANE),
     MetricSpec("lane_foreign_frames_total", "counter", "Frames from another cluster or from a non-voter, on a channel.", "lane", "foreign", _LANE),
     MetricSpec("lane_stale_frames_total", "counter", "Frames from an earlier incarnation, and duplicate frames.", "lane", "stale", _LANE),
     MetricSpec("lane_refused_frames_total", "counter", "Requests that were refused for an unknown group or verb.", "lane", "refused", _LANE),

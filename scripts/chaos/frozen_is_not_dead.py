@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""Frozen is not dead: a leader sleeps, is replaced, and wakes up with old beliefs."""
+"""Frozen is not dead: a leader sleeps, is replaced, and wakes up with outdated state."""
 
 from importlib.util import find_spec
 

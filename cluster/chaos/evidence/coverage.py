@@ -197,7 +197,7 @@ def unseen_kinds(evidence: Evidence, exposure: Exposure) -> list[str]:
 
 def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
     faults, nemesis = drawn(evidence, kind), evidence.scenario.nemesis
-    advice = "raise --rate, --concurrency or --nemesis-interval, so that requests meet it"
+    advice = "raise --rate, --concurrency or --nemesis-interval, so that requests overlap with it"
     if evidence.client is not None:
         reason = "took effect while the command ran"
         advice = "let the command work longer, or lower --nemesis-interval"
@@ -210,7 +210,7 @@ def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
     elif kind in ENDING:
         reason, advice = "came after an acknowledged write", "raise --seconds or --rate"
     else:
-        reason = "met requests on each of its sides"
+        reason = "overlapped with requests on each of its sides"
     if nemesis.on or nemesis.peer:
         advice += "; check the nodes that --nemesis-on and --nemesis-peer select"
     return Omission(f"--nemesis {kind}", f"no fault of the kind {kind} {reason}", advice)

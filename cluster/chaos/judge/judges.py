@@ -209,7 +209,7 @@ def _advice_for_declared(evidence: Evidence, failed: FaultTruth) -> str:
         ended_after = (other.ended_unix_ms or math.inf) >= failed.began_unix_ms
         if other.strikes and began_before and ended_after:
             return (
-                f"`{without_duration(other.text)}` stood at the same time. If that made the step"
+                f"`{without_duration(other.text)}` was active at the same time. If that made the step"
                 " fail, give the step retry = true and a longer timeout_s, or order the faults in a"
                 " scenario."
             )

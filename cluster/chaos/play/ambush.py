@@ -55,7 +55,7 @@ class Ambush:
                 return
             yield from self._try_later(trigger, end_s)
         except UsageError as error:
-            evidence.notes.append(f"faults were aimed at a recovery only by time: {error}")
+            evidence.notes.append(f"faults during a recovery were timed only by the clock: {error}")
             yield from self._try_later(Trigger.STARTS, end_s)
 
     def strike_successor(self, seconds: float) -> Iterator[None]:

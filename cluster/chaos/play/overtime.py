@@ -89,12 +89,14 @@ class Overtime:
             for kind in (x for x in dict.fromkeys(kinds) if x in self._unseen()):
                 if not self.calm():
                     return
-                self._say(f"The run goes on, because no {kind} has met requests yet.")
+                self._say(f"The run continues, because no {kind} has overlapped with requests yet.")
                 yield from self._strike(kind, "", tries)
             for line in unseen_mix(evidence, self._exposure()):
                 if not self.calm():
                     return
-                self._say(f"The run goes on, because `{line}` has not met requests yet.")
+                self._say(
+                    f"The run continues, because `{line}` has not overlapped with requests yet."
+                )
                 yield from self._repeat(line, tries)
         end_s, tried = now() + SHARE_MAX * evidence.scenario.seconds, set[_Target]()
         while target := next((x for x in self._targets() if x not in tried), None):
@@ -103,7 +105,7 @@ class Overtime:
             if not self.calm():
                 return
             tried.add(target)
-            self._say(f"The run goes on, because {target.why}.")
+            self._say(f"The run continues, because {target.why}.")
             yield from self._strike(target.kind, target.selector, 0)
         yield from self._aim()
 
@@ -135,21 +137,23 @@ class Overtime:
         if is_short or not (commands and self._is_free):
             return
         if evidence.system == SIMULATED:
-            evidence.notes.append("in the simulator, the nemesis aims no fault at a moment")
+            evidence.notes.append(
+                "in the simulator, the nemesis does not time faults to a recovery or an election"
+            )
             return
         leaders = {node for one in evidence.samples for _, node in (*one.leaders, *one.inferred)}
         ending = [kind for kind in commands if kind in ENDING]
         for kind in ending:
             if not (yield from self._resumes()):
                 return
-            self._say(f"The run goes on, to aim a {kind} at nodes that recover.")
+            self._say(f"The run continues, to inject a {kind} while nodes recover.")
             ambush = Ambush(self.player, commands[kind], self._numbers)
             yield from ambush.strike_recoveries(scenario.seconds / 6 / len(ending))
         if "partition" in commands and scenario.cluster.server and evidence.model == "cas":
             yield from self._outdate_follower("follower" if leaders else "random")
         if len(leaders) > 1 and (yield from self._resumes()):
             kind = next(iter(commands))
-            self._say(f"The run goes on, to aim a {kind} at a new leader.")
+            self._say(f"The run continues, to inject a {kind} into a newly elected leader.")
             ambush = Ambush(self.player, commands[kind], self._numbers)
             yield from ambush.strike_successor(self._longest_s)
             yield from self._wait(_SHORTEST_S)
@@ -162,7 +166,7 @@ class Overtime:
         scenario = self._evidence.scenario
         if scenario.cluster.nodes < 2 or not (yield from self._resumes()):
             return
-        self._say("The run goes on, to send a cas to a node that is out of date.")
+        self._say("The run continues, to send a cas to a node that is out of date.")
         seconds = min(self._longest_s, (scenario.workload.timeout_s or _TIMEOUT_S) + 3 * _STALE_S)
         step = Step(do=f"net partition {selector} --for {round(1000 * seconds)}ms", optional=True)
         yield from self.player.play_step(step, next(self._numbers))
@@ -172,7 +176,9 @@ class Overtime:
         """Write at a successor at once. Clients that had kept sending would still wait for the old leader."""
         if self.hold is None or not (yield from self._resumes()):
             return
-        self._say("The run goes on, to write at a new leader while the old one is read.")
+        self._say(
+            "The run continues, to write to a new leader while clients read from the old one."
+        )
         with self.hold():
             yield from ambush.depose(self._longest_s)
         yield from self._wait(_STALE_S)
@@ -187,7 +193,7 @@ class Overtime:
             if now() >= end_s or not (yield from self._resumes()):
                 return
             if not tries:
-                self._say("The run goes on, to let requests time out that may still commit.")
+                self._say("The run continues, to let requests time out that may still commit.")
             yield from self.player.play_step(step, next(self._numbers))
             yield from self._wait(seconds)
 

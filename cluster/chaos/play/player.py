@@ -397,7 +397,7 @@ class Player:
 
     def _end(self, steps: list[Step]) -> None:
         """Record that no step has failed."""
-        reason = f"{len(steps) - len(self.evidence.left_out)} of {len(steps)} steps were played as expected"
+        reason = f"{len(steps) - len(self.evidence.left_out)} of {len(steps)} steps ran as expected"
         self.evidence.found.append(Finding("steps", Verdict.PASS, reason, topic=Topic.STEP))
 
     def _target(self, seed: int) -> int | None:

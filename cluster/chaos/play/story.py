@@ -209,7 +209,7 @@ class Stage(Player):
 def _cluster(
     name: str | None, nodes: int, nodes_min: int, *, power_loss: bool
 ) -> Iterator[LocalCluster]:
-    too_few = f"this story needs a cluster of {nodes_min} or more nodes"
+    too_few = f"this script needs a cluster of {nodes_min} or more nodes"
     if nodes < nodes_min:
         raise UsageError(f"--nodes {nodes}: {too_few}")
     with contextlib.ExitStack() as stack:

@@ -326,4 +326,9 @@ def _tables(result: RunResult) -> dict[str, Sequence[Sequence[str]]]:
         )
         for way in evidence.returns
     ]
-    return {"Faults and their proofs": faults, "Returns": returns, "Steps": steps, "Events": events}
+    return {
+        "Faults and their effects": faults,
+        "Returns": returns,
+        "Steps": steps,
+        "Events": events,
+    }

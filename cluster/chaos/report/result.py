@@ -194,7 +194,7 @@ def statement(result: RunResult) -> list[str]:
         lines.append(f"emulated hardware: {with_changes(emulated['hardware'])}")
         if share := emulated["host_behind"]:
             lines.append(
-                f"the host could not keep up for {share:.0%} of the run, so the results of that time measure the host, not the emulated hardware"
+                f"this computer could not keep up for {share:.0%} of the run, so the results of that time measure the computer, not the emulated hardware"
             )
     arguments = shlex.join(evidence.arguments)
     return [*lines, f"with: {arguments}"] if arguments else lines

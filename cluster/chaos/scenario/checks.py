@@ -266,9 +266,7 @@ def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
         if term not in known and not is_selector(term):
             valid = choices(term, [*known, "n3", *list(SELECTORS)[1:]])
             if term == IT:
-                valid = (
-                    '; it is the node of a moment, so give the step one, as in when = "any starts"'
-                )
+                valid = '; it is the node that triggers `when`, so give the step a trigger, as in when = "any starts"'
             elif term.isidentifier():
                 valid += f"; for a part of a recipe, write {term}:all"
             raise UsageError(

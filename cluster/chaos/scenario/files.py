@@ -62,7 +62,7 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
     if path.is_dir():
         hint = "name a scenario file, or one finished run for `raftdeck test --shrink`"
         if (script := path / "repro.sh").is_file():
-            hint = f"to play it again, run: sh {shlex.quote(str(script))}"
+            hint = f"to repeat it, run: sh {shlex.quote(str(script))}"
         raise UsageError(f"{where} is a directory; {hint}")
     if not path.is_file():
         hint = did_you_mean(str(where), [*names(), *stages(), *OPTIONAL_STAGES])

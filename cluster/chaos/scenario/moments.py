@@ -62,7 +62,7 @@ def parse_moment(text: str) -> Moment:
     if word == Trigger.LOGS:
         return Moment(Trigger.LOGS, selector, _seconds(delay), _checked(pattern.strip()))
     if what not in (valid := [one.value for one in Trigger]):
-        raise UsageError(f"when: there is no moment {what!r}{choices(what, valid)}")
+        raise UsageError(f"when: there is no event {what!r}{choices(what, valid)}")
     return Moment(Trigger(what), selector, _seconds(delay))
 
 

@@ -79,7 +79,7 @@ class Causes:
     def symptoms(self) -> list[str]:
         """Return a request with two answers, the way of a wrong value, and where a stall is stuck."""
         lines = [f"  {line}" for line in self.trail.lines()] if self.trail else []
-        lines = ["the way of the value:", *lines] if lines else []
+        lines = ["the history of the value:", *lines] if lines else []
         stuck = self.stall.diagnosis() if self.stall else ""
         lines += ["where it is stuck (inferred):", textwrap.indent(stuck, "  ")] if stuck else []
         return [str(self._twice), *lines] if self._twice else lines

@@ -59,7 +59,7 @@ def run_declared(faults: Faults, fault: Running) -> Operation:
     ):
         if earlier[0].rests and not earlier[0].is_over:
             raise OperationFailedError(
-                f"{earlier[0].line} still stands, and a declared fault stands only once at a time;"
+                f"{earlier[0].line} is still active, and a declared fault cannot be injected again before it ends;"
                 f" end it with: raftdeck node heal {fault.names.join(earlier[0].nodes)}"
             )
         yield

@@ -41,7 +41,7 @@ class Proxies(Injector):
                     self.bypasses.append(text)
                     self._operations.events.add(
                         "bypass", text, cause="system", node=snapshot.node,
-                        effect="faults of links prove nothing",
+                        effect="network faults prove nothing",
                     )  # fmt: skip
 
     def counts(self, verb: Action) -> str:

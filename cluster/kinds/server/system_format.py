@@ -76,7 +76,7 @@ def _table(name: str, table: Mapping[str, Any]) -> PartTable:
     keys = converted(own, PartKeys, "")
     if keys.recipe and rest:
         advice = "give flags with `args`, or change a copy of that recipe"
-        raise ValueError(f"{next(iter(rest))}: cannot stand beside `recipe`; {advice}")
+        raise ValueError(f"{next(iter(rest))}: cannot be combined with `recipe`; {advice}")
     if not keys.recipe and not rest:
         raise ValueError('give `ports` and [[run]], or name a recipe, as in recipe = "etcd"')
     return PartTable(keys, None if keys.recipe else recipe_of(rest))

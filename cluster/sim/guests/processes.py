@@ -77,7 +77,7 @@ _BUSY_SHARE: Final = 0.3
 _BUSY_MESSAGES: Final = 100
 """A step that runs out of time after so many messages is busy with sending them."""
 _SENDS: Final = (
-    "it sent {:,} messages in it; look for a loop that sends in each turn, because virtual time does"
+    "it sent {:,} messages in it; look for a loop that sends in each iteration, because virtual time does"
     " not pass while it does"
 )
 _WATCHED: Final = {"RAFTDECK_WATCHED": "1", "UV_USE_IO_URING": "0"}

@@ -93,7 +93,7 @@ class DamagePlay:
         if flips:
             self.atlas.flips.setdefault(node, []).extend(flips)
         for flip in flips:
-            self._world.note(f"node {node}: a bit turns over in {flip.path}, byte {flip.offset}")
+            self._world.note(f"node {node}: a bit flips in {flip.path}, byte {flip.offset}")
 
     def wipe(self, fault: ScheduledFault, node: NodeId) -> None:
         """Empty the directory of a stopped node. With an amount, its small files stay."""

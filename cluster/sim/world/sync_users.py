@@ -126,6 +126,6 @@ class SyncUsers(MapUsers):
                 for batch in await reader.read(self._loop.now + 5 * SECOND):
                     self._processed.update(x.value for x in entries_of(batch, number, start))
         except (BehindEndError, DataLossError) as error:
-            raise GroupError(f"the group stands at offset {start}, but {error}") from None
+            raise GroupError(f"the group is at offset {start}, but {error}") from None
         if reader.offset > start:
             await self._groups.commit(Progress(_GROUP, None, {number: Offset(reader.offset)}))

@@ -61,7 +61,7 @@ class SyncSwitch:
     def turn(self, sync: str) -> None:
         """Begin to switch all nodes to "off", "group" or "naive". This replaces an unfinished switch."""
         world, first = self._world, self._world.plan.policy
-        world.note(f"the operator turns sync to {sync}")
+        world.note(f"the operator sets sync to {sync}")
         knobs = with_policy(Knobs(), first)
         self.policy = policy_of(Knobs(sync=sync, wal=knobs.wal), first)
         if self.policy.commit == "buffered" and world.exposure.current is None:

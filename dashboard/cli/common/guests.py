@@ -97,8 +97,8 @@ workload_option: Final = all_of(
 )  # fmt: skip
 nemesis_option: Final = all_of(
     click.option("--nemesis", "faults", callback=_nemeses, metavar="LIST", help=f"Faults that begin and end at random, mostly at the leader, separated by commas: {', '.join(NEMESES)}, or a fault that the recipe declares. [none]"),
-    click.option("--nemesis-on", metavar="SELECTOR", help="The nodes that these faults affect, such as app:leader or etcd:random. [drawn]"),
-    click.option("--nemesis-peer", metavar="SELECTOR", help="Let the faults of links affect only the links with these nodes, such as etcd:all. [all]"),
+    click.option("--nemesis-on", metavar="SELECTOR", help="The nodes that these faults affect, such as app:leader or etcd:random. [chosen at random]"),
+    click.option("--nemesis-peer", metavar="SELECTOR", help="Let network faults affect only the links with these nodes, such as etcd:all. [all]"),
 )  # fmt: skip
 test_options: Final = all_of(
     nemesis_option,

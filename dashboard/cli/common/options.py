@@ -135,7 +135,7 @@ def mode_option(function: _Function) -> _Function:
         "--mode",
         callback=parse,
         metavar="MODE",
-        help="What a read promises: linearizable, lease, follower, or stale:S (at most S seconds old)."
+        help="Consistency of reads: linearizable, lease, follower, or stale:S (at most S seconds old)."
         " [linearizable]",
     )(function)
 

@@ -40,7 +40,7 @@ def __getattr__(name: str) -> click.Group:
 @cluster_option
 @json_option
 def faults(with_ended: bool, cluster: str | None, as_json: bool) -> None:
-    """Show the active faults, each with the proof that it took effect.
+    """Show the active faults, each with the evidence that it took effect.
 
     `raftdeck node heal all` ends them.
     """

@@ -21,7 +21,7 @@ from dashboard.cli.common.output import note
 def execute(selector: str, command: tuple[str, ...], cluster: str | None) -> None:
     """Run a command inside the network of one node. It needs a server with `--network packets`.
 
-    The command has the node's address and its loopback, and meets the faults of its links. It keeps your
+    The command has the node's address and its loopback, and the node's network faults affect it. It keeps your
     directory, terminal and environment, and goes on if the node is killed. The exit code is that of the command;
     125 if the network cannot be entered, 126 if the command cannot be started, and 127 if it is not found.
     """

@@ -76,7 +76,7 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
 @numbers_option("--outstanding", 10_000, "Outstanding operations in `matrix`. [1,64,1000]")
 @rounds_option()
 @amount_option(
-    "--seconds", 0.1, 60, "Length of a turn; in `matrix` an eighth of it. [2; --quick: 1]"
+    "--seconds", 0.1, 60, "Length of each measurement; in `matrix` an eighth of it. [2; --quick: 1]"
 )
 @on_option("our nodes")
 @html_report_options
@@ -177,7 +177,7 @@ def counts_command(**options: Any) -> int:
     "--nodes", NODES_MAX, "Cluster sizes; verdicts need 3 and 11, and a full run. [3,5,7,9,11]"
 )
 @rounds_option("5; --quick or --emulated: 3; both: 1")
-@amount_option("--seconds", 0.1, 30, "Length of a turn. [1; --quick: 0.4; --emulated: 2]")
+@amount_option("--seconds", 0.1, 30, "Length of each measurement. [1; --quick: 0.4; --emulated: 2]")
 @html_report_options
 def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any) -> int:
     """Measure what the throughput paper claims (docs/reference/sources.md).
@@ -186,7 +186,7 @@ def paper_command(*, dash: bool, programs: bool, emulated: bool, **options: Any)
     independent logs, replication with a sync per entry, and replication with group commit. It prints the
     paper's nine tables beside the results. It takes about 8 minutes, and needs 30 GB of free disk space.
 
-    All nodes share one disk, so the verdicts on growth need --emulated. That measures busy disks, full
+    All nodes share one disk, so the verdicts on growth need --emulated. That measures saturated disks and
     NICs, and the hardware that gives the paper's curves.
     """
     from cluster.bench.claims.page import emulated_paper_sections, paper_sections

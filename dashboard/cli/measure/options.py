@@ -69,7 +69,7 @@ def amount_option(
 
 def seconds_option(default: str) -> Decorator:
     """Return `--seconds`. `default` is for its help."""
-    return amount_option("--seconds", 0.1, 60, f"Length of a turn. [{default}]")
+    return amount_option("--seconds", 0.1, 60, f"Length of each measurement. [{default}]")
 
 
 def read_policies(

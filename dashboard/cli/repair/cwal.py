@@ -130,9 +130,9 @@ _files = click.argument("paths", metavar="FILE...", nargs=-1, required=True, typ
 def cwal_verify(paths: tuple[str, ...], *, as_json: bool) -> int:
     """Check every entry's CRC, in every copy.
 
-    Intact: every copy is complete. Mended: every entry is complete in at least one copy. Zeros at the
-    end are not damage. An incomplete last entry is, because CWal files cannot show whether it was
-    ever acknowledged.
+    Intact: every copy is complete. Repairable ("mended" in JSON): every entry is complete in at least
+    one copy. Zeros at the end are not damage. An incomplete last entry is, because CWal files cannot
+    show whether it was ever acknowledged.
     """
     _check_readable(*paths)
     stop = CwalStop()
@@ -165,7 +165,8 @@ def cwal_verify(paths: tuple[str, ...], *, as_json: bool) -> int:
 
 
 def _cwal_lines(document: Document) -> Iterator[str]:
-    yield f"{document['verdict']:<10} {', '.join(document['files'])}"
+    verdict = "repairable" if document["verdict"] == "mended" else document["verdict"]
+    yield f"{verdict:<10} {', '.join(document['files'])}"
     yield f"entries    {document['entries']:,}, {document['bytes']:,} bytes of data"
     rest = document["rest"]
     if rest["reason"]:

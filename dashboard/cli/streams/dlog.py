@@ -110,7 +110,7 @@ def _given(options: Options, *wanted: str) -> dict[str, Any]:
 @_alterable
 @common
 def create(name: str, partitions: int, **options: Any) -> None:
-    """Create a log, and say what it promises.
+    """Create a log, and print its guarantees.
 
     docs/explanation/dlog.md explains the choices.
     """

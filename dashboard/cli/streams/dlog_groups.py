@@ -57,7 +57,7 @@ def transactions(**options: Any) -> None:
 
     EPOCH grows whenever a producer takes the id, and TRANSACTION counts its transactions. LEFT_S is the
     time until an open one expires.
-    An expired transaction is aborted as soon as a consumer meets it, or else by the supervisor.
+    An expired transaction is aborted as soon as a consumer reaches it, or else by the supervisor.
     """
     with open_admin(options) as admin:
         states, now_ms = admin.session.run(admin.transactions.states), time.time_ns() // 1_000_000

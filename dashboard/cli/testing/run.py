@@ -41,7 +41,7 @@ _cluster_options: Final = all_of(
 _fault_options: Final = all_of(
     guests.nemesis_option,
     click.option("--nemesis-interval", "interval_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="Mean length of such a fault, and the minimum time between two. [2 to 12: long enough for a failover]"),
-    click.option("--scenario", metavar="NAME|FILE", shell_complete=completers.scenarios, help="Play the steps of this scenario once (see: raftdeck test --list)."),
+    click.option("--scenario", metavar="NAME|FILE", shell_complete=completers.scenarios, help="Run the steps of this scenario once (see: raftdeck test --list)."),
     click.option("--seconds", "length", type=click.FloatRange(1, SECONDS_MAX), metavar="S", help="Stretch the scenario to this length."),
 )  # fmt: skip
 _run_options: Final = all_of(

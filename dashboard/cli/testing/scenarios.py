@@ -134,7 +134,7 @@ class _Series:
     "running",
     metavar="NAME|DIR",
     shell_complete=completers.clusters,
-    help="Break this running cluster, and write test keys to it. Its other clients are not checked: see `raftdeck run`. [a new one]",
+    help="Inject the faults into this running cluster, and write test keys to it. Its other clients are not checked: see `raftdeck run`. [a new one]",
 )
 @click.option(
     "--out",
@@ -171,9 +171,9 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     too, they are any server, your client sends the requests, and no scenario is needed. See
     docs/how-to/test-with-a-client.md.
 
-    With --search, raftdeck draws the scenarios itself. See docs/how-to/search.md.
+    With --search, raftdeck generates random scenarios. See docs/how-to/search.md.
 
-    With --shrink, the first failure is made small, and becomes a folder for a bug report. The directory
+    With --shrink, raftdeck minimises the first failure, and writes a folder for a bug report. The directory
     of a failed run can replace the scenario. See docs/how-to/shrink.md.
 
     Exit codes: 0 pass, 1 fail, 2 a wrong file or option, 3 unknown. The line `tested:` under a verdict says

@@ -45,7 +45,7 @@ _MARKS_SEEDS: Final = 500
 
 _PROFILE: Final = click.option(
     "--profile", type=click.Choice(PROFILES), default=DEFAULT_PROFILE, show_default=True,
-    help="How a cluster is generated: lite (short, alike), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (faults of leaders), policies (durable sync policies change), syncs (syncs go off and on), timers (they change under lease reads), or hardware (emulated disks, NICs and regions).",
+    help="How a cluster is generated: lite (short and uniform), swarm (all sizes), soak (long), dlog (with a log), transactions, settings (a log whose settings change), failover (leaders fail), policies (durable sync policies change), syncs (syncs go off and on), timers (they change under lease reads), or hardware (emulated disks, NICs and regions).",
 )  # fmt: skip
 _JOBS: Final = click.option(
     "--jobs", type=click.IntRange(1, 256), metavar="N", help="Processes. [the machine's cores]"
@@ -102,7 +102,7 @@ def sim() -> None:
 def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **options: Any) -> None:
     """Run many seeds, and report those that fail.
 
-    Exits with 1 if a seed fails. A failing seed is made smaller: raftdeck removes faults,
+    Exits with 1 if a seed fails. raftdeck shrinks a failing seed: it removes faults,
     operations and nodes as long as it still fails in the same way. With --bin, the first
     failure ends the campaign, unless you give --no-shrink. Ctrl-C prints the summary, and keeps
     the smallest failure so far.
@@ -201,11 +201,11 @@ def _run_guest(
 @_OUT
 @json_option
 def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options: Any) -> None:
-    """Make a corpus, or a failure of your own node, smaller.
+    """Minimise a corpus, or a failure of your own node.
 
     A corpus keeps only the seeds that its coverage needs.
 
-    With --bin: make a failing seed or schedule smaller, for up to five minutes, and describe it.
+    With --bin: shrink a failing seed or schedule, for up to five minutes, and describe it.
     """
     from cluster.sim.campaigns.corpus import minimise, read_corpus
     from cluster.sim.campaigns.interrupt import deferred_interrupt
@@ -574,7 +574,7 @@ def _summary(campaign: Campaign, first: int) -> str:
         f"{seeds}: {len(campaign.failures)} failed;"
         f" {campaign.operations:,} operations ({campaign.acked:,} acknowledged,"
         f" {campaign.unknown:,} unknown), {campaign.faults:,} faults,{elections}"
-        f" {campaign.turns:,} turns, {campaign.virtual_ns / 1e9:,.0f} virtual s;"
+        f" {campaign.turns:,} loop iterations, {campaign.virtual_ns / 1e9:,.0f} virtual s;"
         f" {campaign.ms_per_seed:.0f} ms of CPU per seed"
     )
 

@@ -448,7 +448,7 @@ def test_a_packed_backup_may_hold_the_time():
     script = "set -e; (cat f; date +%s) > f.1.gz; sync f.1.gz .; : > f"
     result = result_of(script, ["powercut", *BOTH])
     assert result.verdict == "pass"
-    assert "f.1.gz differs between undisturbed runs" in " ".join(result.notes)
+    assert "f.1.gz differs between runs without faults" in " ".join(result.notes)
 
 
 def test_a_new_backup_of_a_short_value_counts_beside_an_equal_file():

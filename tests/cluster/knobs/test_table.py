@@ -126,7 +126,7 @@ def test_the_simulator_adds_nodes_and_refuses_the_load_by_name(tmp_path):
         tmp_path, Step(do="tune --nodes 5", expect="healthy=5"), Step(do="tune --load on")
     )
     assert (
-        "step 2: `tune --load on` could not be done: the simulator cannot play tune --load"
+        "step 2: `tune --load on` could not be done: the simulator cannot run tune --load"
         in str(result)
     )
 

@@ -38,7 +38,7 @@ def test_the_simulator_plays_a_fault_or_refuses_it_by_name(verb, tmp_path):
     lines = ("node add --learner", "node promote n6") if verb.name == "promote" else (line,)
     evidence = simulate_scenario(scenario(*lines), 1, tmp_path).evidence
     if verb.simulation.impossible:
-        assert f"cannot play {verb.command}: {verb.simulation.impossible}" in str(evidence.found)
+        assert f"cannot run {verb.command}: {verb.simulation.impossible}" in str(evidence.found)
     else:
         assert [fault.action for fault in evidence.faults.values() if fault.strikes] == [verb.name]
 

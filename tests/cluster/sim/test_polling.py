@@ -142,7 +142,10 @@ def test_a_loop_that_sends_in_each_turn_is_told_so():
 while True:
     sum(range(20_000))
     print(json.dumps({"src": "n0", "dest": "n0", "body": {"type": "beat"}}), flush=True)"""
-    assert "a loop that sends in each turn" in run_source("x.py", source, timeout_s=5).failure.text
+    assert (
+        "a loop that sends in each iteration"
+        in run_source("x.py", source, timeout_s=5).failure.text
+    )
 
 
 @pytest.mark.long(3)

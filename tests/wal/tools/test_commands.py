@@ -283,6 +283,7 @@ def test_cwal_verify_judges_a_file_and_copies_of_one(tmp_path: Path) -> None:
     document = json.loads(run("cwal", "verify", "--json", one, two).stdout)
     assert (document["verdict"], document["entries"]) == ("mended", 3)
     assert [each["offset"] for each in document["copies_damaged"]] == [0, 30]
+    assert run("cwal", "verify", one, two).stdout.startswith("repairable ")
     flip(one, 40)
     assert run("cwal", "verify", one, two).stdout.startswith("damaged")
 

@@ -28,7 +28,7 @@ _NOTHING_READ: Final = (
     " fault; check that it commits its writes, reads from the same place, and returns what it has read"
 )
 _MAY_LAG: Final = (
-    "The final reads differ, and had stopped changing. If a replica may stand still for longer,"
+    "The final reads differ, and had stopped changing. If a replica may stall for longer,"
     " raise --settle."
 )
 _SEPARATE: Final = (

@@ -108,7 +108,7 @@ def test_each_drawn_fault_counts_for_its_own_kind(kind):
 def test_a_partition_needs_requests_on_each_side(silent):
     attempts = traffic(lambda one: not (one.node in silent and 1.5 < one.began_s < 5.5))
     assert missing(run(fault("net partition n1"), nemesis=("partition",)), attempts) == [
-        "no fault of the kind partition met requests on each of its sides"
+        "no fault of the kind partition overlapped with requests on each of its sides"
     ]
     assert missing(run(fault("net isolate n1")), attempts) == [
         f"no request reached {','.join(silent)} during `net isolate n1`"

@@ -95,7 +95,8 @@ def test_the_judges_of_a_run(changes, problems, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("cut_ms", "said"), [(1_500, "`net partition n1` stood at the same time"), (5_000, "by hand")]
+    ("cut_ms", "said"),
+    [(1_500, "`net partition n1` was active at the same time"), (5_000, "by hand")],
 )
 def test_a_declared_fault_that_failed_counts_once_and_the_hint_names_what_stood(
     cut_ms, said, tmp_path

@@ -27,7 +27,9 @@ def test_a_leader_is_deposed_while_only_readers_send_and_is_then_deafened(tmp_pa
     assert verdicts.play(row, 1, out) == "pass", (out / "output.txt").read_text()
     (history,) = out.rglob(HISTORY)
     evidence, sent = read_evidence(history.parent), attempts_of(read_history(history.read_bytes()))
-    (told_s,) = (at_s for at_s, text in evidence.story if "while the old one is read" in text)
+    (told_s,) = (
+        at_s for at_s, text in evidence.story if "while clients read from the old one" in text
+    )
     faults = [*evidence.faults.values()]
     split, deaf, *_ = (x for x in faults if evidence.at(x.began_unix_ms) > told_s - 0.1)
     assert (split.action, deaf.action) == ("net-partition", "net-deaf")

@@ -41,12 +41,12 @@ def test_a_moment_is_read_and_written_again(text, moment, tmp_path):
     ("when", "error"),
     [
         ("becomes leader", "name a node"),
-        ("n1 start", "no moment 'start'.*starts"),
+        ("n1 start", "no event 'start'.*starts"),
         ("n1 logs", "needs a regular expression"),
         ("n1 logs (", "not a regular expression"),
         ("soon after n1 starts", "the time before"),
         ("old starts", "'old' is not a selector"),
-        ("", "'it' is not a selector.*node of a moment"),
+        ("", "'it' is not a selector.*node that triggers `when`"),
         ("n1 fetches a snapshot", "only raftdeck's own nodes"),
     ],
 )

@@ -13,13 +13,13 @@ def played(directory, seed, *kinds, seconds=8, **fields):
     scenario = Scenario("", "t", seconds=seconds, cluster=ScenarioCluster(3), nemesis=nemesis)
     result = simulate_scenario(scenario, seed, directory)
     assert result.verdict == "pass", str(result)
-    return result, [text for _, text in result.evidence.story if "goes on" in text]
+    return result, [text for _, text in result.evidence.story if "The run continues" in text]
 
 
 def test_a_partition_of_the_leader_is_followed_by_one_of_a_follower(tmp_path):
     result, told = played(tmp_path, 1, "partition")
     assert told == [
-        "The run goes on, because no partition has left a follower behind while the others wrote."
+        "The run continues, because no partition has left a follower behind while the others wrote."
     ]
     assert result.evidence.seconds < 12
 
@@ -32,13 +32,13 @@ def test_a_nemesis_with_chosen_nodes_strikes_no_others(tmp_path):
 
 def test_kills_of_a_few_nodes_are_followed_by_one_of_all(tmp_path):
     result, told = played(tmp_path, 1, "kill", seconds=5)
-    assert told == ["The run goes on, because no kill has affected all nodes at once."]
+    assert told == ["The run continues, because no kill has affected all nodes at once."]
     assert [*result.evidence.faults.values()][-1].nodes == (1, 2, 3)
 
 
 def test_a_kill_that_came_before_the_first_write_is_played_again(tmp_path):
     result, told = played(tmp_path, 1, "kill", "partition", seconds=1, on="n2")
-    assert "The run goes on, because no kill has met requests yet." in told
+    assert "The run continues, because no kill has overlapped with requests yet." in told
     assert set(result.coverage.faults) == {"node kill", "net partition"}
 
 

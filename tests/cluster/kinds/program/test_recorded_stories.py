@@ -102,5 +102,5 @@ def test_a_stale_read_on_real_processes_is_followed_from_its_write(tmp_path):
         "20",
         *faults,
     )
-    assert "the way of the value:" in text
+    assert "the history of the value:" in text
     assert "Between the write and the answer" in text

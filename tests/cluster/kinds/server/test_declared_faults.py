@@ -64,9 +64,9 @@ def test_a_fault_is_proved_on_each_node_and_ends_by_itself_or_with_the_cluster(h
         result = cluster.node.fault("all", "flag", seconds=600)
         assert flags(home) == ["flag71", "flag72"]
         assert [(x.strikes, x.proof) for x in cluster.faults()] == [
-            (2, "nodes with a proof: 2; n1: flag71; n2: flag72")
+            (2, "nodes with a confirmed effect: 2; n1: flag71; n2: flag72")
         ]
-        with pytest.raises(OperationFailedError, match="flag --for 600s still stands"):
+        with pytest.raises(OperationFailedError, match="flag --for 600s is still active"):
             cluster.node.fault("n1", "flag")
         with pytest.raises(UsageError, match=r"no fault 'falg'.*flag"):
             cluster.node.fault("n1", "falg")
@@ -292,7 +292,7 @@ def test_with_packets_a_command_runs_inside_the_network_also_while_its_node_is_d
     recipe = toy_recipe(home, "install =", 'network = "packets"\ninstall =', more)
     with servers(home, recipe, nodes=2) as cluster:
         proof = cluster.end_fault(cluster.node.fault("n2", "away", seconds=600).fault)
-        assert proof.endswith("nodes with a proof: 1; n2: 10.77.0.100")
+        assert proof.endswith("nodes with a confirmed effect: 1; n2: 10.77.0.100")
         assert words(cluster, 2) == []
 
 

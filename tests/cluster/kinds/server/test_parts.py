@@ -35,7 +35,7 @@ from tests.support.servers import ask, servers, toy_recipe
         ("nodes = 2", "nodes = 0", "parts.store: nodes: Expected int >= 1"),
         ("nodes = 2", "nodes = 14", "parts: they have 17 nodes together"),
         ("nodes = 2", "node = 2", "parts.store: unknown field node (did you mean 'nodes'?)"),
-        ("nodes = 2", 'ports = ["a"]', "parts.store: ports: cannot stand beside `recipe`"),
+        ("nodes = 2", 'ports = ["a"]', "parts.store: ports: cannot be combined with `recipe`"),
         ("nodes = 2", 'after = "app"', "parts.store: after: a part can wait only for parts above it"),
         ("toy.toml", "ectd", "parts.store: recipe: there is no 'ectd' (did you mean 'etcd'?)"),
         ("toy.toml", "system.toml", "parts.store: "),
