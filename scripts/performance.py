@@ -157,7 +157,9 @@ def _columns(table: Table, name: str, stored: Mapping[str, Measurement]) -> dict
         if any(value is not None for value in values):
             found[heading] = ["0" if value == 0 else figure(value) for value in values]
         elif not is_provisional(name, run):
-            text = f"`{run.command}` has no {column} where {table.where}; mend scripts/performance.toml"
+            text = (
+                f"`{run.command}` has no {column} where {table.where}; fix scripts/performance.toml"
+            )
             raise CommandError(Exit.FAILED, text)
     return found
 

@@ -31,18 +31,18 @@ from wal.common.quantities import SECOND
 HOST_SHARE_MAX: Final = 0.1
 TRIES: Final = 3
 """For each round that is wanted."""
-LATE: Final = "the host was late"
+LATE: Final = "this computer was too slow"
 COLUMNS: Final[Columns] = {
     "MB/S": "mb_per_s",
     "± %": spread_of("mb_per_s_rounds"),
     "FORMULA": "formula_mb_per_s",
     "SHARE": lambda row: quotient(row["mb_per_s"], row["formula_mb_per_s"]),
-    "LATE TURNS": lambda row: len(row["late_rounds"]),
+    "LATE ROUNDS": lambda row: len(row["late_rounds"]),
 }
 METHOD: Final = (
     "All results are those of emulated hardware. FORMULA follows from the model alone, so only the SHARE of it"
-    " is a finding. A turn does not count if the host may have caused more than a tenth of its time, and a row with"
-    " too few other turns has no result."
+    " is a finding. A round does not count if this computer may have caused more than a tenth of its time, and a row with"
+    " too few other rounds has no result."
 )
 
 

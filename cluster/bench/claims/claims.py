@@ -71,7 +71,7 @@ class Claim(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     figure: str = ""
     reproduced: str = ""
     refuted: str = ""
-    beyond: str = "The figure lies between the two rules, so this run decides nothing."
+    beyond: str = "The result lies between the two rules, so this run decides nothing."
     why: str = ""
     undecided: Undecided = Undecided.INCONCLUSIVE
     by_model: bool = False
@@ -204,14 +204,14 @@ def judge(claim: Claim, measurement: Measurement | None, failure: str = "") -> C
         rule = claim.reproduced if is_reproduced else claim.refuted
         held = _by_round(rule, claim.let, rows) if is_reproduced or is_refuted else []
     except (_MissingError, ArithmeticError, LookupError, TypeError, ValueError) as error:
-        reason = f"The run gave no figure: {error}. {table().run[claim.run].peers}"
+        reason = f"The run gave no result: {error}. {table().run[claim.run].peers}"
         return ClaimFinding(claim, ClaimVerdict.NOT_MEASURED, "", reason.strip(), measurement)
     verdict = ClaimVerdict.REPRODUCED if is_reproduced else ClaimVerdict.REFUTED
     if not (is_reproduced or is_refuted):
         undecided, beyond = claim.undecided, claim.beyond
     elif claim.run and measurement and measurement.is_quick:
         undecided = Undecided.INCONCLUSIVE
-        beyond = f"A quick run gives no verdict. In a full run, this figure would mean: {verdict}."
+        beyond = f"A quick run gives no verdict. In a full run, this result would mean: {verdict}."
     elif claim.run and measurement and measurement.lacks_disk and not claim.is_emulated:
         undecided = Undecided.HARDWARE
         beyond = "The run's files were in memory, where a sync costs nothing. Give --data a directory on a disk."
@@ -276,7 +276,7 @@ def _excused(finding: ClaimFinding, oldest: int) -> ClaimFinding:
     is_older = measured.edition < EDITION if measured else oldest < table().run[claim.run].since
     if not is_older:
         return finding
-    reason = "These results of an earlier release lack the figure for this rule. Measure it: raftdeck claims --run"
+    reason = "These results of an earlier release lack the metric for this rule. Measure it: raftdeck claims --run"
     return ClaimFinding(
         claim, ClaimVerdict.OUT_OF_REACH, "", reason, measured, Undecided.INCONCLUSIVE
     )

@@ -29,28 +29,28 @@ _INTRODUCTION: Final = """\
 # The claims of the source documents
 
 raftdeck was built from [five documents](../explanation/documents.md); that page shows their main results. This one
-judges each of their claims, tables and graphs. `raftdeck claims` writes it, so do not edit it.
+checks each of their claims, tables and graphs. `raftdeck claims` writes it, so do not edit it.
 
     raftdeck claims dlog    # the verdicts that come with raftdeck, on one document
 
 | verdict | meaning |
 |---|---|
-| reproduced | The figure meets the row's rule for "reproduced". |
-| refuted | The figure meets the row's rule for "refuted". |
-| … on emulated hardware | Each node had an [emulated disk and NIC](hardware.md). Such a verdict is about proportions; absolute figures need the real machines. |
+| reproduced | The result meets the row's rule for "reproduced". |
+| refuted | The result meets the row's rule for "refuted". |
+| … on emulated hardware | Each node had an [emulated disk and NIC](hardware.md). Such a verdict is about proportions; absolute numbers need the real machines. |
 | decided by the model | The verdict follows from the model of the emulated hardware alone, so it is not a finding, and the totals count it apart. The run shows only that real code comes close to the formula. |
 | needs other hardware | No verdict: the claim depends on hosts, disks or a network that this machine lacks. |
 | not built | No verdict: raftdeck has no system or bench that could test the claim. |
-| inconclusive | No verdict: the figure lies between the two rules, a [condition](#what-a-verdict-needs) is not met, or the results are older than the rule. |
+| inconclusive | No verdict: the result lies between the two rules, a [condition](#what-a-verdict-needs) is not met, or the results are older than the rule. |
 | no testable claim | No verdict: it is a description, an opinion or a plan. |
-| not measured | A command failed, a peer is not installed, or the host was too slow for the emulated machines. The exit code is then 3. |
+| not measured | A command failed, a peer is not installed, or the computer was too slow for the emulated machines. The exit code is then 3. |
 
 In JSON, the four kinds without a verdict have `"verdict": "out of reach here"`, and their kind in `undecided`.
 `emulated` and `by_model` mark the rows on emulated hardware. A row that the model decides keeps its verdict in JSON and for `--verdict`.
 
-Nobody types a figure or a verdict. A rule in `cluster/bench/claims/documents/` computes both from the JSON output of a
+Nobody types a result or a verdict. A rule in `cluster/bench/claims/documents/` computes both from the JSON output of a
 command. A row without a command calculates with the numbers of its document. The rules for speed leave a gap between
-the two verdicts, so that a noisy figure decides nothing. A slow result of Python on one machine does not refute a result
+the two verdicts, so that a noisy result decides nothing. A slow result of Python on one machine does not refute a result
 of ten large hosts. Text in “quotation marks” is the document's own.
 
 ## What a verdict needs
@@ -73,7 +73,7 @@ of ten large hosts. Text in “quotation marks” is the document's own.
 `peers`, [a real Kafka](../how-to/real-servers.md) or [kube-apiserver](../how-to/kubernetes.md).
 The rows on BadgerDB need [Go](../explanation/engines.md#badgerdb).
 With `--quick`, the benches have less data and fewer rounds. They then show their
-figures, but give no verdict. The same holds if `--data` is in memory, as on tmpfs.
+results, but give no verdict. The same holds if `--data` is in memory, as on tmpfs.
 
 `--out` saves after each command. It keeps an earlier result, and says so, if the new run fails or fills fewer rows.
 [The performance page](performance.md#renewing-this-page) tells how to renew the results that come with raftdeck.
@@ -118,7 +118,7 @@ def as_section(run: str, report: BenchReport, needs: str) -> Section:
         for x in judged
     ]
     if len(judged) < len(found):
-        texts.append(f"This run cannot judge {len(found) - len(judged)} further claims. {needs}")
+        texts.append(f"This run cannot check {len(found) - len(judged)} further claims. {needs}")
     return Section("The paper's claims", texts)
 
 
@@ -142,7 +142,7 @@ def emulated_paper_sections(report: BenchReport) -> list[Section]:
     """Return the tables of `bench smr-vs-wal --emulated`, and its verdicts."""
     from cluster.bench.paper.emulated import sections
 
-    needs = "They need figures for 3, 5, 7, 9 and 11 nodes."
+    needs = "They need results for 3, 5, 7, 9 and 11 nodes."
     return [*sections(report), as_section("smr-vs-wal-emulated", report, needs)]
 
 
@@ -188,7 +188,7 @@ def as_markdown(found: Sequence[ClaimFinding]) -> str:
     """Return docs/reference/claims.md."""
     lines = [_INTRODUCTION, "## Summary", "", *summary(found)]
     for source, own in _by_source(found):
-        lines += ["", f"## From {source}", "", *_head("claim", "verdict", "figure and reason", "rule and run")]  # fmt: skip
+        lines += ["", f"## From {source}", "", *_head("claim", "verdict", "result and reason", "rule and run")]  # fmt: skip
         lines += map(_row, own)
     lines += ["", "## The runs", "", "The load is the load average before and after the command.", ""]  # fmt: skip
     lines += _head("command", "date", "commit", "machine", "load", "seconds")

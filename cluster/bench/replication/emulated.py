@@ -78,7 +78,11 @@ def _host_problem(run_dir: Path, after_s: float, ending: threading.Event) -> str
                 return found.host_problem
             is_saturated = frame.machine is not None and frame.machine.is_saturated
             starved.append(is_saturated and not (found and found.full))
-    return "its cores were busy, and no device was full" if 2 * sum(starved) > len(starved) else ""
+    return (
+        "its cores were busy, and no device was saturated"
+        if 2 * sum(starved) > len(starved)
+        else ""
+    )
 
 
 def _term(frame: ClusterFrame) -> int:

@@ -87,7 +87,7 @@ def _slow_follower(directory: Path, seconds: float, say: Say, **settings: Any) -
     share = operations_per_s(run.samples) * (nodes - 1) / _copies_per_s()
     say(f"slow-follower: the clients have {share:.2f} of the limit with equal followers")
     row = _row("slow-follower", nodes, seconds, run.elections)
-    note = f"the host did not keep up: {run.host_problem}" if run.host_problem else None
+    note = f"the computer did not keep up: {run.host_problem}" if run.host_problem else None
     return row | {"clients": rounded(share), "note": note}
 
 

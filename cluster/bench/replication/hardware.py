@@ -132,7 +132,7 @@ def measure_setting(name: str, directory: Path, seconds: float, say: Say) -> Row
             continue
         say(f"{name}, {who}: {side['figure']:.4g} {row['unit']}, {side['share']:.2f} of the limit")
         if side["host_problem"]:
-            notes.append(f"the host did not keep up with {who}: {side['host_problem']}")
+            notes.append(f"the computer did not keep up with {who}: {side['host_problem']}")
         if side["elections"]:
             notes.append(f"elections of {who}: {side['elections']}")
     return row | {"note": "; ".join(notes) or None}

@@ -194,7 +194,7 @@ def _state(bench: ReplicationBench, say: Say) -> Row:
         for size in (bench.state_bytes, STATE_BYTES)
     )
     period = LOG_STATES * bench.state_bytes
-    say(f"state: filling; then each turn writes {period / 1e9:.1f} GB, which takes minutes in all")
+    say(f"state: filling; then each round writes {period / 1e9:.1f} GB, which takes minutes in all")
     with (
         OurSide(3, bench.directory / "large") as big,
         OurSide(3, bench.directory / "small") as little,

@@ -56,7 +56,7 @@ def measure_snapshot(directory: Path, seconds: float, say: Say) -> Row:
     p50, p99 = quantile(others, 0.5), quantile(others, 0.99)
     notes = {
         "no node wrote a snapshot; give a longer --duration": not during,
-        f"the host did not keep up: {run.host_problem}": run.host_problem,
+        f"the computer did not keep up: {run.host_problem}": run.host_problem,
         "p99 is also high without a snapshot": (quotient(p99, p50) or 0) > TAIL_MAX,
         f"elections: {run.elections}": run.elections,
     }

@@ -46,7 +46,7 @@ def test_no_verdict_rests_on_late_points(run):
     stored = read_results(SHIPPED)[run]
     rows = [x if x.get("nodes") == 3 else x | {"mb_per_s": None} for x in stored.rows]
     found = [judge(x, replace(stored, rows=rows)) for x in CLAIMS.values() if x.run == run]
-    assert {(x.outcome_text, "host was late" in x.reason) for x in found} == {
+    assert {(x.outcome_text, "computer was too slow" in x.reason) for x in found} == {
         ("not measured", True)
     }
 
