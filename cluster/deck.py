@@ -64,7 +64,7 @@ class VerdictError(AssertionError):
 
 @dataclass(slots=True)
 class Deck:
-    """Starts clusters, judges them, and writes their reports below `out`. Many can run at once."""
+    """Starts clusters, checks them, and writes their reports below `out`. Many can run at once."""
 
     out: Path
     name: str = "test"
@@ -101,7 +101,7 @@ class Deck:
         client: ClientArgument | None = None,
         **settings: Any,
     ) -> Iterator[LocalCluster]:
-        """Yield a cluster that is ready. At the end of the block it is healed, judged and stopped.
+        """Yield a cluster that is ready. At the end of the block it is healed, checked and stopped.
 
         A `workload` runs beside the test's own clients. `settings` are `hardware` and the fields of `ClusterSpec`.
         With `bin`, the nodes are that program (docs/how-to/own-node.md).

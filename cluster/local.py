@@ -305,7 +305,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         return read_messages(self._control, 0, watch_s, fresh=True)[0]
 
     def faults(self, since: int = 0) -> tuple[view.faults.FaultTruth, ...]:
-        """Return the faults with their proofs, but not those that ended before `since` (Unix ms)."""
+        """Return the faults with the evidence of their effect, but not those that ended before `since` (Unix ms)."""
         found = self._control.request("faults", {"since": since})
         return msgspec.convert(found, tuple[view.faults.FaultTruth, ...])
 
@@ -460,7 +460,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         )
 
     def end_fault(self, number: int) -> str:
-        """End only the fault with this `ActionResult.fault`, and return its proof. Raises `CommandError`."""
+        """End only the fault with this `ActionResult.fault`, and return the evidence of its effect. Raises `CommandError`."""
         return str(self._control.request("end_fault", {"number": number}, ACT_TIMEOUT_S)["proof"])
 
     def add_nodes(
@@ -510,10 +510,10 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         restart: bool = False,
         watch: Callable[[Sweep], object] = lambda _: None,
     ) -> Sweep:
-        """Measure the cluster's own load at some values of a knob, by turns: `sweep("nodes", [3, 5, 7])`.
+        """Measure the cluster's own load at some values of a knob, in alternating runs: `sweep("nodes", [3, 5, 7])`.
 
         Without values, it takes the knob's usual ones. `unsafe` and `restart` are as for `tune`, and `watch` gets
-        the sweep after each turn. The settings return afterwards, also after Ctrl-C or an error.
+        the sweep after each run. The settings return afterwards, also after Ctrl-C or an error.
         Raises `CommandError`, also if the sweep ends early.
         """
         from cluster.knobs import sweeps

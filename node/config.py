@@ -231,7 +231,7 @@ class NodeSettings:
 
     @property
     def is_strict(self) -> bool:
-        """Whether the ports refuse what the real systems refuse."""
+        """Whether the gateways refuse what the real systems refuse."""
         return self.strict or self.realistic
 
     @property

@@ -451,7 +451,7 @@ class Log:
 
     @property
     def reserve_bytes(self) -> int:
-        """So many of them there should always be."""
+        """The minimum of `prepared_bytes` that the log tries to keep."""
         return self._committer.pool.reserve_bytes
 
     @property

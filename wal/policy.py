@@ -78,7 +78,7 @@ class SyncPolicy:
     """Zeros are written, or blocks reserved, ahead of the head in steps of this size. The default shrinks to fit a segment."""
     prepare: Prepare = "recycle"
     spare_segments_max: int = 64
-    """Released files that are kept for reuse. A snapshot of 1.5 GB releases so many at once. Without them, the
+    """Released files that are kept for reuse. A snapshot of 1.5 GB releases this many at once. Without them, the
     next log would be written twice: first zeros, then records. A log never has more files than it once needed
     at the same time, and it gives spares back when the disk has no room."""
     reserve_bytes: int = 2 << 20

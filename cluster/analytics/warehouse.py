@@ -118,7 +118,7 @@ class Warehouse(Closing):
         timeout: float = TIMEOUT_S,
         only_logs: bool = False,
     ) -> None:
-        """A query runs on so many `threads`; by default on all cores. Without a cluster, only files are tables.
+        """A query uses this number of `threads`; by default on all cores. Without a cluster, only files are tables.
 
         With `only_logs`, a query reaches no file and no address, and does not spill to disk.
         """

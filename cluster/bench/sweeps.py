@@ -55,7 +55,7 @@ def _latency_by_throughput(sweep: Sweep) -> Chart:
 
 
 def sweep_svg(sweep: Sweep) -> str:
-    """Return an SVG file with the curves of a sweep: the median at each value, and the lowest and highest turn."""
+    """Return an SVG file with the curves of a sweep: the median at each value, and the lowest and highest run."""
     check_type("sweep", sweep, Sweep, "a Sweep")
     knob, machine = KNOBS[sweep.knob], sweep.machine
     labels = {at: knob.show(value) for at, value in enumerate(sweep.values)}

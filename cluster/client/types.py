@@ -124,7 +124,7 @@ class ClientConfig:
     pending_operations_max: int = 1 << 16
     pending_bytes_max: int = 256 << 20
     attempts_per_backoff: int = field(default=4, kw_only=True)
-    """In the search for a leader, the wait doubles after so many attempts.
+    """In the search for a leader, the wait doubles after this many attempts.
 
     Each attempt asks one node, and some ask the dead one. With 1, a leader that is elected after 7 ms may be
     found only after 30 or 62 ms.

@@ -167,7 +167,7 @@ class Admin(Closing):
         self._change(add)
 
     def replication(self, nodes: Sequence[int] | None = None, **given: Any) -> Replication:
-        """Fill in the defaults: three copies if the log has so many `nodes`, and most of them for W."""
+        """Fill in the defaults: three copies if the log has enough `nodes`, and most of them for W."""
         check_has("nodes", nodes or (), "__len__", "a list of node numbers")
         copies = given.pop("n", min(3, len(nodes or self.members())))
         return Replication(copies, given.pop("w", copies // 2 + 1), **given)

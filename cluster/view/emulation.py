@@ -11,7 +11,7 @@ class DeviceLoad:
 
     node: int
     device: str
-    """"disk", or a direction of the network card: "sent" or "received"."""
+    """"disk", or a direction of the NIC: "sent" or "received"."""
     busy: float
     """The share of the time, from 0 to 1."""
     bytes_per_s: float
@@ -19,7 +19,7 @@ class DeviceLoad:
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Emulation:
-    """What the hardware allows, what limits the cluster now, and whether the host keeps up. None is unknown."""
+    """What the hardware allows, what limits the cluster now, and whether this computer keeps up. None is unknown."""
 
     devices: tuple[DeviceLoad, ...] = ()
     busiest: DeviceLoad | None = None
@@ -33,9 +33,9 @@ class Emulation:
     least_write_ms: float | None = None
     """What a write takes at the client for distances and one sync, by formula."""
     late_ms: float = 0
-    """By how much the host overruns the emulated waits of a write."""
+    """By how much this computer overruns the emulated waits of a write."""
     host_problem: str = ""
-    """Why the figures are the host's; empty if it keeps up."""
+    """Why this computer limits the results; empty if it keeps up."""
 
     def busy(self, node: int, *devices: str) -> float | None:
         """Return the share of the busiest of some devices of a node."""

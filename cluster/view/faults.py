@@ -28,7 +28,7 @@ class CutTruth:
 
 @dataclass(frozen=True, slots=True)
 class FaultTruth:
-    """A fault, numbered from 1 by the supervisor. With no `strikes` it has proved nothing."""
+    """A fault, numbered from 1 by the supervisor. `strikes` counts how often it took effect, and `proof` describes that."""
 
     number: int
     action: str

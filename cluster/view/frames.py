@@ -77,7 +77,7 @@ class ClusterFrame:
     recording: bool | None = None
     """Whether the supervisor records its frames; None if unknown."""
     faults: tuple[FaultTruth, ...] = ()
-    """The faults that stand."""
+    """The active faults."""
     guests: bool = field(default=False, kw_only=True)
     """Whether the nodes run a user's program. Such a node has a group only once its status or its messages show a role."""
     brokers: BrokerSessions | None = field(default=None, kw_only=True)
@@ -512,7 +512,7 @@ class ClusterFrame:
 
     @property
     def has_watched_disks(self) -> bool:
-        """Whether the figures of the disks come from watching the files of a server or program."""
+        """Whether the metrics of the disks come from watching the files of a server or program."""
         return any(part.reported and part.reported.disk for part in self.nodes)
 
     def encode(self) -> dict[str, Any]:

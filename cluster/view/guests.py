@@ -61,7 +61,7 @@ class GuestReport(msgspec.Struct, frozen=True):
     server_messages: int = 0
     """All others, without those of `wal` and status messages."""
     dropped_messages: int = 0
-    """Messages that found a full queue or a node that was down. Faults of links count their own."""
+    """Messages that found a full queue or a node that was down. Network faults count their drops separately."""
     used_links: tuple[tuple[int, int], ...] | None = None
     """Sender and receiver of the links between nodes on which a message was ever sent; None if unknown."""
     breaches: tuple[Breach, ...] = ()

@@ -159,7 +159,7 @@ class NodeFrame:
 
     @property
     def server(self) -> ServerSnapshot | None:
-        """What the host of a real server has last reported."""
+        """What the wrapper of a real server has last reported."""
         return None if self.snapshot is None else self.snapshot.server
 
     @property
@@ -184,7 +184,7 @@ class NodeFrame:
         return (log.fsync_p50_ns, log.fsync_p99_ns) if log and log.fsyncs else None
 
     def knows(self, figure: str) -> bool:
-        """Tell whether a figure of its status is true. A real server reports only some (`ServerSnapshot.known`)."""
+        """Tell whether a metric of its status is known. A real server reports only some (`ServerSnapshot.known`)."""
         if figure == "applied" and self.reported and self.reported.is_inferred:
             return False  # no message between nodes tells it
         known = self.server.known if self.server else self.last_known

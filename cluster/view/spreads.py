@@ -29,16 +29,16 @@ class MachineLoad:
     behind: float | None = field(default=None, kw_only=True)
     """The share of the time in which it did not keep up with emulated hardware; None without such hardware."""
     is_judged: bool = field(default=True, kw_only=True)
-    """False if `behind` counts only late deliveries, because nothing tells whether the CPU limits the figures."""
+    """False if `behind` counts only late deliveries, because nothing tells whether the CPU limits the results."""
 
     @property
     def is_behind(self) -> bool:
-        """Whether the figures are the host's, and not those of emulated hardware."""
+        """Whether this computer limits the results, and not the emulated hardware."""
         return (self.behind or 0) >= BEHIND
 
     @property
     def is_hidden(self) -> bool:
-        """Whether emulated hardware decides the figures, so that this load does not matter."""
+        """Whether emulated hardware decides the results, so that this load does not matter."""
         return self.behind is not None and self.is_judged and not self.is_behind
 
     @property
@@ -53,7 +53,7 @@ class MachineLoad:
 
     @property
     def warning(self) -> str:
-        """What a reader of the figures must know; empty if the machine has room."""
+        """What a reader of the results must know; empty if the machine has spare capacity."""
         if self.is_behind or self.is_hidden:
             return "" if self.is_hidden else "computer too slow: it limits the results"
         if self.is_disturbed:
@@ -85,7 +85,7 @@ def worst_load(loads: Iterable[MachineLoad | None]) -> MachineLoad | None:
 
 
 class Spread(NamedTuple):
-    """Several measurements of one figure. Of ten or more, `low` and `high` leave out a tenth at each end."""
+    """Several measurements of one metric. Of ten or more, `low` and `high` leave out a tenth at each end."""
 
     low: float
     median: float

@@ -66,13 +66,13 @@ class SweepTurn:
     allowed_mb_per_s: float | None = None
     """What emulated hardware allows for `user_mb_per_s`, by formula."""
     is_steady: bool | None = None
-    """On emulated hardware: whether the rate had settled within the turn."""
+    """On emulated hardware: whether the rate had settled within the run."""
     is_overloaded: bool = False
-    """Whether Poisson arrivals queued up. Then the latency grows with the length of the turn."""
+    """Whether Poisson arrivals queued up. Then the latency grows with the length of the run."""
 
 
 class SweepPoint(NamedTuple):
-    """One figure at one value of the knob."""
+    """One metric at one value of the knob."""
 
     value: bool | int | float | str
     spread: Spread | None
@@ -83,7 +83,7 @@ class SweepPoint(NamedTuple):
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Sweep:
-    """The values of one knob, measured by turns."""
+    """The values of one knob, measured in alternating runs."""
 
     number: int
     knob: str
@@ -99,7 +99,7 @@ class Sweep:
 
     @property
     def turns_planned(self) -> int:
-        """How many turns a complete sweep has."""
+        """How many runs a complete sweep has."""
         return self.rounds * len(self.values)
 
     @property
@@ -109,18 +109,18 @@ class Sweep:
 
     @property
     def is_emulated(self) -> bool:
-        """Whether a turn ran on emulated hardware."""
+        """Whether any run used emulated hardware."""
         return any(x.machine and x.machine.behind is not None for x in self.turns)
 
     @property
     def host_limited(self) -> tuple[bool | int | float | str, ...]:
-        """The values at which the host did not keep up with emulated hardware."""
+        """The values at which this computer did not keep up with emulated hardware."""
         loads = {value: mean_load(x.machine for x in self._at(value)) for value in self.values}
         return tuple(value for value, x in loads.items() if x and x.is_behind)
 
     @property
     def unsteady(self) -> str:
-        """Say how many turns never reached a steady state; empty if there are none."""
+        """Say how many runs never reached a steady state; empty if there are none."""
         if values := [turn.value for turn in self.turns if turn.is_overloaded]:
             where = f"in {len(values)} of {len(self.turns)} runs"
             if self.knob == "rate":
@@ -130,7 +130,7 @@ class Sweep:
         return f"the rate was not steady in {count} of {len(self.turns)} runs" if count else ""
 
     def curve(self, figure: FigureName = "writes_per_s") -> list[SweepPoint]:
-        """Return a figure's median and spread at each value, and how it differs from the first value."""
+        """Return a metric's median and spread at each value, and how it differs from the first value."""
         spreads = [spread_of(getattr(x, figure) for x in self._at(value)) for value in self.values]
         is_brief = len(self.turns) < ROUNDS * len(self.values)
         least = SURE if is_brief or ((load := self.machine) and load.is_disturbed) else SAME

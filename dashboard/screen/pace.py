@@ -12,7 +12,7 @@ from dashboard.screen.keys import Key
 from dashboard.screen.time_travel import TimeTravel
 from dashboard.screen.tuning import Tuning
 
-_HOW_TO_STEP: Final = "messages and timers are held: s makes one step, > goes on"
+_HOW_TO_STEP: Final = "messages and timers are held: s makes one step, > continues"
 
 
 def slower(deck: Deck) -> None:

@@ -22,9 +22,9 @@ class Replication(msgspec.Struct, frozen=True):
     n: _Copies = 3
     """The size of a copyset."""
     w: _Copies = 2
-    """So many copies are durable before a record is acknowledged."""
+    """This many copies are durable before a record is acknowledged."""
     r: _Copies = 1
-    """So many nodes must say that they have a record before a consumer takes it."""
+    """This many nodes must say that they have a record before a consumer takes it."""
     copysets: Rule = "partition"
     block: Annotated[int, msgspec.Meta(ge=1, le=1 << 40)] = 1 << 15
     """With "sticky": offsets in a block. With records of 1 KiB, these are LogDevice's 32 MiB."""
@@ -84,15 +84,15 @@ class Promises(msgspec.Struct, frozen=True):
     """How many nodes may fail, whichever they are."""
 
     durable: int
-    """So many disks may be lost at once, and no acknowledged record is lost."""
+    """This many disks may be lost at once, and no acknowledged record is lost."""
     writes: int
-    """So many nodes may be down, and a living sequencer continues in its epoch."""
+    """This many nodes may be down, and a living sequencer continues in its epoch."""
     failover: int
-    """So many nodes may be down, and a new sequencer can seal the epoch and write."""
+    """This many nodes may be down, and a new sequencer can seal the epoch and write."""
     reads: int
-    """So many nodes may be down, and consumers get all records. They need copies and a sequencer."""
+    """This many nodes may be down, and consumers get all records. They need copies and a sequencer."""
     seal: int
-    """Any so many nodes of the node set are enough for a seal."""
+    """A seal needs this many nodes, and any nodes of the node set will do."""
 
     def lines(self) -> list[str]:
         """Say it in words."""

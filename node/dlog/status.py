@@ -120,12 +120,12 @@ class DlogSnapshot:
     needed: tuple[int, ...] = ()
     """The nodes that may have the only copy of a record that is `missing`, or in a `blocked` partition."""
     node_sets: tuple[NodeSet, ...] = field(default=(), kw_only=True)
-    """The distinct node sets of all partitions, whoever leads them. A change of the members depends on them."""
+    """The distinct node sets of all partitions, whoever leads them. A membership change depends on them."""
     groups: tuple[ConsumerGroupSnapshot, ...] = field(default=(), kw_only=True)
     """The consumer groups, if it leads group 0 or knows no leader of it."""
     has_more_groups: bool = field(default=False, kw_only=True)
     repairing: int = field(default=0, kw_only=True)
-    """In how many partitions it may lack copies from earlier epochs, or from before a change of the members."""
+    """In how many partitions it may lack copies from earlier epochs, or from before a membership change."""
     held: tuple[int, ...] = field(default=(), kw_only=True)
     """The partitions that it leads, and whose retention waits for an open transaction."""
     lacks_catalog: bool = field(default=False, kw_only=True)

@@ -150,7 +150,7 @@ class _Keywords(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class Claim(_Keywords, frozen=True):
-    """One status. None: the node has not said. `life` is another number after each start of the node."""
+    """One status. None: the node has not said. `life` changes with each start of the node."""
 
     node: int
     life: int

@@ -43,15 +43,15 @@ class Hardware:
 
     @property
     def has_network(self) -> bool:
-        """Whether there is any card or region."""
+        """Whether there is any emulated NIC or region."""
         return bool(self.regions) or any(self.cards.values())
 
     def disk(self, node: int) -> Disk:
-        """Return a node's disk. It is false if the node uses the host's."""
+        """Return a node's disk. It is false if the node uses the real disk without limits."""
         return self._of(node, self.disks, Disk())
 
     def card(self, node: int) -> Card:
-        """Return a node's card. It is false if it has no limit."""
+        """Return a node's NIC. It is false if it has no limit."""
         return self._of(node, self.cards, Card())
 
     def region(self, node: int) -> str:

@@ -13,5 +13,5 @@ class HardwareUse:
 
     disk: DeviceUse | None = None
     sent: DeviceUse | None = None
-    """Its waits include the distance to the receiver, so a node with a region but no card has it too."""
+    """Its waits include the distance to the receiver, so a node with a region but no emulated NIC has it too."""
     received: DeviceUse | None = None

@@ -234,7 +234,7 @@ class LinkSnapshot:
     """What a node knows about its connection to one peer; -1 is unknown.
 
     `heard_ago_ns`: since the last frame from it. `rtt_ns`: from the latest message that wanted an answer
-    to the answer; this includes the peer's turn.
+    to the answer; this includes the peer's processing time.
     """
 
     node: int
@@ -243,7 +243,7 @@ class LinkSnapshot:
     crossing: tuple[int, ...] = field(default=(), kw_only=True)
     """The groups whose Appends are crossing a narrow link to the peer, which confirms their pieces."""
     excused_ns: int = field(default=0, kw_only=True)
-    """How much silence does not indicate a failure: the peer dozes, messages are held, or this node has stalled."""
+    """How much silence does not indicate a failure: the peer is quiescent, messages are held, or this node has stalled."""
 
     @property
     def overdue_ns(self) -> int:
@@ -356,7 +356,7 @@ class WalSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class LaneSnapshot:
-    """Bytes and frames of one lane (`node.config.LANES`), in both directions.
+    """Bytes and frames of one channel (`node.config.LANES`), in both directions.
 
     `frames_in` counts every received frame. The last four fields count those that were dropped.
     """
@@ -457,7 +457,7 @@ class NodeSnapshot:
     fetch_size: int = 0
     """Size of that snapshot; 0 while none is fetched."""
     strikes: tuple[tuple[int, int], ...] = ()
-    """The number of each recent fault, and how often it struck in this process."""
+    """The number of each recent fault, and how often it took effect in this process."""
     clock_offset_ns: int = 0
     """How far faults have put the node's clock ahead; negative: behind."""
     map: MapSnapshot = MapSnapshot()
@@ -465,11 +465,11 @@ class NodeSnapshot:
     snapshot_problem: str = ""
     """Why the node keeps failing to write or fetch a snapshot; empty if it does not."""
     server: ServerSnapshot | None = field(default=None, kw_only=True)
-    """Only the host of a real server has it."""
+    """Only the wrapper of a real server has it."""
     writes: WritesSnapshot | None = field(default=None, kw_only=True)
     """Only raftdeck's own nodes count them, and those of earlier releases did not."""
     disk: DiskSnapshot | None = field(default=None, kw_only=True)
-    """Only a host that watches the files of its program has it."""
+    """Only a wrapper that watches the files of its program has it."""
     is_inferred: bool = field(default=False, kw_only=True)
     """Whether `groups` is a guess from the messages of a program that sends no status."""
     election_timeout_max_ns: int = field(default=0, kw_only=True)

@@ -76,7 +76,7 @@ class ServerSnapshot:
     has_roles: bool = False
     """Whether its recipe can tell a leader."""
     leads_since_ns: int = 0
-    """When its host first saw it lead, on the machine's monotonic clock. Without terms, the newest claim wins."""
+    """When its wrapper first saw it lead, on the machine's monotonic clock. Without terms, the newest claim wins."""
     role_ns: int = 0
     """When the check began in which it told its role, on the same clock. It may have failed that check."""
     counted_ns: int = 0

@@ -45,7 +45,7 @@ class Topic(NamedTuple):
 
 TOPICS: Final = {
     "clusters": Topic(
-        "Start and steer a cluster",
+        "Start and control a cluster",
         "clusters.py",
         "A `ClusterSpec` describes a cluster, and `LocalCluster` runs it as processes on this machine."
         " `LocalCluster.attach` connects to a cluster that `raftdeck up` has started.",
@@ -61,13 +61,13 @@ TOPICS: Final = {
         "Test a program",
         "testing.py",
         "The pytest fixture `raftdeck` is a `Deck`; [Test your program](../../how-to/test-your-program.md) is its guide."
-        " `HistoryRecorder` writes a history for `raftdeck check`, and `Stage` plays a story for an audience.",
+        " `HistoryRecorder` writes a history for `raftdeck check`, and `Stage` runs a scripted demonstration for an audience.",
     ),
     "status": Topic(
         "Observe a cluster",
         "status.py",
         "A `ClusterFrame` is the state of a cluster at one moment, as `raftdeck status` and the dashboard show it."
-        " [Figures](../figures.md) says what each number counts.",
+        " [Metrics](../figures.md) says what each number counts.",
     ),
     "client": Topic(
         "Read and write keys",

@@ -52,7 +52,7 @@ class Disk:
 
 @dataclass(frozen=True, slots=True)
 class Card:
-    """What a network card can do. 0 is no limit."""
+    """The limits of an emulated NIC. 0 is no limit."""
 
     out_bytes_per_s: int = 0
     in_bytes_per_s: int = 0
@@ -72,7 +72,7 @@ class DeviceUse:
     waited_ns: int = 0
     """How long the model made them wait, together."""
     late_ns: int = 0
-    """How much later than that the host delivered them, together."""
+    """How much later than that this computer delivered them, together."""
 
 
 class Device:

@@ -57,7 +57,7 @@ class DiskFault:
     on: DiskOperation = "sync"
     """slow, stall, fail: the operation that is affected."""
     times: int = 0
-    """How often it strikes at most; 0: no limit."""
+    """How often it takes effect at most; 0: no limit."""
     delay_ms: int = 0
     """slow: the additional time."""
     quota: int = 0
@@ -114,11 +114,11 @@ class FaultReport(msgspec.Struct, frozen=True):
     fault: DiskFault
     bites: int
     bit_ago_ms: int
-    """Time since it last struck; -1: never."""
+    """Time since it last took effect; -1: never."""
     left_ms: int
     """0: it is over."""
     where: str
-    """Operation and file of the last strike."""
+    """The operation and file that it last affected."""
 
 
 @dataclass(slots=True)
@@ -151,7 +151,7 @@ class FaultBoard:
         end: Callable[[str], None] = lambda _: signal.raise_signal(signal.SIGKILL),
         tell: Callable[[str], None] = lambda _: None,
     ) -> None:
-        """Take a monotonic clock (ns), what kills the process, and what is told the first strike of a fault."""
+        """Take a monotonic clock (ns), what kills the process, and what to call when a fault first takes effect."""
         self.armed = False
         """Whether any fault may be active, or a disk is emulated. Every operation reads this first, without the lock."""
         self.has_faults = False

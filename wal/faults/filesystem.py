@@ -305,7 +305,7 @@ class FaultFilesystem:
             self.board.after("dir-sync", path)
 
     def space(self, path: str) -> Space:
-        """See `Filesystem.space`. It ignores faults: a node that saw them coming would never meet ENOSPC."""
+        """See `Filesystem.space`. It ignores faults: a node that saw them coming would never get ENOSPC."""
         return self._inner.space(path)
 
     def lock(self, path: str) -> Lock:

@@ -115,7 +115,7 @@ class Stage(Player):
             sys.exit(int(Exit.INTERRUPTED))
 
     def step(self, *, do: str = "", name: str = "", expect: str = "") -> None:
-        """Play one step, with these keys of a scenario's `[[step]]`. Raises `CommandError`."""
+        """Run one step, with these keys of a scenario's `[[step]]`. Raises `CommandError`."""
         for keyword, text in {"do": do, "name": name, "expect": expect}.items():
             check_type(keyword, text or "", str, "a str")
         step = Step(do=do, name=name, expect=expect)

@@ -34,7 +34,7 @@ _SHOWN_MAX: Final = 10
 
 @dataclass(slots=True)
 class RunResult:
-    """A judged run."""
+    """A run with the results of its checks."""
 
     directory: Path
     evidence: Evidence

@@ -65,7 +65,7 @@ class Exited:
 
 @dataclass(frozen=True, slots=True)
 class NodeProgram:
-    """The program that runs as a node. raftdeck's own, the host of a user's program or of a server, or one with a planted bug.
+    """The program that runs as a node. raftdeck's own, the wrapper of a user's program or of a server, or one with a planted bug.
 
     `LocalCluster.launch` takes it as an argument. It is never stored on disk, because a data
     directory must not be able to choose code that raftdeck runs.
@@ -139,7 +139,7 @@ class NodeProgram:
         return home(config, self.module, self.paths, starter or Starter())
 
     def watching(self, *, files: bool) -> NodeProgram:
-        """Return a host that watches the own files of its program, or does not, whatever the power-loss mode."""
+        """Return a wrapper that watches the own files of its program, or does not, whatever the power-loss mode."""
         return replace(self, options={**self.options, WATCH: files})
 
     def encode(self) -> str:

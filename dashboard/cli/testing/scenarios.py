@@ -83,7 +83,7 @@ class _Series:
     "length",
     type=click.FloatRange(1, SECONDS_MAX),
     metavar="S",
-    help="Stretch each scenario to this length. A run goes on if it has not yet tested enough for a pass. [without a scenario: 60]",
+    help="Stretch each scenario to this length. A run continues if it has not yet tested enough for a pass. [without a scenario: 60]",
 )
 @click.option(
     "--workload",

@@ -6,7 +6,7 @@ from raftdeck import Deck
 
 
 def test_an_order_survives_its_leader(raftdeck: Deck) -> None:
-    """The end of the block heals the cluster, judges it and writes a report."""
+    """The end of the block heals the cluster, checks it and writes a report."""
     with raftdeck.cluster(3) as cluster, cluster.client() as client:
         client.put(b"order/1", b"pizza")
         cluster.node.kill("leader")
