@@ -10,6 +10,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.scenario.commands import parse_command
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.faults.fault import DATA_OUTSIDE, SWITCH_ENDED
 from cluster.system.declared import DECLARED
@@ -36,8 +37,14 @@ def may_end_program(fault: FaultTruth, crash: Event) -> bool:
         return False
     after_ms = crash.unix_ms - (fault.ended_unix_ms or crash.unix_ms)
     if fault.action in _OF_ERRORS:
-        return after_ms <= _GRACE_MS
+        return after_ms <= (0 if _only_crashes(fault) else _GRACE_MS)
     return _leaves_damage(fault) or (fault.is_repairable and after_ms <= 0)
+
+
+def _only_crashes(fault: FaultTruth) -> bool:
+    """Such a fault returns no error to the program, so it does not excuse a restart that fails."""
+    effect = fault.action == "disk-at" and parse_command(fault.text).options["effect"]
+    return effect in ("kill", "powercut")
 
 
 def _leaves_damage(fault: FaultTruth) -> bool:

@@ -37,3 +37,11 @@ def test_a_program_may_end_only_from_an_error_or_from_damage(
         effect=f"exit {code}",
     )
     assert may_end_program(fault, crash) is is_explained
+
+
+@pytest.mark.parametrize("effect", ["error", "kill", "powercut"])
+def test_a_crash_at_a_point_does_not_excuse_a_failed_restart(effect):
+    text = f"disk at n1 wal.sync.before {effect}"
+    fault = FaultTruth(1, "disk-at", (1,), text, 1_000, 5_000, None, 1, "")
+    crash = Event(1, 6_000, "system", "crashed", 1, "", "exit 70")
+    assert may_end_program(fault, crash) is (effect == "error")
