@@ -29,7 +29,7 @@ from cluster.system.exits import CommandError
 
 FAILURES_MAX: Final = 20
 KEPT_RUNS_MAX: Final = 3
-"""Of each failure. Only the shrunk run keeps the nodes' data. Runs without a failure are removed."""
+"""Of each failure. Only the shrunk run keeps the nodes' data. Of the others, one for each kind of doubt stays."""
 ERRORS_MAX: Final = 3
 """A search ends after so many runs in a row that could not start."""
 SCRATCH: Final = "running"
@@ -198,16 +198,18 @@ class Campaign:
     def _conclude(self, result: RunResult) -> None:
         if first := next(iter(result.problems), None):
             is_stall = first.topic is Topic.STEP and first.verdict is Verdict.FAIL
-            what = "stalled until all faults had ended" if is_stall else first.judge
-            self._doubt(f"{what}: {first.reason.splitlines()[0]}")
+            what = "the nodes recovered late" if is_stall else first.judge
+            self._doubt(f"{what}: {first.reason.splitlines()[0]}", result)
         else:
             count(self._state.outcomes, Verdict.PASS)
             self._tell(f"  pass, {result.history.count(Status.OK):,} operations")
 
-    def _doubt(self, why: str) -> None:
+    def _doubt(self, why: str, result: RunResult | None = None) -> None:
         doubts, kind = self._state.doubts, why.partition(": ")[0]
         count(self._state.outcomes, Verdict.UNKNOWN)
         count(doubts, next((x for x in doubts if x.partition(": ")[0] == kind), why))
+        if result and doubts.get(why) == 1:
+            self._state.doubt_reports[why] = self._keep(result)
         self._tell(f"  unknown: {why}")
 
     def _keep(self, result: RunResult) -> str:

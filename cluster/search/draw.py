@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
+from itertools import islice
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.chaos.scenario.script import EQUAL_REPLICAS, Step
 from cluster.search.episodes import ACTION, AT_POINTS, EARLY, EXPENSIVE, FAULTS, LASTING, Timeline
-from cluster.search.points import DURING, by_priority
+from cluster.search.points import DURING, by_priority, is_long_shot
 from cluster.search.space import Space
 from cluster.search.state import Point, Setup, State
 from wal.faults.draws import Stream
@@ -17,6 +18,8 @@ from wal.faults.draws import Stream
 RUN_S: Final = 14.0
 """No episode begins later. The waits for recovery come on top."""
 EPISODES_MAX: Final = 8
+LONG_SHOTS_MAX: Final = 2
+"""Of the crash points of a run. Each one that does not come costs its whole wait."""
 WORKLOAD: Final = "workload "
 SETTING: Final = "setting "
 _WEIGHTS: Final = {"kill at a point": 10, "early kill": 4, "kill": 3, "power cut at a point": 2.5}
@@ -45,12 +48,12 @@ def draw_run(space: Space, state: State) -> Drawn | None:
     points = _open_points(state, chosen[0]) if chosen[0] in AT_POINTS else []
     if points:  # a point may exist only with some settings, or under a heavy load
         seen = draws.pick(_open_setups(state, points[0]))
-        setup = replace(setup, settings=seen.settings, rate_factor=max(1, seen.rate_factor))
+        setup = replace(
+            setup, settings=seen.settings, rate_factor=max(1, seen.rate_factor), value_bytes=seen.value_bytes
+        )  # fmt: skip
         if points[0].tries != points[0].hits:
             setup = replace(seen, is_expensive=seen.is_expensive and setup.is_expensive)
-        fitting = (x for x in points if any({*s.settings} <= {*seen.settings} for s in x.setups))
-        distinct = {(x.point, x.files): x for x in reversed([*fitting])}
-        points = [x for x in points if distinct.get((x.point, x.files)) is x]
+        points = [*islice(_worth_trying(state, points, seen), EPISODES_MAX)]
     line = Timeline(draws, setup.nodes, has_roles=state.has_roles, start_s=state.start_s)
     if space.has_guests:  # a user's program need not report its health
         line.ready = "up=all"
@@ -58,6 +61,18 @@ def draw_run(space: Space, state: State) -> Drawn | None:
         line.checks.append(EQUAL_REPLICAS)
     _add_episodes(line, chosen, points, state)
     return Drawn(draws.below(1_000_000), setup, chosen, line.steps, round(line.at_s + 1, 1))
+
+
+def _worth_trying(state: State, points: Sequence[Point], setup: Setup) -> Iterator[Point]:
+    """Yield the points that exist with these settings, each place in only one activity."""
+    places, long_shots = set(), 0
+    for x in points:
+        if x.place in places or not any({*s.settings} <= {*setup.settings} for s in x.setups):
+            continue
+        long_shots += (is_unlikely := is_long_shot(state, x))
+        if not is_unlikely or long_shots <= LONG_SHOTS_MAX:
+            places.add(x.place)
+            yield x
 
 
 def _add_episodes(

@@ -28,6 +28,7 @@ POINTS_MAX: Final = 2_000
 _ELECTION_S: Final = 0.6
 """A probe tells of a change of the leader this much later."""
 _SETUPS_MAX: Final = 6
+_SIGHTINGS_MIN: Final = 3
 _AFTER_ACTION_MS: Final = 100
 _MOMENTS: Final = {
     "rename": ("before", "after"),
@@ -87,6 +88,17 @@ def _activity(evidence: Evidence, seen: Sighting) -> str:
     ):
         return ELECTING
     return LEADING if any(node == seen.node for _, node in leaders) else SERVING
+
+
+def is_long_shot(state: State, point: Point) -> bool:
+    """Tell whether a crash will probably wait in vain, because its operation is too rare or was mostly missed."""
+    operation = point.point.rpartition(".")[0]
+    same = [
+        x for x in state.points.values() if x.files == point.files and x.point.startswith(operation)
+    ]
+    tries, hits = sum(sum(x.tries.values()) for x in same), sum(sum(x.hits.values()) for x in same)
+    is_rare = point.sightings < _SIGHTINGS_MIN and not point.activity.startswith(DURING)
+    return 2 * hits < tries or (is_rare and not hits)
 
 
 def by_priority(state: State, effect: str) -> list[Point]:

@@ -44,7 +44,9 @@ def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
     for name, why in left_out.items():
         by_reason.setdefault(why, []).append(name)
     yield from (f"left out: {'; '.join(names)} ({why})" for why, names in by_reason.items())
-    yield from (f"unknown ({runs}): {why}" for why, runs in state.doubts.items())
+    for why, runs in state.doubts.items():
+        report = state.doubt_reports.get(why)
+        yield f"unknown ({runs}): {why}{f'; report: {report}' if report else ''}"
     for report, why in state.unconfirmed.items():
         yield f"failed only once, perhaps on a busy machine: {why}; report: {report}"
 
@@ -82,6 +84,7 @@ def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
         ],
         "left_out": dict(left_out),
         "unknown": state.doubts,
+        "unknown_reports": state.doubt_reports,
         "unconfirmed": state.unconfirmed,
         "failures": msgspec.to_builtins(state.failures),
     }  # fmt: skip

@@ -100,6 +100,8 @@ class State(Struct):
     """The ingredients that are no longer drawn, each with the reason."""
     doubts: dict[str, int] = {}
     """Why runs were inconclusive."""
+    doubt_reports: dict[str, str] = {}
+    """The report of the first run for each of these reasons."""
 
     @property
     def runs(self) -> int:

@@ -39,6 +39,13 @@ def test_the_same_command_continues_after_ctrl_c_and_passed_runs_are_removed(sea
     assert {x.name for x in tmp_path.glob("*/*")} == {"lock", "results.json", "search.json"}
 
 
+def test_only_the_first_run_with_a_kind_of_doubt_is_kept(search, tmp_path):
+    found = search(*[Finding("faults struck", Verdict.UNKNOWN, why) for why in "ab"])
+    assert found["unknown"] == {"faults struck: a": 2}
+    (run,) = [x for x in tmp_path.glob("*/*") if x.is_dir()]
+    assert found["unknown_reports"] == {"faults struck: a": str(run / "report.html")}
+
+
 @pytest.mark.parametrize("later", [(), (PASSED, PASSED)])
 def test_a_late_recovery_that_does_not_repeat_is_listed_but_no_failure(search, later):
     found = search(LATE, *later)

@@ -68,6 +68,14 @@ def test_rare_and_untried_points_come_first():
     assert [x.files for x in by_priority(state, "kill")] == ["rare", "common", "tried"]
 
 
+def test_a_run_has_at_most_two_points_that_will_hardly_come():
+    state = knowing(*map(point, "abc"), point("missed", 9, tries={"kill": 1}), point("usual", 500))
+    space = Space(TestRequest())
+    state.excluded = {x: "" for x in space.kinds if x != "kill at a point"}
+    titles = [x.title for x in draw_run(space, state).steps if x.title]
+    assert [x.split()[-3] for x in titles] == ["a,", "b,", "usual,"]
+
+
 @pytest.mark.parametrize(("effect", "first"), [("kill", "truncate"), ("powercut", "sync")])
 def test_a_crash_comes_first_where_it_leaves_a_new_state(effect, first):
     state = knowing(*(Point(f"wal.{x}.after", "log", SERVING) for x in ("sync", "truncate")))
