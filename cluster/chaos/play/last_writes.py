@@ -25,6 +25,7 @@ PROGRESS_S: Final = 10.0
 """The wait for other evidence ends if none has come for this long."""
 _PAUSE_S_MAX: Final = 0.4
 _TRIES_MIN: Final = 3
+_ERRORS_SHOWN: Final = 2
 _USUAL_SHARE: Final = 0.05
 """A rarer kind of write, such as the creation of a table, need not be sent again, unless it is a user's."""
 
@@ -139,11 +140,16 @@ class LastWrites:
         has_ended = workload.has_crashed or self._scheduler.has_given_up
         if self._is_stalled and tries >= _TRIES_MIN and is_fair and not (has_ended or self.excuse):
             waited = f"{tries:,} were tried in {self._now() - self._began_s:.0f} s"
-            finding = refusal(waited, self._began_s)
+            finding = refusal(waited, self._began_s).changed(lines=self._usual_errors())
             if workload.is_own:
                 full = "A store that is only full must say so with a value, not an error."
                 finding = finding.changed(advice=f"{finding.advice} {full}")
             yield finding
+
+    def _usual_errors(self) -> list[str]:
+        late = (x for x in self._attempts if x.began_s >= self._began_s and x.refusal)
+        errors = Counter((x.kind, x.refusal) for x in late).most_common(_ERRORS_SHOWN)
+        return [f"`{kind}` failed {times:,} times with: {text}" for (kind, text), times in errors]
 
     def doubt(self) -> str:
         """Return which kind of write has not resumed although another has; empty if none. See `coverage`."""

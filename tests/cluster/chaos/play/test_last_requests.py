@@ -244,6 +244,7 @@ def test_a_store_must_accept_a_write_again_but_may_take_its_time(until_s, found,
     assert world.write_again() == found
     assert all("--settle" in x.advice and "connect again" in x.advice for x in world.last.judge())
     assert min(until_s, 32) < world.now < 34
+    assert all("times with: error 11" in x.lines[0] for x in world.last.judge())
 
 
 def test_a_rare_write_is_awaited_although_a_read_of_unknown_name_succeeds(tmp_path):
