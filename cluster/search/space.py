@@ -16,7 +16,7 @@ from cluster.chaos.scenario.checks import check, check_commands
 from cluster.chaos.scenario.script import Scenario, Step
 from cluster.chaos.scenario.traffic import unused_keys
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS
-from cluster.kinds.server.clients.calls import workloads_of
+from cluster.kinds.server.clients.calls import CALLS, workloads_of
 from cluster.kinds.server.clients.program import client_of
 from cluster.kinds.server.recipe import Search, words_of
 from cluster.search.episodes import ACTION, AT_POINTS, EARLY, FAULTS, LASTING
@@ -115,7 +115,9 @@ class Space:
         if given or self._request.bin:
             names = [given or ""]
         elif self._client:
-            names = [*workloads_of(self._client)] if self._client.python else []
+            # Workloads with the same methods make different promises, and the client keeps only one.
+            fitting = workloads_of(self._client) if self._client.python else []
+            names = [*{frozenset(CALLS[x]): x for x in reversed(fitting)}.values()][::-1]
         else:
             names = sorted({*BUILT_IN_WORKLOADS} - {"files"})  # its values take megabytes
         found, errors = [], []
