@@ -19,6 +19,7 @@ from cluster.check.history import Status
 from cluster.search import failures
 from cluster.search.draw import RUN_S, SETTING, WORKLOAD, Drawn, draw_run
 from cluster.search.episodes import AT_POINTS, EXPENSIVE, kind_of
+from cluster.search.last_words import last_words
 from cluster.search.points import learn_points
 from cluster.search.report import clock_text
 from cluster.search.space import NAME, Space
@@ -35,6 +36,7 @@ ERRORS_MAX: Final = 3
 SCRATCH: Final = "running"
 _START_S_MAX: Final = 15
 _RUN_S_MAX: Final = 60
+_LINES_MAX: Final = 2
 _WORKING: Final = ("leader", "follower")
 
 
@@ -108,7 +110,7 @@ class Campaign:
         self, drawn: Drawn, result: RunResult, finding: Finding, *, is_repeat: bool = False
     ) -> None:
         state = self._state
-        symptom = failures.symptom_of(finding)
+        symptom = failures.symptom_of(finding, last_words(result, finding))
         suspects = failures.suspects_in(result.evidence, finding)
         self._tell(f"  fail: {finding.judge}: {finding.reason.splitlines()[0]}")
         if known := failures.known_failure(state, symptom, suspects):
@@ -220,9 +222,11 @@ class Campaign:
 
     def _new_failure(self, drawn: Drawn, result: RunResult, finding: Finding) -> None:
         state, suspects = self._state, failures.suspects_in(result.evidence, finding)
+        said = last_words(result, finding)
         failure = Failure(
-            failures.symptom_of(finding), finding.reason.splitlines()[0], failures.traits_of(suspects),
+            failures.symptom_of(finding, said), finding.reason.splitlines()[0], failures.traits_of(suspects),
             round(monotonic() - self._began_s), [*drawn.kinds], [self._keep(result)], is_expensive=drawn.setup.is_expensive,
+            evidence=[said] if said else [x.splitlines()[0] for x in finding.lines[:_LINES_MAX] if x and x != finding.reason],
         )  # fmt: skip
         count(state.outcomes, Verdict.FAIL)
         state.failures.append(failure)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
@@ -12,11 +11,12 @@ from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.replicas import NAME as REPLICAS
 from cluster.search.episodes import ACTION, AT_POINTS, EXPENSIVE, LOSES_POWER, kind_of
+from cluster.search.last_words import stable_words
 from cluster.search.points import DURING
 from cluster.search.state import Failure, State
 from cluster.shrink.search import anomalies_of
 
-_CRASH_CHARACTERS: Final = 80
+_CRASH_CHARACTERS: Final = 120
 _POWER: Final = "power cut"
 _POINT_RUNS_MAX: Final = 4
 """If one failure needs more of its points left out, any crash of that kind probably causes it."""
@@ -31,12 +31,12 @@ def failure_in(result: RunResult) -> Finding | None:
     return min(failed, key=lambda x: (may_be_slowness(x), x.judge != REPLICAS), default=None)
 
 
-def symptom_of(finding: Finding) -> str:
+def symptom_of(finding: Finding, last_words: str = "") -> str:
     """Return the check, with its first kind of anomaly, or with the words of a crash."""
     details = anomalies_of(finding)[:1]
     if finding.topic is Topic.CRASH:
-        words = (x for x in finding.reason.splitlines()[0].split() if not re.search(r"[\d/]", x))
-        details = [" ".join(words)[-_CRASH_CHARACTERS:]]
+        words = stable_words(last_words or finding.reason.splitlines()[0])
+        details = [" ".join(words)[:_CRASH_CHARACTERS]]
     return ": ".join([finding.judge, *details])
 
 

@@ -60,7 +60,7 @@ def as_text(state: State, left_out: Mapping[str, str]) -> str:
     for number, one in enumerate(state.failures, 1):
         when = f"first after {clock_text(one.found_s)} min, in {one.runs} of {state.runs} runs"
         steps = one.steps if len(one.steps) <= _STEPS_SHOWN else [f"{len(one.steps)} steps"]
-        details = [one.reason, *steps, one.frequency, f"report: {one.reports[0]}"]
+        details = [one.reason, *one.evidence, *steps, one.frequency, f"report: {one.reports[0]}"]
         details += [one.folder and f"folder: {one.folder}", *one.notes]
         lines += [f"failure {number}: {one.symptom} ({when})", *(f"  {x}" for x in details if x)]
     return printable("\n        ".join(lines), keep="\n")

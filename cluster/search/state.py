@@ -66,6 +66,8 @@ class Failure(Struct):
     runs: int = 1
     is_expensive: bool = False
     """Whether all its runs have had expensive transactions."""
+    evidence: list[str] = []
+    """The first lines of the check, or the last error of a node that crashed."""
     steps: list[str] = []
     frequency: str = ""
     folder: str = ""

@@ -4,19 +4,26 @@ import pytest
 
 from cluster.chaos.evidence.record import Evidence, PlayedStep
 from cluster.chaos.plan.request import Overrides, TestRequest
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.script import Scenario, Step
 from cluster.check.finding import Finding, Topic, Verdict
+from cluster.kinds.server.clients.program import with_client
+from cluster.kinds.server.starting import STARTED
 from cluster.search import failures, report
 from cluster.search.draw import draw_run
 from cluster.search.episodes import LOSES_POWER, kind_of
+from cluster.search.last_words import last_words
 from cluster.search.points import LEADING, RECOVERING, SERVING, by_priority
 from cluster.search.space import Space
 from cluster.search.state import STATE, Failure, Point, Setup, State, count, read_state
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UsageError
+from cluster.view.events import Event
 from node.crash_points import pattern_of
 from tests.support.commands import call_raftdeck
+from tests.support.servers import toy_recipe
 
 
 def knowing(*points):
@@ -146,3 +153,30 @@ def test_the_state_is_read_back_and_a_damaged_one_is_refused(tmp_path):
 def test_wrong_options_are_refused(words, error, tmp_path):
     done = call_raftdeck("test", "--out", tmp_path, "--search", *words.split())
     assert (done.returncode, error in done.stderr) == (2, True)
+
+
+def test_crashes_with_one_exit_code_differ_by_their_last_error(tmp_path):
+    def symptom(*lines):
+        (tmp_path / "logs").mkdir(exist_ok=True)
+        output = ["panic: in an earlier life", STARTED, *lines, f"--- {crash.text}", "fatal: later"]
+        (tmp_path / "logs/n2.log").write_text("\n".join(output))
+        result = RunResult(tmp_path, Evidence(Scenario("t"), 1, events=[crash]))
+        return failures.symptom_of(finding, last_words(result, finding))
+
+    crash = Event(1, 5_000, "system", "crashed", 2, "n2 crashed: exit code 2", "exit 2")
+    finding = Finding("no crash", Verdict.FAIL, crash.text, topic=Topic.CRASH).with_facts(at_s=5)
+    stack = "main.panic(0xc0001)", "\tat Error in Main"
+    assert symptom("panic: entry 17 is missing", *stack) == "no crash: panic: entry is missing"
+    assert symptom("Caused by: EOFException", *stack) == "no crash: Caused by: EOFException"
+    assert symptom("bye") == "no crash: crashed: exit code"
+
+
+@pytest.mark.long(1)
+@pytest.mark.process
+def test_a_client_of_a_set_is_not_tested_as_a_counter(tmp_path):
+    (client := tmp_path / "client.py").write_text(
+        "class Client:\n    def __init__(self, address): ...\n"
+        "    def add(self, element): ...\n    def read(self): ...\n"
+    )
+    program = with_client(NodeProgram.of_server(str(toy_recipe(tmp_path))), client)
+    assert Space(TestRequest(program=program)).workloads == ["g-set"]

@@ -1,0 +1,41 @@
+"""Finds the line with which a node has crashed. Its exit code alone would make all crashes one failure."""
+
+from __future__ import annotations
+
+import re
+from typing import Final
+
+from cluster.chaos.report.result import RunResult
+from cluster.check.finding import Finding, Topic
+from cluster.kinds.server.starting import STARTED, is_of_server
+from cluster.system.text import printable
+from node.console import shortened
+
+_FATAL: Final = re.compile(r"(?i)panic|fatal|ftl|exception|error")
+_WORDS_MIN: Final = 2
+"""A frame of a stack has fewer, apart from its addresses and paths."""
+_LINE_BYTES_MAX: Final = 400
+
+
+def stable_words(line: str) -> list[str]:
+    """Return the words without numbers and paths."""
+    return [x for x in re.split(r'[\s",{}]+', line) if x and not re.search(r"[\d/]", x)]
+
+
+def last_words(result: RunResult, finding: Finding) -> str:
+    """Return the last error in the output of the node that crashed; empty if there is none."""
+    evidence, at_s = result.evidence, finding.at_s
+    crashes = [x for x in evidence.events if x.kind == "crashed"]
+    if finding.topic is not Topic.CRASH or at_s is None or not crashes:
+        return ""
+    crash = min(crashes, key=lambda x: abs(evidence.at(x.unix_ms) - at_s))
+    try:
+        text = (result.directory / "logs" / f"n{crash.node}.log").read_text("utf-8", "replace")
+    except OSError:
+        return ""
+    life = text.partition(crash.text)[0].rpartition(STARTED)[2]
+    for line in reversed(life.splitlines()):
+        is_error = is_of_server(line) and not line[:1].isspace() and _FATAL.search(line)
+        if is_error and len(stable_words(line)) >= _WORDS_MIN:
+            return printable(shortened(line, _LINE_BYTES_MAX))
+    return ""
