@@ -3,12 +3,16 @@
 This is swarm testing (Groce et al., ISSTA 2012): each run has only a few *ingredients*, so the system is mostly up, and
 no fault masks another. Every run is an ordinary scenario, and the search only reads its evidence.
 
-    space      what can be drawn for these nodes, and the plan of a drawn run
-    episodes   the steps of one fault, with the history of its victim
-    points     the crash points that runs have seen
-    draw       the next run
-    state      what the search knows; it is stored after each run
-    failures   groups failures by symptom, and finds the ingredient to leave out
-    campaign   the loop, within its time limit
-    report     text, JSON and JUnit
+    ingredients  the names of what a run can have
+    space        what can be drawn for these nodes, and the plan of a drawn run
+    episodes     the steps of one fault, with the history of its victim
+    points       the crash points that runs have seen
+    draw         the next run
+    state        what the search knows; it is stored after each run
+    failures     groups failures by symptom, and finds the ingredient to leave out
+    last_words   the error with which a node has crashed
+    runs         plays a run, and keeps the time
+    triage       repeats and shrinks a run that has failed
+    campaign     the loop, within its time limit
+    report       text, JSON and JUnit
 """

@@ -9,8 +9,19 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.chaos.scenario.script import EQUAL_REPLICAS, Step
-from cluster.search.episodes import ACTION, AT_POINTS, EARLY, EXPENSIVE, FAULTS, LASTING, Timeline
-from cluster.search.points import DURING, by_priority, is_long_shot
+from cluster.search.episodes import Timeline
+from cluster.search.ingredients import (
+    ACTION,
+    AT_POINTS,
+    EARLY,
+    EXPENSIVE,
+    FAULTS,
+    LASTING,
+    SETTING,
+    WORKLOAD,
+    Episode,
+)
+from cluster.search.points import by_priority, is_long_shot
 from cluster.search.space import Space
 from cluster.search.state import Point, Setup, State
 from wal.faults.draws import Stream
@@ -20,8 +31,6 @@ RUN_S: Final = 14.0
 EPISODES_MAX: Final = 8
 LONG_SHOTS_MAX: Final = 2
 """Of the crash points of a run. Each one that does not come costs its whole wait."""
-WORKLOAD: Final = "workload "
-SETTING: Final = "setting "
 _WEIGHTS: Final = {"kill at a point": 10, "early kill": 4, "kill": 3, "power cut at a point": 2.5}
 """Runs for each run of another kind. Crash points are many, and most storage bugs need a crash."""
 
@@ -32,6 +41,7 @@ class Drawn(NamedTuple):
     seed: int
     setup: Setup
     kinds: Sequence[str]
+    episodes: Sequence[Episode]
     steps: Sequence[Step]
     seconds: float
 
@@ -54,13 +64,17 @@ def draw_run(space: Space, state: State) -> Drawn | None:
         if points[0].tries != points[0].hits:
             setup = replace(seen, is_expensive=seen.is_expensive and setup.is_expensive)
         points = [*islice(_worth_trying(state, points, seen), EPISODES_MAX)]
-    line = Timeline(draws, setup.nodes, has_roles=state.has_roles, start_s=state.start_s)
+    line = Timeline(
+        draws, setup.nodes, state.excluded, has_roles=state.has_roles, start_s=state.start_s
+    )
     if space.has_guests:  # a user's program need not report its health
         line.ready = "up=all"
     if space.compares_early and setup.nodes > 1:
         line.checks.append(EQUAL_REPLICAS)
     _add_episodes(line, chosen, points, state)
-    return Drawn(draws.below(1_000_000), setup, chosen, line.steps, round(line.at_s + 1, 1))
+    return Drawn(
+        draws.below(1_000_000), setup, chosen, line.episodes, line.steps, round(line.at_s + 1, 1)
+    )
 
 
 def _worth_trying(state: State, points: Sequence[Point], setup: Setup) -> Iterator[Point]:
@@ -140,7 +154,6 @@ def _open_points(state: State, kind: str) -> list[Point]:
     return [
         x
         for x in by_priority(state, AT_POINTS[kind])
-        if f"{kind}: {x.place}" not in state.excluded
-        and ACTION + x.activity.removeprefix(DURING) not in state.excluded
+        if state.excluded.keys().isdisjoint((Episode(kind, x).ingredient, Episode(kind, x).action))
         and _open_setups(state, x)
     ]

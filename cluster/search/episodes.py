@@ -2,38 +2,16 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container
 from typing import Final
 
 from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.chaos.scenario.script import Step
-from cluster.search.points import DURING, ELECTING, LEADING, RECOVERING
+from cluster.search.ingredients import ACTION, AT_POINTS, EARLY, FAULTS, LASTING, Episode
+from cluster.search.points import ELECTING, LEADING, RECOVERING
 from cluster.search.state import Point
 from wal.faults.draws import Stream
 
-FAULTS: Final[Mapping[str, str]] = {
-    "kill": "node kill {}",
-    "pause": "node pause {}",
-    "partition": "net partition {}",
-    "cut link": "net cut {} --peer {peer}",
-    "one-way link": "net deaf {}",
-    "delay": "net delay {} --by 300ms",
-    "slow disk": "disk slow {} --by 300ms",
-    "power cut": "disk powercut {}",
-    "torn write": "disk torn {}",
-}
-"""The commands of the kinds that are repeated throughout a run."""
-EARLY: Final[Mapping[str, str]] = {"early kill": "kill", "early power cut": "power cut"}
-"""These end all nodes just after their first start, and then go on as the kind on the right."""
-AT_POINTS: Final[Mapping[str, str]] = {
-    "kill at a point": "kill",
-    "power cut at a point": "powercut",
-}
-LASTING: Final = "lasting fault"
-ACTION: Final = "action "
-"""The name of an operator's action follows."""
-EXPENSIVE: Final = "expensive transactions"
-LOSES_POWER: Final = ("power cut", "torn write", "early power cut", "power cut at a point")
 _ENDING: Final = ("kill", "power cut", "torn write")
 _ABSENCE_S: Final = 3.0
 """A node misses the writes of this long."""
@@ -43,10 +21,21 @@ _RESTART_S_MAX: Final = STEP_TIMEOUT_S - 4
 
 
 class Timeline:
-    """Appends episodes. Each begins with a step whose title is its ingredient."""
+    """Appends episodes. Each begins with a step that has its title."""
 
-    def __init__(self, draws: Stream, nodes: int, *, has_roles: bool, start_s: float) -> None:
+    def __init__(
+        self,
+        draws: Stream,
+        nodes: int,
+        excluded: Container[str],
+        *,
+        has_roles: bool,
+        start_s: float,
+    ) -> None:
+        """No `excluded` kind prepares a victim, because the episode would get the blame for it."""
         self.steps: list[Step] = []
+        self.episodes: list[Episode] = []
+        self._may_kill, self._may_cut = "kill" not in excluded, "partition" not in excluded
         self.at_s = 0.0
         self._draws, self._has_roles, self._start_s = draws, has_roles, start_s
         self._nodes = nodes
@@ -63,34 +52,35 @@ class Timeline:
 
     def early(self, kind: str) -> None:
         """End all nodes before they have stored much."""
-        self._begin(kind, calm_s=0)
+        self._begin(Episode(kind), calm_s=0)
         self._inject(FAULTS[EARLY[kind]].format("all"), 0.3)
         self._recover()
 
     def lasting(self) -> None:
         """Break one node until the end."""
-        self._begin(LASTING)
-        command = FAULTS[self._draws.pick(("kill", "partition", "one-way link"))]
+        self._begin(Episode(LASTING))
+        allowed = {"kill": self._may_kill, "partition": self._may_cut, "one-way link": True}
+        command = FAULTS[self._draws.pick([kind for kind in allowed if allowed[kind]])]
         self._add(do=command.format(self._one()), name="broken")
         self._spared = ",-broken"
         self._recover()
 
     def fault(self, kind: str) -> None:
         """Inject a fault of `FAULTS`."""
-        self._begin(kind)
+        self._begin(Episode(kind))
         draws, when = self._draws, ""
         seconds = draws.pick((0.1, 0.1, 0.5, 2) if kind in _ENDING else (1, 2, 4))
         history = draws.below(8) if kind != "cut link" and self._nodes > 2 else None
-        victim = self._one()
-        if history == 0:
+        victim, has_heir = self._one(), self._has_roles and self._nodes == 3
+        if history == 0 and self._may_cut:
             self._inject(f"net partition {victim}", _ABSENCE_S, name="behind")
             victim, self.at_s = "behind", self.at_s + draws.between(0, 10) / 10
-        elif history == 1:
+        elif history == 1 and self._may_kill:
             self._add(do=f"node kill {victim} --for 500ms", name="restarted")
             delay_ms = draws.between(0, round(1500 * self._start_s))
             victim, when = "it", f"{delay_ms}ms after restarted starts"
             self.at_s += 0.1
-        elif history == 2 and self._has_roles and self._nodes == 3:
+        elif history == 2 and has_heir and self._may_cut and self._may_kill:
             # Only the other follower has the newest writes, so only it can lead next.
             self._add(do=f"net partition follower --for {_ABSENCE_S}s", name="behind")
             self.at_s += _ABSENCE_S - 0.2
@@ -99,7 +89,7 @@ class Timeline:
         elif history and history < 3 + self._total_eighths and kind in _ENDING:
             victim = draws.pick(("majority", "all"))
         if kind == "cut link":
-            victim, peer = self._two()
+            victim, peer = (f"n{x}" for x in draws.shuffled(range(1, self._nodes + 1))[:2])
             self._inject(FAULTS[kind].format(victim, peer=peer), seconds)
         else:
             self._inject(FAULTS[kind].format(victim), seconds, when=when)
@@ -107,19 +97,19 @@ class Timeline:
 
     def action(self, name: str) -> None:
         """Let an operator do routine work on one node."""
-        self._begin(ACTION + name)
+        self._begin(Episode(ACTION + name))
         self._add(do=f"node fault {self._one()} {name}")
         self._recover()
 
     def crash(self, kind: str, point: Point) -> None:
         """Bring a node into the activity of a point, and end it there."""
-        self._begin(f"{kind}: {point.name}")
+        self._begin(Episode(kind, point))
         role = "leader" if point.activity == LEADING or self._nodes == 1 else "follower"
         victim = (role if self._has_roles else "random") + self._spared
         where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
         seconds = _POINT_S
         if point.activity == RECOVERING:
-            if self._nodes > 2 and self._draws.below(2):
+            if self._nodes > 2 and self._draws.below(2) and self._may_cut:
                 self._inject(f"net partition {victim}", _ABSENCE_S, name="behind")
                 victim, self.at_s = "behind", self.at_s - 0.2
             where, seconds = (
@@ -127,8 +117,8 @@ class Timeline:
                 round(min(_RESTART_S_MAX, 1.5 * self._start_s + 1), 1),
             )
         self._add(do=f"disk at {victim} {where} --for {seconds:g}s", name="victim")
-        if point.activity.startswith(DURING):
-            self._add(do=f"node fault victim {point.activity.removeprefix(DURING)}")
+        if point.action:
+            self._add(do=f"node fault victim {point.action}")
         if point.activity == ELECTING:
             self._inject("node kill leader", 2)
             self.at_s += 1
@@ -140,12 +130,10 @@ class Timeline:
         has_roles = self._has_roles and self._nodes > 1
         return self._draws.pick(("leader", "follower") if has_roles else ("random",)) + self._spared
 
-    def _two(self) -> tuple[str, str]:
-        return ("follower", "leader") if self._has_roles else ("n1", "n2")
-
-    def _begin(self, ingredient: str, calm_s: float = 0.5) -> None:
+    def _begin(self, episode: Episode, calm_s: float = 0.5) -> None:
+        self.episodes.append(episode)
         self.at_s += calm_s
-        self.steps.append(Step(at=round(self.at_s, 2), title=ingredient))
+        self.steps.append(Step(at=round(self.at_s, 2), title=episode.title))
 
     def _add(self, *, do: str, name: str = "", when: str = "") -> None:
         """The step has its own seed, so it keeps its victim when the shrinker removes others."""
@@ -162,8 +150,3 @@ class Timeline:
             self.steps.append(
                 Step(at=round(self.at_s, 2), expect=expect, within_s=self._patience_s)
             )
-
-
-def kind_of(ingredient: str) -> str:
-    """Return the title of an episode without its crash point."""
-    return ingredient.partition(": ")[0]

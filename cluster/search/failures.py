@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
@@ -10,10 +10,9 @@ from cluster.chaos.report.result import RunResult
 from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.replicas import NAME as REPLICAS
-from cluster.search.episodes import ACTION, AT_POINTS, EXPENSIVE, LOSES_POWER, kind_of
+from cluster.search.ingredients import AT_POINTS, EXPENSIVE, LOSES_POWER, SETTING, WORKLOAD, Episode
 from cluster.search.last_words import stable_words
-from cluster.search.points import DURING
-from cluster.search.state import Failure, State
+from cluster.search.state import Failure, Setup
 from cluster.shrink.search import anomalies_of
 
 _CRASH_CHARACTERS: Final = 120
@@ -23,12 +22,17 @@ _POINT_RUNS_MAX: Final = 4
 
 
 def failure_in(result: RunResult) -> Finding | None:
-    """Return the most certain failed check. The steps only wait for the system, and are no promise of it.
+    """Return the most certain failed check.
 
-    Diverged replicas come first, because each workload shows them with another symptom.
+    Diverged replicas come first, because each workload shows them with another symptom. The steps only wait for a
+    majority to serve, and only raftdeck's own nodes promise how soon it does.
     """
-    failed = (x for x in result.problems if x.verdict is Verdict.FAIL and x.topic is not Topic.STEP)
-    return min(failed, key=lambda x: (may_be_slowness(x), x.judge != REPLICAS), default=None)
+    failed = [x for x in result.problems if x.verdict is Verdict.FAIL]
+    checks = [x for x in failed if x.topic is not Topic.STEP]
+    candidates = checks or (failed if result.evidence.scenario.kind.runs_raft else [])
+    return min(
+        candidates, key=lambda x: (may_be_slowness(result, x), x.judge != REPLICAS), default=None
+    )
 
 
 def symptom_of(finding: Finding, last_words: str = "") -> str:
@@ -40,77 +44,87 @@ def symptom_of(finding: Finding, last_words: str = "") -> str:
     return ": ".join([finding.judge, *details])
 
 
-def may_be_slowness(finding: Finding) -> bool:
-    """Tell whether a busy machine alone could cause a failure. Lag does not explain what all replicas lack."""
-    if finding.topic is Topic.CONVERGENCE:
-        return finding.facts.get("diverged") is not False
-    return _is_outage(finding)
+def may_be_slowness(result: RunResult, finding: Finding) -> bool:
+    """Tell whether a busy machine alone could cause a failure. Lag explains only what some replicas lack."""
+    if finding.topic is not Topic.CONVERGENCE:
+        return _is_outage(finding)
+    is_everywhere = finding.facts.get("diverged") is False or finding.facts.get("lost_everywhere")
+    may_lag = result.evidence.scenario.cluster.nodes > 1 and not is_everywhere
+    return may_lag and {*anomalies_of(finding)} <= {"lost", "wrong-sum"}
 
 
 def _is_outage(finding: Finding) -> bool:
-    return finding.topic in (Topic.SERVICE, Topic.RECOVERY) or finding.judge == LAST_READS
+    is_late = finding.topic in (Topic.SERVICE, Topic.RECOVERY, Topic.STEP)
+    return is_late or finding.judge == LAST_READS
 
 
-def episodes_of(evidence: Evidence) -> Iterator[tuple[str, bool]]:
-    """Yield the ingredient of each episode that began, and whether it took effect."""
-    title, is_hit = "", False
+def played_episodes(evidence: Evidence, drawn: Sequence[Episode]) -> Iterator[tuple[Episode, bool]]:
+    """Yield each episode that began, and whether it took effect."""
+    by_title, episode, is_hit = {x.title: x for x in drawn}, None, False
     for played in evidence.played:
         if played.step.title:
-            if title:
-                yield title, is_hit
-            title, is_hit = played.step.title, False
+            if episode:
+                yield episode, is_hit
+            episode, is_hit = by_title[played.step.title], False
         fault = evidence.faults.get(played.fault)
-        if fault and fault.strikes:
-            is_hit |= fault.action == "disk-at" or kind_of(title) not in AT_POINTS
-    if title:
-        yield title, is_hit
+        if episode and fault and fault.strikes:
+            is_hit |= fault.action == "disk-at" or not episode.point
+    if episode:
+        yield episode, is_hit
 
 
-def suspects_in(evidence: Evidence, finding: Finding) -> list[str]:
-    """Return the ingredients that took effect, or else all, the latest last.
+def suspects_in(evidence: Evidence, finding: Finding, drawn: Sequence[Episode]) -> list[Episode]:
+    """Return the episodes that took effect, or else all, the latest last.
 
     Each episode ends with checks. If the failure has ended the steps, the earlier episodes have passed theirs.
     """
-    episodes = [*episodes_of(evidence)]
+    played = [*played_episodes(evidence, drawn)]
     is_whole = any(x.topic is Topic.STEP and x.verdict is Verdict.PASS for x in evidence.found)
     is_dated = finding.topic is Topic.CRASH or (finding.judge == REPLICAS and finding.at_s)
-    suspects = [title for title, is_hit in episodes if is_hit] or [title for title, _ in episodes]
-    return suspects[-1:] if not is_whole and (is_dated or _is_outage(finding)) else suspects
+    if not is_whole and (is_dated or _is_outage(finding)):
+        return [episode for episode, _ in played[-1:]]
+    return [x for x, is_hit in played if is_hit] or [x for x, _ in played]
 
 
-def traits_of(ingredients: Iterable[str]) -> list[str]:
+def traits_of(suspects: Sequence[Episode]) -> list[str]:
     """See `Failure.traits`. Data that a kill loses is another bug than data that a power cut loses."""
-    found = set()
-    for one in ingredients:
-        if kind_of(one) in LOSES_POWER:
-            found.add(_POWER)
-        if one.startswith(ACTION):
-            found.add(one)
-        if action := one.partition(f", {DURING}")[2]:
-            found.add(ACTION + action)
-    return sorted(found)
+    power = [_POWER] if any(x.kind in LOSES_POWER for x in suspects) else []
+    return sorted({*power, *(x.action for x in suspects if x.action)})
 
 
-def known_failure(state: State, symptom: str, suspects: Sequence[str]) -> Failure | None:
+def known_failure(
+    failures: Sequence[Failure], symptom: str, suspects: Sequence[Episode]
+) -> Failure | None:
     """Return the failure that a run repeats."""
     traits = traits_of(suspects)
-    same = (x for x in state.failures if x.symptom == symptom)
+    same = (x for x in failures if x.symptom == symptom)
     return next((x for x in same if x.traits == traits or {*x.traits} & {*traits}), None)
 
 
-def blamed(failure: Failure, suspects: Sequence[str]) -> list[str]:
-    """Return the ingredients to leave out after a run of a failure; none while several kinds may be its cause."""
-    kinds = [*dict.fromkeys(map(kind_of, suspects))]
-    if failure.is_expensive and not failure.traits:  # an unusual load is the cheapest to do without
+def load_of(setup: Setup) -> list[str]:
+    """Return the ingredients of a run that are no faults."""
+    expensive = [EXPENSIVE] if setup.is_expensive else []
+    return [*expensive, WORKLOAD + setup.workload, *(SETTING + x for x in setup.settings)]
+
+
+def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
+    """Return the ingredients to leave out after a run of a failure; none while several kinds may be its cause.
+
+    It begins with what is cheapest to do without, and gives up more each time that the failure returns.
+    """
+    if not failure.kinds:
+        return failure.load[:1]
+    if EXPENSIVE in failure.load and not failure.traits:
         return [EXPENSIVE]
+    kinds = [*dict.fromkeys(x.kind for x in suspects)]
     if failure.runs > 1:
-        if actions := [x for x in traits_of(suspects) if x in failure.traits and x != _POWER]:
-            return actions
+        if actions := [x.action for x in suspects if x.action in failure.traits]:
+            return actions[:1]
         if _POWER in failure.traits and failure.kinds != kinds:
             return [*LOSES_POWER]
         kinds = ([x for x in kinds if x in failure.kinds] or kinds)[-1:]
     if len(kinds) != 1:
         return []
     if kinds[0] in AT_POINTS and failure.runs < _POINT_RUNS_MAX:
-        return [*dict.fromkeys(title.rpartition(", ")[0] for title in suspects)]
+        return [*dict.fromkeys(x.ingredient for x in suspects)]
     return kinds

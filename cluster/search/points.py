@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.scenario.commands import parse_command
-from cluster.search.state import Point, Setup, State
+from cluster.search.state import DURING, Point, Setup, State
 from cluster.system.declared import DECLARED
 from node.crash_points import Sighting
 
@@ -22,8 +22,6 @@ LEADING: Final = "while leading"
 SERVING: Final = "while serving"
 RECOVERING: Final = "while recovering"
 ELECTING: Final = "in an election"
-DURING: Final = "during "
-"""The name of an operator's action follows."""
 POINTS_MAX: Final = 2_000
 _ELECTION_S: Final = 0.6
 """A probe tells of a change of the leader this much later."""
@@ -66,6 +64,17 @@ def learn_points(state: State, setup: Setup, evidence: Evidence, directory: Path
                 point.sightings += 1
                 if setup not in point.setups:
                     point.setups = [*point.setups, setup][-_SETUPS_MAX:]
+    _drop_masked(state)
+
+
+def _drop_masked(state: State) -> None:
+    """A crash is armed before its action or election begins. An operation that is routine then fires it too early."""
+    routine = Counter[str]()
+    for x in state.points.values():
+        routine[x.place] += x.sightings if x.activity in (LEADING, SERVING) else 0
+    for name, x in [*state.points.items()]:
+        if (x.action or x.activity == ELECTING) and routine[x.place] > x.sightings:
+            del state.points[name]
 
 
 def _sightings(path: Path) -> Iterator[Sighting]:
@@ -97,7 +106,7 @@ def is_long_shot(state: State, point: Point) -> bool:
         x for x in state.points.values() if x.files == point.files and x.point.startswith(operation)
     ]
     tries, hits = sum(sum(x.tries.values()) for x in same), sum(sum(x.hits.values()) for x in same)
-    is_rare = point.sightings < _SIGHTINGS_MIN and not point.activity.startswith(DURING)
+    is_rare = point.sightings < _SIGHTINGS_MIN and not point.action
     return 2 * hits < tries or (is_rare and not hits)
 
 

@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.chaos.report.files import junit
 from cluster.check.finding import Verdict
-from cluster.search.state import State
+from cluster.search.state import Doubt, State
 from cluster.system.text import printable
 
 SEARCH_SCHEMA: Final = "raftdeck.search/1"
@@ -26,7 +26,7 @@ def verdict_of(state: State) -> Verdict:
     if state.failures:
         return Verdict.FAIL
     is_shown = state.is_over and 2 * state.outcomes.get(Verdict.PASS, 0) > state.runs
-    return Verdict.PASS if is_shown and not state.unconfirmed else Verdict.UNKNOWN
+    return Verdict.PASS if is_shown and not _unconfirmed(state) else Verdict.UNKNOWN
 
 
 def _points_hit(state: State) -> int:
@@ -44,11 +44,17 @@ def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
     for name, why in left_out.items():
         by_reason.setdefault(why, []).append(name)
     yield from (f"left out: {'; '.join(names)} ({why})" for why, names in by_reason.items())
-    for why, runs in state.doubts.items():
-        report = state.doubt_reports.get(why)
-        yield f"unknown ({runs}): {why}{f'; report: {report}' if report else ''}"
-    for report, why in state.unconfirmed.items():
-        yield f"failed only once, perhaps on a busy machine: {why}; report: {report}"
+    yield from (f"in {runs} of the passed runs, {note}" for note, runs in state.unchecked.items())
+    if state.running and state.is_over:
+        yield f"without a verdict, because the time ended: {state.running}"
+    for check, x in state.doubts.items():
+        yield f"unknown ({x.runs}): {check}: {x.reason}{x.report and f'; report: {x.report}'}"
+    for x in _unconfirmed(state):
+        yield f"failed, but not when repeated ({x.runs}): {x.reason}; report: {x.report}"
+
+
+def _unconfirmed(state: State) -> list[Doubt]:
+    return [x for doubts in state.unconfirmed.values() for x in doubts]
 
 
 def as_text(state: State, left_out: Mapping[str, str]) -> str:
@@ -83,9 +89,10 @@ def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
             for x in state.points.values()
         ],
         "left_out": dict(left_out),
-        "unknown": state.doubts,
-        "unknown_reports": state.doubt_reports,
-        "unconfirmed": state.unconfirmed,
+        "not_checked": state.unchecked,
+        "unfinished_run": state.running,
+        "unknown": msgspec.to_builtins(state.doubts),
+        "unconfirmed": msgspec.to_builtins(_unconfirmed(state)),
         "failures": msgspec.to_builtins(state.failures),
     }  # fmt: skip
 
@@ -106,6 +113,7 @@ def as_junit(state: State, left_out: Mapping[str, str]) -> bytes:
         for number, x in enumerate(state.failures, 1)
     ]
     why = "too many runs were inconclusive" if state.is_over else "it has not ended"
+    why = next((f"{x.reason}, but not when repeated" for x in _unconfirmed(state)), why)
     return junit(
         cases or [case("search", verdict_of(state), why, state.spent_s, "none")], missing=0
     )

@@ -19,7 +19,7 @@ from cluster.chaos.workloads import BUILT_IN_WORKLOADS
 from cluster.kinds.server.clients.calls import CALLS, workloads_of
 from cluster.kinds.server.clients.program import client_of
 from cluster.kinds.server.recipe import Search, words_of
-from cluster.search.episodes import ACTION, AT_POINTS, EARLY, FAULTS, LASTING
+from cluster.search.ingredients import ACTION, AT_POINTS, EARLY, FAULTS, LASTING
 from cluster.search.points import SIGHTINGS
 from cluster.search.state import Setup
 from cluster.supervisor.children.processes import NodeProgram

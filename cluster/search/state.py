@@ -12,6 +12,7 @@ from cluster.system.exits import UsageError
 
 STATE: Final = "search.json"
 VERSION: Final = 1
+DURING: Final = "during "
 
 
 class Setup(Struct, frozen=True):
@@ -33,12 +34,18 @@ class Point(Struct):
     """As for `disk at`."""
     files: str
     activity: str
+    """One of those in `points`, or `DURING` and the name of an operator's action."""
     sightings: int = 0
     setups: list[Setup] = []
     """The last few under which a run has seen it."""
     tries: dict[str, int] = {}
     hits: dict[str, int] = {}
     """Both by effect: "kill" or "powercut"."""
+
+    @property
+    def action(self) -> str:
+        """The operator's action that reaches it; empty if there is none."""
+        return self.activity.removeprefix(DURING) if self.activity.startswith(DURING) else ""
 
     @property
     def place(self) -> str:
@@ -61,11 +68,11 @@ class Failure(Struct):
     """The ingredients that tell it from other failures with this symptom: a power cut, and actions."""
     found_s: float
     kinds: list[str]
-    """The kinds of fault that all its runs have had."""
+    """The kinds of fault that its smallest run needs."""
     reports: list[str]
     runs: int = 1
-    is_expensive: bool = False
-    """Whether all its runs have had expensive transactions."""
+    load: list[str] = []
+    """The other ingredients that all its runs have had."""
     evidence: list[str] = []
     """The first lines of the check, or the last error of a node that crashed."""
     steps: list[str] = []
@@ -74,6 +81,14 @@ class Failure(Struct):
     """The bug report; empty until the failure is shrunk."""
     notes: list[str] = []
     """What the folder needs, and where it may have secrets."""
+
+
+class Doubt(Struct):
+    """Inconclusive runs, with the reason and the report of the first."""
+
+    reason: str
+    report: str
+    runs: int = 0
 
 
 class State(Struct):
@@ -96,14 +111,16 @@ class State(Struct):
     """How long a node took to be ready after its last restart."""
     points: dict[str, Point] = {}
     failures: list[Failure] = []
-    unconfirmed: dict[str, str] = {}
-    """By their reports, the failures that a busy machine could cause and that have not come again."""
+    unconfirmed: dict[str, list[Doubt]] = {}
+    """By check, the failures that a busy machine could cause and that have not come again."""
     excluded: dict[str, str] = {}
     """The ingredients that are no longer drawn, each with the reason."""
-    doubts: dict[str, int] = {}
-    """Why runs were inconclusive."""
-    doubt_reports: dict[str, str] = {}
-    """The report of the first run for each of these reasons."""
+    doubts: dict[str, Doubt] = {}
+    """By check."""
+    unchecked: dict[str, int] = {}
+    """What the runs that passed did not check, and how many they are."""
+    running: str = ""
+    """The run that has begun and has no verdict yet."""
 
     @property
     def runs(self) -> int:

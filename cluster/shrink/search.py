@@ -94,10 +94,14 @@ class Shrinker:
         tell: Callable[[str], None],
         *,
         wanted: Finding | None = None,
+        accepts: Callable[[RunResult, Finding], bool] = lambda *_: True,
     ) -> None:
-        """`run` plays a scenario in a directory. `tell` gets a line for each run. By default, the first failure is `wanted`."""
+        """`run` plays a scenario in a directory. `tell` gets a line for each run.
+
+        By default, the first failure is `wanted`. `accepts` can refuse a finding that looks the same.
+        """
         self._failed, self._run, self._out, self._tell = failed, run, out, tell
-        self._wanted = wanted or _first_failure(failed)
+        self._wanted, self._accepts = wanted or _first_failure(failed), accepts
         self.best = Smallest(steps_of(failed), failed, self._wanted)
         self._tried: list[Scenario] = []
         self._directories: list[Path] = []
@@ -154,7 +158,8 @@ class Shrinker:
             outcome = f"did not run: {error}"
         else:
             outcome = "another finding" if result.verdict is Verdict.FAIL else result.verdict.value
-            if same := [one for one in result.problems if _is_same(self._wanted, one)]:
+            alike = (one for one in result.problems if _is_same(self._wanted, one))
+            if same := [one for one in alike if self._accepts(result, one)]:
                 found, outcome = Smallest(scenario, result, same[0]), "the same finding"
         left_s = max(0, self._end_s - monotonic())
         self._tell(f"[{left_s:3.0f} s left] {purpose:<7} {size_of(scenario)}: {outcome}")

@@ -63,6 +63,7 @@ def search(
     """Run or continue a search, and print its result. Return the exit code. Raises `CommandError`."""
     from cluster.search import report
     from cluster.search.campaign import Campaign
+    from cluster.search.runs import Runs
     from cluster.search.space import Space
 
     limit_s, space = _limit_of(wanted, given, request), Space(request)
@@ -79,7 +80,7 @@ def search(
         publish = partial(_write, state, space, directory, given["junit"])
         try:
             with _deadline(limit_s - state.spent_s, state):
-                Campaign(space, state, directory, note, publish).run(limit_s, shrink_s)
+                Campaign(Runs(space, state, directory, limit_s, publish), note, shrink_s).run()
         except BaseException as error:
             if not is_interrupt(error):
                 if state.runs:
@@ -95,7 +96,7 @@ def search(
 
 
 def _left_out(state: State, space: Space) -> dict[str, str]:
-    from cluster.search.episodes import AT_POINTS
+    from cluster.search.ingredients import AT_POINTS
 
     return {
         **{

@@ -1,6 +1,7 @@
 """The loop of a search, with runs whose results the test chooses."""
 
 import json
+import signal
 
 import pytest
 
@@ -17,17 +18,20 @@ LATE = Finding("recovery", Verdict.FAIL, "too late", topic=Topic.RECOVERY)
 def search(monkeypatch, tmp_path):
     """Each outcome is that of one run. Ctrl-C follows the last."""
 
-    def run(*outcomes):
+    def run(*outcomes, code=130):
         left = iter(outcomes)
 
         def run_plan(plan, seed, directory):
             if isinstance(outcome := next(left, KeyboardInterrupt()), BaseException):
                 raise outcome
+            if callable(outcome):
+                outcome()
+            (directory / "data").mkdir()
             return RunResult(directory, plan.evidence(seed), judgement=Judgement([outcome]))
 
-        monkeypatch.setattr("cluster.search.campaign.run_plan", run_plan)
+        monkeypatch.setattr("cluster.search.runs.run_plan", run_plan)
         done = call_raftdeck("test", "--search", "1h", "-w", "set", "--out", tmp_path, "--json")
-        assert done.returncode == 130, done.stderr
+        assert done.returncode == code, done.stderr
         return json.loads(done.stdout)
 
     return run
@@ -41,23 +45,60 @@ def test_the_same_command_continues_after_ctrl_c_and_passed_runs_are_removed(sea
 
 def test_only_the_first_run_with_a_kind_of_doubt_is_kept(search, tmp_path):
     found = search(*[Finding("faults struck", Verdict.UNKNOWN, why) for why in "ab"])
-    assert found["unknown"] == {"faults struck: a": 2}
     (run,) = [x for x in tmp_path.glob("*/*") if x.is_dir()]
-    assert found["unknown_reports"] == {"faults struck: a": str(run / "report.html")}
+    doubt = {"reason": "a", "report": str(run / "report.html"), "runs": 2}
+    assert found["unknown"] == {"faults struck": doubt}
 
 
 @pytest.mark.parametrize("later", [(), (PASSED, PASSED)])
 def test_a_late_recovery_that_does_not_repeat_is_listed_but_no_failure(search, later):
     found = search(LATE, *later)
-    assert ([*found["unconfirmed"].values()], found["failures"]) == (["recovery: too late"], [])
+    assert ([x["reason"] for x in found["unconfirmed"]], found["failures"]) == (
+        ["recovery: too late"],
+        [],
+    )
 
 
+@pytest.mark.long(1, core=True)
 def test_a_late_recovery_that_repeats_is_a_failure(search):
     found = search(LATE, PASSED, LATE)
-    assert (found["unconfirmed"], [x["symptom"] for x in found["failures"]]) == ({}, ["recovery"])
+    assert (found["unconfirmed"], [x["symptom"] for x in found["failures"]]) == ([], ["recovery"])
 
 
 @pytest.mark.parametrize("refusals", [1, 2])
 def test_a_setting_is_left_out_only_after_two_failed_starts(search, refusals):
     found = search(*[UnavailableError("no start")] * refusals, PASSED)
     assert ("setting small-segments" in found["left_out"]) == (refusals == 2)
+
+
+@pytest.mark.long(1, core=True)
+def test_late_recoveries_that_never_repeat_neither_end_the_search_nor_fill_the_disk(
+    search, tmp_path
+):
+    found = search(*[LATE, PASSED, PASSED] * 22)
+    assert sum(x["runs"] for x in found["unconfirmed"]) == found["runs"]["unknown"] == 22
+    assert len([x for x in tmp_path.glob("*/*") if x.is_dir()]) == 3
+
+
+@pytest.mark.long(1, core=True)
+def test_a_stall_of_our_own_majority_that_repeats_is_a_failure(search):
+    stall = Finding("steps", Verdict.FAIL, "step 4: no write", topic=Topic.STEP)
+    assert [x["symptom"] for x in search(stall, stall)["failures"]] == ["steps"]
+
+
+def test_the_result_names_what_passed_runs_have_not_checked(search):
+    silent = Finding("redelivery", Verdict.PASS, "", notes=["not checked: redelivery"])
+    assert search(silent, PASSED, silent)["not_checked"] == {"not checked: redelivery": 2}
+
+
+def test_the_result_names_the_run_that_the_time_limit_has_ended(search):
+    found = search(PASSED, lambda: signal.raise_signal(signal.SIGALRM), code=0)
+    assert (found["complete"], found["unfinished_run"][:6]) == (True, "run 2:")
+
+
+@pytest.mark.long(1, core=True)
+def test_a_failure_that_does_not_repeat_keeps_the_data_of_its_run(search, tmp_path):
+    (failure,) = search(Finding("set", Verdict.FAIL, "lost"), PASSED, PASSED)["failures"]
+    assert [str(x.with_name("report.html")) for x in tmp_path.glob("*/*/data")] == failure[
+        "reports"
+    ]

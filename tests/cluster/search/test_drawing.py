@@ -1,27 +1,27 @@
-"""What a search draws, how it groups failures, and what it stores."""
+"""What a search draws, and what it stores."""
 
+import msgspec
 import pytest
 
-from cluster.chaos.evidence.record import Evidence, PlayedStep
+from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.plan.request import Overrides, TestRequest
-from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.commands import parse_command
-from cluster.chaos.scenario.script import Scenario, Step
-from cluster.check.finding import Finding, Topic, Verdict
+from cluster.chaos.scenario.script import Scenario
+from cluster.check.finding import Verdict
 from cluster.kinds.server.clients.program import with_client
-from cluster.kinds.server.starting import STARTED
-from cluster.search import failures, report
+from cluster.search import report
 from cluster.search.draw import draw_run
-from cluster.search.episodes import LOSES_POWER, kind_of
-from cluster.search.last_words import last_words
-from cluster.search.points import LEADING, RECOVERING, SERVING, by_priority
+from cluster.search.ingredients import LOSES_POWER
+from cluster.search.points import LEADING, RECOVERING, SERVING, SIGHTINGS, by_priority, learn_points
 from cluster.search.space import Space
-from cluster.search.state import STATE, Failure, Point, Setup, State, count, read_state
+from cluster.search.state import STATE, Point, Setup, State, count, read_state
 from cluster.supervisor.children.processes import NodeProgram
+from cluster.system.declared import DECLARED
 from cluster.system.exits import UsageError
 from cluster.view.events import Event
-from node.crash_points import pattern_of
+from cluster.view.faults import FaultTruth
+from node.crash_points import Sighting, pattern_of
 from tests.support.commands import call_raftdeck
 from tests.support.servers import toy_recipe
 
@@ -61,10 +61,13 @@ def test_an_excluded_ingredient_is_never_drawn_again():
     state.excluded = dict.fromkeys(
         [*LOSES_POWER, "kill", f"kill at a point: {point('a').place}"], ""
     )
-    titles = {x.title for drawn in runs_of(space, state, 40) for x in drawn.steps}
+    runs = [*runs_of(space, state, 60)]
+    episodes = [x for drawn in runs for x in drawn.episodes]
     assert state.excluded.keys().isdisjoint(
-        [*(x.rpartition(", ")[0] for x in titles), *map(kind_of, titles)]
+        x for one in episodes for x in (one.kind, one.ingredient)
     )
+    others = [drawn for drawn in runs if "early kill" not in drawn.kinds]
+    assert not [x.do for drawn in others for x in drawn.steps if x.do.startswith("node kill")]
     state.excluded = dict.fromkeys(space.kinds, "")
     assert draw_run(space, state) is None
 
@@ -98,36 +101,6 @@ def test_a_file_is_named_without_its_numbers_in_one_word(path, pattern):
     assert parse_command(line).options["files"] == pattern
 
 
-def test_a_loss_by_a_kill_is_not_hidden_by_one_in_a_power_cut():
-    known = Failure("set: lost", "", failures.traits_of(["power cut"]), 0, ["power cut"], [])
-    state = State("", 1, failures=[known])
-    assert failures.known_failure(state, "set: lost", ["kill"]) is None
-    assert failures.known_failure(state, "set: lost", ["kill", "torn write"]) is known
-    assert failures.blamed(known, ["kill", "power cut"]) == []
-    assert failures.blamed(known, ["power cut"]) == ["power cut"]
-    known.runs += 1
-    assert failures.blamed(known, ["kill", "torn write"]) == [*LOSES_POWER]
-
-
-def test_a_second_crash_during_an_action_leaves_out_the_action_and_no_kind():
-    first, second = (f"kill at a point: after the sync of {x}, during compact" for x in "ab")
-    known = Failure("set", "", failures.traits_of([first]), 0, ["kill at a point"], [])
-    assert failures.blamed(known, [first]) == ["kill at a point: after the sync of a"]
-    known.runs += 1
-    assert failures.blamed(known, [second]) == ["action compact"]
-
-
-@pytest.mark.parametrize(
-    ("topic", "steps", "suspects"),
-    [(Topic.CRASH, "fail", ["kill"]), (Topic.RECOVERY, "fail", ["kill"]), (Topic.CRASH, "pass", ["pause", "kill"]), (Topic.DATA, "fail", ["pause", "kill"])],
-)  # fmt: skip
-def test_only_a_failure_that_ends_the_steps_clears_the_earlier_episodes(topic, steps, suspects):
-    played = [PlayedStep(Step(title=x), 0) for x in ("pause", "kill")]
-    found = [Finding("steps", Verdict(steps), "", topic=Topic.STEP)]
-    evidence = Evidence(Scenario("t"), 1, found=found, played=played)
-    assert failures.suspects_in(evidence, Finding("x", Verdict.FAIL, "", topic=topic)) == suspects
-
-
 @pytest.mark.parametrize(
     ("is_over", "unknown", "verdict"),
     [(True, 1, "pass"), (True, 2, "unknown"), (False, 0, "unknown")],
@@ -155,22 +128,6 @@ def test_wrong_options_are_refused(words, error, tmp_path):
     assert (done.returncode, error in done.stderr) == (2, True)
 
 
-def test_crashes_with_one_exit_code_differ_by_their_last_error(tmp_path):
-    def symptom(*lines):
-        (tmp_path / "logs").mkdir(exist_ok=True)
-        output = ["panic: in an earlier life", STARTED, *lines, f"--- {crash.text}", "fatal: later"]
-        (tmp_path / "logs/n2.log").write_text("\n".join(output))
-        result = RunResult(tmp_path, Evidence(Scenario("t"), 1, events=[crash]))
-        return failures.symptom_of(finding, last_words(result, finding))
-
-    crash = Event(1, 5_000, "system", "crashed", 2, "n2 crashed: exit code 2", "exit 2")
-    finding = Finding("no crash", Verdict.FAIL, crash.text, topic=Topic.CRASH).with_facts(at_s=5)
-    stack = "main.panic(0xc0001)", "\tat Error in Main"
-    assert symptom("panic: entry 17 is missing", *stack) == "no crash: panic: entry is missing"
-    assert symptom("Caused by: EOFException", *stack) == "no crash: Caused by: EOFException"
-    assert symptom("bye") == "no crash: crashed: exit code"
-
-
 @pytest.mark.long(1)
 @pytest.mark.process
 def test_a_client_of_a_set_is_not_tested_as_a_counter(tmp_path):
@@ -180,3 +137,23 @@ def test_a_client_of_a_set_is_not_tested_as_a_counter(tmp_path):
     )
     program = with_client(NodeProgram.of_server(str(toy_recipe(tmp_path))), client)
     assert Space(TestRequest(program=program)).workloads == ["g-set"]
+
+
+def test_a_point_gets_the_activity_of_its_node_unless_routine_work_would_fire_it(tmp_path):
+    action = FaultTruth(1, DECLARED, (1,), "node fault n1 compact", 5_000, 6_000, None, 1, "")
+    started = Event(1, 8_000, "system", "started", 2, "")
+    evidence = Evidence(Scenario("t"), 1, seconds=20, faults={1: action}, events=[started])
+    seen = [
+        *((ms, 1, 10, "wal.create", "log") for ms in (1_000, 2_000, 5_500)),
+        (5_600, 1, 10, "wal.create", "tmp"),
+        (8_500, 2, 20, "wal.unlink", "tmp"),
+        (21_000, 1, 10, "wal.create", "late"),
+    ]
+    lines = [msgspec.json.encode(Sighting(*x)) for x in seen]
+    (tmp_path / SIGHTINGS).write_bytes(b"\n".join([*lines, b"[9000,"]))
+    learn_points(state := knowing(), Setup(3, "set"), evidence, tmp_path)
+    assert {name: x.sightings for name, x in state.points.items()} == {
+        "after the create of log, while serving": 2,
+        "after the create of tmp, during compact": 1,
+        "after the unlink of tmp, while recovering": 1,
+    }

@@ -95,11 +95,10 @@ def _with_replicas(finding: Finding, history: History) -> Finding:
         else "the replicas agree with each other"
     ]
     added = {op.argument for op in history.operations if op.f != "read" and op.status is Status.OK}
-    if sets and (gone := added - somewhere):
+    if gone := added - somewhere if sets else set():
         notes.append(f"lost writes: every replica lacks {_some(gone)}")
-    return finding.changed(
-        notes=[*finding.notes, *notes], facts=finding.facts | {"diverged": bool(parts)}
-    )
+    facts = {"diverged": bool(parts), "lost_everywhere": len(gone)}
+    return finding.changed(notes=[*finding.notes, *notes], facts=finding.facts | facts)
 
 
 def _some(elements: set[Hashable]) -> str:

@@ -1,0 +1,98 @@
+"""How a search groups failures, and what it blames for them."""
+
+import pytest
+
+from cluster.chaos.evidence.record import Evidence, PlayedStep
+from cluster.chaos.report.result import RunResult
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
+from cluster.check.finding import Anomaly, Finding, Topic, Verdict
+from cluster.kinds.server.starting import STARTED
+from cluster.search import failures
+from cluster.search.ingredients import LOSES_POWER, Episode
+from cluster.search.last_words import last_words
+from cluster.search.state import Failure, Point, Setup
+from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
+
+KILL, PAUSE, CUT, TORN = map(Episode, ("kill", "pause", "power cut", "torn write"))
+
+
+def failure_of(*episodes, **fields):
+    return Failure(
+        "set", "", failures.traits_of(episodes), 0, [x.kind for x in episodes], [], **fields
+    )
+
+
+def test_a_loss_by_a_kill_is_not_hidden_by_one_in_a_power_cut():
+    known = failure_of(CUT)
+    assert failures.known_failure([known], "set", [KILL]) is None
+    assert failures.known_failure([known], "set", [KILL, TORN]) is known
+    assert failures.blamed(known, [KILL, CUT]) == []
+    assert failures.blamed(known, [CUT]) == ["power cut"]
+    known.runs += 1
+    assert failures.blamed(known, [KILL, TORN]) == [*LOSES_POWER]
+
+
+def test_a_second_crash_during_an_action_leaves_out_the_action_and_no_kind():
+    first, second = (
+        Episode("kill at a point", Point("wal.sync.after", x, "during compact")) for x in "ab"
+    )
+    known = failure_of(first)
+    assert failures.blamed(known, [first]) == ["kill at a point: after the sync of a"]
+    known.runs += 1
+    assert failures.blamed(known, [second]) == ["action compact"]
+
+
+def test_a_failure_without_a_fault_is_blamed_on_its_load_however_often_it_returns():
+    known = failure_of(load=failures.load_of(Setup(3, "set", settings=("few-files",))))
+    assert failures.blamed(known, []) == ["workload set"]
+    known.load.remove("workload set")
+    assert failures.blamed(known, [KILL]) == ["setting few-files"]
+
+
+@pytest.mark.parametrize(
+    ("topic", "steps", "suspect"),
+    [(Topic.CRASH, "fail", KILL), (Topic.RECOVERY, "fail", KILL), (Topic.CRASH, "pass", PAUSE), (Topic.DATA, "fail", PAUSE)],
+)  # fmt: skip
+def test_a_failure_that_ends_the_steps_is_blamed_on_the_last_episode_even_without_a_hit(
+    topic, steps, suspect
+):
+    played = [PlayedStep(Step(title="pause"), 0, fault=1), PlayedStep(Step(title="kill"), 0)]
+    found = [Finding("steps", Verdict(steps), "", topic=Topic.STEP)]
+    faults = {1: FaultTruth(1, "pause", (1,), "", 0, None, None, 1, "")}
+    evidence = Evidence(Scenario("t"), 1, found=found, played=played, faults=faults)
+    finding = Finding("x", Verdict.FAIL, "", topic=topic)
+    assert failures.suspects_in(evidence, finding, [PAUSE, KILL]) == [suspect]
+
+
+@pytest.mark.parametrize(
+    ("nodes", "anomaly", "facts", "may_lag"),
+    [
+        (3, "lost", {"diverged": True}, True),
+        (3, "lost", {"diverged": True, "lost_everywhere": 1}, False),
+        (3, "lost", {"diverged": False}, False),
+        (3, "unexpected", {}, False),
+        (1, "lost", {}, False),
+    ],
+)
+def test_lag_explains_only_what_some_replicas_lack(nodes, anomaly, facts, may_lag, tmp_path):
+    result = RunResult(tmp_path, Evidence(Scenario("t", cluster=ScenarioCluster(nodes)), 1))
+    finding = Finding("set", Verdict.FAIL, "", facts=facts, topic=Topic.CONVERGENCE)
+    finding = finding.changed(anomalies=[Anomaly(anomaly, "", [])])
+    assert failures.may_be_slowness(result, finding) is may_lag
+
+
+def test_crashes_with_one_exit_code_differ_by_their_last_error(tmp_path):
+    def symptom(*lines):
+        (tmp_path / "logs").mkdir(exist_ok=True)
+        output = ["panic: in an earlier life", STARTED, *lines, f"--- {crash.text}", "fatal: later"]
+        (tmp_path / "logs/n2.log").write_text("\n".join(output))
+        result = RunResult(tmp_path, Evidence(Scenario("t"), 1, events=[crash]))
+        return failures.symptom_of(finding, last_words(result, finding))
+
+    crash = Event(1, 5_000, "system", "crashed", 2, "n2 crashed: exit code 2", "exit 2")
+    finding = Finding("no crash", Verdict.FAIL, crash.text, topic=Topic.CRASH).with_facts(at_s=5)
+    stack = "main.panic(0xc0001)", "\tat Error in Main"
+    assert symptom("panic: entry 17 is missing", *stack) == "no crash: panic: entry is missing"
+    assert symptom("Caused by: EOFException", *stack) == "no crash: Caused by: EOFException"
+    assert symptom("bye") == "no crash: crashed: exit code"
