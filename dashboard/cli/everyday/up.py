@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import sys
+import threading
 import time
 from dataclasses import replace
 from pathlib import Path
@@ -28,6 +29,9 @@ if TYPE_CHECKING:
     from cluster.view.frames import ClusterFrame
     from wal.policy import SyncPolicy
 
+SILENT_S: Final = 5.0
+"""`down` says why it waits after this long."""
+_SLOW_STOP: Final = "waiting for the nodes to stop; one with a slow disk first finishes its writes"
 RECORDING_BYTES: Final = 64 << 20
 """`cluster.recording.writer` says how long that lasts."""
 _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare")
@@ -374,7 +378,12 @@ def down(cluster: str | None, as_json: bool) -> None:
         _say_down(removed[0], None, as_json=as_json)
         return
     found = attach(str(cluster) if cluster else None)
-    found.down()
+    notice = threading.Timer(SILENT_S, note, [_SLOW_STOP])
+    notice.start()
+    try:
+        found.down()
+    finally:
+        notice.cancel()
     _say_down(run_dir.name, str(found.spec.data_dir), as_json=as_json)
 
 

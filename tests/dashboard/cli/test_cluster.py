@@ -209,6 +209,13 @@ def test_a_foreground_up_ends_after_down(call, home, tmp_path):
 
 
 @pytest.mark.long(1)
+def test_down_says_why_it_waits(call, own_three, monkeypatch):
+    monkeypatch.setattr("dashboard.cli.everyday.up.SILENT_S", 0)
+    code, _, errors = call("down")
+    assert (code, "waiting for the nodes to stop" in str(errors)) == (0, True)
+
+
+@pytest.mark.long(1)
 def test_down_cleans_up_after_a_dead_supervisor(call, own_three, home):
     os.kill(own_three.supervisor_pid, signal.SIGKILL)
     os.waitpid(own_three.supervisor_pid, 0)
