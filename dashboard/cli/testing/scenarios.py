@@ -161,7 +161,8 @@ class _Series:
 def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any) -> int:  # fmt: skip
     """Run scenarios: faults on a real cluster under load. Check each run and write its report.
 
-    An option replaces what the scenario's file says. docs/how-to/chaos.md explains how to write one.
+    An option replaces what the scenario's file says, but --nemesis adds to its steps and its mix.
+    docs/how-to/chaos.md explains how to write one.
 
     With --bin, the nodes are your own program, the flags of `maelstrom test` apply, and no scenario is
     needed. Arguments after -- go to the program. See docs/how-to/own-node.md. The name own-raft runs the
@@ -352,6 +353,7 @@ def _run_all(
     def write_junit() -> None:
         """The file is never green before all runs have ended."""
         if series.junit:
+            series.junit.parent.mkdir(parents=True, exist_ok=True)
             series.junit.write_bytes(junit(runs, missing=total - len(runs), left_out=left_out))
 
     write_junit()

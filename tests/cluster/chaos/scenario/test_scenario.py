@@ -179,3 +179,10 @@ def test_a_directory_is_not_called_missing(tmp_path):
     (tmp_path / "repro.sh").touch()
     with pytest.raises(CommandError, match=r"run: sh .*repro\.sh"):
         load(tmp_path)
+
+
+@pytest.mark.long(3)
+def test_the_directory_of_a_junit_file_is_created(tmp_path):
+    junit = tmp_path / "new/junit.xml"
+    code = main(["test", "one-way-leader", "--simulated", f"--out={tmp_path}", f"--junit={junit}"])
+    assert (code, junit.exists()) == (0, True)
