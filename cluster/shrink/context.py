@@ -11,13 +11,26 @@ from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.blame import WARNED
+from cluster.shrink.markdown import code
 from cluster.system.names import NUMBERED
 from cluster.system.text import printable
 
+_DELAY_S: Final = 1.0
 _LEADERS_MAX: Final = 30
 _LINES_MAX: Final = 15
 """Of the warnings, and of each crashed node."""
 _JSON_TEXT: Final = re.compile(r'"(?:level|msg|message|error)": ?"((?:\\.|[^"\\])*)"')
+
+
+def delayed_faults(evidence: Evidence) -> list[str]:
+    """Return when each fault began, if waits have made that much later than its step says."""
+    faults = [
+        (x.step, evidence.faults[x.fault]) for x in evidence.played if x.fault in evidence.faults
+    ]
+    began = [(step, evidence.at(fault.began_unix_ms), fault.text) for step, fault in faults]
+    if all(at_s < step.at + _DELAY_S for step, at_s, _ in began):
+        return []
+    return [f"at {at_s:.1f} s: {code(text)}" for _, at_s, text in began]
 
 
 def leader_lines(evidence: Evidence) -> list[str]:

@@ -27,10 +27,10 @@ from cluster.chaos.workloads.catalog import is_file, short_name
 from cluster.check.anomalies import explanation
 from cluster.operate.bundle import versions
 from cluster.operate.redaction import Redactor
-from cluster.shrink.context import leader_lines, log_lines
+from cluster.shrink.context import delayed_faults, leader_lines, log_lines
 from cluster.shrink.markdown import code, escaped
 from cluster.shrink.packing import Packer
-from cluster.shrink.search import Smallest, size_of, step_lines
+from cluster.shrink.search import Smallest, other_failures, size_of, step_lines
 
 _HISTORY_LINE: Final = re.compile(r", line \d+(?=\)|, failed|, outcome)| \(line \d+\)")
 """Where an operation stands in the history, which the folder lacks."""
@@ -93,13 +93,15 @@ def _page(
     title: str, best: Smallest, needs: Sequence[str], command: str, hide: Callable[[str], str]
 ) -> str:
     scenario, finding, installed = best.scenario, best.finding, versions()
-    told = "\n".join([finding.reason, *explanation(finding), *finding.notes])
+    others = other_failures(best.result, finding)
+    told = "\n".join([finding.reason, *explanation(finding), *finding.notes, *others])
     told = told.replace("→ 'no such key'", "→ no such key")  # quoted text counts as private
     told = _HISTORY_LINE.sub("", hide(told))
     transactions = re.findall(r"\bT\d+\b", told)
     clean = Redactor(best.result.directory.absolute() / "data", transactions)
     leaders = leader_lines(best.result.evidence)
     logged = log_lines(best.result.evidence, best.result.directory, finding.at_s)
+    delayed = "\n".join(f"- {line}" for line in delayed_faults(best.result.evidence))
     paragraphs = [
         f"# {escaped(title)}",
         "\n".join(f"    {clean.text(line)}" for line in told.splitlines()),
@@ -109,6 +111,8 @@ def _page(
             f" {scenario.cluster.nodes} ({size_of(scenario)}); {best.frequency}."
         ),
         "\n".join(f"- {line}" for line in step_lines(scenario)),
+        delayed and "Some steps waited for the nodes. In the run below, the faults began later:",
+        delayed,
         "## Leaders",
         "\n".join(f"- {line}" for line in leaders) or "No node was seen to lead.",
         "## Log lines",
@@ -117,6 +121,10 @@ def _page(
         "## Run it again",
         "Run `sh repro.sh` in this folder. Exit code 1 means that the test failed. The script runs:",
         indent(command.replace(' "$@"', ""), "    "),
+        (
+            "The timing varies, so try `sh repro.sh --repeat 5` if it passes. The runs go to"
+            " `raftdeck-runs/`, which is not redacted; remove that before you share the folder."
+        ),
         "It needs:",
         "\n".join(f"- {one}" for one in (f"raftdeck {installed['raftdeck']}", *needs)),
         f"The failure was found on {installed['system']}, with {installed['python']}.",

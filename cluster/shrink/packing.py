@@ -109,7 +109,7 @@ class Packer:
             self._note_unchecked(f"{room}/")
             if os.access(source, os.X_OK):
                 target.chmod(0o755)
-            used = {Path(os.path.abspath(one)) for one in _used_by(source, content)}
+            used = {Path(os.path.abspath(one)) for one in used_by(source, content)}
             files += sorted(used.difference(files))
         return f"{room}/{path.name}"
 
@@ -164,7 +164,7 @@ def _content(path: Path) -> bytes | None:
     return None if is_secret and not is_code else content
 
 
-def _used_by(path: Path, content: bytes) -> Iterator[Path]:
+def used_by(path: Path, content: bytes) -> Iterator[Path]:
     """Yield what a recipe names, or what a Python file imports from its own directory."""
     text = content.decode(errors="replace")
     if path.suffix.lower() == ".toml":

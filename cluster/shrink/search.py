@@ -56,6 +56,13 @@ class Smallest:
         return f"it failed in {sum(self.repeats)} of {len(self.repeats)} further runs"
 
 
+def other_failures(result: RunResult, finding: Finding) -> list[str]:
+    """Return a line for each further check that a run has failed. Often one of them shows what clients saw."""
+    failed = (x for x in result.problems if x.verdict is Verdict.FAIL and x.topic is not Topic.STEP)
+    others = (x for x in failed if x.judge != finding.judge)
+    return [f"also failed: {x.judge}: {x.reason.splitlines()[0]}" for x in others]
+
+
 def size_of(scenario: Scenario) -> str:
     """Return a text such as "2 faults, 1 client, 6.5 s"."""
     counts = {"fault": len(scenario.faults), "client": scenario.workload.concurrency}

@@ -6,21 +6,22 @@ import shutil
 import subprocess
 import sys
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
 from markdown_it import MarkdownIt
 
-from cluster.chaos.evidence.record import Evidence, Sample
+from cluster.chaos.evidence.record import Evidence, PlayedStep, Sample
 from cluster.chaos.plan.plan import Plan
+from cluster.chaos.report.result import RunResult
 from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
-from cluster.check.finding import Finding, Verdict
+from cluster.check.finding import Finding, Judgement, Verdict
 from cluster.kinds.server.clients.program import find_client
 from cluster.shrink.folder import write_folder
 from cluster.shrink.packing import Packer
 from cluster.shrink.search import Smallest
 from cluster.view.events import Event
+from cluster.view.faults import FaultTruth
 from tests.support.commands import call_raftdeck
 from tests.support.paths import ROOT
 
@@ -160,7 +161,7 @@ def test_plain_settings_stay_unless_their_name_suggests_a_login(tmp_path):
 def test_the_folder_hides_a_value_in_every_text_and_renders_no_markup_of_the_user(tmp_path):
     step = Step(do="node kill n1", when="any logs `<b>` *x* elephant", say="log in with elephant")
     scenario = Scenario("t", step=(step,), hint="elephant")
-    run = SimpleNamespace(evidence=Evidence(scenario, 1), directory=tmp_path)
+    run = RunResult(tmp_path, Evidence(scenario, 1))
     best = Smallest(scenario, run, Finding("<b>", Verdict.FAIL, r"refused\n493817"))
     write_folder(tmp_path, best, Plan(scenario=scenario, bin=["`*a*`", "ann:elephant", "493817"]))
     page = MarkdownIt().render((tmp_path / "README.md").read_text("utf-8"))
@@ -181,15 +182,18 @@ def test_the_page_has_the_leaders_and_redacted_log_lines_and_misses_the_version(
     samples = [Sample(0, {}, [(2, 1)]), Sample(1, {}, [(2, 1)]), Sample(2, {}, [])]
     (tmp_path / "logs").mkdir()
     (tmp_path / "logs/n2.log").write_text("empty log\n--- raftdeck: crashed\nready\n")
-    run = SimpleNamespace(
-        evidence=Evidence(scenario, 1, "db", samples=samples, events=events), directory=tmp_path
-    )
+    evidence = Evidence(scenario, 1, "db", samples=samples, events=events)
+    evidence.played.append(PlayedStep(Step(at=1), 1, fault=1))
+    evidence.faults[1] = FaultTruth(1, "kill", (1,), "node kill n1", 7_000, None, None, 1, "")
+    run = RunResult(tmp_path, evidence, judgement=Judgement([Finding("y", Verdict.FAIL, "stale")]))
     write_folder(
         tmp_path, Smallest(scenario, run, Finding("x", Verdict.FAIL, "")), Plan(scenario=scenario)
     )
     page = (tmp_path / "README.md").read_text("utf-8")
     assert "- from 0.0 s: n1 in term 2\n- from 2.0 s: no leader\n" in page
     assert "n1 warns: warn: slow sync of […]\n    n2: empty log\n\n" in page
+    assert "also failed: y: stale" in page
+    assert "the faults began later:\n\n- at 7.0 s: `node kill n1`" in page
     assert "db, whose version is missing" in page
 
 
