@@ -133,7 +133,7 @@ def _stack(column: int, lane: float, outcomes: Counter[Status]) -> Iterator[Elem
 def later_note(history: History, setting: Setting) -> str:
     """Explain the column behind the axis; empty if no operation is in it."""
     is_used = any(setting.began(op) > setting.axis.length for op in history.operations[-1:])
-    return "The column behind the end of the axis has the last requests." if is_used else ""
+    return "The final requests are drawn to the right of the time axis." if is_used else ""
 
 
 def _short(name: str) -> str:

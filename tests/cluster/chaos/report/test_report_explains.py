@@ -38,7 +38,7 @@ def test_a_lost_write_is_explained_with_its_fault_and_the_leader_of_that_time(tm
         1,
         1,
     ]
-    assert "The column behind the end of the axis" in text
+    assert "The final requests are drawn to the right" in text
 
 
 def test_a_failure_that_has_only_a_time_is_placed_among_the_faults(tmp_path):
