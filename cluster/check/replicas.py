@@ -14,6 +14,7 @@ from cluster.check.finding import Finding, Verdict
 
 NAME: Final = "replica equality"
 _SHOWN_MAX: Final = 10
+_SKIPPED: Final = "not checked"
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +60,12 @@ def diverged(how: str, lines: Sequence[str]) -> Finding:
 
 def not_compared(why: str) -> Finding:
     """Return the finding of a run that cannot make this check, and can pass without it."""
-    return Finding(NAME, Verdict.PASS, "not checked", notes=[f"not checked: {NAME}, because {why}"])
+    return Finding(NAME, Verdict.PASS, _SKIPPED, notes=[f"{_SKIPPED}: {NAME}, because {why}"])
+
+
+def is_skipped(finding: Finding) -> bool:
+    """Tell whether `not_compared` has made a finding."""
+    return finding.reason == _SKIPPED
 
 
 def _differences(one: Replica, two: Replica) -> list[str]:

@@ -49,6 +49,8 @@ class Campaign:
                     self._tell("no ingredient is left")
                     break
                 self._take_turn(drawn)
+            if self._runs.left_s > 0 and self._runs.spare_s <= 0:
+                self._tell(f"[{clock_text(self._runs.left_s)} left] too little for another run")
             state.is_over = True
         finally:
             self._runs.save()
@@ -63,6 +65,7 @@ class Campaign:
             scenario = self._space.scenario(setup, drawn.steps, drawn.seconds)
             result = self._runs.play(drawn, scenario)
         except CommandError as error:
+            self._runs.require_space()
             state.running = ""
             self._not_started(drawn, error)
             return
@@ -104,6 +107,7 @@ class Campaign:
         for kind in drawn.kinds:
             count(state.kinds, kind)
         for episode, is_hit in played_episodes(evidence, drawn.episodes):
+            count(state.effects, episode.kind, is_hit)
             if episode.point:
                 count(episode.point.tries, AT_POINTS[episode.kind])
                 count(episode.point.hits, AT_POINTS[episode.kind], is_hit)

@@ -101,10 +101,11 @@ def known_failure(
     return next((x for x in same if x.traits == traits or {*x.traits} & {*traits}), None)
 
 
-def load_of(setup: Setup) -> list[str]:
-    """Return the ingredients of a run that are no faults."""
+def load_of(setup: Setup, workloads: int) -> list[str]:
+    """Return the ingredients of a run that are no faults, in the order in which a search can spare them."""
     expensive = [EXPENSIVE] if setup.is_expensive else []
-    return [*expensive, WORKLOAD + setup.workload, *(SETTING + x for x in setup.settings)]
+    workload, settings = WORKLOAD + setup.workload, [SETTING + x for x in setup.settings]
+    return [*expensive, workload, *settings] if workloads > 1 else [*expensive, *settings, workload]
 
 
 def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:

@@ -58,17 +58,23 @@ def _unconfirmed(state: State) -> list[Doubt]:
 
 
 def as_text(state: State, left_out: Mapping[str, str]) -> str:
-    """Return the verdict, what the search has reached, and each distinct failure."""
+    """Return the verdict, each distinct failure, and what the search has reached."""
     outcomes = ", ".join(f"{state.outcomes.get(x, 0)} {x}" for x in Verdict)
     head = f"{verdict_of(state):<7} search, seed {state.seed}: {state.system or 'no run has ended'}"
     lines = [f"{head}, {clock_text(state.spent_s)} min; runs: {outcomes}"]
-    lines += _coverage(state, left_out)
     for number, one in enumerate(state.failures, 1):
         when = f"first after {clock_text(one.found_s)} min, in {one.runs} of {state.runs} runs"
         steps = one.steps if len(one.steps) <= _STEPS_SHOWN else [f"{len(one.steps)} steps"]
-        details = [one.reason, *one.evidence, *steps, one.frequency, f"report: {one.reports[0]}"]
-        details += [one.folder and f"folder: {one.folder}", *one.notes]
+        details = [
+            one.reason,
+            *one.evidence,
+            *steps,
+            one.frequency,
+            f"report and logs: {one.reports[0]}",
+        ]
+        details += [one.folder and f"folder for a bug report: {one.folder}", *one.notes]
         lines += [f"failure {number}: {one.symptom} ({when})", *(f"  {x}" for x in details if x)]
+    lines += _coverage(state, left_out)
     return printable("\n        ".join(lines), keep="\n")
 
 
@@ -112,7 +118,7 @@ def as_junit(state: State, left_out: Mapping[str, str]) -> bytes:
         case(f"failure {number}: {x.symptom}", Verdict.FAIL, x.reason, x.found_s, x.reports[0])
         for number, x in enumerate(state.failures, 1)
     ]
-    why = "too many runs were inconclusive" if state.is_over else "it has not ended"
+    why = "too many runs were inconclusive" if state.is_over and state.runs else "it has not ended"
     why = next((f"{x.reason}, but not when repeated" for x in _unconfirmed(state)), why)
     return junit(
         cases or [case("search", verdict_of(state), why, state.spent_s, "none")], missing=0

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -19,6 +20,8 @@ from cluster.search.state import State
 
 SCRATCH: Final = "running"
 _RUN_S_MAX: Final = 60
+_FREE_BYTES_MIN: Final = 128 << 20
+"""Servers commonly preallocate log files of 64 MiB."""
 
 
 class Runs:
@@ -35,7 +38,7 @@ class Runs:
         """`publish` is called whenever the state is stored."""
         self.space, self.state, self.directory = space, state, directory.absolute()
         self._began_s, self._limit_s = monotonic() - state.spent_s, limit_s
-        self._publish = publish
+        self.scratch, self._publish = self.directory / SCRATCH, publish
         self._run_s = RUN_S
 
     @property
@@ -58,16 +61,24 @@ class Runs:
         plan = self.space.plan(drawn.setup, scenario)
         if directory is not None:
             return run_plan(plan, drawn.seed, directory)
-        directory, began_s = new_directory(self.directory / SCRATCH, NAME, drawn.seed), monotonic()
+        directory, began_s = new_directory(self.scratch, NAME, drawn.seed), monotonic()
         if not AT_POINTS.keys().isdisjoint(self.space.kinds):
             plan = self.space.listing_points(plan, directory)
         result = run_plan(plan, drawn.seed, directory)
         self._run_s = min(_RUN_S_MAX, monotonic() - began_s)
+        if result.problems:
+            self.require_space()
         return result
+
+    def require_space(self) -> None:
+        """Raise OSError if the machine's own disk may be what has made a run fail."""
+        if (free := shutil.disk_usage(self.directory).free) < _FREE_BYTES_MIN:
+            why = f"only {free >> 20} MiB are free, which may have made a run fail; make room, and repeat the command"
+            raise OSError(errno.ENOSPC, why)
 
     def save(self) -> None:
         """Store the state. Raises OSError."""
-        shutil.rmtree(self.directory / SCRATCH, ignore_errors=True)
+        shutil.rmtree(self.scratch, ignore_errors=True)
         self.state.spent_s = round(self.spent_s, 1)
         self.state.save(self.directory)
         self._publish()

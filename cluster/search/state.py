@@ -74,7 +74,7 @@ class Failure(Struct):
     load: list[str] = []
     """The other ingredients that all its runs have had."""
     evidence: list[str] = []
-    """The first lines of the check, or the last error of a node that crashed."""
+    """The first lines of the check, or the last error of a node that crashed. Then the other failed checks."""
     steps: list[str] = []
     frequency: str = ""
     folder: str = ""
@@ -104,6 +104,8 @@ class State(Struct):
     outcomes: dict[str, int] = {}
     kinds: dict[str, int] = {}
     """How many runs each kind of fault has had."""
+    effects: dict[str, int] = {}
+    """How often each has taken effect."""
     reached: dict[str, int] = {}
     working_settings: set[str] = set()
     has_roles: bool = False

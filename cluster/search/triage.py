@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 import shutil
 from collections.abc import Callable, Sequence
-from pathlib import Path
 from typing import Final
 
 from cluster.chaos.evidence.record import REPORT, new_directory
@@ -18,7 +17,7 @@ from cluster.search.last_words import last_words
 from cluster.search.runs import Runs
 from cluster.search.state import Doubt, Failure, count
 from cluster.shrink.folder import write_folder
-from cluster.shrink.search import Shrinker, Smallest, step_lines
+from cluster.shrink.search import Shrinker, Smallest, other_failures, step_lines
 from cluster.system.exits import CommandError
 
 KEPT_RUNS_MAX: Final = 3
@@ -101,6 +100,8 @@ class Triage:
     ) -> Failure:
         """Store a new failure before it is shrunk, because the time may end meanwhile."""
         lines = [x.splitlines()[0] for x in finding.lines[:_LINES_MAX] if x and x != finding.reason]
+        if said := last_words(result, finding):
+            lines = [said]
         failure = Failure(
             symptom=_symptom(result, finding),
             reason=finding.reason.splitlines()[0],
@@ -108,9 +109,10 @@ class Triage:
             found_s=round(self._runs.spent_s),
             kinds=[*drawn.kinds],
             reports=[self._moved(result)],
-            load=failures.load_of(drawn.setup),
-            evidence=[said] if (said := last_words(result, finding)) else lines,
+            load=self._load(drawn),
+            evidence=[*lines, *other_failures(result, finding)],
         )
+        failure.notes = [_shrink_note(result)]
         self._state.failures.append(failure)
         self._runs.save()
         return failure
@@ -120,54 +122,56 @@ class Triage:
         shrinker = Shrinker(
             result,
             lambda scenario, place: runs.play(drawn, scenario, place),
-            runs.directory,
+            runs.scratch,
             lambda line: self._tell(f"  {line}"),
             wanted=finding,
             accepts=lambda other, found: _symptom(other, found) == failure.symptom,
         )
         best = shrinker.shrink(max(0, min(self._shrink_s, runs.spare_s)))
-        if best.result is not result:
-            shutil.rmtree(result.directory / "data", ignore_errors=True)
         suspects = failures.suspects_in(best.result.evidence, best.finding, drawn.episodes)
         if best.scenario.faults and not suspects:  # it has lost the titles
             suspects = failures.suspects_in(result.evidence, finding, drawn.episodes)
         if known := failures.known_failure(state.failures[:-1], failure.symptom, suspects):
             state.failures.pop()  # the shrinker has removed what told them apart
-            for directory in {result.directory, best.result.directory}:
-                shutil.rmtree(directory)
+            shutil.rmtree(result.directory)
             self._returned(known, drawn, suspects)
         else:
             failure.traits = failures.traits_of(suspects)
             failure.kinds = [*dict.fromkeys(x.kind for x in suspects if best.scenario.faults)]
             self._exclude(failure, suspects)
             self._write_folder(failure, drawn, best)
+            if best.result is not result:
+                self._moved(best.result)
+                shutil.rmtree(result.directory / "data", ignore_errors=True)
+            failure.notes += [] if best.is_complete else [_shrink_note(best.result)]
         if best.is_interrupted:
             raise KeyboardInterrupt
 
     def _write_folder(self, failure: Failure, drawn: Drawn, best: Smallest) -> None:
         name = f"failure-{len(self._state.failures)}"
-        folder = new_directory(self._runs.directory, name, drawn.seed)
+        folder = new_directory(self._runs.scratch, name, drawn.seed)
         packed = write_folder(folder, best, self._runs.space.plan(drawn.setup, best.scenario))
-        failure.folder, failure.frequency = str(folder), best.frequency
+        failure.folder = str(folder.rename(self._runs.directory / folder.name))
+        failure.frequency = best.frequency
         failure.steps = step_lines(best.scenario)
         failure.notes = [f"it needs {one}" for one in packed.needs]
         if packed.unchecked:
             places = ", ".join(packed.unchecked)
             failure.notes.append(f"before you share it, look for secrets in {places}")
-        if not best.is_complete:
-            script = shlex.quote(str(best.result.directory / "repro.sh"))
-            failure.notes.append(f"to shrink it further, run: sh {script} --shrink")
 
     def _returned(self, failure: Failure, drawn: Drawn, suspects: Sequence[Episode]) -> None:
         failure.runs += 1
-        failure.load = [x for x in failure.load if x in failures.load_of(drawn.setup)]
+        failure.load = [x for x in failure.load if x in self._load(drawn)]
         self._exclude(failure, suspects)
+
+    def _load(self, drawn: Drawn) -> list[str]:
+        return failures.load_of(drawn.setup, len(self._runs.space.workloads))
 
     def _exclude(self, failure: Failure, suspects: Sequence[Episode]) -> None:
         state = self._state
         for one in (x for x in failures.blamed(failure, suspects) if x not in state.excluded):
             state.excluded[one] = f"suspected of failure {state.failures.index(failure) + 1}"
-            self._tell(f"  going on without: {one}")
+            self._tell(f"  going on without {one}, so that this failure hides no other")
 
     def _keep(self, result: RunResult) -> str:
         """As `_moved`, without the nodes' data."""
@@ -176,9 +180,16 @@ class Triage:
 
     def _moved(self, result: RunResult) -> str:
         """Move a run out of the scratch directory, and return its report."""
-        target: Path = self._runs.directory / result.directory.name
+        target = self._runs.directory / result.directory.name
+        while target.exists():  # two runs of one second, from different scratch directories
+            target = target.with_name(f"{target.name}+")
         result.directory = result.directory.rename(target)
         return str(result.directory / REPORT)
+
+
+def _shrink_note(result: RunResult) -> str:
+    script = shlex.quote(str(result.directory / "repro.sh"))
+    return f"shrinking has not finished; to go on, run: sh {script} --shrink"
 
 
 def _symptom(result: RunResult, finding: Finding) -> str:

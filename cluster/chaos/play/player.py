@@ -27,6 +27,7 @@ from cluster.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.chaos.scenario.nemesis import aimed
 from cluster.chaos.scenario.script import EQUAL_REPLICAS, LEADER_NOT, AimedStep, Step, TimedStep
 from cluster.check.finding import Finding, Topic, Verdict
+from cluster.check.replicas import is_skipped
 from cluster.faults.actions import Action, ActionResult
 from cluster.faults.options import SELECTING, Options
 from cluster.knobs.joining import is_add, parse_add
@@ -335,8 +336,8 @@ class Player:
             if found.verdict is Verdict.FAIL:
                 self.evidence.found.append(found.with_facts(at_s=round(self.now(), 3)))
                 return Verdict.FAIL, "the replicas differ"
-            for note in found.notes:
-                self._announce(f"  {note}")
+            if is_skipped(found):
+                self._announce(f"  {found.notes[0]}")
         return None
 
     def _expect_return(self, wanted: ExpectedReturn) -> Generator[None, None, Problem | None]:

@@ -9,6 +9,7 @@ import json
 import os
 import random
 import signal
+import sys
 from collections.abc import Iterator, Mapping, Sequence
 from functools import partial
 from pathlib import Path
@@ -100,10 +101,11 @@ def _left_out(state: State, space: Space) -> dict[str, str]:
 
     return {
         **{
-            kind: "no run saw a crash point" if kind in AT_POINTS and not state.points else "the time was too short"
+            kind: "no run saw a crash point" if kind in AT_POINTS and not state.points else "the time ended before its turn"
             for kind in space.kinds
             if kind not in state.kinds
         },
+        **{x: "it never took effect" for x, hits in state.effects.items() if not hits},
         **space.left_out,
         **state.excluded,
     }  # fmt: skip
@@ -116,19 +118,25 @@ def _write(state: State, space: Space, directory: Path, junit: Path | None) -> N
     (directory / "results.json").write_text(json.dumps(as_document(state, left_out), indent=1))
     if junit is not None:
         with file_errors(junit):
+            junit.parent.mkdir(parents=True, exist_ok=True)
             junit.write_bytes(as_junit(state, left_out))
 
 
 def _versions(request: TestRequest) -> list[int]:
     """Return when the programs were changed. After a fix, a search begins anew."""
     from cluster.kinds.server.clients.program import client_of
+    from cluster.shrink.packing import used_by
 
     words = [*request.bin, request.overrides.kind or ""]
     if request.program and (server := request.program.server):
         words += [path for one in (server, *server.members) for path in one.programs.values()]
+        words.append(server.origin)
         client = client_of(request.program)
         words += [word.rpartition("=")[2] for word in client.flags] if client else []
-    return [os.stat(word).st_mtime_ns for word in words if os.path.isfile(word)]
+    files = [Path(word) for word in words if os.path.isfile(word)]
+    for path in [x for x in files if x.suffix in (".toml", ".py")]:
+        files += sorted(used_by(path, path.read_bytes()))
+    return [path.stat().st_mtime_ns for path in files if path.is_file()]
 
 
 @contextlib.contextmanager
@@ -170,8 +178,9 @@ def _deadline(seconds: float, state: State) -> Iterator[None]:
     """End the last run at the time limit, as Ctrl-C would."""
 
     def expire(*_: object) -> None:
-        state.is_over = True
-        raise KeyboardInterrupt
+        if not is_interrupt(sys.exception()):  # else Ctrl-C came first, and the search can continue
+            state.is_over = True
+            raise KeyboardInterrupt
 
     before = signal.signal(signal.SIGALRM, expire)
     signal.setitimer(signal.ITIMER_REAL, max(1, seconds))

@@ -1,13 +1,18 @@
 """The loop of a search, with runs whose results the test chooses."""
 
 import json
+import os
 import signal
+from types import SimpleNamespace
 
 import pytest
 
+from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnavailableError
+from dashboard.cli.testing.searching import _versions
 from tests.support.commands import call_raftdeck
 
 PASSED = Finding("set", Verdict.PASS, "fine")
@@ -32,7 +37,7 @@ def search(monkeypatch, tmp_path):
         monkeypatch.setattr("cluster.search.runs.run_plan", run_plan)
         done = call_raftdeck("test", "--search", "1h", "-w", "set", "--out", tmp_path, "--json")
         assert done.returncode == code, done.stderr
-        return json.loads(done.stdout)
+        return json.loads(done.stdout) if done.stdout else done.stderr
 
     return run
 
@@ -102,3 +107,32 @@ def test_a_failure_that_does_not_repeat_keeps_the_data_of_its_run(search, tmp_pa
     assert [str(x.with_name("report.html")) for x in tmp_path.glob("*/*/data")] == failure[
         "reports"
     ]
+
+
+def test_a_failure_on_a_full_disk_is_an_error_of_the_machine(search, monkeypatch):
+    with monkeypatch.context() as full:
+        full.setattr("shutil.disk_usage", lambda _: SimpleNamespace(free=5 << 20))
+        assert "only 5 MiB are free" in search(PASSED, LATE, code=4)
+    found = search(PASSED)
+    assert (found["runs"]["pass"], found["failures"], found["unconfirmed"]) == (2, [], [])
+
+
+def test_the_time_limit_does_not_end_a_search_that_cleans_up_after_ctrl_c(search):
+    def interrupt():
+        try:
+            raise KeyboardInterrupt
+        finally:
+            signal.raise_signal(signal.SIGALRM)
+
+    assert search(PASSED, interrupt)["complete"] is False
+
+
+def test_a_change_of_a_script_that_the_recipe_names_begins_a_new_search(tmp_path):
+    (script := tmp_path / "server.py").touch()
+    (recipe := tmp_path / "r.toml").write_text(
+        'ports = ["client"]\n[[run]]\ncommand = "{python} {recipe_dir}/server.py {listen.client}"'
+    )
+    request = TestRequest(program=NodeProgram.of_server(str(recipe)))
+    before = _versions(request)
+    os.utime(script, (0, 0))
+    assert _versions(request) != before

@@ -44,10 +44,11 @@ def test_a_second_crash_during_an_action_leaves_out_the_action_and_no_kind():
 
 
 def test_a_failure_without_a_fault_is_blamed_on_its_load_however_often_it_returns():
-    known = failure_of(load=failures.load_of(Setup(3, "set", settings=("few-files",))))
+    known = failure_of(load=failures.load_of(Setup(3, "set", settings=("few-files",)), 2))
     assert failures.blamed(known, []) == ["workload set"]
     known.load.remove("workload set")
     assert failures.blamed(known, [KILL]) == ["setting few-files"]
+    assert failures.load_of(Setup(3, "set", settings=("x",)), 1) == ["setting x", "workload set"]
 
 
 @pytest.mark.parametrize(
