@@ -113,7 +113,7 @@ def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
 
     It begins with what is cheapest to do without, and gives up more each time that the failure returns.
     """
-    if not failure.kinds:
+    if not (failure.kinds and suspects):
         return failure.load[:1]
     if EXPENSIVE in failure.load and not failure.traits:
         return [EXPENSIVE]

@@ -35,6 +35,7 @@ _OWN_SETTINGS: Final[Mapping[str, Mapping[str, Any]]] = {
     "short-appends": {"append_batches": 1},
 }
 """Keys of `[cluster]`, for raftdeck's own nodes."""
+_HISTORY_KIB: Final = 1_024
 _SHORT_LOG: Final = "short-log"
 
 
@@ -70,7 +71,11 @@ class Space:
         has_sizes = not (
             self._client or self._request.bin or unused_keys(replace(base, workload=sized))
         )
-        if setup.value_bytes and has_sizes:
+        if (
+            traffic.kind == "watch"
+        ):  # its watchers go back in the history, which must fit and be quick to send
+            shape = shape if self._server else replace(shape, history_kib=_HISTORY_KIB)
+        elif setup.value_bytes and has_sizes:
             traffic = sized
         if setup.is_expensive:
             traffic = replace(traffic, expensive_percent=EXPENSIVE_PERCENT)

@@ -12,7 +12,7 @@ from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.search import failures
 from cluster.search.draw import Drawn
-from cluster.search.ingredients import Episode
+from cluster.search.ingredients import SETTING, Episode
 from cluster.search.last_words import last_words
 from cluster.search.runs import Runs
 from cluster.search.state import Doubt, Failure, count
@@ -161,7 +161,11 @@ class Triage:
 
     def _returned(self, failure: Failure, drawn: Drawn, suspects: Sequence[Episode]) -> None:
         failure.runs += 1
-        failure.load = [x for x in failure.load if x in self._load(drawn)]
+        excluded, load = self._state.excluded, self._load(drawn)
+        for one in (x for x in failure.load if x.startswith(SETTING) and x not in load):
+            if excluded.get(one) == self._suspicion(failure):  # it was innocent
+                del excluded[one]
+        failure.load = [x for x in failure.load if x in load]
         self._exclude(failure, suspects)
 
     def _load(self, drawn: Drawn) -> list[str]:
@@ -170,8 +174,11 @@ class Triage:
     def _exclude(self, failure: Failure, suspects: Sequence[Episode]) -> None:
         state = self._state
         for one in (x for x in failures.blamed(failure, suspects) if x not in state.excluded):
-            state.excluded[one] = f"suspected of failure {state.failures.index(failure) + 1}"
+            state.excluded[one] = self._suspicion(failure)
             self._tell(f"  going on without {one}, so that this failure hides no other")
+
+    def _suspicion(self, failure: Failure) -> str:
+        return f"suspected of failure {self._state.failures.index(failure) + 1}"
 
     def _keep(self, result: RunResult) -> str:
         """As `_moved`, without the nodes' data."""

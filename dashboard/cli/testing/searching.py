@@ -30,6 +30,7 @@ LIMIT_S_MIN: Final = 30
 LIMIT_S_MAX: Final = 7 * 24 * 3_600
 SHRINK_SHARE: Final = 0.1
 SHRINK_S_MAX: Final = 600
+_CODE: Final = (".toml", ".py", ".sh", ".js", ".jar")
 option: Final = click.option(
     "--search",
     metavar="TIME",
@@ -101,7 +102,7 @@ def _left_out(state: State, space: Space) -> dict[str, str]:
 
     return {
         **{
-            kind: "no run saw a crash point" if kind in AT_POINTS and not state.points else "the time ended before its turn"
+            kind: "no run saw a crash point" if kind in AT_POINTS and not state.points else "its turn has not come"
             for kind in space.kinds
             if kind not in state.kinds
         },
@@ -134,9 +135,11 @@ def _versions(request: TestRequest) -> list[int]:
         client = client_of(request.program)
         words += [word.rpartition("=")[2] for word in client.flags] if client else []
     files = [Path(word) for word in words if os.path.isfile(word)]
-    for path in [x for x in files if x.suffix in (".toml", ".py")]:
-        files += sorted(used_by(path, path.read_bytes()))
-    return [path.stat().st_mtime_ns for path in files if path.is_file()]
+    for path in files:  # it grows meanwhile; other files may be ones that the nodes write
+        used = used_by(path, path.read_bytes()) if path.suffix in (".toml", ".py") else ()
+        programs = (x for x in used if x.is_file() and (x.suffix in _CODE or os.access(x, os.X_OK)))
+        files += sorted({*programs} - {*files})
+    return [path.stat().st_mtime_ns for path in files]
 
 
 @contextlib.contextmanager

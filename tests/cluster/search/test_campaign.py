@@ -128,11 +128,22 @@ def test_the_time_limit_does_not_end_a_search_that_cleans_up_after_ctrl_c(search
 
 
 def test_a_change_of_a_script_that_the_recipe_names_begins_a_new_search(tmp_path):
-    (script := tmp_path / "server.py").touch()
+    (tmp_path / "server.py").write_text("import store")
+    (script := tmp_path / "store.py").touch()
+    (output := tmp_path / "calls").touch()
     (recipe := tmp_path / "r.toml").write_text(
-        'ports = ["client"]\n[[run]]\ncommand = "{python} {recipe_dir}/server.py {listen.client}"'
+        'ports = ["client"]\n[[run]]\ncommand = "{python} {recipe_dir}/server.py {listen.client} {recipe_dir}/calls"'
     )
     request = TestRequest(program=NodeProgram.of_server(str(recipe)))
     before = _versions(request)
+    os.utime(output, (0, 0))
+    assert _versions(request) == before
     os.utime(script, (0, 0))
     assert _versions(request) != before
+
+
+@pytest.mark.long(3)
+def test_a_setting_is_drawn_again_if_its_failure_returns_without_it(search):
+    lost = Finding("set", Verdict.FAIL, "lost")
+    assert "setting small-segments" in search(lost)["left_out"]
+    assert "setting small-segments" not in search(lost, code=1)["left_out"]

@@ -8,6 +8,7 @@ from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.script import Scenario
+from cluster.chaos.workloads.built_in.watch import KEPT_REVISIONS
 from cluster.check.finding import Verdict
 from cluster.kinds.server.clients.program import with_client
 from cluster.search import report
@@ -157,3 +158,10 @@ def test_a_point_gets_the_activity_of_its_node_unless_routine_work_would_fire_it
         "after the create of tmp, during compact": 1,
         "after the unlink of tmp, while recovering": 1,
     }
+
+
+def test_the_history_of_our_own_nodes_holds_what_a_watcher_goes_back_to():
+    setup = Setup(3, "watch", value_bytes=64 << 10, settings=("small-segments",))
+    scenario = Space(TestRequest()).scenario(setup, [], 5)
+    one_write = 2 * max(scenario.workload.value_bytes)
+    assert scenario.cluster.history_kib << 10 > 2 * KEPT_REVISIONS * one_write

@@ -48,6 +48,8 @@ def test_a_failure_without_a_fault_is_blamed_on_its_load_however_often_it_return
     assert failures.blamed(known, []) == ["workload set"]
     known.load.remove("workload set")
     assert failures.blamed(known, [KILL]) == ["setting few-files"]
+    known.kinds = ["kill"]  # but a later run has failed before its first fault
+    assert failures.blamed(known, []) == ["setting few-files"]
     assert failures.load_of(Setup(3, "set", settings=("x",)), 1) == ["setting x", "workload set"]
 
 
