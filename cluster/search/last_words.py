@@ -12,6 +12,8 @@ from cluster.system.text import printable
 from node.console import shortened
 
 _FATAL: Final = re.compile(r"(?i)panic|fatal|ftl|exception|error")
+_ROOT_CAUSE: Final = "Caused by: "
+"""In a stack trace of the JVM, the last such line says more than the errors that follow."""
 _WORDS_MIN: Final = 2
 """A frame of a stack has fewer, apart from its addresses and paths."""
 _LINE_BYTES_MAX: Final = 400
@@ -34,7 +36,8 @@ def last_words(result: RunResult, finding: Finding) -> str:
     except OSError:
         return ""
     life = text.partition(crash.text)[0].rpartition(STARTED)[2]
-    for line in reversed(life.splitlines()):
+    lines = life.splitlines()[::-1]
+    for line in [*(x for x in lines if x.startswith(_ROOT_CAUSE)), *lines]:
         is_error = is_of_server(line) and not line[:1].isspace() and _FATAL.search(line)
         if is_error and len(stable_words(line)) >= _WORDS_MIN:
             return printable(shortened(line, _LINE_BYTES_MAX))

@@ -19,6 +19,7 @@ _DELAY_S: Final = 1.0
 _LEADERS_MAX: Final = 30
 _LINES_MAX: Final = 15
 """Of the warnings, and of each crashed node."""
+_STACK_FRAME: Final = re.compile(r"\s+at ")
 _JSON_TEXT: Final = re.compile(r'"(?:level|msg|message|error)": ?"((?:\\.|[^"\\])*)"')
 
 
@@ -60,13 +61,13 @@ def log_lines(evidence: Evidence, directory: Path, at_s: float | None) -> list[s
 
 
 def _before_crash(log: Path) -> list[str]:
-    """Return the lines up to the supervisor's first mark of a crash, or else the last ones."""
+    """Return the lines up to the first crash that no signal of a fault has caused, or else the last ones."""
     last: deque[str] = deque(maxlen=_LINES_MAX)
     with log.open(encoding="utf-8", errors="replace") as lines:
         for line in filter(str.strip, lines):
-            if not line.startswith("--- "):
+            if not (line.startswith("--- ") or _STACK_FRAME.match(line)):
                 last.append(line)
-            elif "crashed" in line:
+            elif line.startswith("--- ") and "crashed" in line and "SIGKILL" not in line:
                 break
     return list(last)
 

@@ -97,5 +97,8 @@ def test_crashes_with_one_exit_code_differ_by_their_last_error(tmp_path):
     finding = Finding("no crash", Verdict.FAIL, crash.text, topic=Topic.CRASH).with_facts(at_s=5)
     stack = "main.panic(0xc0001)", "\tat Error in Main"
     assert symptom("panic: entry 17 is missing", *stack) == "no crash: panic: entry is missing"
-    assert symptom("Caused by: EOFException", *stack) == "no crash: Caused by: EOFException"
+    assert (
+        symptom("Caused by: EOFException", *stack, "ERROR exiting now")
+        == "no crash: Caused by: EOFException"
+    )
     assert symptom("bye") == "no crash: crashed: exit code"

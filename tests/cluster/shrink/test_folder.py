@@ -181,7 +181,9 @@ def test_the_page_has_the_leaders_and_redacted_log_lines_and_misses_the_version(
     ]
     samples = [Sample(0, {}, [(2, 1)]), Sample(1, {}, [(2, 1)]), Sample(2, {}, [])]
     (tmp_path / "logs").mkdir()
-    (tmp_path / "logs/n2.log").write_text("empty log\n--- raftdeck: crashed\nready\n")
+    (tmp_path / "logs/n2.log").write_text(
+        "--- raftdeck: crashed (signal SIGKILL)\nempty log\n\tat Main\n--- raftdeck: crashed\nready\n"
+    )
     evidence = Evidence(scenario, 1, "db", samples=samples, events=events)
     evidence.played.append(PlayedStep(Step(at=1), 1, fault=1))
     evidence.faults[1] = FaultTruth(1, "kill", (1,), "node kill n1", 7_000, None, None, 1, "")

@@ -55,7 +55,7 @@ def _other(*row):
 
 KNOWN = [
     Known(
-        "A leader that is cut off refuses requests once its session has ended. Kafka's goes on naming itself as the"
+        "A leader that is cut off refuses requests once its session has ended. Kafka's leader goes on naming itself as the"
         " leader, serves old records, and acknowledges `acks=1` records that it then loses.",
         "long_cut: deposed",
         "",
@@ -67,7 +67,7 @@ KNOWN = [
         "(high_watermark|'offset)': 1",
     ),
     Known(
-        "Records are visible when their transaction's commit returns, and the next one gets no CONCURRENT_TRANSACTIONS.",
+        "Records are visible when their transaction's commit returns, and the next transaction gets no CONCURRENT_TRANSACTIONS.",
         "slow: (commit: ListOffsets|next transaction)",
         "'offset': 1|CONCURRENT",
         _OK,
