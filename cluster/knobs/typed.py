@@ -34,7 +34,7 @@ class KnobValues(TypedDict, total=False):
     write_quorum: int | str
     """How many of a record's 3 copies are on disk before the answer."""
     copysets: Literal["partition", "record", "sticky", "cidon"]
-    """Which nodes store a record: the same for a partition, or others each time."""
+    """Whether all records of a partition go to the same nodes, or each to other ones."""
     coordinator: bool
     """The sequencer only orders the records, and stores none. It needs 4 nodes."""
     sync: Literal["naive", "group", "off"]
@@ -62,13 +62,13 @@ class KnobValues(TypedDict, total=False):
     heartbeat_ms: float | str
     """Time between two heartbeats of a leader."""
     election_ms_min: float | str
-    """Shortest election timeout. The longest one and the heartbeat follow it."""
+    """Shortest election timeout. The longest timeout and the heartbeat scale with it."""
     election_ms_max: float | str
     """Longest election timeout. A narrow range causes split votes."""
     stretch: bool
     """A node that lacks CPU makes its election timeouts longer, up to 2 s."""
     leader_region: str
-    """A region, or a node such as n2, that leads whenever it is ready, also under load."""
+    """The preferred region or node, such as n2, for the leader. It leads whenever it is ready."""
     hardware: str
     """A preset or a TOML file, which sets disks, NICs and regions at once."""
     disk: str

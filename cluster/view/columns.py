@@ -180,7 +180,7 @@ LAST: Final = Column("last", "the index of the last entry in its log", _led_inde
 COMMIT: Final = Column("commit", "the last entry that it knows to be committed", _led_index("commit"), "COMMIT", "commit\nindex")
 APPLIED: Final = Column("applied", "the last entry that it has applied", _index("applied"), "APPLIED")
 BEHIND: Final = Column("behind", "the committed entries that it still lacks", _behind, "BEHIND", "entries\nbehind")
-TIME_BEHIND: Final = Column("time behind", "how long ago the group passed its commit index", lines="time\nbehind")
+TIME_BEHIND: Final = Column("time behind", "the time since the commit index of the group was as low as this one", lines="time\nbehind")
 WAL_RATE: Final = Column("MB/s", "megabytes that it wrote to its logs in the last second", _WRITTEN, "MB/S", "WAL\nMB/s", _megabytes)
 PER_FSYNC: Final = Column(
     "entries/fsync", "entries and records that shared one fsync of its logs",
@@ -200,7 +200,7 @@ BYTES_PER_FSYNC: Final = Column("B/fsync", "the bytes that it wrote, divided by 
 UNSYNCED: Final = Column("unsynced", "the written bytes that a power cut would lose now", lines="bytes\nunsynced")
 OPERATIONS: Final = Column("ops/s", "its clients' answered operations in the last second", _of_clients(lambda x: x.answered_per_s))
 ERRORS: Final = Column("errors/s", "its clients' errors and timeouts in the last second", _of_clients(lambda x: x.errors_per_s))
-LATENCY: Final = Column("p99(ms)", "99 of 100 answers to its clients were faster", _of_clients(lambda x: x.p99_ms), format=short_number)
+LATENCY: Final = Column("p99(ms)", "the 99th percentile of the latency of its replies to clients", _of_clients(lambda x: x.p99_ms), format=short_number)
 WAITING: Final = Column("waiting", "operations of its clients that have no answer yet", _of_clients(lambda x: x.waiting))
 PACKETS_OUT: Final = Column("out/s", "packets that it sent in the last second", _of_packets(lambda x: x.sent_per_s))
 PACKETS_IN: Final = Column("in/s", "packets that it received in the last second", _of_packets(lambda x: x.received_per_s))
