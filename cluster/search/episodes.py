@@ -10,6 +10,7 @@ from cluster.chaos.scenario.script import Step
 from cluster.search.ingredients import ACTION, AT_POINTS, EARLY, FAULTS, LASTING, Episode
 from cluster.search.points import ELECTING, LEADING, RECOVERING
 from cluster.search.state import Point
+from cluster.system.names import NUMBERED
 from wal.faults.draws import Stream
 
 _ENDING: Final = ("kill", "power cut", "torn write")
@@ -89,7 +90,7 @@ class Timeline:
         elif history and history < 3 + self._total_eighths and kind in _ENDING:
             victim = draws.pick(("majority", "all"))
         if kind == "cut link":
-            victim, peer = (f"n{x}" for x in draws.shuffled(range(1, self._nodes + 1))[:2])
+            victim, peer = map(NUMBERED, draws.shuffled(range(1, self._nodes + 1))[:2])
             self._inject(FAULTS[kind].format(victim, peer=peer), seconds)
         else:
             self._inject(FAULTS[kind].format(victim), seconds, when=when)

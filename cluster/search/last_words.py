@@ -8,6 +8,7 @@ from typing import Final
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Topic
 from cluster.kinds.server.starting import STARTED, is_of_server
+from cluster.system.names import NUMBERED
 from cluster.system.text import printable
 from node.console import shortened
 
@@ -31,8 +32,9 @@ def last_words(result: RunResult, finding: Finding) -> str:
     if finding.topic is not Topic.CRASH or at_s is None or not crashes:
         return ""
     crash = min(crashes, key=lambda x: abs(evidence.at(x.unix_ms) - at_s))
+    log = result.directory / "logs" / f"{NUMBERED(crash.node)}.log"
     try:
-        text = (result.directory / "logs" / f"n{crash.node}.log").read_text("utf-8", "replace")
+        text = log.read_text("utf-8", "replace")
     except OSError:
         return ""
     life = text.partition(crash.text)[0].rpartition(STARTED)[2]

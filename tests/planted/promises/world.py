@@ -62,7 +62,9 @@ class World:
     def play(self):
         """Return the findings that do not pass."""
         stream, evidence = io.StringIO(), self.evidence
-        transport = SimpleNamespace(nodes=(), problem="", delivery=self.transport.delivery)
+        transport = SimpleNamespace(
+            nodes=(), problem="", delivery=self.transport.delivery, begin_final=lambda: None
+        )
         with (
             patch.object(clients, "monotonic_ns", lambda: round(self.service.now * 1e9)),
             patch.object(clients, "ThreadPoolExecutor", lambda *_: self),
