@@ -180,7 +180,7 @@ LAST: Final = Column("last", "the index of the last entry in its log", _led_inde
 COMMIT: Final = Column("commit", "the last entry that it knows to be committed", _led_index("commit"), "COMMIT", "commit\nindex")
 APPLIED: Final = Column("applied", "the last entry that it has applied", _index("applied"), "APPLIED")
 BEHIND: Final = Column("behind", "the committed entries that it still lacks", _behind, "BEHIND", "entries\nbehind")
-TIME_BEHIND: Final = Column("time behind", "the time since the commit index of the group was as low as this one", lines="time\nbehind")
+TIME_BEHIND: Final = Column("time behind", "how long this node's commit index lags behind the leader's", lines="time\nbehind")
 WAL_RATE: Final = Column("MB/s", "megabytes that it wrote to its logs in the last second", _WRITTEN, "MB/S", "WAL\nMB/s", _megabytes)
 PER_FSYNC: Final = Column(
     "entries/fsync", "entries and records that shared one fsync of its logs",
