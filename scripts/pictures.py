@@ -143,7 +143,7 @@ async def _picture(controller: Controller, shot: Shot, data_dir: Path) -> str:
 
 
 def _take_dashboard(shot: Shot, scratch: Path, path: Path) -> None:
-    spec = ClusterSpec(shot.server or "class", scratch, **shot.settings)
+    spec = ClusterSpec(shot.server or "my-cluster", scratch, **shot.settings)
     program = NodeProgram.of_server(shot.server) if shot.server else None
     with (
         LocalCluster.launch(spec, program) as cluster,

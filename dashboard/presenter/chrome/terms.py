@@ -80,7 +80,7 @@ _RAFT: Final = (
     Term("caught up", "a returning node has applied all that is committed", "Catch-up"),
     Term("replaying", "a returning node applies the entries of its own WAL again"),
     Term("fetching", "a returning node gets what it has missed from the leader"),
-    Term("starts at", "where a log begins; a snapshot has the entries before", r" starts at [\d,.]+[kM]? +│"),
+    Term("first index", "where a log begins; a snapshot has the entries before", r" first index [\d,.]+[kM]? +│"),
 )
 _DISK: Final = (
     Term("fsync", "the call that makes written data survive a power cut", r"\bsync(s|ed)?\b"),

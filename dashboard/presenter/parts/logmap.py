@@ -78,7 +78,7 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
     """Name the first index of each log. A node whose log ends before the leader's begins needs a snapshot."""
     return {
-        part.node: f" starts at {scaled(state.start + 1, 7)} "
+        part.node: f" first index {scaled(state.start + 1, 7)} "
         for part in frame.nodes
         if frame.kind.reports_log and (state := part.last_group(group))
     }

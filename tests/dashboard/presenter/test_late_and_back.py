@@ -195,7 +195,7 @@ def test_status_and_the_node_page_have_the_figures_of_a_finished_return():
     assert "250 ms fetching snapshot at 48 MB/s" in return_lines(frame)[1]
     assert "250 ms at 48 MB/s" in words(frame, (200, 50), page="node", selected=3)
     assert "fetching" not in words(frame)
-    assert words(frame).count("starts at 1,201") == 3
+    assert words(frame).count("first index 1,201") == 3
 
 
 @pytest.mark.parametrize(
