@@ -57,7 +57,8 @@ class Campaign:
 
     def _take_turn(self, drawn: Drawn) -> None:
         state, setup = self._state, drawn.setup
-        words = [" + ".join(drawn.kinds), f"{setup.nodes} nodes", setup.workload, *setup.settings]
+        nodes = f"{setup.nodes} node{'s' * (setup.nodes > 1)}"
+        words = [" + ".join(drawn.kinds), nodes, setup.workload, *setup.settings]
         words += [EXPENSIVE] if setup.is_expensive else []
         state.running = f"run {state.runs + 1}: {', '.join(words)}"
         self._tell(f"[{clock_text(self._runs.left_s)} left] {state.running}")
