@@ -116,7 +116,7 @@ def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
     if not (failure.kinds and suspects):
         return failure.load[:1]
     if EXPENSIVE in failure.load and not failure.traits:
-        return [EXPENSIVE]
+        return [EXPENSIVE] if failure.runs > 1 else []  # half of all runs have them
     kinds = [*dict.fromkeys(x.kind for x in suspects)]
     if failure.runs > 1:
         if actions := [x.action for x in suspects if x.action in failure.traits]:

@@ -8,7 +8,7 @@ from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.check.finding import Anomaly, Finding, Topic, Verdict
 from cluster.kinds.server.starting import STARTED
 from cluster.search import failures
-from cluster.search.ingredients import LOSES_POWER, Episode
+from cluster.search.ingredients import EXPENSIVE, LOSES_POWER, Episode
 from cluster.search.last_words import last_words
 from cluster.search.state import Failure, Point, Setup
 from cluster.view.events import Event
@@ -41,6 +41,13 @@ def test_a_second_crash_during_an_action_leaves_out_the_action_and_no_kind():
     assert failures.blamed(known, [first]) == ["kill at a point: after the sync of a"]
     known.runs += 1
     assert failures.blamed(known, [second]) == ["action compact"]
+
+
+def test_expensive_transactions_are_blamed_only_if_a_failure_returns_with_them():
+    known = failure_of(KILL, load=[EXPENSIVE, "workload set"])
+    assert failures.blamed(known, [KILL]) == []
+    known.runs = 2
+    assert failures.blamed(known, [KILL]) == [EXPENSIVE]
 
 
 def test_a_failure_without_a_fault_is_blamed_on_its_load_however_often_it_returns():
