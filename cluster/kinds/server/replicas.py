@@ -37,7 +37,8 @@ def compare_replicas(
     if recovery is not Verdict.PASS:
         yield not_compared("the run ended before all nodes were ready")
     elif not evidence.model and cluster.spec.etcd:
-        # Unusual requests alone can make etcd 3.6.17 diverge, which must not fail the test of a client.
+        # A transaction that puts, and reads a compacted or future revision, makes etcd 3.6.17 diverge
+        # (etcd-io/etcd#18667). That must not fail the test of a client.
         yield not_compared("the requests came from your program")
     elif any(x.strikes and x.action.startswith(_DAMAGING) for x in [*evidence.faults.values()]):
         yield not_compared("a server need not notice damaged files")
