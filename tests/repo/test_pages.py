@@ -19,6 +19,7 @@ from tests.support.paths import ROOT
 from tests.support.reader import (
     Person,
     exit_code_of,
+    patched,
     pattern_of,
 )
 
@@ -70,6 +71,19 @@ def default_ports(tmp_path_factory):
 def has_work(page: Path) -> bool:
     steps = steps_of(page.read_text(encoding="utf-8"))
     return any(isinstance(step, Block) or step.is_run for step in steps)
+
+
+def test_each_diff_of_a_source_file_still_applies():
+    """The pages run too rarely to notice a change of the source."""
+    diffs = [
+        step
+        for page in PAGES
+        for step in steps_of(page.read_text(encoding="utf-8"))
+        if isinstance(step, Block) and step.language == "diff" and (ROOT / step.file).exists()
+    ]
+    assert len(diffs) >= 10
+    for diff in diffs:
+        patched((ROOT / diff.file).read_text(encoding="utf-8"), diff)
 
 
 @pytest.mark.long(100, core=True)

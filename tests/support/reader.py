@@ -57,6 +57,13 @@ def exit_code_of(command: Command, printed: str) -> int:
     return command.exit_code
 
 
+def patched(text: str, diff: Block) -> str:
+    lines = diff.text.splitlines(keepends=True)
+    old, new = ("".join(n[1:] or "\n" for n in lines if n[0] != sign) for sign in "+-")
+    assert text.count(old) == 1, f"{diff.file} does not have this once:\n{old}"
+    return text.replace(old, new)
+
+
 class Person:
     """Somebody at a terminal, who types one command after the other into the same shell."""
 
@@ -116,11 +123,7 @@ class Person:
     def uses(self, block: Block) -> None:
         path = self.checkout / (block.file or "test_example.py")
         if block.language == "diff":
-            lines = block.text.splitlines(keepends=True)
-            old, new = ("".join(n[1:] or "\n" for n in lines if n[0] != sign) for sign in "+-")
-            text = path.read_text(encoding="utf-8")
-            assert text.count(old) == 1, f"{block.file} does not have this once:\n{old}"
-            path.write_text(text.replace(old, new), encoding="utf-8")
+            path.write_text(patched(path.read_text(encoding="utf-8"), block), encoding="utf-8")
             return
         path.write_text(block.text, encoding="utf-8")
         if block.file is None:
