@@ -108,6 +108,12 @@ def load_of(setup: Setup, workloads: int) -> list[str]:
     return [*expensive, workload, *settings] if workloads > 1 else [*expensive, *settings, workload]
 
 
+def shared_workload(failure: Failure, known: Sequence[Failure]) -> list[str]:
+    """Return the workload in which a failure's symptom has also followed other faults. It may need none of them."""
+    alike = [x for x in known if x is not failure and x.symptom == failure.symptom]
+    return [x for x in failure.load if x.startswith(WORKLOAD) and any(x in y.load for y in alike)]
+
+
 def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
     """Return the ingredients to leave out after a run of a failure; none while several kinds may be its cause.
 

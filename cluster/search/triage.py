@@ -173,7 +173,10 @@ class Triage:
 
     def _exclude(self, failure: Failure, suspects: Sequence[Episode]) -> None:
         state = self._state
-        for one in (x for x in failures.blamed(failure, suspects) if x not in state.excluded):
+        has_others = len(self._runs.space.workloads) > 1
+        shared = failures.shared_workload(failure, state.failures) if has_others else []
+        blamed = shared or failures.blamed(failure, suspects)
+        for one in (x for x in blamed if x not in state.excluded):
             state.excluded[one] = self._suspicion(failure)
             self._tell(f"  going on without {one}, so that this failure hides no other")
 

@@ -50,6 +50,17 @@ def test_expensive_transactions_are_blamed_only_if_a_failure_returns_with_them()
     assert failures.blamed(known, [KILL]) == [EXPENSIVE]
 
 
+def test_a_symptom_that_follows_different_faults_in_one_workload_is_blamed_on_that_workload():
+    first = failure_of(KILL, load=["workload watch", "setting few-files"])
+    second = failure_of(CUT, load=["workload watch", "setting few-files"])
+    third = failure_of(TORN, load=["workload bank"])
+    assert failures.shared_workload(first, [first]) == []
+    assert failures.shared_workload(second, [first, second]) == ["workload watch"]
+    assert failures.shared_workload(third, [first, second, third]) == []
+    first.symptom = "another"
+    assert failures.shared_workload(second, [first, second]) == []
+
+
 def test_a_failure_without_a_fault_is_blamed_on_its_load_however_often_it_returns():
     known = failure_of(load=failures.load_of(Setup(3, "set", settings=("few-files",)), 2))
     assert failures.blamed(known, []) == ["workload set"]
