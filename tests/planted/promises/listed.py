@@ -55,7 +55,7 @@ SERVER = "a server"
 PROMISES = {
     "bank": [
         Flaw("No transaction is partly applied", "applies_half", "wrong-total"),
-        Flaw("A bank's last balances fit its transfers", "loses_tail", "lost"),
+        Flaw("the last balances fit the transfers", "loses_tail", "lost"),
     ],
     "cas": [*_REGISTER, Flaw("refused only if the key has another value", "stale_refusals", "wrong-refusal")],
     "counter": [Flaw("No write is applied twice", "applies_twice", "counter")],
@@ -83,7 +83,7 @@ PROMISES = {
     "broadcast": [
         Flaw("No acknowledged message is lost", "loses_tail", "lost"),
         Flaw("in the end every node must have it", "stays_behind", "lost"),
-        Flaw("`read` returns all that the node has", "invents", "invented"),
+        Flaw("`read` returns all integers that the node has", "invents", "invented"),
         Flaw("You must answer it", "refuses_topology", "set-up"),
     ],
     "echo": [
@@ -195,11 +195,11 @@ NO_PROMISE = (
     "Each key is a string",
     "may forward a request",
     "A model that raftdeck cannot check",
-    "These transactions have the same form",
+    "Transactions have the same form",
     "A transaction is a list of steps",
     "Keys and values are integers",
     "writes 6 to key 1",
-    "gets this workload and the next two",
+    "gets the workloads `lock`, `queue` and `bank`",
     "`granted` is `true`, `false`",
     "has the boolean `held`",
     "answer `ack` with error 10",
