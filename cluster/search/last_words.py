@@ -32,7 +32,7 @@ def last_words(result: RunResult, finding: Finding) -> str:
     if finding.topic is not Topic.CRASH or at_s is None or not crashes:
         return ""
     crash = min(crashes, key=lambda x: abs(evidence.at(x.unix_ms) - at_s))
-    log = result.directory / "logs" / f"{NUMBERED(crash.node)}.log"
+    log = result.directory / "logs" / f"{NUMBERED(crash.node or 0)}.log"
     try:
         text = log.read_text("utf-8", "replace")
     except OSError:
