@@ -159,7 +159,7 @@ def _take_failover(scratch: Path, path: Path) -> None:
     def raftdeck(words: str) -> None:
         subprocess.run([sys.executable, "-m", "raftdeck", *words.split()], cwd=scratch, check=True)
 
-    raftdeck("up -n 5 --name class --data ./data --detach")
+    raftdeck("up -n 5 --name my-cluster --data ./data --detach")
     began = time.monotonic()
     try:
         # Without a subscriber, the recording would have only one frame a second.

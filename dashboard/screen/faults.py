@@ -208,6 +208,6 @@ class Faults:
 ADD: Final = Key("", "node add", "add a node (:node add 2, :node add --learner)", lambda deck: deck.part(Faults).add_nodes(), when="act")  # fmt: skip
 KEYS: Final = (
     Key("x", "fault menu", "cause a fault: x, then a verb", lambda deck: deck.part(Faults).open_menu(), "fault", "act"),
-    Key("u", "undo", "undo the newest active fault", lambda deck: deck.part(Faults).undo(), "undo", "act"),
+    Key("u", "undo", "undo the newest active fault", lambda deck: deck.part(Faults).undo(), "undo fault", "act"),
     ADD,
 )  # fmt: skip

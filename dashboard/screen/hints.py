@@ -9,7 +9,7 @@ from dashboard.presenter.view import Page
 
 _MOVED: Final = {
     "t": "t opens Groups on every page; a lets a node's timer expire",
-    "d": "d opens Keys on every page; g delivers a held message",
+    "d": "d opens Stored keys on every page; g delivers a held message",
     "D": "D opens Dlog on every page; X drops a held message",
     "w": "w opens the WAL on every page; i writes a key",
     "W": "W starts and stops the load on every page; r asks for its rate",

@@ -92,9 +92,9 @@ _LOOK: Final = (
     Key("full_stop", "next group", "next group", partial(groups.move, step=1)),
 )
 _SCREEN: Final = (
-    Key("L", "large", "the ring and the logs for a projector, and back", lambda deck: deck.toggle_large(), "projector view"),
+    Key("L", "large", "the ring and the logs for a projector, and back", lambda deck: deck.toggle_large(), "projector"),
     Key("T", "theme", "dark, light", lambda deck: deck.requests.append("theme")),
-    Key("S", "screenshot", "write the screen to an SVG file", lambda deck: deck.requests.append("screenshot"), "svg"),
+    Key("S", "screenshot", "write the screen to an SVG file", lambda deck: deck.requests.append("screenshot"), "screenshot"),
     Key("", "export scenario", "save this run as a test", lambda deck: deck.requests.append("scenario")),
     Key("ctrl+l", "redraw", "paint the whole screen again", lambda deck: deck.requests.append("redraw")),
     Key("ctrl+z", "suspend", "suspend to the shell; fg comes back", lambda deck: deck.requests.append("suspend")),

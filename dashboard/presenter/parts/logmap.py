@@ -20,6 +20,7 @@ from dashboard.presenter.view import Picture, Size, View, nodes_shown
 from node.status.metrics import GroupSnapshot, PeerSnapshot
 
 NAME_CELLS: Final = 7
+CELLS_MIN: Final = 8
 BEGINNINGS_FROM: Final = 34
 """A narrower map has no room to say where each log begins."""
 TERM_STYLES: Final = 6
@@ -55,13 +56,15 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         return box(title, [((words, "dim"),)], size.width, size.height)
     inner, room = size.width - 2, size.height - 2
     begins = _beginnings(frame, view.group) if inner >= BEGINNINGS_FROM else {}
+    if inner - NAME_CELLS - max(map(len, begins.values()), default=0) <= CELLS_MIN + 1:
+        begins = {}
     wide = inner - NAME_CELLS - max(map(len, begins.values()), default=1)
-    scale = _scale(picture, frame, view.group, max(8, wide - 1))
+    scale = _scale(picture, frame, view.group, max(CELLS_MIN, wide - 1))
     nodes = nodes_shown(frame, view, room)
-    legend = " digit: term ·" if frame.kind.reports_log else ""
+    legend = " digit = term," if frame.kind.reports_log else ""
     if len(nodes) < len(frame.nodes):
         legend = f" {frame.names(nodes[0].node)}-{frame.names(nodes[-1].node)} shown ·"
-    title.append((f" {legend} ┃ commit", "dim"))
+    title.append((f" {legend} ┃ = commit", "dim"))
     rows = [_ruler(scale, inner)] if room > len(nodes) else []
     leader, standing = frame.leader(view.group), standings(frame, view.group)
     leading = None if leader is None else frame.node(leader).group(view.group)

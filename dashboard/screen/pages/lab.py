@@ -101,4 +101,4 @@ _KEYS: Final = (
 _OPENER: Final = Key(
     "K", "lab", "the laboratory: knobs, and their effect", lambda deck: deck.toggle("lab"), "knobs"
 )
-PAGE: Final = PageSpec("lab", "Lab", _OPENER, _KEYS, wheel=_move, click=_click)
+PAGE: Final = PageSpec("lab", "Tuning lab", _OPENER, _KEYS, wheel=_move, click=_click)

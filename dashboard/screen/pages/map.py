@@ -54,7 +54,7 @@ _KEYS: Final = (
 )
 PAGE: Final = PageSpec(
     "keys",
-    "Keys",
+    "Stored keys",
     Key("d", "keys", "keys, watches, leases, engine", lambda deck: deck.toggle("keys")),
     _KEYS,
     _Reader,

@@ -61,7 +61,7 @@ def test_the_amplification_is_the_ratio_of_the_two_figures_beside_it():
     assert "45.0 MB/s = 5.0× payload" in shown([*earlier, last], MIDDLE)
     text = shown([*earlier, with_rates(last, file_bytes_per_s=60e6)], MIDDLE)
     assert "180.0 MB/s = 20.0× payload" in text
-    assert "payload 9.0 " in text
+    assert "payload 9.0, " in text
 
 
 def test_all_bytes_are_at_least_those_of_the_logs():

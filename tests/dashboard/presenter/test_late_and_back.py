@@ -257,3 +257,9 @@ def test_status_tells_a_finished_wait_for_a_leader_as_past():
         return_lines(with_third(cluster(), way_back=way))[1]
         == "  it spent 1.0 s waiting for a leader"
     )
+
+
+@pytest.mark.parametrize("width", range(34, 44))
+def test_a_long_first_index_does_not_cut_the_map_of_the_logs(width):
+    rows = log_rows(picture_of([cluster(start=15_447)]), View(), Size(width, 5))
+    assert "…" not in screen_text(rows[1:-1])

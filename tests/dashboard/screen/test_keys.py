@@ -66,7 +66,7 @@ def test_a_key_of_the_messages_says_where_its_action_went(rig, old, page, new, c
 
 def test_a_key_of_another_page_names_that_page(rig):
     rig.press("c")
-    assert rig.controller.view.notice == "c (cut power) works on the page Lab, which K opens"
+    assert rig.controller.view.notice == "c (cut power) works on the page Tuning lab, which K opens"
     assert rig.controller.dialog is None
 
 

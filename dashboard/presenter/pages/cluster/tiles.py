@@ -293,7 +293,7 @@ def _written(frame: ClusterFrame, room: int) -> _Tile:
         )
     payload = f"payload {rate_text(user)}"
     short = f"payload {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
-    parts = f"payload {megabytes(user)} WALs {megabytes(wal)}"
+    parts = f"payload {megabytes(user)}, WALs {megabytes(wal)}"
     whole = f"{payload}, WALs {rate_text(wal)}"
     forms = (whole, f"{short}B/s") if 0 < wal < SLOW_RATE else (f"{parts} MB/s", parts)
     detail = _fitting(room, *forms, short, payload)

@@ -52,7 +52,9 @@ def writes_rows(picture: Picture, size: Size) -> tuple[Row, ...]:
         if line == height:
             _label(signs, changes)
         rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
-    *upper, edge = box(title, rows, *size, f"{event_sign(TUNED)[0]} setting changed" * bool(changes))
+    *upper, edge = box(
+        title, rows, *size, f"{event_sign(TUNED)[0]} setting changed" * bool(changes)
+    )
     return (*upper, time_axis(edge, step_ms))
 
 

@@ -55,7 +55,7 @@ def test_it_shows_leader_commit_batching_throughput_and_the_last_event(nodes, si
     assert re.search(
         rf"│ 235,680 +││ 156 +││ {total if size == SMALL else 15 * nodes:.1f} MB/s", text
     )
-    assert size == SMALL or f"payload 9.0 WALs {total:.1f}" in text
+    assert size == SMALL or f"payload 9.0, WALs {total:.1f}" in text
     assert "▲ n2  term 7" in text
     assert re.search("commit  behind +entries/fsync +(WAL )?MB/s", text)
     assert re.search(r"LEADER +235,680 +0 \D+156 \D+10.3", plain(row_of(rows, "n2")))
