@@ -192,7 +192,8 @@ class State:
 
         A node promises this when it answers a heartbeat that asks for a lease. The caller also lets it
         promise this when it starts again: it may have answered one just before it stopped. The node does
-        not campaign in this time either. Only the leader itself can end a promise early.
+        not campaign in this time either. Only the leader itself can end a promise early
+        (docs/explanation/reads.md).
         """
         self.promised_until = now + self.promise_ns
 

@@ -119,10 +119,14 @@ def _why_sticky(state: State, now: int) -> str:
 
 
 def _note_campaign(state: State, message: PreVote | Vote, now: int) -> None:
-    """Forget our leader if it campaigns for a later term, because it no longer leads."""
+    """Forget our leader if it campaigns for a later term, because it probably no longer leads.
+
+    Only a `Vote` proves that. A `PreVote` may be from before the sender won this term, so our promise stays.
+    """
     if message.sender == state.leader and message.term > state.term:
         lose_leader(state, Reason.LATER_TERM, now)
-        state.promised_until = NEVER
+        if type(message) is Vote:
+            state.promised_until = NEVER
         if state.quiescent:
             state.quiescent = False
             state.reset_election_timer(now)

@@ -9,7 +9,15 @@ from msgspec import structs
 
 from node.raft import all_roles, voter
 from node.raft.cause import Reason
-from node.raft.messages import Heartbeat, Message, ReadIndex, ReadIndexReply, TimeoutNow
+from node.raft.messages import (
+    Heartbeat,
+    Message,
+    PreVote,
+    ReadIndex,
+    ReadIndexReply,
+    TimeoutNow,
+    VoteReply,
+)
 from node.raft.types import Index, NodeId, ReadContext, Role
 from tests.node.raft.kit import Cluster
 
@@ -314,3 +322,49 @@ def test_a_voter_that_learns_a_later_term_keeps_its_promise():
     assert voter.is_sticky(core, cluster.now + core.config.election_ns_min - 60 * MS)
     assert not voter.is_sticky(core, cluster.now + core.config.election_ns_min)
     assert core.commit >= Index(1)
+
+
+def win_by_late_votes(cluster: Cluster) -> list[Message]:
+    """Return the pre-votes that node 1 sends between its vote requests and its victory."""
+    cluster.at_deadline(1)
+    cluster.deliver(*cluster.between(to=2))
+    cluster.deliver(*cluster.between(to=1))
+    cluster.persist(1)
+    cluster.deliver(*cluster.between(to=2))
+    cluster.persist(2)
+    votes = cluster.drop(kind=VoteReply)
+    cluster.network.clear()
+    cluster.at_deadline(1)
+    delayed = cluster.drop(kind=PreVote)
+    cluster.step(*votes)
+    return delayed
+
+
+def win_after_waking_the_followers(cluster: Cluster) -> list[Message]:
+    """Return the pre-votes that the former leader 1 sends while its vote waits for its disk."""
+    cluster.elect(1)
+    cluster.core(1).campaign_again(cluster.now)
+    cluster.turn(1)
+    cluster.at_deadline(1)
+    return cluster.drop(kind=PreVote)
+
+
+@pytest.mark.parametrize("win", [win_by_late_votes, win_after_waking_the_followers])
+def test_a_delayed_pre_vote_of_the_leader_lets_nobody_be_elected_during_its_lease(win):
+    cluster = Cluster()
+    delayed = next(message for message in win(cluster) if message.to == 2)
+    cluster.settle()
+    assert delayed.term > cluster.core(cluster.leader()).term == cluster.core(1).term
+    cluster.isolate(3)
+    cluster.now = cluster.core(3).next_deadline - MS
+    lease_read(cluster, 1)
+    cluster.settle()
+    assert [ok for *_, ok in granted(cluster, 1)] == [True]
+    cluster.step(delayed)
+    cluster.heal()
+    cluster.isolate(1)
+    cluster.at_deadline(3)
+    cluster.settle()
+    assert lease_read(cluster, 2) == []
+    assert [ok for *_, ok in granted(cluster, 1)] == [True]
+    assert not has_new_leader(cluster)
