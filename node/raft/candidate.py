@@ -94,8 +94,16 @@ def _become_pre_candidate(state: State, now: int) -> None:
 
 
 def _electors(state: State) -> list[NodeId]:
-    """Return the peers to ask. A permanent learner would campaign after a few refusals (`State.may_campaign`)."""
-    return [peer for peer in state.peers if peer not in state.membership.permanent_learners]
+    """Return the peers to ask. A permanent learner would campaign after a few refusals (`State.may_campaign`).
+
+    It still votes while it is a voter of the outgoing configuration.
+    """
+    membership = state.membership
+    return [
+        peer
+        for peer in state.peers
+        if membership.may_vote(peer) or peer not in membership.permanent_learners
+    ]
 
 
 def _ask_for_pre_votes(state: State) -> None:
