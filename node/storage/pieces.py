@@ -36,6 +36,11 @@ class PieceWindow:
         """By offset."""
         self._piece_bytes = piece_bytes
 
+    @property
+    def arrived(self) -> int:
+        """Bytes that arrived, also behind a gap."""
+        return self.got + sum(len(request.content) for request in self._requests.values())
+
     def requests(self, size: int, now: int = 0) -> list[tuple[int, int]]:
         """Return offset and length of the pieces to request now. `size` is the file's; 0 if unknown."""
         new = []

@@ -20,14 +20,17 @@ class FetchProgress:
         """For each receiver and group: the most bytes that arrived, by sender and index of the snapshot."""
 
     def has_advanced(self, transfers: Mapping[NodeId, SnapshotTransfer]) -> bool:
-        """Tell whether a node has more of a snapshot than ever before. Beginning again is no progress."""
+        """Tell whether a node has more of a snapshot than ever before. Beginning again is no progress.
+
+        Requests can overtake each other, so a piece behind a gap counts too.
+        """
         advanced = False
         for node, transfer in transfers.items():
             if (fetch := transfer.fetch) is not None:
                 reached = self._reached.setdefault((node, fetch.group), {})
-                name = fetch.source, fetch.place.index
-                if fetch.got > reached.get(name, 0) and len(reached) <= SNAPSHOTS_MAX:
-                    reached[name], advanced = fetch.got, True
+                name, arrived = (fetch.source, fetch.place.index), fetch.window.arrived
+                if arrived > reached.get(name, 0) and len(reached) <= SNAPSHOTS_MAX:
+                    reached[name], advanced = arrived, True
         return advanced
 
 

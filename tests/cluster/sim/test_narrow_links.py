@@ -7,13 +7,17 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.dlog.reader import Reader
+from cluster.sim.checks.fetches import FetchProgress
 from cluster.sim.world.network import LinkProfile
 from cluster.sim.world.world import World
 from node.dlog import copies
 from node.dlog.loop import Loop
 from node.kv import commands
 from node.raft.messages import Append, Bulk, Parcel
+from node.raft.types import LogStart
 from node.storage.compaction import CompactionPolicy
+from node.storage.pieces import PieceWindow
+from node.storage.transfer import Fetch, SnapshotTransfer
 from tests.cluster.sim.loaded import QUIET
 from wal.common.quantities import MS, SECOND
 
@@ -212,3 +216,17 @@ def test_the_size_of_a_fetch_follows_the_rate_and_not_the_delay(
         while len(loop):
             loop.run(loop.next_deadline)
     assert sizes[-3:] == [kib] * 3
+
+
+def test_a_piece_that_overtakes_an_earlier_one_is_progress_of_the_snapshot():
+    window, progress = PieceWindow(1000), FetchProgress()
+    fetch = Fetch(0, 1, LogStart(9, 1), None, 0, window)
+    transfer = SnapshotTransfer(2, None)
+    transfer.fetch = fetch
+    window.requests(0)
+    window.take(0, bytes(512))
+    assert progress.has_advanced({2: transfer})
+    _, second, *_ = window.requests(5000)
+    assert not progress.has_advanced({2: transfer})
+    assert window.take(second[0], bytes(second[1])) == []
+    assert progress.has_advanced({2: transfer})
