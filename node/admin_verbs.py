@@ -155,7 +155,7 @@ class AdminVerbs:
                 refusal = group.transfer(NodeId(target), Reason.REQUEST, self._clock.now_ns())
                 if refusal is TransferRefusal.BEHIND:
                     answer = "behind"
-                elif refusal is not None:
+                elif refusal not in (None, TransferRefusal.LEADS_ALREADY):
                     raise AdminError(f"transfer of group {number} to n{target}: {refusal.value}")
         return answer
 

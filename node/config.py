@@ -157,7 +157,7 @@ class NodeSettings:
     )
     preferred_leader: int = _setting(
         0,
-        "Node that leads whenever it is ready. Partitions of logs return to it only when idle. 0: no preference.",
+        "Node that leads whenever it is ready. After `node lead`, and in partitions of logs, it waits until the cluster is idle. 0: no preference.",
         "N",
     )
     retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")

@@ -47,6 +47,8 @@ def lead(
         frame, now = (yield from fresh_frame()), time.monotonic()
         leads = {(group, frame.leader(group)) for group in range(frame.groups)}
         if all(leader == node for _, leader in leads):
+            if spec.preferred_leader:  # it must know that it was chosen, also where it led already
+                yield from asked(node, "transfer", {"to": node})
             return f"{spec.names(node)} {outcome}{_preference(frame, spec, node)}"
         if all(part.node != node for part in frame.nodes):
             raise OperationFailedError(f"{spec.names(node)} has left the cluster")
@@ -107,9 +109,10 @@ def _why_not(frame: ClusterFrame, node: int, group: int) -> str:
 def _preference(frame: ClusterFrame, spec: ClusterSpec, node: int) -> str:
     if frame.knobs is None or frame.knobs.slow or spec.elects_as_etcd:
         return ""
-    voters, how = frame.voters(), "to keep it here: raftdeck tune --leader-region none"
+    voters, how = frame.voters(), "; to keep it here: raftdeck tune --leader-region none"
     if not (preferred := leader_nodes(frame.knobs, voters)):
-        preferred, how = tuple({spec.preferred_leader} & {*voters}), "see up --preferred-leader"
+        preferred = tuple({spec.preferred_leader} & {*voters})
+        how = " when the cluster is idle; see up --preferred-leader"
     if not preferred or node in preferred:
         return ""
-    return f", but the leadership will return to {spec.names.join(preferred, ' or ')}; {how}"
+    return f", but the leadership will return to {spec.names.join(preferred, ' or ')}{how}"

@@ -36,6 +36,7 @@ def begin(state: State, target: NodeId, reason: Reason, now: int) -> TransferRef
     if state.leadership is None:
         return TransferRefusal.NOT_LEADER
     if target == state.config.node:
+        state.leadership.is_requested |= reason is Reason.REQUEST
         return TransferRefusal.LEADS_ALREADY
     if target not in state.membership.voters:
         return TransferRefusal.NO_VOTER
@@ -195,10 +196,14 @@ def preferred_heir(state: State, now: int, *, is_idle: bool = True) -> NodeId:
     """Return the preferred node that should be asked now, or NO_NODE. The groups spread over several.
 
     Under load, a node must have been ready for `transfer_ns`. So one that keeps failing costs no pause.
+    A requested leader gives way to `--preferred-leader` only when the group is idle.
     """
     preferred, leadership = state.preferred_nodes, state.leadership
     assert leadership is not None
     if state.stays or (is_idle and state.is_busy) or state.is_preferred_unfit:
+        return NO_NODE
+    is_default = state.config.is_chosen and preferred == (state.config.preferred,)
+    if leadership.is_requested and is_default and not is_idle:
         return NO_NODE
     if not preferred or state.config.node in preferred or now < _next_offer_at(state):
         return NO_NODE

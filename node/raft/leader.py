@@ -66,6 +66,7 @@ def become_leader(state: State, now: int) -> None:
         now=now,
     )
     state.leadership.quorum_check.arm(now + state.timeouts.high)
+    state.leadership.is_requested = state.cause.reason is Reason.REQUEST
     # The others would take a log without a membership for that of the cluster's first voters.
     begins_late = not state.log.last_index and state.membership.voters != state.config.voters
     _propose_own(state, state.membership if begins_late else None)
@@ -149,6 +150,11 @@ def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None
         step_down(state, Reason.DISK, now, state.timeouts.high)
         return
     heir = leadership.take_heir_with_space(now, state.timeouts.high, full=state.disk_full)
+    if failed is Reason.REMOVAL or (heir and leadership.progress[heir].failed_transfers):
+        # We must not stay, and our heartbeats would prevent an election.
+        step_down(state, Reason.DISK_FULL if heir else Reason.REMOVAL, now, 0)
+        state.reset_election_timer(now + state.timeouts.high)
+        return
     if heir != NO_NODE:
         handover.begin(state, heir, Reason.DISK_FULL, now)
     _step_membership(state, leadership, now)
@@ -169,7 +175,7 @@ def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None
         and leadership.all_quiescent(heard_peers(state, now))
         and not handover.prefers(state, now)
     ):
-        state.quiescent = True
+        state.quiescent, leadership.is_requested = True, False
     else:
         quiesce = leadership.offer.renew(leadership.reads, idle=idle and not state.hands_over)
         _send_heartbeats(state, leadership, now, quiesce=quiesce)
@@ -230,7 +236,8 @@ def _step_membership(state: State, leadership: Leadership, now: int) -> None:
     """Take the next step of a change of the voters.
 
     A leader that is removed leads until its removal is committed. Then it hands over. Only now may the
-    others elect a new one without it. A learner that had to lead (`State.may_campaign`) hands over too.
+    others elect a new one without it. If the transfer fails, it steps down. A learner that had to lead
+    (`State.may_campaign`) does the same.
     """
     if state.memberships.last_index > state.commit or state.hands_over:
         return

@@ -268,3 +268,53 @@ def test_a_target_that_lacks_an_entry_is_offered_nothing():
         assert not any(isinstance(message, TimeoutNow) for message in sent)
         lone.step(heartbeat_reply((3, 1), 1, 9, 1, received=1, quiesce=True))
         lone.step(heartbeat_reply((2, 1), 1, 9, 0, received=0, quiesce=False))
+
+
+def led_after(cluster: Cluster, seconds: int) -> int | None:
+    """Return the leader after so long a load."""
+    for _ in range(10 * seconds):
+        if (leader := cluster.leader()) and not cluster.core(leader).hands_over:
+            cluster.propose(leader)
+        cluster.run(100 * MS)
+    return cluster.leader()
+
+
+def preferring_node_1(*, is_chosen: bool = True) -> Cluster:
+    cluster = Cluster(
+        quiescence=True, preferred=1, leader_nodes=(1,), is_chosen=is_chosen, transfer_ns=500 * MS
+    )
+    cluster.elect(1)
+    cluster.run(100 * MS)
+    return cluster
+
+
+@pytest.mark.parametrize("how", ["transferred", "elected and then confirmed"])
+def test_a_requested_leader_keeps_a_group_from_the_preferred_node_until_it_is_idle(how):
+    cluster = preferring_node_1()
+    reason = Reason.REQUEST if how == "transferred" else Reason.STOP
+    assert cluster.core(1).transfer(NodeId(2), reason, cluster.now) is None
+    cluster.run(100 * MS)
+    if how != "transferred":
+        cluster.core(2).transfer(NodeId(2), Reason.REQUEST, cluster.now)
+    assert led_after(cluster, 2) == 2
+    cluster.run(1000 * MS)
+    assert cluster.leader() == 1
+
+
+def test_the_preferred_node_returns_under_load_after_the_requested_leader_has_failed():
+    cluster = preferring_node_1()
+    cluster.core(1).transfer(NodeId(2), Reason.REQUEST, cluster.now)
+    cluster.run(100 * MS)
+    cluster.isolate(1)
+    cluster.crash(2)
+    assert led_after(cluster, 1) in (2, 3)
+    cluster.heal()
+    assert led_after(cluster, 2) == 1
+
+
+def test_a_requested_leader_gives_a_group_back_to_the_leader_region_under_load():
+    cluster = preferring_node_1(is_chosen=False)
+    cluster.core(1).transfer(NodeId(2), Reason.REQUEST, cluster.now)
+    cluster.run(100 * MS)
+    assert cluster.leader() == 2
+    assert led_after(cluster, 2) == 1

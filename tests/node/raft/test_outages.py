@@ -1,5 +1,6 @@
 """Rules that keep a connected majority serving, and a catch-up cheap."""
 
+import pytest
 from msgspec.structs import replace
 
 from node.raft.cause import Reason
@@ -204,4 +205,40 @@ def test_a_change_is_soon_passed_on_again_if_the_transfer_has_failed():
     for _ in range(40):
         cluster.core(1).change_voters((1, 3))
         cluster.run(50 * MS)
+    assert cluster.leader() == 2
+
+
+def lose_every_offer(cluster):
+    passes = cluster._passes
+    cluster._passes = lambda message: passes(message) and not isinstance(message, TimeoutNow)
+
+
+@pytest.mark.parametrize("learners", [(), (1,)])
+def test_a_leader_without_a_vote_steps_down_if_its_offer_is_lost(learners):
+    cluster = Cluster(4)
+    cluster.elect(1)
+    lose_every_offer(cluster)
+    cluster.core(1).change_voters((2, 3, 4), learners)
+    cluster.run(1200 * MS)
+    assert cluster.leader() in (2, 3, 4)
+    assert cluster.core(1).cause.reason is Reason.REMOVAL
+
+
+def test_a_full_leader_steps_down_if_all_its_offers_are_lost():
+    cluster = led_by_a_full_disk()
+    lose_every_offer(cluster)
+    cluster.run(3500 * MS)
+    assert cluster.leader() in (2, 3)
+
+
+def test_a_candidate_asks_a_new_learner_that_is_still_an_outgoing_voter():
+    cluster = Cluster()
+    cluster.elect(1)
+    cluster.core(1).change_voters((2,), (3,))
+    cluster.turn(1)
+    cluster.settle()
+    assert cluster.core(2).membership == Membership((2,), (1, 2, 3), permanent_learners=(3,))
+    cluster.isolate(1)
+    cluster.core(3).is_held = True  # so node 2 must ask
+    cluster.run(1000 * MS)
     assert cluster.leader() == 2
