@@ -15,6 +15,7 @@ import psutil
 from cluster.bench.children import ANSWER_TIMEOUT_S
 from cluster.bench.replication.contestants import LoadedCluster
 from cluster.bench.replication.driver import PacedPlan
+from cluster.view.readiness import caught_up_in_all_groups
 from node.system.counters import cpu_seconds, waited_seconds
 from wal import SyncPolicy
 
@@ -101,7 +102,9 @@ class Stage(LoadedCluster):
         """Wait until all nodes have applied everything."""
         nodes = self.cluster.spec.nodes
         self.cluster.wait_for(
-            lambda frame: len(frame.caught_up()) == nodes, ANSWER_TIMEOUT_S, "nodes lag behind"
+            lambda frame: len(caught_up_in_all_groups(frame)) == nodes,
+            ANSWER_TIMEOUT_S,
+            "nodes lag behind",
         )
 
     def reading(self, watched: Sequence[int]) -> Reading:

@@ -13,7 +13,7 @@ from cluster.view import kafka
 from cluster.view.dlog import missing_records, repairs, stopped
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.parts import missing_leaders
-from cluster.view.progress import crossing_appends
+from cluster.view.readiness import caught_up_in_all_groups
 from cluster.view.tables import obstacles
 
 _TERM = re.compile(r"(?:([a-z][a-z0-9_]*):)?([a-z]+)(>=|=)([0-9]{1,3}|all)")
@@ -31,18 +31,11 @@ def _leaders(frame: ClusterFrame) -> int:
 
 
 def _caught_up(frame: ClusterFrame) -> int:
-    """Group 0 is compared exactly. In the others, no committed entry may still be crossing a narrow link."""
     if kafka.is_real(frame):
         rows = kafka.partitions(frame)
         lagging = {node for row in rows for node in row.replicas if node not in row.in_sync}
         return len(set(frame.healthy()) - lagging)
-    behind = {
-        receiver
-        for sender, receiver, group in crossing_appends(frame)
-        if (leading := frame.node(sender).group(group))
-        and any(peer.node == receiver and peer.match < leading.commit for peer in leading.peers)
-    }
-    return len(set(frame.caught_up()) - behind)
+    return len(caught_up_in_all_groups(frame))
 
 
 QUANTITIES: Final[Mapping[str, tuple[str, Callable[[ClusterFrame], int]]]] = {

@@ -93,13 +93,16 @@ class ProgressWatch:
 
 
 def _members(frame: ClusterFrame) -> dict[int, list[_Member]]:
-    """Return the nodes that answer, by group. Of the quiescent groups, only group 0 shows who is not heard."""
+    """Return the nodes that answer, for group 0 and for each group that is awake on some node."""
     groups = defaultdict(list)
     for part in frame.nodes:
         for state in part.snapshot.groups if part.fresh and part.snapshot else ():
-            if not (state.quiescent and state.group):
-                groups[state.group].append(_Member(part, state))
-    return groups
+            groups[state.group].append((part, state))
+    return {
+        group: [_Member(*member) for member in members]
+        for group, members in groups.items()
+        if not (group and all(state.quiescent for _, state in members))
+    }
 
 
 class _Look(NamedTuple):
@@ -122,7 +125,8 @@ class _Look(NamedTuple):
         if (wait := self._continued(member, leader, match)) is None or not leader.leads:
             return wait
         follows = part is not lead and (state.leader, state.term) == (lead.node, leading.term)
-        if follows and not wait.is_stuck:
+        # `ClusterFrame.healthy` itself leaves out a node that does not follow the leader of group 0.
+        if (follows or (state.group and part is not lead)) and not wait.is_stuck:
             own = part.snapshot.lag if part.snapshot else None
             is_heard = not lead.misses(part.node) or (
                 own and own.cause == "disk"

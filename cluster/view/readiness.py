@@ -1,4 +1,4 @@
-"""What a cluster may lose now, by the lags that its leaders report (`node.raft.readiness`)."""
+"""What a cluster may lose now, and who has caught up, by what its leaders report (`node.raft.readiness`)."""
 
 from __future__ import annotations
 
@@ -6,7 +6,9 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.view.frames import ClusterFrame
+from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
+from node.status.metrics import GroupSnapshot
 
 _HARMLESS: Final = (None, Obstacle.NO_VOTE, Obstacle.NO_RECORDS)
 """An outgoing voter still votes, and Raft does not need the records of logs."""
@@ -40,3 +42,30 @@ def obstacle_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
     """Say what keeps a node from its work; "" if nothing is known."""
     obstacle = frame.obstacle(node, group)
     return "" if obstacle is None else lag_text(frame, node, group) or obstacle.value
+
+
+def caught_up_in_all_groups(frame: ClusterFrame) -> set[int]:
+    """Return the healthy nodes that have applied all that is committed, in every group."""
+    commits = {state.group: state.commit for state in _leading(frame) if state.group}
+    return {
+        node
+        for node in frame.caught_up()
+        if all(x.applied >= commits.get(x.group, 0) for x in _states(frame.node(node)))
+    }
+
+
+def leaderless_groups(frame: ClusterFrame) -> list[int]:
+    """Return the groups that no running node leads."""
+    known = {state.group for part in frame.nodes for state in _states(part)}
+    return sorted(known - {state.group for state in _leading(frame)})
+
+
+def _leading(frame: ClusterFrame) -> list[GroupSnapshot]:
+    """Return the states of all that claim to lead, the latest terms last."""
+    running = (part for part in frame.nodes if part.fresh or part.is_overdue)
+    claims = (state for part in running for state in _states(part) if state.role == "leader")
+    return sorted(claims, key=lambda state: state.term)
+
+
+def _states(part: NodeFrame) -> tuple[GroupSnapshot, ...]:
+    return part.snapshot.groups if part.snapshot else ()

@@ -17,7 +17,7 @@ from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.parts import has_parts, is_plain, part_of, summary
-from cluster.view.readiness import obstacle_text
+from cluster.view.readiness import leaderless_groups, obstacle_text
 from cluster.view.rescue import advice
 from cluster.view.servers import reports_figure, reports_roles, reports_wal
 from cluster.view.signs import (
@@ -95,6 +95,8 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
         )
         if frame.is_leader_cut_off(group):
             words += " but is cut off from a majority"
+        if unled := leaderless_groups(frame):
+            words += f"; no leader in {len(unled)} of {frame.groups} groups"
     if late := frame.late(group):
         words += f"; late status: {frame.names.join(late, ' ')}"
     if are_roles_inferred(frame):

@@ -26,6 +26,7 @@ from cluster.bench.replication.bare_pipe import Plan, encode_plan
 from cluster.bench.replication.driver import PacedPlan
 from cluster.bench.report import median, rounded
 from cluster.view.frames import ClusterFrame
+from cluster.view.readiness import caught_up_in_all_groups
 from node.limits import KIB, MIB
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from node.system.counters import cpu_seconds, written_bytes
@@ -233,7 +234,9 @@ class OurSide(LoadedCluster):
     def _wait_idle(self) -> ClusterFrame:
         def is_idle(frame: ClusterFrame) -> bool:
             unfinished = self.cluster.spec.data_dir.glob(f"*/{SNAPSHOT_DIRECTORY}/*.snap.tmp")
-            return len(frame.caught_up()) == self.cluster.spec.nodes and not any(unfinished)
+            return len(caught_up_in_all_groups(frame)) == self.cluster.spec.nodes and not any(
+                unfinished
+            )
 
         return self.cluster.wait_for(is_idle, READY_TIMEOUT_S, "nodes lag behind")
 

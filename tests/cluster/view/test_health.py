@@ -166,13 +166,42 @@ def test_the_headline_names_stopped_partitions():
     assert "log partitions STOPPED: 1" in headline(with_partition(problem="no write quorum"))
 
 
-@pytest.mark.parametrize(("commit", "is_met"), [(20, True), (21, False)])
-def test_a_node_has_not_caught_up_while_committed_entries_of_any_group_cross(commit, is_met):
-    frame = cluster(20, (20, 20))
-    lead = frame.node(1)
-    groups = lead.group(0), replace(lead.group(0), group=1, last=21, commit=commit)
-    links = (LinkSnapshot(3, 1000, crossing=(1,)),)
-    assert ALL_WELL(changed(frame, reporting(lead, groups=groups, links=links))) == is_met
+def with_group_1(third, leading=None):
+    """Group 0 is idle. Node 2 leads group 1 up to index 30, and `third` changes the state of node 3 in it."""
+    frame, level = (
+        cluster(20, (20, 20)),
+        dict.fromkeys(("last", "commit", "applied", "durable"), 30),
+    )
+    peers = (
+        PeerSnapshot(1, 30, 31, "replicate"),
+        PeerSnapshot(3, third.get("last", 30), 31, "replicate"),
+    )
+    changes = {1: {}, 2: {"role": "leader", "peers": peers} | (leading or {}), 3: third}
+    for node, own in changes.items():
+        first = frame.node(node).group(0)
+        second = replace(
+            first, **{"group": 1, "role": "follower", "leader": 2, "peers": ()} | level | own
+        )
+        frame = changed(frame, reporting(frame.node(node), groups=(first, second)))
+    return replace(frame, groups=2)
+
+
+@pytest.mark.parametrize(("applied", "is_met"), [(30, True), (29, False)])
+def test_a_node_has_caught_up_only_if_it_has_applied_every_group(applied, is_met):
+    assert ALL_WELL(with_group_1({"applied": applied})) == is_met
+
+
+@pytest.mark.parametrize("is_idle", [False, True])
+def test_a_node_that_has_lost_the_leader_of_another_group_and_falls_behind_is_not_healthy(is_idle):
+    behind = dict.fromkeys(("last", "commit", "applied", "durable"), 10)
+    frame = with_group_1({"role": "pre_candidate", "leader": 0} | behind, {"quiescent": is_idle})
+    assert healthy(*[frame] * 3, with_group_1({})) == [3, 3, 2, 3]
+    assert watched(*[frame] * 3)[-1].healthy() == (1, 2)
+
+
+def test_the_headline_counts_other_groups_without_a_leader():
+    assert "no leader" not in headline(with_group_1({}))
+    assert "no leader in 1 of 2 groups" in headline(with_group_1({}, {"role": "follower"}))
 
 
 def test_a_commit_of_entries_that_a_node_already_had_is_no_progress():
