@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import logging
 import os
 import random
 import re
@@ -124,7 +125,7 @@ class Deck:
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)
-        spec, program = _warned(plan.spec(self.seed, directory)), plan.program
+        spec, program = _warned(plan.spec(self.seed, directory), evidence), plan.program
         pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
         if pool is None and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
@@ -310,15 +311,19 @@ def _take_overrides(nodes: int, workload: str | None, settings: dict[str, Any]) 
     return Overrides(nodes=nodes, kind=located(workload) if workload else None, **hardware)
 
 
-def _warned(spec: ClusterSpec) -> ClusterSpec:
-    """Warn the caller of `Deck.cluster` of settings that have no effect, or cannot work."""
+def _warned(spec: ClusterSpec, evidence: Evidence) -> ClusterSpec:
+    """Warn the caller of `Deck.cluster` of settings that have no effect, cannot work, or may be mistakes.
+
+    The two Python warnings are as old as their settings. Any further one would fail a test under `-W error`.
+    """
     if (spec.realistic or spec.failover_ms) and not spec.server:
-        for warning in spec.idle_settings():
-            warnings.warn(f"raftdeck: {warning}", stacklevel=4)
-    for warning in setting_warnings(spec):
-        warnings.warn(f"raftdeck: {warning}", stacklevel=4)
-    if spec.keeps_timers and (warning := timer_warning(timers_of(spec), spec.hardware)):
-        warnings.warn(f"raftdeck: {warning}", stacklevel=4)
+        for idle in spec.idle_settings():
+            warnings.warn(f"raftdeck: {idle}", stacklevel=4)
+    if spec.keeps_timers and (too_short := timer_warning(timers_of(spec), spec.hardware)):
+        warnings.warn(f"raftdeck: {too_short}", stacklevel=4)
+    for advice in setting_warnings(spec):
+        logging.getLogger(__name__).warning("warning: %s", advice)
+        evidence.notes.append(f"warning: {advice}")
     return spec
 
 

@@ -9,8 +9,8 @@ with GroupConsumer(cluster.endpoints(), "orders", "kitchen") as consumer:
 from __future__ import annotations
 
 import contextlib
+import logging
 import secrets
-import warnings
 from collections.abc import Mapping, Sequence
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from functools import partial
@@ -69,7 +69,7 @@ class GroupConsumer(Closing):
         check_integer("session_s", session_s)
         if start not in ("earliest", "latest", None):  # releases have accepted any value
             text = f"start must be 'earliest' or 'latest', not {start!r}; reading from the earliest"
-            warnings.warn(text, stacklevel=2)
+            logging.getLogger(__name__).warning("warning: %s", text)
         self.generation = 0
         self.partitions: list[int] = []
         """The share of this member in that generation."""

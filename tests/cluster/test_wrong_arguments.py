@@ -96,14 +96,14 @@ def test_a_wrong_argument_is_named_and_the_clients_keep_working(live, error, tex
 
 
 @pytest.mark.long(1)
-def test_unusual_arguments_that_can_do_the_job_are_accepted(live):
+def test_unusual_arguments_that_can_do_the_job_are_accepted(live, caplog):
     with rd.Client(live.to, None, rd.ClientConfig(request_timeout_ns=1e9)) as client:
         assert client.get(b"k", Fraction(60), node=1.0).item is None
     assert rd.Store(live.client, mode="unused").do(rd.Put(b"other")).revision
     wrapper = SimpleNamespace(submit=live.client.submit)
     assert rd.Store(wrapper).do(rd.Select(bytearray(b"k"), descending=0)).count == 0
-    with pytest.warns(UserWarning, match="start must be"):
-        rd.GroupConsumer(live.to, "log", "group", start="oldest").close()
+    rd.GroupConsumer(live.to, "log", "group", start="oldest").close()
+    assert [x.levelname for x in caplog.records if "start must be" in x.message] == ["WARNING"]
 
 
 @pytest.mark.long(1)

@@ -31,6 +31,11 @@ TEST_MODULE = re.compile(r"^\w+ (tests\b.*|\..*)?\b(test_\w+|conftest)\b")
 # "is no voter" is a statement in the files of lessons.
 STILTED = re.compile(r"(?<![Tt]here )\b(is|are) no (?!longer|voter)|whole number|exists already")
 OUTSIDE = re.compile(r"\.\./shared|ROOT\.parent|ROOT / \"\.\.|/ \"shared\" /")
+WARNS = (
+    'warnings.warn(f"raftdeck: {idle}", stacklevel=4)',
+    'warnings.warn(f"raftdeck: {too_short}", stacklevel=4)',
+)
+"""Each came in the same release as the settings that cause it, so users' tests may expect it."""
 
 Function = ast.FunctionDef | ast.AsyncFunctionDef
 Rule = Callable[[str], Iterator[str]]
@@ -105,6 +110,13 @@ def stilted_message(source: str) -> Iterator[str]:
         is_text = isinstance(node, ast.Constant) and isinstance(node.value, str)
         if is_text and node not in unseen and (found := STILTED.search(node.value)):
             yield f'line {node.lineno}: {found[0]!r}; write "is not a", "integer" or "already exists"'
+
+
+def python_warning(source: str) -> Iterator[str]:
+    """With `-W error`, a new warning ends a program that has worked. `WARNS` lists the released exceptions."""
+    for found in re.finditer(r"\bwarnings\.(warn|deprecated)\w*.*|from warnings import.*", source):
+        if found[0] not in WARNS:
+            yield f"{found[0]}: advice belongs in the log, the status or the result"
 
 
 def undocumented(source: str) -> Iterator[str]:
@@ -215,6 +227,7 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
         lambda: [path for path in python_files("tests") if not path.samefile(__file__)],
     ),
     (stilted_message, lambda: python_files(*PACKAGES)),
+    (python_warning, lambda: python_files(*PACKAGES)),
     (undocumented, lambda: python_files(*PACKAGES)),
     (machine_path, lambda: [ROOT / "requirements.lock", ROOT / "pyproject.toml"]),
     (address, lambda: [ROOT / "requirements.lock"]),
@@ -244,6 +257,8 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (stilted_message, 'fail(f"{x} is no number")', 'fail(f"{x} is not a number")'),
     (stilted_message, 'fail("a whole number")', '"""A whole number."""'),
     (stilted_message, 'fail("it is no log")', 'fail("there is no log"); assert x, "it is no log"'),
+    (python_warning, "warnings.warn(text)", "warnings.append(text)"),
+    (python_warning, "from warnings import warn", "history.warn(text)"),
     (undocumented, "x = 1", '"""Why."""\nx = 1'),
     (undocumented, '"""M."""\ndef f(): ...', '"""M."""\ndef _f(): ...'),
     (undocumented, '"""M."""\nclass A:\n  "A."\n  def f(self): ...', '"""M."""\nclass A: "A."'),
