@@ -19,7 +19,7 @@ from cluster.client.types import ClientError
 
 KEYS_MAX: Final = 20_000
 VALUES_BYTES_MAX: Final = 16 << 20
-"""Of a larger database, only the hash covers the values."""
+"""Of a larger database, only the hash covers the values and leases. etcd 3.7 omits the lease with `keys_only`."""
 _ZERO: Final = "AA=="
 
 Member = Callable[[str, dict[str, Any]], dict[str, Any]]
@@ -34,15 +34,17 @@ class _Hash(NamedTuple):
 
 
 class _Stored(NamedTuple):
+    """All fields of etcd's `KeyValue` except the key, with a checksum for the value."""
+
     created: str
     modified: str
     version: str
     crc: int
+    lease: int
 
     def __repr__(self) -> str:
-        return (
-            f"(revisions {self.created} to {self.modified}, version {self.version}, CRC {self.crc})"
-        )
+        lease = f", lease {self.lease:x}" if self.lease else ""
+        return f"(revisions {self.created} to {self.modified}, version {self.version}, CRC {self.crc}{lease})"
 
 
 def compare_members(members: Mapping[str, Member]) -> Finding:
@@ -66,7 +68,8 @@ def _compare(members: Mapping[str, Member]) -> Finding:
 
     def differences(revision: int) -> list[str]:
         answers = {x: ask("kv/range", query | {"revision": revision}) for x, ask in members.items()}
-        return check_replicas([Replica(x, lowest, _items(answers[x])) for x in members]).lines
+        items = {x: _items(answers[x], keys_only=is_large) for x in members}
+        return check_replicas([Replica(x, lowest, items[x]) for x in members]).lines
 
     for (one, before), (two, after) in pairwise(revisions):
         if after < before:
@@ -88,11 +91,16 @@ def _compare(members: Mapping[str, Member]) -> Finding:
             )
     reason = f"{len(members)} replicas have equal {'hashes' if is_proved else 'keys'} at revision {lowest}"
     note = f"not checked: the hashes of the members; up to {KEYS_MAX:,} keys were compared instead"
+    if is_large:
+        note += ", without their values and leases"
     return Finding(NAME, Verdict.PASS, reason, notes=[] if is_proved else [note])
 
 
 def _hash(ask: Member, status: Mapping[str, Any], revision: int) -> _Hash | None:
-    """Older versions have HashKV under the second path. A hash of the whole file has no `compact_revision`."""
+    """Some versions have HashKV under the second path. Up to 3.5.9, that path only hashes the whole file.
+
+    Such a hash differs between correct members. Its answer has no `compact_revision`.
+    """
     for path in ("maintenance/hashkv", "maintenance/hash"):
         with contextlib.suppress(ClientError, KeyError):
             answer = ask(path, {"revision": revision})
@@ -100,13 +108,14 @@ def _hash(ask: Member, status: Mapping[str, Any], revision: int) -> _Hash | None
     return None
 
 
-def _items(answer: Mapping[str, Any]) -> dict[Hashable, Hashable]:
+def _items(answer: Mapping[str, Any], *, keys_only: bool) -> dict[Hashable, Hashable]:
     return {
         b64decode(x["key"]): _Stored(
             x["create_revision"],
             x["mod_revision"],
             x["version"],
             zlib.crc32(b64decode(x.get("value", ""))),
+            0 if keys_only else int(x.get("lease", 0)),
         )
         for x in answer.get("kvs", ())
     }

@@ -5,13 +5,14 @@ from itertools import count
 from types import SimpleNamespace
 
 import pytest
+from aetcd.rpc.kv_pb2 import KeyValue
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.scenario.script import Scenario
 from cluster.check.finding import Verdict
 from cluster.client.types import IndefiniteError
 from cluster.kinds.server import replicas
-from cluster.kinds.server.etcd_replicas import compare_members
+from cluster.kinds.server.etcd_replicas import VALUES_BYTES_MAX, compare_members
 from cluster.kinds.server.queries import declared_versions
 from tests.support.commands import call_raftdeck
 from tests.support.servers import servers, toy_recipe
@@ -41,6 +42,26 @@ def silent(*_):
 def test_members_of_etcd_fail_only_for_a_proved_difference(other, verdict, said):
     found = compare_members({"n1": member(), "n2": other})
     assert (found.verdict, said in repr(found)) == (verdict, True)
+
+
+def without_hashkv(size=0, **changed):
+    """A member of etcd 3.5.9 or older: its only hash is that of its whole file."""
+    answer = member()()
+    del answer["compact_revision"]
+    return lambda *_: answer | {"dbSize": size, "kvs": [answer["kvs"][0] | changed]}
+
+
+@pytest.mark.parametrize("field", KeyValue.DESCRIPTOR.fields_by_name)
+def test_without_hashes_a_difference_in_any_field_of_a_key_fails(field):
+    other = without_hashkv(**{field: "1234"})  # both a number and base64
+    assert compare_members({"n1": other, "n2": other}).verdict == "pass"
+    assert compare_members({"n1": without_hashkv(), "n2": other}).verdict == "fail"
+
+
+def test_a_lease_that_one_member_omits_from_a_large_database_passes_with_a_note():
+    size = VALUES_BYTES_MAX + 1
+    found = compare_members({"n1": without_hashkv(size, lease="7"), "n2": without_hashkv(size)})
+    assert (found.verdict, "values and leases" in found.notes[0]) == ("pass", True)
 
 
 def test_a_revision_that_grows_during_the_comparison_passes():
