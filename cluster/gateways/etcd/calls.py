@@ -77,15 +77,19 @@ class Guard(Protocol):
 
 
 class Calls:
-    """The methods of one port. With `strict`, requests have etcd's limits."""
+    """The methods of one port. With `strict`, requests have etcd's limits.
 
-    def __init__(self, member: Member, *, strict: bool) -> None:
+    With `restricts_learner`, a learner serves only what etcd's learner serves.
+    """
+
+    def __init__(self, member: Member, *, strict: bool, restricts_learner: bool = False) -> None:
         self.methods: dict[str, Method] = {}
         """By gRPC's path, such as "/etcdserverpb.KV/Put"."""
         self.around: Callable[[Call, Answer], Awaitable[Any]] = lambda call, answer: answer(call)
         """Wraps every call, for faults. It may raise `CallError`, or pass on a changed call."""
         self.guard: Guard | None = None
         self._member = member
+        self._restricts_learner = restricts_learner
         self.strict = strict
 
     @property
@@ -156,6 +160,8 @@ class Calls:
             call = replace(call, request=_checked(request))
         elif self.strict:
             limits.check_message(request)
+        if self._restricts_learner and self._member.is_learner and not _is_for_learner(call):
+            raise CallError(StatusCode.FAILED_PRECONDITION, "rpc not supported for learner")
         if call.requires_leader and not await self._member.finds_leader():
             raise CallError(StatusCode.UNAVAILABLE, "no leader")
         # A stream may still be open when authentication is enabled.
@@ -185,6 +191,12 @@ async def beside(main: Awaitable[None], side: Coroutine[Any, Any, None]) -> None
             task.cancel()
     except ExceptionGroup as errors:
         raise errors.exceptions[0] from None
+
+
+def _is_for_learner(call: Call) -> bool:
+    """In etcd, a learner even refuses a transaction of serializable reads, and gRPC's health check."""
+    name = call.method.name
+    return name in ("Status", "Snapshot") or (name == "Range" and call.request.serializable)
 
 
 async def _checked(requests: AsyncIterator[Any]) -> AsyncIterator[Any]:

@@ -19,16 +19,19 @@ PROBES: Final = {
     "readyz": ("data_corruption", "serializable_read", "linearizable_read"),
 }
 """The checks of each probe."""
+REALISTIC_PROBES: Final = {**PROBES, "readyz": (*PROBES["readyz"], "non_learner")}
 _SERVING: Final = 1
 _SERVICE_UNKNOWN: Final = 3
 
 
 async def failure_of(own: Loopback, check: str) -> str:
-    """Run a check of `PROBES`. Return why it fails, or "" if it passes."""
+    """Run a check of a probe. Return why it fails, or "" if it passes."""
     try:
         if check == "data_corruption":
             alarms = _alarms(await own.call("Status"))
             return "alarm activated: CORRUPT" if "CORRUPT" in alarms else ""
+        if check == "non_learner":
+            return "not supported for learner" if own.member.is_learner else ""
         local = check == "serializable_read"
         await own.call("Range", key=b"\0", keys_only=True, serializable=local)
     except CallError as error:

@@ -19,9 +19,10 @@ OWN_WATCH_ID: Final = -2
 
 
 class Loopback:
-    """Its calls cross no connection, so the faults between client and server spare them."""
+    """Its calls cross no connection, so the faults between client and server spare them, and a learner serves them."""
 
     def __init__(self, services: Services, member: Member, guard: Guard | None = None) -> None:
+        self.member = member
         self._calls = Calls(member, strict=False)
         self._calls.guard = guard
         for service in rpc_pb2.DESCRIPTOR.services_by_name.values():

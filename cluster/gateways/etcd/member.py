@@ -131,6 +131,11 @@ class Member:
         return self.forwarder.has_leader() if self.forwarder else self._has_leader.is_set()
 
     @property
+    def is_learner(self) -> bool:
+        """Whether the node is a permanent learner. A new voter that is still catching up is none, as in etcd."""
+        return self.node in self.frame.learners()
+
+    @property
     def freshest(self) -> ReadMode:
         """The best mode of a read that must also work without a leader."""
         return FOLLOWER if self._has_leader.is_set() else LOCAL

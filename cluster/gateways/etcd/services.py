@@ -48,6 +48,8 @@ VERSION: Final = "3.5.13"
 BLOB_BYTES: Final = 256 << 10
 RENEWALS_MAX: Final = 1_024
 """Renewals of one stream that are under way."""
+LEARNERS_MAX: Final = 1
+"""The default of etcd's `--max-learners`."""
 _LOOK_S: Final = 0.1
 
 
@@ -59,7 +61,7 @@ class Services:
     ) -> None:
         self._strict, self._realistic = strict, realistic
         self.watches = Watches(member, realistic=realistic)
-        self.calls = Calls(member, strict=strict)
+        self.calls = Calls(member, strict=strict, restricts_learner=realistic)
         self._member = member
         self._run_dir = run_dir
         for service in pb.DESCRIPTOR.services_by_name.values():
@@ -187,6 +189,12 @@ class Services:
         if self._strict:
             limits.check_peer_urls(request.peerURLs)
         await self._check_health(Peers.allows_adding)
+        if self._realistic and request.isLearner:
+            frame = await self._with_cluster(LocalCluster.frame)
+            if len(frame.learners()) >= LEARNERS_MAX:
+                raise CallError(
+                    StatusCode.FAILED_PRECONDITION, "too many learner members in cluster"
+                )
         (added,) = await self._with_cluster(lambda x: x.add_nodes(learner=request.isLearner))
         members = {node: self._described(node) for node in (*_members(self._member.frame), added)}
         header = self._member.header()
@@ -211,7 +219,7 @@ class Services:
         return pb.MemberRemoveResponse(header=self._member.header(), members=members)
 
     async def MemberPromote(self, request: Any) -> Any:
-        """Make a learner a voter. As etcd does, refuse one that lags."""
+        """Make a learner a voter. Refuse one that lags or is down, although etcd only demands 90 % of the log."""
         nodes, frame = self._nodes_with(request.ID), await self._with_cluster(LocalCluster.frame)
         if request.ID not in frame.learners() or request.ID not in frame.healthy():
             which = "" if request.ID in frame.voters() else " which is in sync with leader"

@@ -14,7 +14,7 @@ from aiohttp import web
 
 from cluster.gateways.etcd import json_gateway
 from cluster.gateways.etcd.calls import Calls
-from cluster.gateways.etcd.health import PROBES, failure_of, illness_of
+from cluster.gateways.etcd.health import PROBES, REALISTIC_PROBES, failure_of, illness_of
 from cluster.gateways.etcd.json_gateway import ROUTES, encoded
 from cluster.gateways.etcd.loopback import Loopback
 from cluster.gateways.etcd.protos import HEALTH
@@ -24,10 +24,6 @@ from cluster.gateways.metrics.families import Family, Point, etcd_points, text_o
 from cluster.local import LocalCluster
 
 CLUSTER_VERSION: Final = VERSION.rpartition(".")[0]
-_PROBE_PATHS: Final = {
-    **{f"/{probe}": checks for probe, checks in PROBES.items()},
-    **{f"/{probe}/{check}": (check,) for probe, checks in PROBES.items() for check in checks},
-}
 _SERVER_VERSION: Final = Family("etcd_server_version", "gauge", "1 for the reported version.")
 _CLUSTER_VERSION: Final = Family("etcd_cluster_version", "gauge", "1 for the reported version.")
 _SERVER_ID: Final = Family("etcd_server_id", "gauge", "1 for the member's id, in hexadecimal.")
@@ -39,6 +35,11 @@ class Site:
 
     def __init__(self, calls: Calls, own: Loopback, node: int, run_dir: Path) -> None:
         self._calls, self._own, self._node, self._run_dir = calls, own, node, run_dir
+        probes = (REALISTIC_PROBES if calls.is_realistic else PROBES).items()
+        self._checks_by_path = {
+            **{f"/{probe}": checks for probe, checks in probes},
+            **{f"/{probe}/{check}": (check,) for probe, checks in probes for check in checks},
+        }
         # gRPC's health service has no route, and its method Watch must not hide etcd's.
         methods = (one for one in calls.methods.values() if one.service != HEALTH.full_name)
         self._methods = {method.name: method for method in methods}
@@ -54,7 +55,7 @@ class Site:
         prefix, _, rest = request.path[1:].partition("/")
         if prefix in ("v3", "v3beta"):
             return await self._call(rest, request)
-        if request.path not in ("/health", "/version", "/metrics", *_PROBE_PATHS):
+        if request.path not in ("/health", "/version", "/metrics", *self._checks_by_path):
             return _text("404 page not found\n", 404)
         if request.method != "GET":
             return _not_allowed("GET")
@@ -88,7 +89,7 @@ class Site:
 
     async def _probe(self, request: web.BaseRequest) -> web.Response:
         excluded = request.query.getall("exclude", ()) if request.path[1:] in PROBES else ()
-        checks = [check for check in _PROBE_PATHS[request.path] if check not in excluded]
+        checks = [check for check in self._checks_by_path[request.path] if check not in excluded]
         failures = {check: await failure_of(self._own, check) for check in checks}
         report = "".join(
             f"[-]{check} failed: {failure}\n" if failure else f"[+]{check} ok\n"

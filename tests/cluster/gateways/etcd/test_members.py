@@ -6,6 +6,7 @@ from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster import ClusterSpec, LocalCluster
+from tests.cluster.gateways.comparison.etcd.gateway import fetch
 from tests.cluster.gateways.requests import WAIT_S, proof, put, version
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
@@ -92,6 +93,7 @@ def test_a_learner_is_listed_serves_reads_and_is_promoted_only_in_sync(cluster):
         assert learners(stub.MemberList(pb.MemberListRequest(), timeout=WAIT_S)) == [4]
         with connect(cluster, 4) as own:
             assert stubs.KVStub(own).Range(pb.RangeRequest(key=b"key"), timeout=WAIT_S).count == 1
+        assert fetch(cluster.etcd_endpoints()[4], "/readyz")[0] == 200
         cluster.node.kill(4)
         with pytest.raises(grpc.RpcError, match="in sync with leader"):
             stub.MemberPromote(promotion, timeout=WAIT_S)

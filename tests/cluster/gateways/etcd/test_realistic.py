@@ -2,7 +2,7 @@
 
 import asyncio
 import socket
-from contextlib import closing
+from contextlib import closing, nullcontext
 from http.client import HTTPConnection
 from types import SimpleNamespace
 
@@ -13,6 +13,7 @@ from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster import ClusterSpec, LocalCluster
 from cluster.client.types import DefiniteError, IndefiniteError
+from cluster.gateways.etcd.calls import Call, Calls
 from cluster.gateways.etcd.forwarding import Forwarder
 from cluster.gateways.etcd.messages import CallError
 from cluster.gateways.etcd.peers import Peers
@@ -117,6 +118,23 @@ def test_members_change_only_among_steady_peers(voters, present, now, adds, remo
     peers.see(frame_of(present=nodes[:present], voters=nodes), 0)
     assert peers.allows_adding(now) == adds
     assert [node for node in nodes if peers.allows_removing(node, now)] == removes
+
+
+@pytest.mark.parametrize(
+    ("name", "fields", "is_served"),
+    [("Status", {}, True), ("Snapshot", {}, True), ("Range", {"serializable": True}, True),
+     ("Range", {}, False), ("Put", {}, False), ("MemberList", {}, False), ("Watch", {}, False)],
+)  # fmt: skip
+def test_a_learner_serves_only_its_status_snapshots_and_serializable_reads(name, fields, is_served):
+    async def serve(*_):
+        return "served"
+
+    calls = Calls(SimpleNamespace(is_learner=True), strict=False, restricts_learner=True)
+    for service in pb.DESCRIPTOR.services_by_name.values():
+        calls.add(service, SimpleNamespace(**{name: serve}))
+    (method,) = (one for one in calls.methods.values() if one.name == name)
+    with nullcontext() if is_served else pytest.raises(CallError, match="for learner"):
+        assert asyncio.run(calls.run(Call(method, method.request_type(**fields)))) == "served"
 
 
 @pytest.mark.process

@@ -3,7 +3,7 @@
 from functools import partial
 
 from scripts._servers import ETCD_VERSION
-from tests.cluster.gateways.comparison.etcd import faults, gateway, keys, users
+from tests.cluster.gateways.comparison.etcd import faults, gateway, keys, learners, users
 from tests.cluster.gateways.comparison.frame import Episode, Known, System
 from tests.support.pinned import etcd_on_path
 
@@ -23,6 +23,7 @@ EPISODES = {
     "pending": Episode(faults.pending),
     "failover": Episode(faults.failover),
     "members": Episode(faults.members, 5),
+    "learners": Episode(learners.learners),
 }
 _other = partial(Known, passes_wrongly=False)
 _LOOSE_JSON = r'"?1[.e]0"?}|memberID": "-0|sort_target": "(?!KEY)|range_end": "(.{2,3}|-_8=)"'
@@ -35,6 +36,9 @@ KNOWN = [
           "^lagging: a token that it has not heard of", "False", "True"),
     Known("`member add` starts the new member. With etcd, you must start it yourself.",
           "^members: the new member has started", "False", "True"),
+    Known("`member promote` refuses a learner that is down or lags. etcd promotes any learner that has 90 % of the "
+          "log, even a dead one, which can cost the cluster its quorum.",
+          "^learners: promote a dead learner", "promoted", "in sync with leader"),
     Known("Leases are listed by id. etcd's leader lists them by expiry.",
           "^watches: the order of leases", "2, 1", "1, 2"),
     Known("Errors over HTTP keep the fields of etcd 3.5: `error`, or in a stream `grpc_code`, `http_code` and "
