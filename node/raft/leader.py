@@ -175,7 +175,7 @@ def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None
         and leadership.all_quiescent(heard_peers(state, now))
         and not handover.prefers(state, now)
     ):
-        state.quiescent, leadership.is_requested = True, False
+        state.quiescent = True
     else:
         quiesce = leadership.offer.renew(leadership.reads, idle=idle and not state.hands_over)
         _send_heartbeats(state, leadership, now, quiesce=quiesce)

@@ -93,7 +93,7 @@ class Leadership:
         self.offered = False
         """Whether `TimeoutNow` was ever sent. It may arrive late, and then the voters heed no lease."""
         self.is_requested = False
-        """Whether the user has chosen this leader, and the group has not been idle since."""
+        """Whether the user has chosen this leader."""
         self.heartbeat_at = self._next_beat(now)
         self.quorum_check = Deadline()
         self.hears_quorum = True

@@ -130,3 +130,22 @@ def test_a_node_whose_disk_is_far_behind_with_records_is_not_healthy(home):
         assert (lag_text(frame, 3)[-4:], spare_nodes(frame)) == ("disk", 0)
         cluster.tune(disk="none")
         cluster.wait_for("healthy=all", 60)
+
+
+@pytest.mark.long(10, core=True)
+def test_a_chosen_leader_stays_under_load_and_the_preferred_node_returns_when_idle(home):
+    """The node leads already when it is chosen. The preferred node would return 5 s after it has caught up."""
+    with launched(home, preferred_leader=1) as cluster:
+        cluster.wait_for(lambda frame: frame.leader() == 1)
+        cluster.tune(load=True, rate=50)
+        cluster.node.stop(1)
+        chosen = cluster.wait_for(lambda frame: frame.leader() in (2, 3)).leader()
+        assert "idle" in cluster.node.lead(chosen).notes[-1]
+        commit = cluster.frame().node(chosen).group().commit
+        cluster.wait_for(lambda frame: frame.node(chosen).group().commit > commit + 20)
+        cluster.node.start(1)
+        term = cluster.wait_for("healthy=all").node(chosen).group().term
+        later = cluster.wait_for(lambda x: (own := x.node(1).snapshot) and own.uptime_ns > 8e9, 60)
+        assert (later.leader(), later.node(chosen).group().term) == (chosen, term)
+        cluster.tune(load=False)
+        cluster.wait_for(lambda frame: frame.leader() == 1, 60)
