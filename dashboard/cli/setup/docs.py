@@ -43,8 +43,12 @@ _REPLACED: Final = {
     "schema-registry": "how-to/kafka",
     "metric-names": "how-to/metrics",
     "unique-numbers": "explanation/durability",
+    "client.py": "examples/python/client.py",
+    "zookeeper.toml": "examples/zookeeper.toml",
+    "cluster/servers/recipes/etcd.toml": "cluster/kinds/server/recipes/etcd.toml",
+    "cluster/servers/recipes/kafka.toml": "cluster/kinds/server/recipes/kafka.toml",
 }
-"""Pages that the messages or the manual of a release name, and those that have their subject now."""
+"""The names that a release resolved, where their file has moved or a newer file has the same name."""
 _WIDTH_MAX: Final = 120
 _SUGGESTIONS_MAX: Final = 5
 
@@ -77,7 +81,8 @@ def _find(page: str) -> Path:
     """Return the file for a name, for a path in a help text, or for the target of a link."""
     pages = _pages()
     wanted = _name(page.partition("#")[0].strip("./").removeprefix("docs/"))
-    wanted = _REPLACED.get(Path(wanted).name.lower(), wanted)
+    short = wanted if Path(wanted).suffix else Path(wanted).name  # a page's folder does not matter
+    wanted = _REPLACED.get(short.lower(), wanted)
     found = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]
     found = found or [name for name in pages if name.startswith(f"{wanted}/")]
     if len(found) == 1:
