@@ -20,8 +20,9 @@ from typing import Final
 from cluster.bench.clusters import READY_TIMEOUT_S, launched
 from cluster.bench.harness import Row, Say, mean_seconds, with_rounds
 from cluster.bench.kafka import client, workloads
-from cluster.kinds.server.find import RECIPES, find_server
+from cluster.kinds.server.find import find_server
 from cluster.kinds.server.layout import read_layout
+from cluster.kinds.server.recipe import RECIPES
 from cluster.local import LocalCluster
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import HOST

@@ -17,8 +17,8 @@ from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources, wait
 from cluster.bench.clusters import launched
 from cluster.bench.harness import temporary
 from cluster.chaos.play.etcd_client import TIMEOUT_S, post
-from cluster.kinds.server.find import RECIPES
 from cluster.kinds.server.layout import read_layout
+from cluster.kinds.server.recipe import RECIPES
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import HOST
 

@@ -23,6 +23,7 @@ from cluster.kinds.server.placeholders import Server, fill, node_placeholders
 from cluster.kinds.server.recipe import (
     ARGS,
     FIRST,
+    RECIPES,
     START_TIMEOUT_S_MAX,
     Network,
     Recipe,
@@ -41,7 +42,6 @@ from cluster.system.parts import Part, describe_sizes
 from cluster.system.scripts import check_scripts
 from cluster.system.suggestions import choices, did_you_mean
 
-RECIPES: Final = Path(__file__).with_name("recipes")
 _NO_FILES: Final = Path(os.devnull)
 """In place of a node's directory, which does not exist yet."""
 DEFAULT_NODES: Final = 3

@@ -29,6 +29,7 @@ from cluster.system.endpoints import Api
 from cluster.system.exits import UsageError
 from cluster.system.text import parse_toml, read_text
 
+RECIPES: Final = Path(__file__).with_name("recipes")
 RECIPE_BYTES_MAX: Final = 16 << 10
 """A recipe travels as JSON in a node's configuration, which has at most 64 KiB."""
 PORTS_MAX: Final = 8
@@ -209,6 +210,8 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
         if isinstance(tables := document.get(key), dict):
             own = {name: converted(x, kind, f"{key}.{name}") for name, x in tables.items()}
             document[key] = msgspec.to_builtins(own)
+    if isinstance(search := document.get("search"), dict):
+        _check_settings(search.get("settings"))
     if "run" not in document:
         converted(document, Recipe, "")  # it may be misspelled
         raise ValueError("missing key run")
@@ -216,7 +219,7 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
         raise ValueError(_NAME_PORTS)
     recipe = converted(document, Recipe, "")
     _check(recipe)
-    _check_search(document.get("search", {}), recipe)
+    _check_counts(recipe.search)
     if recipe.cut_off:
         check_cut_off(recipe.cut_off)
         if found := PLACEHOLDER.search(recipe.cut_off.expect):
@@ -276,8 +279,11 @@ def _check(recipe: Recipe) -> None:
         )
 
 
-def _check_search(table: dict[str, Any], recipe: Recipe) -> None:
-    for name, written in table.get("settings", {}).items():
+def _check_settings(table: object) -> None:
+    """Convert each setting alone, because an error in the whole table does not name the key."""
+    if not isinstance(table, dict):
+        return
+    for name, written in table.items():
         setting = converted(written, Setting, f"search.settings.{name}")
         if not _NAME.fullmatch(name) or not (setting.args or setting.properties):
             raise ValueError(
@@ -285,7 +291,10 @@ def _check_search(table: dict[str, Any], recipe: Recipe) -> None:
             )
         if setting.args:
             _check_command(f"search.settings.{name}.args", setting.args)
-    for name, pattern in recipe.search.counts.items():
+
+
+def _check_counts(search: Search) -> None:
+    for name, pattern in search.counts.items():
         try:
             re.compile(pattern)
         except (re.error, OverflowError) as error:

@@ -11,6 +11,7 @@ from cluster.chaos.scenario.script import Scenario
 from cluster.chaos.workloads.built_in.watch import KEPT_REVISIONS
 from cluster.check.finding import Verdict
 from cluster.kinds.server.clients.program import with_client
+from cluster.kinds.server.find import find_server
 from cluster.search import report
 from cluster.search.draw import draw_run
 from cluster.search.ingredients import LOSES_POWER
@@ -165,3 +166,14 @@ def test_the_history_of_our_own_nodes_holds_what_a_watcher_goes_back_to():
     scenario = Space(TestRequest()).scenario(setup, [], 5)
     one_write = 2 * max(scenario.workload.value_bytes)
     assert scenario.cluster.history_kib << 10 > 2 * KEPT_REVISIONS * one_write
+
+
+@pytest.mark.parametrize(
+    "written", ["3", "{ args = 3 }", '{ arg = "-x" }', "{ properties = { a = [1] } }"]
+)
+def test_an_error_in_a_recipes_setting_names_the_setting(tmp_path, written):
+    recipe = toy_recipe(
+        tmp_path, more=f'[search.settings]\ngood.args = "-x"\nshort-log = {written}'
+    )
+    with pytest.raises(UsageError, match=r"search\.settings\.short-log"):
+        find_server(recipe)
