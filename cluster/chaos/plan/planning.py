@@ -28,6 +28,7 @@ from cluster.chaos.plan.by_kind import Planner, setup_for
 from cluster.chaos.plan.client_apis import check_apis
 from cluster.chaos.plan.declared import check_declared
 from cluster.chaos.plan.overrides import missing_regions, overridden, resized
+from cluster.chaos.plan.places import check_places
 from cluster.chaos.plan.plan import Plan, for_outside_clients
 from cluster.chaos.plan.programs import program_for, server_of
 from cluster.chaos.plan.request import TestRequest
@@ -143,6 +144,9 @@ def prepared(
         raise LeftOutError(scenario, f"{scenario.name}: {why}; name the scenario to run it")
     scenario = scenario.lasting(given.seconds or scenario.seconds)
     check(scenario)
+    is_shared = request.cluster or request.command or request.block is not None
+    if not (is_shared or request.is_optional):  # a shared cluster can change without a step
+        check_places(scenario)
     knows_api = not (request.cluster or request.is_simulated)
     if request.command:
         knows_api &= len(commands.service_of(written, request.program, request.settings).apis) == 1
