@@ -8,8 +8,10 @@ encodings are refused, because a wrong guess would change letters without a warn
 from __future__ import annotations
 
 import codecs
+import errno
 import io
 import json
+import os
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator
@@ -26,6 +28,8 @@ DEPTH_MAX: Final = 100
 """Levels of lists and tables in JSON and TOML. Python's parsers give up at a few hundred."""
 PIECE_BYTES: Final = 1 << 18
 """Bytes in one read: small compared with a large file, and large compared with a line."""
+ZEROS_BYTES_MAX: Final = 256 << 20
+"""A file that begins with more stored zeros counts as blank. Reading them takes less than a second."""
 
 _MARK: Final = "\ufeff"
 _MARKS: Final = (
@@ -285,14 +289,39 @@ def read_stream(stream: IO[bytes], name: object, *, limit: int = FILE_BYTES_MAX)
     """Return the whole text of a stream of at most `limit` bytes. Raises TextError and OSError."""
     content = stream.read(limit + 1)
     if len(content) > limit:
-        raise TextError(name, f"it is too large; the limit is {limit:,} bytes")
+        raise _too_large(name, limit)
     return decode_text(content, name)
+
+
+def _too_large(name: object, limit: int) -> TextError:
+    return TextError(name, f"it is too large; the limit is {limit:,} bytes")
 
 
 def read_text(path: Path, *, limit: int = FILE_BYTES_MAX) -> str:
     """Return the whole text of a file of at most `limit` bytes. Raises TextError and OSError."""
     with path.open("rb") as stream:
+        if os.fstat(stream.fileno()).st_size > limit:
+            raise _too_large(path, limit)
         return read_stream(stream, path, limit=limit)
+
+
+def why_blank(path: str | Path) -> str:
+    """Say why a huge file of zeros is no input; empty for any other file, and for one that cannot be read.
+
+    It skips holes, so it finds the data of a sparse file wherever that begins.
+    """
+    if not os.path.isfile(path) or (size := os.path.getsize(path)) <= ZEROS_BYTES_MAX:
+        return ""
+    try:
+        with open(path, "rb", buffering=0) as stream:
+            for _ in range(ZEROS_BYTES_MAX // PIECE_BYTES):
+                stream.seek(stream.tell(), os.SEEK_DATA)
+                if (piece := stream.read(PIECE_BYTES)) != bytes(len(piece)):
+                    return ""
+    except OSError as error:
+        if error.errno != errno.ENXIO:  # this one means that no data follows
+            return ""
+    return f"{path}: has {size:,} bytes, but at least its first {ZEROS_BYTES_MAX >> 20} MiB are zeros; name another file"
 
 
 def parse_json(text: str, name: object) -> Any:

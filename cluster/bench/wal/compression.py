@@ -102,14 +102,15 @@ def _read(source: Path | None) -> bytes:
         )
         content = b""
         for path in files:
-            content += path.read_bytes()
+            with path.open("rb") as file:
+                content += file.read(INPUT_BYTES_MAX - len(content))
             if len(content) >= INPUT_BYTES_MAX:
                 break
     except OSError as error:
         raise UsageError(f"{error.filename}: {error.strerror}") from None
     if len(content) < VALUE_BYTES:
         raise UsageError(f"{place}: no files of at least {VALUE_BYTES} bytes in all")
-    return content[:INPUT_BYTES_MAX]
+    return content
 
 
 def _bodies(content: bytes, batch_bytes: int, total: int) -> Iterator[tuple[int, bytes]]:

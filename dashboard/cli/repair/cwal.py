@@ -13,6 +13,7 @@ from typing import Any
 import click
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.text import why_blank
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import WatchedFilesystem, log_directory, print_document, told
@@ -27,10 +28,12 @@ _FILE: Any = click.Path(exists=True, dir_okay=False)
 
 
 def _check_readable(*paths: str) -> None:
-    """Refuse what has no end or would be waited for: a device, a pipe."""
+    """Refuse what has no end or would be waited for: a device, a pipe, or copies that are all blank."""
     for path in paths:
         if not (os.path.isfile(path) or os.path.isdir(path)):
             raise CommandError(Exit.USAGE, f"{path}: neither a file nor a directory")
+    if all(reasons := [why_blank(path) for path in paths]):
+        raise CommandError(Exit.USAGE, reasons[0])
 
 
 # ---- convert -----------------------------------------------------------------------------------
