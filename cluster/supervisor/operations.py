@@ -160,7 +160,8 @@ class Operations:
             else:
                 frame = yield from self.fresh_frame()
             able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
-            able = tuple(node for node in able if self._has(verb, request.options, node))
+            if verb.name == DECLARED:
+                able = tuple(node for node in able if self._may_draw(request, node))
             try:
                 return frame, select(request.selector, frame, candidates=able, seed=request.seed)
             except NoPartitionLeaderError:
@@ -168,12 +169,19 @@ class Operations:
                     raise
             yield
 
-    def _has(self, verb: Action, options: Options, node: int) -> bool:
-        """Tell whether a node has a verb. In a recipe with parts, each part declares its own faults."""
-        return verb.name != DECLARED or is_declared_for(self.spec.declared, options["name"], node)
+    def _may_draw(self, request: ActionRequest, node: int) -> bool:
+        """Tell whether chance may choose a node for a declared fault. A hidden fault needs `PART:random`."""
+        if "random" in map(str.strip, request.selector.lower().split(",")):
+            return is_declared_for(self.spec.declared, request.options["name"], node)
+        return self._has_fault(request.options, node)
+
+    def _has_fault(self, options: Options, node: int) -> bool:
+        """Tell whether the recipe of a node has a fault, even one that `Server.declared` hides."""
+        server = self.program.server if self.program else None
+        return server is not None and options["name"] in server.of_node(node).recipe.faults
 
     def _check_declared(self, nodes: tuple[int, ...], options: Options) -> None:
-        if lacking := [x for x in nodes if not self._has(ACTIONS_BY_NAME[DECLARED], options, x)]:
+        if lacking := [x for x in nodes if not self._has_fault(options, x)]:
             having = (
                 x for y in declared_named(self.spec.declared, str(options["name"])) for x in y.nodes
             )

@@ -16,6 +16,7 @@ from cluster.kinds.server.layout import Layout, host_of, public_address
 from cluster.kinds.server.recipe import (
     ARGS,
     PLACEHOLDER,
+    RECIPES,
     Command,
     File,
     Network,
@@ -69,8 +70,14 @@ class Server(msgspec.Struct, frozen=True):
         return sum(len(part.nodes) for part in self.parts) or None
 
     @property
+    def is_shipped(self) -> bool:
+        """Whether the recipe comes with raftdeck."""
+        return self.values.get("recipe_dir") == str(RECIPES.absolute())
+
+    @property
     def declared(self) -> tuple[DeclaredFault, ...]:
-        """The faults of the recipe, or of its parts."""
+        """The faults of the recipe, or of its parts. A user's fault hides a shipped one of the same name."""
+        taken = {name for one in self.members if not one.is_shipped for name in one.recipe.faults}
         owners = zip(self.members or [self], [x.nodes for x in self.parts] or [()], strict=False)
         return tuple(
             DeclaredFault(
@@ -82,6 +89,7 @@ class Server(msgspec.Struct, frozen=True):
             )
             for owner, nodes in owners
             for name, fault in owner.recipe.faults.items()
+            if not (owner.is_shipped and name in taken)
         )
 
     def of_node(self, node: int) -> Server:
