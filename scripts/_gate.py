@@ -27,6 +27,7 @@ from scripts import _setup, _suites, _tools, _wheel
 
 PYTEST_NOTHING_COLLECTED = 5
 SLOWEST_SHOWN = 30
+RECENT_COMMITS = 20
 TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE", "TEST_FULL")
 """Variables that would choose other tests, or let tests rewrite what they compare with."""
 EXPECTED_SKIPS = (
@@ -45,6 +46,7 @@ EXPECTED_SKIPS = (
 """Patterns of what a machine may lack. Whatever else is skipped fails."""
 GUARD_SKIPS = tuple(x for x in EXPECTED_SKIPS if not x.startswith(("^not installed", "^no git")))
 """What a run may lack that installs its tools: a missing tool or release fails."""
+INSTALLING = ("--ci", "--share", "--suite", "--all")
 PASSED = _setup.ROOT / "build" / "passed-tests.txt"
 """The progress of `--all`."""
 STATIC_CHECKS = {
@@ -102,6 +104,7 @@ def main(arguments: Sequence[str]) -> int:
         "": _run_default,
         "--ci": _run_ci,
         "--share": _run_share,
+        "--suite": _run_suite,
         "--all": _run_all,
         "--version-dependent": _run_version_dependent,
     }
@@ -109,9 +112,7 @@ def main(arguments: Sequence[str]) -> int:
         for name in TAMPERING:
             os.environ.pop(name, None)
         total = modes[mode](rest, cases)
-        total += judge_skips(
-            cases, GUARD_SKIPS if mode in ("--ci", "--share", "--all") else EXPECTED_SKIPS
-        )
+        total += judge_skips(cases, GUARD_SKIPS if mode in INSTALLING else EXPECTED_SKIPS)
         _summarize(cases, time.monotonic() - started)
     else:
         total, exit_code, _ = _run_pytest(with_suite(arguments))
@@ -251,8 +252,13 @@ def workers() -> list[str]:
 def share_of_commit() -> int:
     """Return the share that CI runs. Consecutive commits take turns, and an amended one keeps its share."""
     if _git("rev-parse", "--is-shallow-repository") == "true":  # its count never changes
-        return int(_git("rev-parse", "HEAD"), 16) % _suites.SHARES + 1
-    return int(_git("rev-list", "--count", "HEAD") or 0) % _suites.SHARES + 1
+        return int(_git("rev-parse", "HEAD")[:4], 16) + 1
+    return int(_git("rev-list", "--count", "HEAD") or 0) + 1
+
+
+def changed_files() -> list[str]:
+    """Return the files that the last `RECENT_COMMITS` have changed."""
+    return _git("log", f"-{RECENT_COMMITS}", "--format=", "--name-only").splitlines()
 
 
 def _git(*words: str) -> str:
@@ -269,10 +275,10 @@ def _run_version_dependent(options: Sequence[str], cases: list[Case]) -> Tally:
 
 def _run_ci(pythons: Sequence[str], cases: list[Case]) -> Tally:
     share = share_of_commit()
-    repeat = f"share {share} of {_suites.SHARES}; to repeat it: scripts/test --share {share}"
+    repeat = f"share {share}; to repeat it: scripts/test --share {share}"
     _headline(repeat)
     total = _install() + _run_default([], cases)
-    total += _run_long(f"core,share:{share}", [], _further_checks(), cases)
+    total += _run_long(f"changed,core,share:{share}", [], _further_checks(), cases)
     total += _run_with_others(pythons)
     _headline(repeat)
     return total
@@ -283,6 +289,18 @@ def _run_share(words: Sequence[str], cases: list[Case]) -> Tally:
     if problem := _suites.problem_with(f"share:{share}"):
         return count_checks([("--share", problem)])
     return _install() + _run_long(f"share:{share}", options, iter(()), cases)
+
+
+def _run_suite(words: Sequence[str], cases: list[Case]) -> Tally:
+    seed, *options = words or [str(share_of_commit())]
+    if not seed.isdecimal():
+        return count_checks([("--suite", f"expected a seed such as 7, got {seed!r}")])
+    repeat = f"the suite with seed {seed}; to repeat it: scripts/test --suite {seed}"
+    _headline(repeat)
+    total = _install() + _run_default(options, cases)
+    total += _run_long(f"suite:{seed}", options, iter(()), cases)
+    _headline(repeat)
+    return total
 
 
 def _run_all(options: Sequence[str], cases: list[Case]) -> Tally:

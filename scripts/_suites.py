@@ -1,7 +1,7 @@
-"""Divides the long tests into shares for CI, and knows the names that `--long` accepts.
+"""Chooses the suite from the long tests, divides it into shares for CI, and names the campaigns.
 
-The number of commits chooses the share of a CI run; in a shallow clone, the hash does. To repeat a part of a share,
-narrow it with `-k`, because a path changes how the tests are divided.
+The suite has every test function. Of a matrix it has the core's cells and a few others, which rotate with a seed. To repeat a
+part of a share, narrow it with `-k`, because a path changes how the tests are divided.
 
 Known bugs of particular Python versions:
 
@@ -13,21 +13,23 @@ Known bugs of particular Python versions:
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import TypeVar
-
-Test = TypeVar("Test")
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Sequence
+from typing import NamedTuple
 
 COSTS = (1, 3, 10, 30, 100, 300, 1000)
 """The seconds that a marker can give: the nearest to a test's time, with three workers on two slow cores."""
-CHEAP_S_MAX = 10
-SHARED_S_MAX = 300
-"""A longer test does not fit into CI. Only `--all` runs it."""
 ALONE_FACTOR = 3
 """While a test runs alone, the other two workers wait."""
-SHARES = 200
-CHEAP_SHARES = 50
-"""It divides `SHARES`. A cheap test has its turn in one of this many consecutive shares."""
+CELLS_S = 6
+"""The suite takes as many cells of a matrix as fit into this time."""
+SHARES = 24
+"""With this many, a share takes about 7 minutes, and a run of CI stays within 40."""
+CHANGED_S = 300
+"""CI spends this much on the tests of changed packages, beside its share: 100 s with three workers."""
+GUARD_S_MAX = 300
+"""The campaigns among `GUARDS` leave out longer tests."""
 
 VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
     "cluster/bench/test_harness.py", "cluster/client", "cluster/proxy", "cluster/supervisor", "cluster/switch",
@@ -40,14 +42,15 @@ VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
 """The default tests that another Python repeats: forks, threads, asyncio, imports, adapters and compiled libraries."""
 
 GUARDS = ("extended", "crashes", "faults", "etcd", "kafka", "dlog", "walk", "servers", "pages")
-SUITES = {
+CAMPAIGNS = {
     "extended": "cluster/ dashboard/ node/ releases/ repo/ wal/",
     "badger": "node/engines/badger",
     "crashes": """cluster/faults/disk_faults cluster/faults/kill_all cluster/groups cluster/operate/backup_live
         cluster/operate/set_aside cluster/supervisor/rolling_restart node/compressed node/engines/damage
         node/engines/in_nodes node/lives node/storage/ wal/faults/ wal/plain_full_disk wal/tools/inspect
         wal/tools/repair""",
-    "faults": """cluster/kinds/built_in/shared_cluster cluster/client/via cluster/faults/ cluster/gateways/client_faults
+    "faults": """cluster/gateways/broken_minority
+        cluster/kinds/built_in/shared_cluster cluster/client/via cluster/faults/ cluster/gateways/client_faults
         cluster/load/load_history cluster/pairs/ cluster/sim/schedule cluster/supervisor/members_live
         cluster/view/health_live dashboard/cli/bad_input node/lanes/hostile_frames node/lives""",
     "etcd": """cluster/bench/bench_counts cluster/bench/bench_start cluster/kinds/built_in/shared_cluster
@@ -80,7 +83,7 @@ SUITES = {
     "verdicts": "cluster/kinds/server/clients/real_verdicts repo/findings",
     "simulator": """cluster/crash/own_files cluster/chaos/workloads/own_workload_runs cluster/sim/ node/disk/mappings
         node/disk/model node/raft/explorer node/raft/explorer_with_faults cluster/sim/liveness
-        node/raft/soup wal/faults/crash_matrix wal/faults/crash_model
+        node/raft/soup repo/promises wal/faults/crash_matrix wal/faults/crash_model
         wal/wal_coverage""",
     "scenarios": """cluster/analytics/live cluster/analytics/sql_views cluster/analytics/view_oracle
         cluster/chaos/scenario/scenario cluster/chaos/scenarios_live cluster/dlog/transaction_steps
@@ -109,7 +112,7 @@ SUITES = {
     "rust": "cluster/sim/native cluster/sim/rust",
     "kernel": "node/disk/real_ext4 node/disk/throttled_drive",
 }
-"""Released names of suites, with the folders and files below tests/ that hold their tests. Add no name."""
+"""The folders and files below tests/ whose long tests each campaign runs at their full size."""
 FORMER_NAMES = {
     "analytics": ("dlog", "scenarios"),
     "bench-wal": ("scale",),
@@ -149,56 +152,101 @@ FORMER_NAMES = {
 LISTING = f"""\
 all: every long test; narrow it with a path or -k
 core: those that every run of CI has
-share:N: one of the {SHARES} shares of the others
+suite, suite:SEED: the core, and a few cells of every other long test
+share:N: one of the {SHARES} shares of the suite without the core; the cells rotate after every {SHARES} numbers
+changed: the cheapest long tests of the packages that the last commits have changed
 default: the tests that are not long; commas join names, as in default,core
-These names of suites select folders and files, at their full size: guards, {", ".join(SUITES)}"""
+These campaigns run whole matrices at their full size (docs/contributing/testing.md): guards, {", ".join(CAMPAIGNS)}"""
 
 
-def share(number: int, tests: Mapping[Test, tuple[int, bool]]) -> list[Test]:
-    """Return the tests of a share, given the seconds of each test and whether it runs alone.
+class Cell(NamedTuple):
+    """One test with its parameters. `seconds` is 0 unless it is long."""
 
-    Neighbours stay together, because they share clusters, builds and tools.
-    """
-    cheap: dict[Test, int] = {}
-    costly: dict[Test, int] = {}
-    for test, (seconds, is_alone) in tests.items():
-        weight = seconds * ALONE_FACTOR if is_alone else seconds
-        if weight <= SHARED_S_MAX:
-            (cheap if weight <= CHEAP_S_MAX else costly)[test] = weight
-    return _slice(cheap, number, CHEAP_SHARES) + _slice(costly, number, SHARES)
+    id: str
+    seconds: int
+    is_alone: bool = False
+    is_core: bool = False
+
+    @property
+    def weight(self) -> int:
+        """The seconds for which it occupies workers."""
+        return self.seconds * ALONE_FACTOR if self.is_alone else self.seconds
 
 
-def _slice(weights: Mapping[Test, int], number: int, count: int) -> list[Test]:
-    total, before, chosen = sum(weights.values()), 0, []
-    for test, weight in weights.items():
-        if before * count // total == (number - 1) % count:
-            chosen.append(test)
+def rotating(cells: Iterable[Cell], seed: int) -> list[Cell]:
+    """Return the long tests of the suite that are not in the core."""
+    return [cell for _, chosen in _rows(cells, seed) for cell in chosen]
+
+
+def share(cells: Iterable[Cell], number: int) -> list[Cell]:
+    """Return a share of `rotating`. Neighbours stay together, because they use the same clusters, builds and tools."""
+    seed, wanted = divmod(number - 1, SHARES)
+    rows = _rows(cells, seed)
+    total, before, found = sum(weight for weight, _ in rows), 0, []
+    for weight, chosen in rows:
+        if before * SHARES // total == wanted:
+            found += chosen
         before += weight
-    return chosen
+    return found
+
+
+def _rows(cells: Iterable[Cell], seed: int) -> list[tuple[int, list[Cell]]]:
+    """Return the rotating cells of each function, and their weight on average over all seeds."""
+    functions = defaultdict(list)
+    for cell in cells:
+        functions[cell.id.partition("[")[0]].append(cell)
+    rows = []
+    for matrix in functions.values():
+        if others := [cell for cell in matrix if cell.seconds and not cell.is_core]:
+            weight = sum(cell.weight for cell in others) // len(others)
+            needed = int(others == matrix)  # otherwise the function runs anyway
+            if count := min(len(others), max(needed, CELLS_S // weight)):
+                places = sorted((seed * count + x) % len(others) for x in range(count))
+                rows.append((count * weight, [others[place] for place in places]))
+    return rows
+
+
+def of_changes(cells: Sequence[Cell], paths: Iterable[str]) -> list[Cell]:
+    """Return the cheapest `rotating` tests for changed files, within `CHANGED_S`. Changed tests come first."""
+    files = set(paths)
+    folders = {"tests/" + path.rpartition("/")[0] for path in files}
+
+    def file_of(cell: Cell) -> str:
+        return cell.id.partition("::")[0]
+
+    near = [
+        cell
+        for cell in rotating(cells, 0)
+        if file_of(cell) in files or file_of(cell).rpartition("/")[0] in folders
+    ]
+    found, left = [], CHANGED_S
+    for cell in sorted(near, key=lambda cell: (file_of(cell) not in files, cell.weight)):
+        if cell.weight <= left:
+            found.append(cell)
+            left -= cell.weight
+    return found
 
 
 def problem_with(name: str) -> str:
     """Return why `--long` refuses a name; empty if it accepts it."""
-    if name in ("all", "core", "default", *(f"share:{x + 1}" for x in range(SHARES))) or resolve(
-        name
-    ):
+    if re.fullmatch(r"all|core|default|changed|suite(:\d+)?|share:[1-9]\d*", name) or resolve(name):
         return ""
-    return f"no long suite {name!r}; choose all, core, or share:1 to share:{SHARES}"
+    return f"no long suite {name!r}; choose all, core, suite, share:N from 1 on, or one of `--long list`"
 
 
 def resolve(name: str) -> frozenset[str]:
-    """Return the suites that a released name stands for; none for any other name."""
+    """Return the campaigns that a name stands for; none for any other name."""
     if name == "guards":
         return frozenset(GUARDS)
-    return frozenset([name] if name in SUITES else FORMER_NAMES.get(name, ()))
+    return frozenset([name] if name in CAMPAIGNS else FORMER_NAMES.get(name, ()))
 
 
 def holds(name: str, test: str, seconds: int) -> bool:
-    """Tell whether a released name selects a long test, given pytest's id of it."""
+    """Tell whether a campaign selects a long test, given pytest's id of it."""
     place = test.partition(".py")[0].removeprefix("tests/").replace("/test_", "/")
     return any(
         place.startswith(path) if path.endswith("/") else place == path
-        for suite in resolve(name)
-        if suite not in GUARDS or seconds <= SHARED_S_MAX
-        for path in SUITES[suite].split()
+        for campaign in resolve(name)
+        if campaign not in GUARDS or seconds <= GUARD_S_MAX
+        for path in CAMPAIGNS[campaign].split()
     )

@@ -36,13 +36,17 @@ jobs:
           cache-dependency-path: requirements.lock
       - run: scripts/test
 
-  everything:
+  suite:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [0, 1, 2, 3, 4, 5, 6, 7]
     runs-on: ubuntu-latest
     container:
       image: buildpack-deps:bookworm
       options: --privileged --init # for namespaces and loop mounts
-    timeout-minutes: 360
+    timeout-minutes: 120
     steps:
       - uses: actions/checkout@v5
         with:
@@ -50,22 +54,34 @@ jobs:
           persist-credentials: false
       - run: git config --system safe.directory "$PWD"
       - uses: mamba-org/setup-micromamba@v2
-      - uses: actions/cache/restore@v4
+      # Together the jobs run all shares once, and each run takes the next cells of the matrices.
+      - shell: bash
+        env:
+          JOB: ${{ strategy.job-index }}
+          JOBS: ${{ strategy.job-total }}
+        run: |
+          shares=$(python3 -c 'from scripts._suites import SHARES; print(SHARES)')
+          status=0
+          for ((share = JOB + 1; share <= shares; share += JOBS)); do
+            .ci/run --share $((GITHUB_RUN_NUMBER * shares + share)) || status=1
+          done
+          exit $status
+
+  core:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-latest
+    container:
+      image: buildpack-deps:bookworm
+      options: --privileged --init
+    timeout-minutes: 90
+    steps:
+      - uses: actions/checkout@v5
         with:
-          path: build/passed-tests.txt
-          key: passed-${{ github.run_id }}
-          restore-keys: passed-
-      # A run that reaches its end, also a red one, empties the record and so begins the next round.
-      - run: |
-          .ci/run --all || status=$?
-          if [ "${status:-0}" -le 1 ]; then : > build/passed-tests.txt; fi
-          exit "${status:-0}"
-        timeout-minutes: 345 # the next run continues
-      - uses: actions/cache/save@v4
-        if: always()
-        with:
-          path: build/passed-tests.txt
-          key: passed-${{ github.run_id }}-${{ github.run_attempt }}
+          fetch-depth: 0
+          persist-credentials: false
+      - run: git config --system safe.directory "$PWD"
+      - uses: mamba-org/setup-micromamba@v2
+      - run: .ci/run
 
   site:
     runs-on: ubuntu-latest

@@ -54,7 +54,7 @@ def passed(answer: subprocess.CompletedProcess[str]) -> set[str]:
     [
         ("", "short"),
         ("--long=core", "long[a]"),
-        ("--long=share:1", "long[b] alone"),
+        ("--long=suite:3", "long[a] long[b] alone"),
         ("--long=core,share:1 --alone=none", "long[a] long[b]"),
         ("--long=all --alone=only", "alone"),
     ],
@@ -85,12 +85,42 @@ def test_a_continued_run_omits_only_what_has_passed(tmp_path):
     assert "not installed: no-such-tool" in second
 
 
-@pytest.mark.parametrize(("seconds", "count"), [(3, _suites.CHEAP_SHARES), (100, _suites.SHARES)])
-def test_consecutive_shares_have_each_test_once_and_the_same_cost(seconds, count):
-    tests = {number: (seconds, number % 7 == 0) for number in range(1000)}
-    shares = [_suites.share(number, tests) for number in range(5, 5 + count)]
-    assert sorted(test for share in shares for test in share) == list(tests)
-    assert max(map(len, shares)) - min(map(len, shares)) <= 6
+def matrix(name, size, seconds, **marks):
+    return [_suites.Cell(f"{name}[{number}]", seconds, **marks) for number in range(size)]
+
+
+def test_consecutive_shares_have_each_function_once_and_the_same_cost():
+    cells = [x for n in range(800) for x in matrix(f"f{n}", 5, 30, is_alone=n % 7 == 0)]
+    shares = [_suites.share(cells, number) for number in range(5, 5 + _suites.SHARES)]
+    functions = [cell.id.partition("[")[0] for share in shares for cell in share]
+    assert sorted(functions) == sorted(f"f{n}" for n in range(800))
+    costs = [sum(cell.weight for cell in share) for share in shares]
+    assert max(costs) - min(costs) <= 2 * 90
+
+
+@pytest.mark.parametrize(("seconds", "count"), [(1, 6), (3, 2), (300, 1)])
+def test_consecutive_seeds_reach_every_cell_of_a_matrix(seconds, count):
+    cells = matrix("f", 12, seconds)
+    chosen = [_suites.rotating(cells, seed) for seed in range(7, 7 + 12 // count)]
+    assert sorted(cell for some in chosen for cell in some) == sorted(cells)
+
+
+@pytest.mark.parametrize("other", [_suites.Cell("f[x]", 0), _suites.Cell("f[x]", 30, is_core=True)])
+def test_a_function_that_runs_anyway_gets_no_expensive_cell(other):
+    assert _suites.rotating([other, *matrix("f", 3, 30)], 0) == []
+
+
+def test_changed_tests_come_first_and_then_the_cheapest_of_changed_packages():
+    names = "node/test_a", "node/test_b", "node/test_c", "node/raft/test_d", "wal/test_e"
+    seconds = 300, 30, 3, 1, 100
+    cells = [_suites.Cell(f"tests/{x}.py::f", y) for x, y in zip(names, seconds, strict=True)]
+    found = _suites.of_changes(cells, ["node/config.py", "tests/wal/test_e.py", "README.md"])
+    assert [cell.seconds for cell in found] == [100, 3, 30]
+
+
+def test_the_manual_has_a_row_for_each_campaign():
+    page = (ROOT / "docs/contributing/testing.md").read_text("utf-8").partition("## Campaigns")[2]
+    assert set(re.findall(r"^\| `([a-z-]+)` \| \d", page, re.MULTILINE)) == {*_suites.CAMPAIGNS}
 
 
 def test_an_interrupted_installation_is_repeated_and_a_complete_one_is_not(tmp_path, monkeypatch):
@@ -179,10 +209,10 @@ def test_every_former_name_leads_to_suites_that_exist():
     assert _suites.resolve("docs") == {"manual"}
     assert _suites.holds("docs", "tests/repo/test_pages.py::test_it[a.py]", 30)
     assert not _suites.holds("kernel", "tests/node/disk/test_model.py::test_it", 30)
-    for path in " ".join(_suites.SUITES.values()).split():
+    for path in " ".join(_suites.CAMPAIGNS.values()).split():
         assert (ROOT / "tests" / re.sub(r"(\w+)$", r"test_\1.py", path)).exists()
     assert all((ROOT / path).exists() for path in _suites.VERSION_DEPENDENT)
-    assert all(_suites.resolve(name) <= _suites.SUITES.keys() for name in _suites.FORMER_NAMES)
+    assert all(_suites.resolve(name) <= _suites.CAMPAIGNS.keys() for name in _suites.FORMER_NAMES)
 
 
 @pytest.mark.parametrize("why", ["not installed: etcd", "no git history with the release b343ef3"])

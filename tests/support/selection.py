@@ -7,7 +7,7 @@ from pathlib import Path
 import hypothesis
 import pytest
 
-from scripts import _suites
+from scripts import _gate, _suites
 
 LONG_SECONDS_MAX = 40 * 60  # for one long test that does not set its own timeout
 ALL_LONG = re.compile(r"^pytestmark = (\[[^\]]*)?pytest\.mark\.long\(", re.MULTILINE)
@@ -66,9 +66,8 @@ def pytest_ignore_collect(collection_path, config):
 @pytest.hookimpl(tryfirst=True)  # before -k, which must not change the shares
 def pytest_collection_modifyitems(config, items):
     costs = {item: cost for item in items if (cost := seconds_of(item))}
-    chosen = set()
-    for name in _names(config):
-        chosen.update(_select(name, items, costs))
+    selections = {name: set(_select(name, items, costs)) for name in _names(config)}
+    chosen, first = set().union(*selections.values()), selections.get("changed", ())
     if config.option.alone:
         chosen = {x for x in chosen if _has(x, "alone") == (config.option.alone == "only")}
     if config.option.passed:
@@ -78,7 +77,7 @@ def pytest_collection_modifyitems(config, items):
         if not _has(item, "timeout"):
             item.add_marker(pytest.mark.timeout(LONG_SECONDS_MAX))
     config.hook.pytest_deselected(items=[item for item in items if item not in chosen])
-    items[:] = [item for item in items if item in chosen]
+    items[:] = sorted((x for x in items if x in chosen), key=lambda x: x not in first)
 
 
 def seconds_of(item):
@@ -91,6 +90,7 @@ def seconds_of(item):
 
 
 def _select(name, items, costs):
+    kind, _, number = name.partition(":")
     if name == "default":
         return set(items) - costs.keys()
     if name == "all":
@@ -98,9 +98,17 @@ def _select(name, items, costs):
     if name == "core":
         _check_core(items)
         return filter(_is_core, costs)
-    if name.startswith("share:"):
-        others = {x: (cost, _has(x, "alone")) for x, cost in costs.items() if not _is_core(x)}
-        return _suites.share(int(name.removeprefix("share:")), others)
+    if kind in ("suite", "share", "changed"):
+        by_cell = {
+            _suites.Cell(x.nodeid, costs.get(x, 0), _has(x, "alone"), _is_core(x)): x for x in items
+        }
+        if kind == "share":
+            cells = _suites.share(by_cell, int(number))
+        elif kind == "changed":
+            cells = _suites.of_changes([*by_cell], _gate.changed_files())
+        else:
+            cells = [x for x in by_cell if x.is_core] + _suites.rotating(by_cell, int(number or 0))
+        return [by_cell[cell] for cell in cells]
     if name == "badger":
         return [item for item in items if _has(item, "badger")]
     chosen = [item for item, cost in costs.items() if _suites.holds(name, item.nodeid, cost)]
