@@ -18,7 +18,9 @@ import pytest
 
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
-RELEASES = ("b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "c2ccc13", "3b16d36", "3d4768f", "aaf4771")
+RELEASES = (
+    "b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "c2ccc13", "3b16d36", "3d4768f", "aaf4771", "42c4aa2",
+)  # fmt: skip
 SNAPSHOT_FORMATS = {"b343ef3": 1, "b871365": 2, "a35100a": 3, "7d40999": 4} | dict.fromkeys(
     RELEASES[1:], 4
 )

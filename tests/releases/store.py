@@ -3,7 +3,8 @@
     cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py [keys|sample]
 
 `keys` stores only the keys, for the commits that introduced snapshot formats 2 and 3 and `CLUSTER.json` 2.
-`sample` adds what takes long or needs Go: views, the directories of runs, BadgerDB, packets, and emulated hardware.
+`sample` adds what takes long or needs Go: views, the directories of runs, BadgerDB, packets, emulated hardware,
+a learner and a search.
 """
 
 import json
@@ -228,6 +229,17 @@ def store_hardware():
         return
 
 
+def store_learner():
+    """n2 is a permanent learner, so `CLUSTER.json` has version 6."""
+    with cluster_with_keys("learner", nodes=1) as cluster:
+        cluster.add_nodes(learner=True)
+        cluster.wait_for("caughtup=all", 60)
+
+
+def store_search():
+    raftdeck("test", "--search", "40s", "-n", "3", "-w", "set", "--seed", "1", "--out", "searches")
+
+
 def main():
     if sys.argv[1:] == ["keys"]:
         with cluster_with_keys("memory", nodes=1):
@@ -259,6 +271,9 @@ def main():
         store_packets()
     if sys.argv[1:] == ["sample"] and find_spec("cluster.shrink"):  # 0.13.0 has it
         store_hardware()
+    if sys.argv[1:] == ["sample"] and find_spec("cluster.search"):  # 0.14.0 brought it
+        store_learner()
+        store_search()
     if sys.argv[1:] == ["sample"] and find_spec("node.engines.go_program"):  # 0.6.0 brought it
         store_views()
         store_runs()

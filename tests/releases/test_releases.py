@@ -194,6 +194,16 @@ def test_a_cluster_restarts_with_its_hardware_and_regions(release, tmp_path):
     assert (spec.regions, spec.round_trips, spec.client_region) == ("us:2,eu:1", "us:eu=20ms", "eu")
 
 
+@pytest.mark.parametrize("release", RELEASES[8:])
+def test_a_learner_restarts_without_a_vote_and_can_be_promoted(release, tmp_path):
+    data = unpack(release, tmp_path) / "learner"
+    with with_all_keys(data) as cluster:
+        assert (cluster.frame().voters(), cluster.frame().learners()) == ((1,), (2,))
+        cluster.node.promote("n2")
+        cluster.wait_for(lambda frame: frame.voters() == (1, 2), 60)
+    assert json.loads((data / "CLUSTER.json").read_text())["format"] >= 6
+
+
 def check_logs(run):
     assert run("kv", "get", "leased").strip() == "yes"
     run("dlog", "produce", "bills", "new", "--transaction", "shop")

@@ -16,6 +16,8 @@ from cluster.operate.backup.archive import Backup
 from cluster.recording.reader import Recording, list_recordings
 from cluster.recording.schema import RunHeader
 from cluster.recording.writer import Recorder, delete_recordings
+from cluster.search.report import as_document
+from cluster.search.state import read_state
 from cluster.spec import load_spec
 from cluster.system.exits import CommandError
 from dashboard.cli.main import main
@@ -194,6 +196,15 @@ def test_a_failed_run_keeps_its_verdict_its_played_faults_and_its_hardware(relea
     assert played.step[0].do.startswith("node kill")
     assert (played.cluster.regions, played.cluster.nic) == ("us:2,eu:1", "5MB/s")
     assert main(["check", str(run)]) == 1
+
+
+@pytest.mark.parametrize("release", RELEASES[8:])
+def test_the_state_of_a_search_gives_its_result_again(release, tmp_path):
+    (search,) = (unpack(release, tmp_path) / "searches").iterdir()
+    before = json.loads((search / "results.json").read_text())
+    after = as_document(read_state(search), before["left_out"])
+    assert before["crash_points"]
+    assert {key: after[key] for key in before} == before
 
 
 def test_the_archive_has_its_rows(second):
