@@ -7,6 +7,7 @@ from pathlib import PurePath
 
 from tests.releases.behaviour.commands import Case, Step
 from tests.releases.behaviour.correct_programs import CORRECT
+from tests.releases.behaviour.old_programs import OLD_PROGRAMS
 from tests.releases.behaviour.queries import tables
 from tests.releases.history import git
 
@@ -180,6 +181,7 @@ def cases_of(release):
             *habits(),
             *scripts(),
             *CORRECT.items(),
+            *OLD_PROGRAMS.get(release, {}).items(),
             *programs(files_of(release, "dashboard/course")),
             *scenarios(files_of(release, scenario_folder(release))),
             *examples(files_of(release, "docs/examples") | {"etcd.toml": etcd}),

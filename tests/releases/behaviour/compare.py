@@ -12,6 +12,7 @@ OLD and NEW are commits; NEW defaults to the working tree. The exit code is 1 if
 | `scenarios`: those of the release, simulated where possible | the same |
 | `scripts`, `examples`: command lines, and the release's Python examples | the same, and the data that they print |
 | `correct`: saves, backups and rotations under `crash-test`, caches and stores under `test`, small writes under `disk full` | exit code 0, and names of the files left behind |
+| `old`: the programs that the next release was most likely to hurt, with warnings as errors; one needs `etcd` | as for `programs` |
 | `examples/recipes`: read, but not started | ports and commands |
 
 New code may add JSON fields, checks, and files in raftdeck's own directories. OLD must be 0.6.0 or later, and a whole run

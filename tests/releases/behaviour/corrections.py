@@ -90,6 +90,11 @@ CORRECTIONS = (
         "`disk full --bytes` charged a whole block for each small file",
         r"^correct/(small-files|several-logs): exit code.*\n  old: \(1, .*\n  new: \(0, ",
     ),
+    Correction(
+        "aaf4771",
+        "a crash test passed although its time had ended with most kinds of step untried",
+        r"^old/tiny-sample: exit code.*\n  old: \(0, .*\n  new: \(3, ",
+    ),
 )
 
 

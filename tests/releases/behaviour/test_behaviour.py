@@ -10,6 +10,7 @@ import pytest
 from tests.releases.behaviour.commands import Case, Step, changed_fields, observe
 from tests.releases.behaviour.compare import compare, compare_case, compare_queries, inputs_of
 from tests.releases.behaviour.correct_programs import CORRECT
+from tests.releases.behaviour.old_programs import OLD_PROGRAMS
 from tests.releases.behaviour.sides import TREE, install
 from tests.releases.history import RELEASES
 
@@ -23,6 +24,7 @@ IN_CI = (
     "examples/recipes",
 )
 BROKEN_BY_0_13_0 = ("correct/optional-backup", "correct/probed-cache", "correct/small-files")
+OLD_IN_CI = ("old/operator", "old/regions", "old/recipe", "old/crashed-server", "old/names")
 
 
 @pytest.fixture(scope="module")
@@ -33,7 +35,10 @@ def side():
 
 def all_inputs():
     try:
-        return [(release, name) for release in RELEASES[-2:] for name in inputs_of(release)]
+        recent = [(release, name) for release in RELEASES[-2:] for name in inputs_of(release)]
+        return list(
+            dict.fromkeys(recent + [(x, name) for x in OLD_PROGRAMS for name in OLD_PROGRAMS[x]])
+        )
     except (OSError, subprocess.CalledProcessError):
         return [pytest.param("", "", marks=pytest.mark.skip("no git history in this checkout"))]
 
@@ -52,7 +57,9 @@ def test_a_core_input_behaves_as_in_the_last_release(name, side):
 @pytest.mark.linux
 @pytest.mark.long(30)
 @pytest.mark.parametrize(("release", "name"), all_inputs())
-def test_every_input_behaves_as_in_a_release(release, name, side):
+def test_every_input_behaves_as_in_a_release(release, name, side, request):
+    if name == "old/real-etcd":
+        request.getfixturevalue("pinned_etcd")
     assert not (found := report(side(release), side(TREE), name)), found
 
 
@@ -78,6 +85,15 @@ def test_the_comparison_finds_what_0_9_1_broke(name, signs, side):
 def test_a_correct_program_passes(name, side):
     for run in observe(side(TREE), CORRECT[name])[0]:
         assert run.returncode == 0, f"{run.args}\n{run.stdout}{run.stderr}"
+
+
+@pytest.mark.linux
+@pytest.mark.long(10, core=True)
+@pytest.mark.parametrize("name", OLD_IN_CI)
+def test_a_program_of_0_13_0_keeps_its_exit_codes(name, side):
+    case = OLD_PROGRAMS["aaf4771"][name]
+    for step, run in zip(case.steps, observe(side(TREE), case)[0], strict=True):
+        assert run.returncode == step.code, f"{run.args}\n{run.stdout}{run.stderr}"
 
 
 @pytest.mark.linux
