@@ -28,6 +28,15 @@ def test_the_reference_is_current():
     assert not stale, f"run: {reference.COMMAND}"
 
 
+def test_the_page_of_formats_names_every_json_schema():
+    schema = re.compile(r"raftdeck\.[a-z-]+/\d+")
+    files = [x for name in ("cluster", "dashboard", "node") for x in (ROOT / name).rglob("*.py")]
+    written = {name for path in files for name in schema.findall(path.read_text("utf-8"))}
+    assert "raftdeck.test/1" in written
+    listed = schema.findall((ROOT / "docs/reference/formats.md").read_text("utf-8"))
+    assert sorted(written - set(listed)) == []
+
+
 @cache
 def prose_of(page: Path) -> str:
     return re.sub(r"^```.*?^```", "", page.read_text("utf-8"), flags=re.M | re.S)
