@@ -30,22 +30,26 @@ SLOWEST_SHOWN = 30
 RECENT_COMMITS = 20
 TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE", "TEST_FULL")
 """Variables that would choose other tests, or let tests rewrite what they compare with."""
-EXPECTED_SKIPS = (
-    r"^needs Linux$",
-    r"^the adapter needs Linux on x86-64",
-    r"^(only root mounts an image|an? (image|small disk) cannot be mounted here|there are no loop devices)",
-    r"^not installed: ",  # optional programs, such as kcat or tools that make an image
-    r"^strace may not trace here",
-    r"^(there is no|needs|no) /dev/(full|shm)",
-    r"^no network namespaces: ",
+GUARD_SKIPS = (
+    r"^needs Linux( on x86-64( or ARM64)?)?$",
+    r"^no (tracing|namespaces|loop mounts): ",
+    r"^no /dev/(full|shm)$",
+    r"^the file system has no (extended attributes|birth times|unnamed files|map of extents)",
     r"^less than 5 GiB are free",
+    r"^the hard limit of descriptors is too low",
     r"^(rocksdict|Ray) has no build for this Python",
+    r"^the first release needs a Python with pidfds",
     r"^this test is process 1 itself",
-    r"^no git history with the release ",  # a shallow clone, or an unpacked archive
 )
-"""Patterns of what a machine may lack. Whatever else is skipped fails."""
-GUARD_SKIPS = tuple(x for x in EXPECTED_SKIPS if not x.startswith(("^not installed", "^no git")))
-"""What a run may lack that installs its tools: a missing tool or release fails."""
+"""Patterns of what a machine may lack or refuse, even in a run that installs its tools."""
+EXPECTED_SKIPS = (
+    *GUARD_SKIPS,
+    r"^(not installed: |could not import )",  # optional programs and libraries, such as kcat
+    r"^no git history ",  # a shallow clone, or an unpacked archive
+    r"^pip reaches no package index",
+    r"^the host is too busy",
+)
+"""What other runs may also lack. Any other skip fails, and tests/repo/test_tidy.py finds it in the source."""
 INSTALLING = ("--ci", "--share", "--suite", "--all")
 PASSED = _setup.ROOT / "build" / "passed-tests.txt"
 """The progress of `--all`."""

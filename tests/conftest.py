@@ -24,6 +24,7 @@ from tests.support.waiting import wait_until
 
 pytest_plugins = [
     "tests.support.tools",  # first, because others import it
+    "tests.support.refusals",
     "tests.support.fixtures",
     "tests.support.pinned",
     "tests.support.reader",

@@ -47,7 +47,7 @@ def require_rocksdb() -> None:
 def require_badger() -> None:
     """Tests with a parameter "badger" call this by themselves. A mistake in the source is no reason to skip."""
     if not go_program.program_path().exists() and (lack := _lack_for_badger(os.environ["PATH"])):
-        pytest.skip(lack)
+        pytest.skip(f"not installed: BadgerDB; {lack}")
     go_program.built_program()
 
 

@@ -10,7 +10,7 @@ import pytest
 from cluster.switch.entry import address_of, command_inside
 from cluster.switch.support import refusal
 
-needs_packets = pytest.mark.skipif(bool(refusal()), reason=f"no network namespaces: {refusal()}")
+needs_packets = pytest.mark.skipif(bool(refusal()), reason=f"no namespaces: {refusal()}")
 TIMEOUT_S = 60
 _MAKER = """
 import socket

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from contextlib import suppress
@@ -10,6 +9,7 @@ from random import Random
 
 import pytest
 
+from tests.support.refusals import need_namespaces
 from tests.wal.support import SMALL, cut_power
 from wal import DiskFullError, PoisonedLogError, open_wal, recover
 from wal.cwal.convert import to_cwal
@@ -122,8 +122,7 @@ for _ in range(2):
 def test_a_queue_drains_and_grows_again_on_a_full_tmpfs(tmp_path):
     mount = 'mount -t tmpfs -o size=1500k tmpfs "$0" && exec "$@"'
     command = ["unshare", "--mount", "--propagation", "private", "sh", "-c", mount, tmp_path]
-    if os.geteuid() or subprocess.run([*command, "true"], check=False).returncode:
-        pytest.skip("a small disk cannot be mounted here")
+    need_namespaces(*command, "true")
     command += [sys.executable, "-c", ON_TMPFS, tmp_path]
     done = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)
     assert done.stdout.splitlines() == ["True 0 1"] * 2, done.stderr

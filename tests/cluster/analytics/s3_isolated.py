@@ -37,7 +37,7 @@ FILES = (
     "set.parquet/a", "set.parquet/old/a",
 )  # fmt: skip
 pytestmark = [
-    pytest.mark.skipif(not is_isolated(), reason="test_s3.py runs this file in a namespace"),
+    pytest.mark.skipif(not is_isolated(), reason="no namespaces: test_s3.py makes them"),
     pytest.mark.timeout(600),
 ]
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -14,6 +13,7 @@ from cluster import Warehouse
 from cluster.analytics import planner, s3
 from cluster.dlog.errors import LogError, QueryError
 from tests.cluster.analytics.s3_server import SETTINGS
+from tests.support.refusals import need_namespaces
 from tests.support.tools import need
 
 SECRET = SETTINGS["AWS_SECRET_ACCESS_KEY"]
@@ -117,8 +117,7 @@ def test_a_warehouse_of_only_logs_does_not_reach_s3(made):
 def test_parquet_on_a_real_server_in_a_namespace_without_a_route():
     need("weed")
     isolated = ["unshare", "-rn"]
-    if not shutil.which("unshare") or subprocess.run([*isolated, "true"], check=False).returncode:
-        pytest.skip("needs user and network namespaces")
+    need_namespaces(*isolated, "true")
     environment = {
         x: y
         for x, y in os.environ.items()

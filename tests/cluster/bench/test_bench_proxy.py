@@ -4,10 +4,7 @@ import pytest
 
 from cluster.bench.etcd.run import EtcdBench, sections
 from cluster.bench.harness import run_bench
-from node.disk.support import refusal
 from tests.support.packets import needs_packets
-
-needs_watcher = pytest.mark.skipif(bool(refusal()), reason="needs the watcher of disks")
 
 
 @pytest.mark.process
@@ -17,7 +14,7 @@ needs_watcher = pytest.mark.skipif(bool(refusal()), reason="needs the watcher of
     ("part", "sides", "ratios"),
     [
         ("proxy", ["direct", "proxied"], 3),
-        pytest.param("watcher", ["unwatched", "watched"], 1, marks=needs_watcher),
+        pytest.param("watcher", ["unwatched", "watched"], 1, marks=pytest.mark.tracing),
         pytest.param("packets", ["proxied", "packets"], 1, marks=needs_packets),
     ],
 )

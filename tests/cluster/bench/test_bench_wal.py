@@ -32,7 +32,7 @@ from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure.execution import conclude
 from tests.support.commands import run_raftdeck
-from tests.support.tools import need
+from tests.support.refusals import need_strace
 from wal import SyncPolicy
 
 SMALL = WriteCase(40, 100, 10)
@@ -113,7 +113,7 @@ def test_a_file_with_two_holes_has_three_extents(tmp_path: Path) -> None:
             file.seek(number << 24)
             file.write(b"x")
     if (count := fragments.extents(tmp_path / "file")) is None:
-        pytest.skip("this file system does not report extents")
+        pytest.skip("the file system has no map of extents")
     assert count == 3
 
 
@@ -239,10 +239,8 @@ def test_the_logs_own_counts_are_those_of_the_kernel(tmp_path: Path) -> None:
 
     from cluster.bench.wal.strace import cross_check
 
-    need("strace")
+    need_strace()
     rows = cross_check(tmp_path)
-    if rows[0]["own"] is None:
-        pytest.skip(f"strace may not trace here: {rows[0]['note']}")
     assert [row["agree"] for row in rows] == [True, True], rows
     assert rows[0]["own"]["syncs"] >= 1_000
     assert rows[1]["own"]["syncs"] < 200

@@ -5,13 +5,12 @@ import sys
 import pytest
 
 from cluster.deck import VerdictError, crash_test
-from node.disk.support import refusal
+from tests.support.refusals import need_tracing
 
 
 @pytest.fixture(autouse=True)
 def working_directory(tmp_path, monkeypatch):
-    if reason := refusal():
-        pytest.skip(reason)
+    need_tracing()
     monkeypatch.chdir(tmp_path)
 
 

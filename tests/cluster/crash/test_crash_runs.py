@@ -21,12 +21,11 @@ from cluster.crash.scratch import fingerprint
 from cluster.deck import VerdictError, crash_test
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.disk.calls import numbers
-from node.disk.support import refusal
 from tests.node.disk.rig import mark
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.waiting import wait_until
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tracing]
 
 OLD = "echo old > f"
 VERIFY = "grep -qx new f || { ! read word && grep -qx old f; }"
@@ -37,8 +36,6 @@ UNSAFE = "echo new > tmp; mv tmp f; echo saved"
 @pytest.fixture(autouse=True)
 def home(tmp_path, monkeypatch):
     """The user's working directory. Afterwards, no scratch directory may be left."""
-    if reason := refusal():
-        pytest.skip(reason)
     home, temporary = tmp_path / "my home", tmp_path / "temporary"
     home.mkdir()
     temporary.mkdir()

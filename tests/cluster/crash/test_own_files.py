@@ -15,7 +15,6 @@ from cluster.deck import VerdictError, crash_test
 from cluster.operate.backup.raft_files import RaftFiles
 from cluster.operate.backup.survivors import LostCluster
 from cluster.spec import load_spec
-from node.disk.support import refusal
 from node.dlog.records import unpack_records
 from node.engines.directory import is_trusted
 from node.system.machine import boot_id
@@ -34,6 +33,7 @@ from tests.cluster.crash.own_programs import (
     value,
 )
 from tests.support.commands import call_raftdeck
+from tests.support.refusals import need_tracing
 from tests.support.suites import sized
 from wal import OsFilesystem, WalError, open_wal
 from wal.recovery import recover
@@ -56,8 +56,7 @@ def sampled(command, **options):
 
 @pytest.fixture
 def search(home, monkeypatch, request):
-    if reason := refusal():
-        pytest.skip(reason)
+    need_tracing()
     monkeypatch.setenv("PYTHONPATH", str(request.config.rootpath))
 
     def run(words, check, setup=None):

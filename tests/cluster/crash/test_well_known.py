@@ -9,13 +9,13 @@ from pathlib import Path
 
 import pytest
 
-from node.disk.support import refusal
 from tests.cluster.crash.rewriters import REWRITERS, STDIN, VARIABLES, Reality
 from tests.support.commands import RAFTDECK
 from tests.support.paths import ROOT
+from tests.support.refusals import need_namespaces
 from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long(30)]
+pytestmark = [pytest.mark.process, pytest.mark.tracing, pytest.mark.long(30)]
 
 DATABASES = Path(__file__).with_name("databases")
 FAULTS = ("powercut", "full", "error")
@@ -23,8 +23,6 @@ FAULTS = ("powercut", "full", "error")
 
 @pytest.fixture(autouse=True)
 def _work_here(tmp_path, monkeypatch):
-    if reason := refusal():
-        pytest.skip(reason)
     monkeypatch.chdir(tmp_path)
     for name, value in VARIABLES.items():
         monkeypatch.setenv(name, value)
@@ -54,8 +52,7 @@ def is_confirmed(reality, fault, cell):
         if "also by a kill" in cell:
             return reality.under_strace("signal=KILL:when={}")
         return not reality.syncs()
-    if subprocess.run(["unshare", "-rm", "true"], check=False).returncode:
-        pytest.skip("no user namespaces")
+    need_namespaces("unshare", "-rm", "true")
     if "another process" in cell:
         return not reality.on_a_full_disk() and reality.under_strace("error=ENOSPC:when={}+")
     return reality.on_a_full_disk()

@@ -61,7 +61,7 @@ def test_strace_counts_the_fsyncs_that_frames_show(tmp_path):
             with subprocess.Popen(command, stderr=subprocess.PIPE, text=True) as strace:
                 try:
                     if not all("attached" in strace.stderr.readline() for _ in pids):
-                        pytest.skip("strace may not trace here")
+                        pytest.skip("no tracing: strace may not attach to a process")
                     after = write(cluster, b"k", 150 * size)
                 finally:
                     strace.send_signal(signal.SIGINT)

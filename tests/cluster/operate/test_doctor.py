@@ -96,7 +96,7 @@ def test_a_runtime_directory_that_is_too_deep_is_unfit(tmp_path, monkeypatch):
     assert f"the limit is {SOCKET_PATH_BYTES_MAX}" in found.found
 
 
-@pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="no /dev/shm to look at")
+@pytest.mark.skipif(not Path("/dev/shm").is_dir(), reason="no /dev/shm")
 def test_a_file_system_in_memory_is_unusual():
     assert finding("file system", Path("/dev/shm/x")).verdict == "unusual"
 

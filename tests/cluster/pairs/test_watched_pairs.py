@@ -3,7 +3,6 @@
 import pytest
 
 from cluster.kinds.server import KIND
-from node.disk.support import refusal
 from node.fault_fields import FILES
 from tests.cluster.pairs.plan import LASTING, fault_of
 from tests.support.servers import ask, servers, toy_recipe
@@ -11,7 +10,7 @@ from tests.support.servers import ask, servers, toy_recipe
 pytestmark = [
     pytest.mark.process,
     pytest.mark.long(10, core=True),
-    pytest.mark.skipif(bool(refusal()), reason=str(refusal())),
+    pytest.mark.tracing,
 ]
 ENDING = ("kill", "stop", "crashloop", "disk-powercut", "disk-torn")
 """A node that is down cannot lose power."""

@@ -7,7 +7,6 @@ import pytest
 
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from node.disk.support import refusal
 from node.guest.program import DIRECTORY_VARIABLE
 from tests.support.commands import call_raftdeck
 
@@ -35,7 +34,6 @@ for line in sys.stdin:
         reply["value"] = elements
     print(json.dumps({{"src": message["dest"], "dest": message["src"], "body": reply}}), flush=True)
 """
-needs_watcher = pytest.mark.skipif(bool(refusal()), reason="files cannot be watched here")
 
 
 @pytest.fixture
@@ -63,7 +61,7 @@ def test_a_crash_waits_for_its_file_and_can_lie_in_the_recovery(tmp_path):
             assert client.get(b"key", 60).item.value == b"value"
 
 
-@needs_watcher
+@pytest.mark.tracing
 @pytest.mark.parametrize(("effect", "code"), [("kill", 1), ("powercut", 0)])
 def test_a_power_cut_at_a_point_undoes_the_unsynced_operation(effect, code, options, tmp_path):
     (scenario := tmp_path / "crash.toml").write_text(
@@ -72,7 +70,7 @@ def test_a_power_cut_at_a_point_undoes_the_unsynced_operation(effect, code, opti
     assert call_raftdeck("test", scenario, *options).returncode == code
 
 
-@needs_watcher
+@pytest.mark.tracing
 @pytest.mark.long(100)
 def test_a_search_finds_a_crash_between_two_operations_and_goes_on_without_it(options, tmp_path):
     junit = tmp_path / "junit.xml"

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import os
 import subprocess
 import tempfile
 from contextlib import closing
 from pathlib import Path
 
-import pytest
 from msgspec.structs import asdict
 
 from cluster.sim.guests.adapters.runtimes import AdaptedCommand
@@ -19,10 +17,6 @@ from tests.support.tools import need
 
 INIT = b'{"src":"c0","dest":"n1","body":{"type":"init","msg_id":1,"node_id":"n1","node_ids":["n1"],"seed":%d},"id":0,"now":0}\n'
 TICK = b'{"src":"raftdeck","dest":"n1","body":{"type":"tick"},"id":0,"now":%d}\n'
-ONLY_HERE = pytest.mark.skipif(
-    (os.uname().sysname, os.uname().machine) != ("Linux", "x86_64"),
-    reason="the adapter needs Linux on x86-64",
-)
 
 
 def compiled(source, *flags, compiler="cc"):

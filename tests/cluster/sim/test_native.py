@@ -19,10 +19,10 @@ from cluster.sim.guests.own_files import OwnFiles
 from cluster.sim.guests.processes import AT_SYNC, Process, Processes, RefusedError, command_for
 from cluster.sim.guests.world import run_guest
 from tests.cluster.sim.adapted import short
-from tests.cluster.sim.native import INIT, ONLY_HERE, TICK, compiled, run_alone, under_adapter
+from tests.cluster.sim.native import INIT, TICK, compiled, run_alone, under_adapter
 from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.linux, ONLY_HERE]
+pytestmark = [pytest.mark.process, pytest.mark.x86_64]
 ECHO = "int main() { pthread_t id; pthread_create(&id, 0, serve, 0); pthread_join(id, 0); }"
 SAY = r"""#define say(format, ...) (printf("{\"src\":\"n1\",\"dest\":\"c1\",\"body\":{\"type\":\"said\",\"text\":\"" \
   format "\"}}\n", __VA_ARGS__), fflush(stdout))
@@ -213,13 +213,13 @@ def test_an_unfinished_line_waits_for_its_end_in_a_later_step():
 
 
 @pytest.mark.long(3, core=True)
+@pytest.mark.tracing
 def test_a_message_leaves_before_a_sync_and_a_life_can_end_there(tmp_path):
     sync = 'chdir(getenv("RAFTDECK_NODE_DIR")); int fd = creat("log", 0600); write(fd, "x", 1); fsync(fd)'
     program = compiled(f'{SAY}int main() {{ say("%d", 1); {sync}; say("%d", 2); pause(); }}')
     with closing(OwnFiles(tmp_path / "node")) as files:
         files.watch(2, stops_at_syncs=True)
-        watcher = files.watcher or pytest.skip("files cannot be watched here")
-        with closing(Process(under_adapter(program), files.path, watcher=watcher)) as process:
+        with closing(Process(under_adapter(program), files.path, watcher=files.watcher)) as process:
             for _ in range(2):
                 messages, done = process.step(INIT % 1)
                 assert (len(messages), done) == (1, AT_SYNC)

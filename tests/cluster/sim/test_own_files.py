@@ -17,12 +17,11 @@ from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.plan_file import decode_as, encode_plan
 from cluster.sim.world.schedule import FaultKind
-from node.disk.support import refusal
 from tests.cluster.sim.adapted import NODES, under_adapter
 from tests.support.paths import ROOT
 from wal.common.quantities import MS, SECOND
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.tracing]
 TRAFFIC = Traffic(kind="g-set", rate=20, concurrency=1, settle_s=1)
 CUT = GuestFault(0, SECOND // 2, FaultKind.POWER, "all", 10 * MS, nodes=(1,))
 PLAN = GuestPlan(
@@ -31,10 +30,8 @@ PLAN = GuestPlan(
 
 
 @pytest.fixture(autouse=True)
-def _needs_a_watcher(tmp_path, monkeypatch):
+def _work_here(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
-    if reason := refusal():
-        pytest.skip(reason)
 
 
 def store(words):

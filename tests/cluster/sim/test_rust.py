@@ -15,12 +15,17 @@ from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from tests.cluster.sim.adapted import NODES
-from tests.cluster.sim.native import ONLY_HERE, run_alone, under_adapter
+from tests.cluster.sim.native import run_alone, under_adapter
 from tests.support.commands import call_raftdeck
 from tests.support.suites import sized
 from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long(100), pytest.mark.timeout(3600), ONLY_HERE]
+pytestmark = [
+    pytest.mark.process,
+    pytest.mark.long(100),
+    pytest.mark.timeout(3600),
+    pytest.mark.x86_64,
+]
 RAFTS = ["threads_raft", "tokio_raft", "tokio_raft current-thread"]
 ENVIRONMENT = dict(os.environ)
 """With cargo's caches in their usual places."""

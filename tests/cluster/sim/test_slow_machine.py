@@ -31,7 +31,7 @@ def campaign_after(script, *flags, limit_s=1):
     )
 
 
-@pytest.mark.skipif(sys.platform != "linux", reason="needs Linux")
+@pytest.mark.linux
 def test_the_wait_for_a_processor_does_not_count_against_a_step():
     with subprocess.Popen(["sh", "-c", "while :; do :; done"]) as rival:
         try:

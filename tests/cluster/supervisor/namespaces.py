@@ -5,8 +5,7 @@ import os
 import subprocess
 from pathlib import Path
 
-import pytest
-
+from tests.support.refusals import need_namespaces
 from tests.support.tools import need
 
 SUBNET = "10.77.0.0/24"
@@ -28,11 +27,7 @@ def run_isolated(*command, **options):
     need("unshare", "nsenter", "ip")
     inside = [*_UNSHARE, "sh", "-c", _INIT, "init"]
     trial = "ip netns add one && ip link add type bridge && ip link add type veth"
-    tried = subprocess.run(
-        [*inside, "sh", "-c", trial], capture_output=True, text=True, check=False
-    )
-    if tried.returncode:
-        pytest.skip(f"needs network namespaces with a bridge and veth: {tried.stderr.strip()}")
+    need_namespaces(*inside, "sh", "-c", trial)
     environment = {k: v for k, v in os.environ.items() if not k.lower().endswith("_proxy")}
     environment[_OUTSIDE] = _namespace()
     return subprocess.run([*inside, *command], env=environment, check=False, **options)

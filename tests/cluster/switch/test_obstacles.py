@@ -38,7 +38,7 @@ FILTERED = {"self/status": "NoNewPrivs:\t0\nSeccomp:\t2\n"}
 @needs_packets
 @pytest.mark.process
 @pytest.mark.long(3)
-@pytest.mark.skipif(UNSHARE is None, reason="needs the number of unshare")
+@pytest.mark.skipif(UNSHARE is None, reason="needs Linux on x86-64 or ARM64")
 @pytest.mark.parametrize(
     ("jail", "reason", "remedy"),
     [

@@ -61,7 +61,7 @@ def run(data, meanwhile=lambda: None):
 
 def test_a_new_mode_or_owner_keeps_the_timeline(data):
     if file_identity(data) is None:
-        pytest.skip("this filesystem keeps no birth times")
+        pytest.skip("the file system has no birth times")
 
     def change():
         for path in data.iterdir():

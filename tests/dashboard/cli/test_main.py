@@ -423,7 +423,7 @@ def test_an_output_closed_from_the_start_changes_no_exit_code(closed: str, code:
 
 
 @pytest.mark.long(1, core=True)
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full")
 @pytest.mark.parametrize("unbuffered", ["", "1"])
 def test_an_output_that_takes_nothing_is_told(unbuffered: str) -> None:
     environment = module_environment() | {"PYTHONUNBUFFERED": unbuffered}

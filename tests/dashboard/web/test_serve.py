@@ -19,6 +19,7 @@ from yarl import URL
 from cluster import ClusterSpec, LocalCluster
 from tests.dashboard.emulator import Emulator
 from tests.support.commands import RAFTDECK
+from tests.support.refusals import need_strace
 from tests.support.tools import need
 from tests.support.waiting import wait_until
 
@@ -173,7 +174,7 @@ def test_the_large_view_of_a_read_only_tab_shows_no_key_or_value(cluster, url):
 @pytest.mark.long(10)
 def test_no_key_lets_a_read_only_tab_write_or_read_the_files_of_nodes(cluster, place):
     """It also covers keys that are added later."""
-    need("strace")
+    need_strace()
 
     async def visit(url):
         async with tab_of(url) as tab:
@@ -191,9 +192,7 @@ def test_no_key_lets_a_read_only_tab_write_or_read_the_files_of_nodes(cluster, p
     with subprocess.Popen(command, stdout=subprocess.PIPE, text=True, cwd=place) as tracer:
         assert tracer.stdout is not None
         try:
-            if not (address := tracer.stdout.readline().strip()):
-                pytest.skip("strace may not trace here")
-            asyncio.run(visit(URL(address)))
+            asyncio.run(visit(URL(tracer.stdout.readline().strip())))
         finally:
             for server in psutil.Process(tracer.pid).children():
                 server.terminate()

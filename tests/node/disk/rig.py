@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from node.disk.disk import Disk
-from node.disk.support import refusal
+from tests.support.refusals import need_tracing
 
 PRELUDE = "import ctypes, errno, mmap, os, signal, sys, threading, time\n"
 
@@ -18,8 +18,7 @@ PRELUDE = "import ctypes, errno, mmap, os, signal, sys, threading, time\n"
 @contextlib.contextmanager
 def watched(home: Path, **options):
     """Yield a disk whose directory is `home/root`, or skip the test."""
-    if reason := refusal():
-        pytest.skip(f"no disk can be watched: {reason}")
+    need_tracing()
     (home / "root").mkdir(exist_ok=True)
     disk = Disk(home / "root", home / "side", **options)
     try:
@@ -61,7 +60,7 @@ def mark(path):
     try:
         os.setxattr(path, "user.mark", b"1")
     except OSError as error:
-        pytest.skip(f"no extended attributes here: {error}")
+        pytest.skip(f"the file system has no extended attributes: {error}")
 
 
 def contents(top: Path) -> dict:

@@ -2,7 +2,6 @@
 
 import json
 import random
-import shutil
 import subprocess
 import sys
 from collections import Counter
@@ -16,6 +15,7 @@ from node.disk.accident import Accident, Target
 from tests.node.disk import filling
 from tests.node.disk.filling import DENSE, WRITES
 from tests.node.disk.rig import run
+from tests.support.refusals import need_namespaces
 from wal import OsFilesystem
 from wal.faults.faults import DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
@@ -104,8 +104,7 @@ def drawn_calls(seed):
 @pytest.mark.linux
 @pytest.mark.parametrize("first", range(0, 100, 20))
 def test_each_call_of_a_random_program_fares_as_on_a_real_full_tmpfs(first, disk, tmp_path):
-    if not shutil.which("unshare") or subprocess.call([*NAMESPACE, "true"]):
-        pytest.skip("unshare cannot make a mount namespace")
+    need_namespaces(*NAMESPACE, "true")
     (place := tmp_path / "real").mkdir()
     cases = [
         (calls := drawn_calls(seed), at)
@@ -127,8 +126,7 @@ def test_each_call_of_a_random_program_fares_as_on_a_real_full_tmpfs(first, disk
 
 @pytest.fixture
 def on_small_tmpfs(tmp_path, monkeypatch):
-    if not shutil.which("unshare") or subprocess.call([*NAMESPACE, "true"]):
-        pytest.skip("unshare cannot make a mount namespace")
+    need_namespaces(*NAMESPACE, "true")
     monkeypatch.setattr(FaultBoard, "refuses_files", lambda *_: False)  # the tmpfs has free inodes
     (place := tmp_path / "real").mkdir()
     command = [*NAMESPACE, *PLAYER, "small", place]

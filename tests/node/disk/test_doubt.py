@@ -2,7 +2,6 @@
 
 import ctypes
 import os
-import platform
 import struct
 from concurrent.futures import ThreadPoolExecutor
 
@@ -43,7 +42,7 @@ def test_a_call_that_the_kernel_refuses_is_no_reason_for_doubt(disk):
 
 
 @pytest.mark.long(1, core=True)
-@pytest.mark.skipif(platform.machine() != "x86_64", reason="x32 exists only on x86-64")
+@pytest.mark.x86_64
 def test_a_call_of_another_abi_refuses_the_cut(disk):
     run(disk, WRITE + "libc.syscall(0x4000_0000 + 39)")
     assert_refused(disk, "another architecture")

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
+
+from tests.support.refusals import need_namespaces
 
 pytestmark = pytest.mark.process
 
@@ -39,9 +40,7 @@ def test_a_cluster_comes_back_from_a_full_disk(
 ) -> None:
     place = home / "disk"
     place.mkdir()
-    trial = [*NAMESPACE, "mount", "-t", "tmpfs", "tmpfs", str(place)]
-    if os.geteuid() or subprocess.run(trial, capture_output=True, check=False).returncode:
-        pytest.skip("a small disk cannot be mounted here")
+    need_namespaces(*NAMESPACE, "mount", "-t", "tmpfs", "tmpfs", place)
     command = [*NAMESPACE, sys.executable, "-m", "tests.node.storage.small_disk", str(place)]
     command += [str(mib), play, str(option)]
     played = subprocess.run(command, capture_output=True, text=True, timeout=300, check=False)

@@ -22,6 +22,7 @@ from typing import Any
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.refusals import error_of
 from tests.wal.faults.looped_log import PICTURES_OF_A_POINT
 from wal.faults.faults import OPERATIONS
 
@@ -32,15 +33,6 @@ NAMESPACE = ("unshare", "--mount", "--propagation", "private")
 TOOLS = ("mkfs.ext4", "mount", "umount", "unshare", "losetup", "cp")
 
 pytestmark = [pytest.mark.process, pytest.mark.linux, pytest.mark.timeout(400)]
-
-
-def needed() -> str:
-    """Return why images cannot be mounted here, if that shows at once."""
-    if os.geteuid():
-        return "only root mounts an image"
-    if missing := [tool for tool in TOOLS if shutil.which(tool) is None]:
-        return f"not installed: {', '.join(missing)}"
-    return "" if Path("/dev/loop-control").exists() else "there are no loop devices"
 
 
 def looped(*arguments: str | Path) -> list[str | Path]:
@@ -60,8 +52,10 @@ def place(tmp_path: Path) -> Iterator[Path]:
 
     In memory where that is possible: the device is what it was sent, its speed proves nothing.
     """
-    if reason := needed():
-        pytest.skip(reason)
+    if os.geteuid() or not Path("/dev/loop-control").exists():
+        pytest.skip("no loop mounts: they need root and loop devices")
+    if missing := [tool for tool in TOOLS if shutil.which(tool) is None]:
+        pytest.skip(f"not installed: {', '.join(missing)}")
     memory = "/dev/shm" if os.access("/dev/shm", os.W_OK) else tmp_path
     with TemporaryDirectory("", "raftdeck-loop-", memory, ignore_cleanup_errors=True) as directory:
         prepare(Path(directory))
@@ -74,12 +68,9 @@ def prepare(place: Path) -> None:
     with image.open("wb") as file:
         file.truncate(IMAGE_BYTES)
     run(["mkfs.ext4", "-q", "-F", "-J", "size=4", image])
-    trial = [*NAMESPACE, "mount", "-o", "loop", str(image)]
     (place / "disk").mkdir()
-    tried = subprocess.run([*trial, place / "disk"], capture_output=True, text=True, check=False)
-    if tried.returncode:
-        reason, *_ = tried.stderr.splitlines() or ["no reason was given"]
-        pytest.skip(f"an image cannot be mounted here: {reason}")
+    if error := error_of(*NAMESPACE, "mount", "-o", "loop", image, place / "disk"):
+        pytest.skip(f"no loop mounts: {error}")
 
 
 def run(command: list[str | Path]) -> list[dict[str, Any]]:

@@ -129,7 +129,7 @@ def test_a_pipe_or_a_device_is_no_cwal_file(arguments: list[str], tmp_path: Path
     assert not (tmp_path / "target").exists()
 
 
-@pytest.mark.skipif(not Path("/dev/full").exists(), reason="there is no /dev/full here")
+@pytest.mark.skipif(not Path("/dev/full").exists(), reason="no /dev/full")
 @pytest.mark.parametrize("arguments", [*READ, ["convert"], ["cwal", "dump"]], ids=" ".join)
 @pytest.mark.long(1)
 def test_a_standard_output_that_is_full_is_named(arguments: list[str], tmp_path: Path) -> None:

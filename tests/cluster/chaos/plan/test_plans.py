@@ -15,7 +15,6 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
 from dashboard.cli.main import main
-from node.disk.support import refusal
 
 LINES = (Path(__file__).parent / "plans.txt").read_text(encoding="utf-8").splitlines()
 RECIPE = 'program = "sh"\nports = ["client", "peer", "controller"]\n{}\n[[run]]\ncommand = "{{program}} {{args}}"\n'
@@ -87,7 +86,7 @@ def planned(line, capsys):
 
 
 @pytest.mark.long(1, core=True)
-@pytest.mark.skipif(bool(refusal()), reason="other systems leave out some faults")
+@pytest.mark.tracing  # without it, a plan leaves out some faults
 @pytest.mark.parametrize(
     ("line", "plan"), list(zip(LINES[::2], LINES[1::2], strict=True)), ids=LINES[::2]
 )

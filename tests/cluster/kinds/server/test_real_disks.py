@@ -3,12 +3,11 @@
 import pytest
 
 from cluster.deck import Deck
-from node.disk.support import refusal
 from tests.support.servers import servers
 
 pytestmark = [
     pytest.mark.process,
-    pytest.mark.skipif(bool(refusal()), reason=str(refusal())),
+    pytest.mark.tracing,
     pytest.mark.timeout(600),
 ]
 WAIT_S = 180

@@ -14,7 +14,6 @@ from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.deck import Deck, VerdictError
 from cluster.kinds.server.fitting import adapted, fitted, unsuited
 from cluster.system.exits import UnsupportedFaultError, UsageError
-from node.disk.support import refusal
 from tests.support.servers import toy_recipe
 
 ON_ETCD = [
@@ -33,7 +32,6 @@ ONLY_BY_NAME = [
     "enospc-rolling",
     "wal-truncate-mid",
 ]
-needs_watcher = pytest.mark.skipif(bool(refusal()), reason=str(refusal()))
 
 
 def fit(scenario, api="etcd"):
@@ -41,7 +39,7 @@ def fit(scenario, api="etcd"):
 
 
 @pytest.mark.long(3, core=True)
-@needs_watcher
+@pytest.mark.tracing
 def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp_path):
     fitting = {*ON_ETCD, *OF_DISKS, *ONLY_BY_NAME}
     for name in set(names()) - fitting:
@@ -55,7 +53,7 @@ def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp
 
 
 @pytest.mark.long(1, core=True)
-@needs_watcher
+@pytest.mark.tracing
 def test_only_a_scenario_with_a_disk_fault_watches_the_server(tmp_path):
     watched = [
         x for x in (*ON_ETCD, *OF_DISKS) if Plan(scenario=fit(load(x))).spec(1, tmp_path).power_loss
@@ -67,7 +65,7 @@ def test_only_a_scenario_with_a_disk_fault_watches_the_server(tmp_path):
     assert not fit(Scenario("mine", mix={"file flip n1 --files *.wal": 1})).needs_power_loss
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_a_running_cluster_without_power_loss_mode_gets_no_disk_fault():
     assert not fitted(load("random"), "etcd", "etcd", may_watch=False).needs_power_loss
     with pytest.raises(UnsupportedFaultError, match="disk powercut needs a cluster in power-loss"):

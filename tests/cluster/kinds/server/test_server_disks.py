@@ -21,13 +21,11 @@ from cluster.system.exits import (
 )
 from node.disk.calls import numbers
 from node.disk.panel import Panel
-from node.disk.support import refusal
 from node.fault_fields import FILES, JOURNAL
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
-needs_watcher = pytest.mark.skipif(bool(refusal()), reason=str(refusal()))
 WAIT_S = 60
 JOURNAL_NODE = Path(__file__).parents[1] / "program" / "nodes" / "own_journal.py"
 CUT = """
@@ -61,7 +59,7 @@ def watched(home):
 
 
 @pytest.mark.long(10, core=True)
-@needs_watcher
+@pytest.mark.tracing
 def test_a_cut_loses_exactly_what_was_not_synced_whatever_came_before(watched):
     def kill_and_start():
         watched.node.kill(1)
@@ -81,7 +79,7 @@ def test_a_cut_loses_exactly_what_was_not_synced_whatever_came_before(watched):
     assert words(watched) == "kept,stays"
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_errors_a_full_disk_and_a_lie_reach_the_server_with_their_proofs(watched):
     for strike, answer in ((watched.disk.fail, "EIO"), (watched.disk.full, "ENOSPC")):
         strike(1, seconds=600)
@@ -97,7 +95,7 @@ def test_errors_a_full_disk_and_a_lie_reach_the_server_with_their_proofs(watched
     assert [bool(fault.strikes) for fault in watched.faults()] == [True] * 4
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_a_stalled_sync_shows_in_the_status_and_a_slow_one_in_the_latency(watched):
     watched.disk.stall(1, seconds=600)
     answers = []
@@ -124,7 +122,7 @@ def judged(home, strike, last_word):
 
 
 @pytest.mark.long(10, core=True)
-@needs_watcher
+@pytest.mark.tracing
 def test_a_server_may_end_after_a_disk_error_and_not_after_a_slow_sync(home):
     def slow(cluster):
         cluster.disk.slow(1, seconds=600)
@@ -135,7 +133,7 @@ def test_a_server_may_end_after_a_disk_error_and_not_after_a_slow_sync(home):
     assert [one.judge for one in judged(home, slow, "exit").problems] == ["no crash"]
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_after_a_cut_in_doubt_even_a_crash_is_unknown(home):
     def cut(cluster):
         say(cluster, "write stays")
@@ -150,7 +148,7 @@ def test_after_a_cut_in_doubt_even_a_crash_is_unknown(home):
     assert "no crash: unknown" in str(result)
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_a_server_is_watched_only_from_the_restart_that_asks_for_it(home):
     with servers(home, toy_recipe(home), nodes=1) as cluster:
         assert not is_traced(cluster)
@@ -178,7 +176,7 @@ def test_files_are_damaged_by_a_pattern_without_a_watcher(home):
 
 
 @pytest.mark.long(3, core=True)
-@needs_watcher
+@pytest.mark.tracing
 @pytest.mark.parametrize(("arguments", "verdict"), [(["sync"], Verdict.PASS), ([], Verdict.FAIL)])
 def test_a_program_passes_a_cut_only_if_it_syncs_its_own_file(home, arguments, verdict):
     (home / "cut.toml").write_text(CUT)
@@ -207,7 +205,7 @@ def test_a_cut_that_misses_the_own_files_of_a_program_is_no_pass(home, monkeypat
     assert raised.value.result.verdict is Verdict.UNKNOWN
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_the_files_of_a_program_are_watched_wherever_a_test_cuts_its_power(home):
     deck = Deck(home)
     with deck.cluster(1, bin=[sys.executable, JOURNAL_NODE]) as cluster:
@@ -216,7 +214,7 @@ def test_the_files_of_a_program_are_watched_wherever_a_test_cuts_its_power(home)
     assert deck.results[0].verdict is Verdict.PASS
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_the_fixture_watches_a_server_if_the_test_names_a_disk_fault(raftdeck, home):
     with raftdeck.cluster(1, server=toy_recipe(home)) as cluster:
         say(cluster, "write lost")
@@ -224,7 +222,7 @@ def test_the_fixture_watches_a_server_if_the_test_names_a_disk_fault(raftdeck, h
         assert not (cluster.spec.node_dir(1) / FILES / "words.log").exists()
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_the_fixture_does_not_watch_the_server_of_another_test(raftdeck, home):
     with raftdeck.cluster(1, server=toy_recipe(home)) as cluster:
         assert not is_traced(cluster)
@@ -249,7 +247,7 @@ NOWHERE = "import os, tempfile; os.environ['RAFTDECK_NODE_DIR'] = tempfile.mkdte
 
 
 @pytest.mark.long(3, core=True)
-@needs_watcher
+@pytest.mark.tracing
 @pytest.mark.parametrize(
     ("prelude", "warning"),
     [(MAPS, "did not reach all data of n0: .*mapped"), (NOWHERE, r"to \$RAFTDECK_NODE_DIR or")],
@@ -264,7 +262,7 @@ def test_a_pass_warns_of_data_that_the_cuts_could_not_reach(home, prelude, warni
     assert re.search(f"warning: the power cuts .*{warning}", str(result))
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_a_program_with_its_data_elsewhere_is_inconclusive_and_the_file_is_named(home):
     (home / "cut.toml").write_text(CUT)
     with pytest.raises(VerdictError) as raised:
@@ -276,7 +274,7 @@ def test_a_program_with_its_data_elsewhere_is_inconclusive_and_the_file_is_named
     assert "keep its files in $RAFTDECK_NODE_DIR" in said
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_data_elsewhere_does_not_matter_without_a_power_cut(home):
     deck, prelude = Deck(home), f"{ELSEWHERE}; print(1, file=open({str(home / 'journal')!r}, 'a'))"
     with deck.cluster(1, bin=node_after(home, prelude)) as cluster:
@@ -291,14 +289,14 @@ def needs_aio(condition="True"):
     return f"import ctypes, os, sys\nif {condition} and {call}: sys.exit(1)"
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_a_program_that_cannot_start_without_aio_is_inconclusive(home):
     (home / "cut.toml").write_text(CUT)
     with pytest.raises(InconclusiveError, match="may need io_setup"):
         Deck(home).play(home / "cut.toml", bin=node_after(home, needs_aio()))
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_the_fixture_does_not_watch_a_program_that_cannot_start_without_aio(home):
     deck = Deck(home)
     with deck.cluster(1, bin=node_after(home, needs_aio())) as cluster:
@@ -307,7 +305,7 @@ def test_the_fixture_does_not_watch_a_program_that_cannot_start_without_aio(home
 
 
 @pytest.mark.long(3, core=True)
-@needs_watcher
+@pytest.mark.tracing
 def test_a_later_end_after_a_refused_call_is_unknown(home):
     deck, command = Deck(home), node_after(home, needs_aio("os.path.exists(__file__ + '.aio')"))
     with contextlib.suppress(VerdictError), deck.cluster(1, bin=command) as cluster:
@@ -320,7 +318,7 @@ def test_a_later_end_after_a_refused_call_is_unknown(home):
 
 
 @pytest.mark.long(3, core=True)
-@needs_watcher
+@pytest.mark.tracing
 def test_a_killed_or_frozen_server_loses_its_power_too(watched):
     say(watched, "write lost")
     watched.node.kill(1)
@@ -333,12 +331,12 @@ def test_a_killed_or_frozen_server_loses_its_power_too(watched):
     assert not any(fault.doubt for fault in watched.faults())
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_the_latencies_of_a_watched_server_are_counted(watched):
     watched.wait_for(lambda x: x.node(1).disk and sum(x.node(1).disk.sync_latency_us), WAIT_S)
 
 
-@needs_watcher
+@pytest.mark.tracing
 def test_the_doubt_of_an_interrupted_cut_outlives_the_supervisor(home, monkeypatch):
     recipe = toy_recipe(home)
     with servers(home, recipe, nodes=1, power_loss=True) as cluster:
