@@ -16,8 +16,8 @@ import click
 from cluster.chaos.scenario.files import load, names
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS, CLIENT_WORKLOADS, GUEST_WORKLOADS
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
-from cluster.faults.options import OPTIONS
-from cluster.knobs.table import KNOBS
+from cluster.faults.options import OPTIONS, Option
+from cluster.knobs.table import KNOBS, Knob
 from cluster.system.exits import Exit
 from cluster.view.knobs import Knobs
 from cluster.view.selectors import SELECTORS
@@ -30,11 +30,14 @@ from dashboard.course import catalogue, lesson
 from dashboard.screen import keymap
 from dashboard.screen.keys import PageSpec
 from node.exits import NodeExit
+from node.hardware.notation import NONE
 from scripts import _typed_exports, _typed_knobs, _typed_verbs
 
 DIRECTORY = Path(__file__).resolve().parents[1] / "docs" / "reference"
 COMMAND = ".venv/bin/python -m scripts.reference"
 NOTICE = f"<!-- Generated. Change the code, then run: {COMMAND} -->"
+UNBOUNDED = 1 << 40
+"""From here on, an upper limit only guards against an overflow, and tells a reader nothing."""
 EXITS = {
     Exit.HELD: "It worked. What was checked holds.",
     Exit.FAILED: "It failed, or what was checked does not hold.",
@@ -139,13 +142,19 @@ def faults() -> Iterator[str]:
     yield "Commas join several."
     yield table(["selector", "nodes"], ((f"`{name}`", text) for name, text in SELECTORS.items()))
     yield "## Options"
-    yield table(
-        ["option", "meaning", "values"],
-        (
-            (f"`{o.flag}`", o.help, " to ".join(map(o.show, o.limits)) if any(o.limits) else ", ".join(o.words))
-            for o in OPTIONS.values()
-        ),
-    )  # fmt: skip
+    options = [(f"`{one.flag}`", one.help, _values(one)) for one in OPTIONS.values()]
+    yield table(["option", "meaning", "values"], options)
+
+
+def _values(option: Option) -> str:
+    low, high = map(option.show, option.limits)
+    if option.kind == "TEXT":
+        return f"text of up to {high} characters"
+    if option.kind == "SELECTOR":
+        return "a [selector](#selectors)"
+    if option.kind in ("TIME", "N"):
+        return f"{low} or more" if option.limits[1] >= UNBOUNDED else f"{low} to {high}"
+    return ", ".join(option.words)
 
 
 def _simulated(action: Action) -> str:
@@ -165,12 +174,18 @@ def _options(action: Action) -> str:
 def knobs() -> str:
     """Return knobs.md with a new table. The rest of that page is written by hand."""
     rows = [
-        (f"`{x.flag}`", x.help, x.values, x.show(x.of(Knobs())), "rolling" * x.needs_restart, "yes" if x.is_simulated else "no")
+        (f"`{x.flag}`", x.help, x.values, _default(x), "rolling" * x.needs_restart, "yes" if x.is_simulated else "no")
         for x in KNOBS.values()
     ]  # fmt: skip
     made = table(["option", "meaning", "values", "default", "restart", "simulated"], rows)
     before, _, rest = (DIRECTORY / "knobs.md").read_text("utf-8").partition("| option |")
     return before + made + rest[rest.index("\n\n") :]
+
+
+def _default(knob: Knob) -> str:
+    """Spell an unset text as the knob's values do. The dashboard has other labels for some."""
+    value = knob.of(Knobs())
+    return NONE if value == "" else knob.show(value)
 
 
 def scenarios() -> Iterator[str]:

@@ -22,7 +22,7 @@ INTERNAL: Final[dict[str, str]] = {
     "GroupConsumer": "progress note_commit",
     "GroupLog": "__init__ checkpoint begin agrees_with by_base elsewhere copied copy take place place_copies",
     "GuestClient": "__init__",
-    "IndexedValues": "__init__",
+    "IndexedValues": "__init__ __iter__",
     "Judgement": "counterexample plus each",
     "Listed": "__init__ sizes keys",
     "LocalCluster": "__init__",

@@ -28,6 +28,27 @@ def test_the_reference_is_current():
     assert not stale, f"run: {reference.COMMAND}"
 
 
+@pytest.mark.parametrize(
+    ("page", "row"),
+    [
+        ("faults", r"`--topic` .* text.* 249 characters"),
+        ("faults", r"`--peer` .*\(#selectors\)"),
+        ("faults", r"`--id` .* 1 or more"),
+        ("faults", r"`--odds` .* 1 to 100"),
+        ("knobs", r"`--client-region` .* none \|  \| yes"),
+    ],
+)
+def test_a_generated_row_has_the_values_that_its_option_takes(page, row):
+    assert re.search(
+        rf"^\| {row} \|$", (reference.DIRECTORY / f"{page}.md").read_text("utf-8"), re.M
+    )
+
+
+def test_every_option_of_a_command_has_a_meaning():
+    page = (reference.DIRECTORY / "commands.md").read_text("utf-8")
+    assert not re.findall(r"^\| `.*` \| *[\[|].*", page, re.M)
+
+
 def test_the_page_of_formats_names_every_json_schema():
     schema = re.compile(r"raftdeck\.[a-z-]+/\d+")
     files = [x for name in ("cluster", "dashboard", "node") for x in (ROOT / name).rglob("*.py")]

@@ -480,7 +480,7 @@ def ids_command(**options: Any) -> int:
 @click.argument("path", metavar="REPORT", type=click.Path(path_type=Path, dir_okay=False))
 @numbers_option("--nodes", 101, "Cluster sizes to predict. [3,5,11,21,51,101]")
 @amount_option("--network-gbit", 1, 1e4, "Network of a host, in Gb/s. [25]")
-@amount_option("--disk-mb-per-s", 1, 1e6, "Disk of a host. [2000]")
+@amount_option("--disk-mb-per-s", 1, 1e6, "Disk of a host, in MB/s. [2000]")
 @html_option
 @json_option
 def scale_command(path: Path, nodes: tuple[int, ...], **options: Any) -> int:
@@ -651,7 +651,7 @@ def sim_command(**options: Any) -> int:
 
 @_bench("check", "Measure how long `raftdeck check` takes.", "--quick", "--labelled DIR --json")
 @flag("--quick", "One round: under a minute.")
-@count_option("--operations", least=100, text="[100000]")
+@count_option("--operations", least=100, text="Operations in the checked history. [100000]")
 @click.option(
     "--labelled", type=click.Path(path_type=Path, exists=True, file_okay=False), metavar="DIR",
     help="Also check the histories that DIR/VERDICTS.tsv names.",
