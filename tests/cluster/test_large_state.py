@@ -1,6 +1,6 @@
-"""A state of 1.5 GB, and a follower that is 1 GiB behind.
+"""A large state, and a follower that is far behind: 1.5 GB and 1 GiB at the full size.
 
-Needs 16 GB of disk and 8 GB of memory. Speeds are printed and not judged.
+That size needs 16 GB of disk and 8 GB of memory. Speeds are printed and not judged.
 """
 
 from __future__ import annotations
@@ -19,8 +19,9 @@ from cluster.load.run import Load, LoadPlan, LoadReport
 from cluster.load.workload import synthetic
 from cluster.view.frames import ClusterFrame
 from tests.support import meters
+from tests.support.suites import sized
 
-pytestmark = [pytest.mark.process, pytest.mark.long(300), pytest.mark.alone]
+pytestmark = [pytest.mark.process, pytest.mark.long(30), pytest.mark.alone]
 VALUE_BYTES = 10_240
 WAIT_S = 180.0
 
@@ -46,11 +47,11 @@ def cluster(home: Path) -> Iterator[LocalCluster]:
 
 
 def test_a_large_state_causes_no_election_and_is_written_at_most_twice(cluster, capsys) -> None:
-    small = loaded(cluster, 500, 30)
+    small = loaded(cluster, 500, sized(2, 30))
     nodes = [psutil.Process(part.process.pid) for part in cluster.frame().nodes]
     term = highest(cluster.frame(), "term")
     before = sum(node.io_counters().write_bytes for node in nodes)
-    large = loaded(cluster, 150_000, 300)
+    large = loaded(cluster, *sized((15_000, 15), (150_000, 300)))
     written = sum(node.io_counters().write_bytes for node in nodes) - before
     per_byte = written / len(nodes) / (large.acked * VALUE_BYTES)
     elections = highest(cluster.frame(), "term") - term
@@ -85,20 +86,20 @@ def writing(cluster: LocalCluster) -> Iterator[Load]:
 
 
 @pytest.mark.parametrize("fault", ["pause", "stop", "net-isolate"])
-def test_a_follower_a_gibibyte_behind_returns_while_writes_go_on(cluster, capsys, fault):
+def test_a_follower_far_behind_returns_while_writes_go_on(cluster, capsys, fault):
     def is_back(frame: ClusterFrame) -> bool:
         state = frame.node(node).group()
         near = state is not None and state.applied > highest(frame, "commit") - 2_000
         return near and node in frame.healthy()
 
     with writing(cluster) as load:
-        meters.let_pass(8)
-        first = load.acked
-        meters.let_pass(6)
-        usual = (load.acked - first) / 6
+        meters.let_pass(sized(2, 8))
+        first, seconds = load.acked, sized(1, 6)
+        meters.let_pass(seconds)
+        usual = (load.acked - first) / seconds
         node = 2 if cluster.frame().leader() == 1 else 1
         cluster.act(fault, f"n{node}", for_ms=600_000)
-        goal = load.acked + (1 << 30) // VALUE_BYTES
+        goal = load.acked + sized(512 << 20, 1 << 30) // VALUE_BYTES
         cluster.wait_for(lambda _: load.acked > goal, WAIT_S)
         first, began = load.acked, time.monotonic()
         cluster.node.heal(node)

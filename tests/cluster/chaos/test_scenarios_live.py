@@ -127,10 +127,9 @@ def test_all_faults_end_when_their_controller_is_killed(home):
         assert client.get(b"before").item is not None
 
 
-@pytest.mark.long(1000)
-@pytest.mark.alone
-def test_fifteen_minutes_of_random_faults_lose_nothing_and_leak_nothing(tmp_path, capsys):
-    result = run_scenario(load("random").lasting(900), 1, tmp_path)
+@pytest.mark.long(30)
+def test_random_faults_lose_nothing_and_leak_nothing(tmp_path, capsys):
+    result = run_scenario(load("random").lasting(sized(25, 900)), 1, tmp_path)
     figures = {}
     for name in ("memory_mb", "descriptors"):
         for process in ("n", "supervisor"):
