@@ -85,14 +85,6 @@ def run_rounds(tmp_path: Path, rounds: int) -> None:
         assert min(terms) > rounds, "every freeze must have cost the leader its lead"
 
 
-@pytest.mark.long(3)
+@pytest.mark.long(10)
 def test_a_leader_that_slept_never_answers_a_read_with_an_old_value(tmp_path: Path) -> None:
-    """Two rounds; fifty in the long suite."""
-    run_rounds(tmp_path, 2)
-
-
-@pytest.mark.long(100)
-@pytest.mark.timeout(900)
-@pytest.mark.alone
-def test_many_frozen_leaders_answer_no_stale_read(tmp_path: Path) -> None:
-    run_rounds(tmp_path, sized(15, 50))
+    run_rounds(tmp_path, sized(4, 50))

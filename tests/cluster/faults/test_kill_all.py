@@ -76,14 +76,4 @@ def run_rounds(cluster: LocalCluster, workload: Workload, rounds: int) -> None:
 def test_nothing_acknowledged_is_lost_when_all_nodes_are_killed_at_once(
     cluster: LocalCluster, tmp_path: Path
 ) -> None:
-    """Five rounds."""
-    run_rounds(cluster, endless_lines(tmp_path), rounds=5)
-
-
-@pytest.mark.long(100)
-@pytest.mark.timeout(2400)
-@pytest.mark.alone
-def test_many_rounds_of_killing_all_nodes_lose_nothing(
-    cluster: LocalCluster, tmp_path: Path
-) -> None:
-    run_rounds(cluster, endless_lines(tmp_path), rounds=sized(15, 50))
+    run_rounds(cluster, endless_lines(tmp_path), rounds=sized(5, 50))
