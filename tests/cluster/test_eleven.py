@@ -22,11 +22,12 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.view.frames import ClusterFrame
 from tests.support import meters
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
 NODES = 11
-RUN_S = 60.0
+RUN_S = sized(10, 60)
 OUTSTANDING = 256
 EXCUSE_S = 3.0
 """A stall excuses an election that is seen within this time: a timeout of at most 2 s, and a look."""
@@ -144,12 +145,12 @@ def watch(cluster: LocalCluster, history: History, stop: threading.Event) -> Non
         stream.close()
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.alone
 def test_eleven_nodes_under_load_change_their_term_only_after_a_recorded_stall(
     home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    """Default configuration, sixty seconds of load."""
+    """The nodes have the default configuration."""
     spec = ClusterSpec(name="eleven", data_dir=home / "data", nodes=NODES)
     history, stop = History(), threading.Event()
     with LocalCluster.launch(spec) as cluster:

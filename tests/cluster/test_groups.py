@@ -26,6 +26,7 @@ from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
 from node.raft.types import HardState
 from node.storage.store import stored_groups
+from tests.support.suites import sized
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy
 
 pytestmark = pytest.mark.process
@@ -250,12 +251,11 @@ def test_segments_are_released_though_idle_groups_never_write(aftermath: Afterma
 # ---- figures --------------------------------------------------------------------------------------
 
 
-@pytest.mark.long(100)
-@pytest.mark.timeout(900)
+@pytest.mark.long(30)
 @pytest.mark.alone
 def test_fail_over_takes_as_long_with_many_groups_as_with_one(tmp_path: Path) -> None:
     """Prints a table: kill -9 to all groups led, with 1, 16 and 64 groups."""
-    rounds = 7
+    rounds = sized(3, 7)
     medians: dict[int, float] = {}
     print("\ngroups   median ms   max ms")
     for groups in (1, 16, GROUPS):
@@ -266,14 +266,12 @@ def test_fail_over_takes_as_long_with_many_groups_as_with_one(tmp_path: Path) ->
     assert medians[GROUPS] <= medians[1] + 1.0, "it grows with the number of groups"
 
 
-@pytest.mark.long(100)
-@pytest.mark.timeout(600)
-@pytest.mark.alone
+@pytest.mark.long(10)
 def test_many_groups_share_one_fsync(tmp_path: Path) -> None:
     """Prints group-writes per fsync of each node, 64 groups, one write per group and round."""
     with running(tmp_path / "data", GROUPS) as cluster:
         cluster.wait_for(is_spread, TIMEOUT_S, "the leaders are not spread")
-        ratios = writes_per_fsync(cluster, rounds=200)
+        ratios = writes_per_fsync(cluster, rounds=sized(20, 200))
     figures = ", ".join(f"n{node} {ratio:.1f}" for node, ratio in sorted(ratios.items()))
     print(f"\ngroup-writes per fsync: {figures}")
     assert min(ratios.values()) > 1

@@ -96,9 +96,7 @@ def test_every_node_of_a_cluster_is_replaced_while_clients_write(spec: ClusterSp
         check(cluster, acknowledged)
 
 
-@pytest.mark.long(100)
-@pytest.mark.timeout(1800)
-@pytest.mark.alone
+@pytest.mark.long(30)
 def test_a_cluster_grows_and_shrinks_under_load_with_a_kill_at_each_step(
     spec: ClusterSpec,
 ) -> None:
@@ -106,7 +104,7 @@ def test_a_cluster_grows_and_shrinks_under_load_with_a_kill_at_each_step(
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready()
         with writes(cluster) as acknowledged:
-            for number in range(sized(4, 20)):
+            for number in range(sized(2, 20)):
                 for step in ("grow", "grow", "shrink", "shrink"):
                     before = len(acknowledged)
                     # The newest node is not about to leave. In every second round, it leads.

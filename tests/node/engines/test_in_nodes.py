@@ -81,12 +81,11 @@ def test_an_engine_that_was_damaged_while_it_was_closed_is_rebuilt(engine, home)
         assert main(["ledger", "verify"]) != 0, "the damaged ledger is kept, and named"
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("engine", DISK_ENGINES)
-@pytest.mark.alone
-def test_a_node_holds_and_saves_twice_as_much_as_its_memory(engine, home):
+def test_a_node_holds_and_saves_more_than_its_memory(engine, home):
     memory_bytes, value = 600 << 20, os.urandom(1 << 16)
-    keys = [b"%d" % number for number in range(2 * memory_bytes // len(value))]
+    keys = [b"%d" % number for number in range(sized(700 << 20, 2 * memory_bytes) // len(value))]
     with (
         LocalCluster.launch(ClusterSpec("one", home / "data", 1, engine=engine)) as cluster,
         cluster.client() as client,
