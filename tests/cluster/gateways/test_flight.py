@@ -207,7 +207,7 @@ def test_a_query_whose_check_fails_at_run_time_is_answered_with_a_warning(cluste
     assert overflow.UNCHECKED.encode() in frames[0][1]
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(1)
 def test_groups_sort_by_a_checked_distance(client):
     table = get(client, "SELECT count(*) n FROM orders GROUP BY dish ORDER BY abs(n - 2)")
     assert (table["n"].to_pylist(), table.schema.metadata) == ([2, 1, 1], None)

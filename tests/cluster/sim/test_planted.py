@@ -40,7 +40,7 @@ def test_a_planted_bug_is_found(name: str) -> None:
     find(FREQUENT[name], CLUES[name], range(1, SEEDS_MAX + 1))
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(1)
 @pytest.mark.parametrize("name", bugs.RARE)
 def test_a_planted_bug_that_needs_a_coincidence_is_found(name: str) -> None:
     find(bugs.RARE[name], CLUES[name], range(1, RARE_SEEDS_MAX + 1))
