@@ -319,11 +319,4 @@ def run_siege(cluster: LocalCluster, home: Path, frames: int) -> None:
 def test_hostile_frames_on_every_lane_crash_nothing_grow_nothing_and_are_counted(
     cluster: LocalCluster, home: Path
 ) -> None:
-    """20,000 frames."""
-    run_siege(cluster, home, 20_000)
-
-
-@pytest.mark.long(100)
-@pytest.mark.timeout(2400)
-def test_a_flood_of_hostile_frames(cluster: LocalCluster, home: Path) -> None:
-    run_siege(cluster, home, sized(100_000, 1_000_000))
+    run_siege(cluster, home, sized(20_000, 1_000_000))
