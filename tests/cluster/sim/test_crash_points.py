@@ -28,7 +28,7 @@ POINTS = 100
 DEFAULT_POINTS = 20
 CHUNK = 20
 LONG_POINTS = sized(400, 4_000)
-LONG_CHUNK = 200
+LONG_CHUNK = sized(25, 200)
 
 bugs = load_planted("storage_bugs.py")
 
@@ -103,7 +103,7 @@ def test_a_planted_bug_of_the_storage_is_found(name: str) -> None:
     find(bugs.STORAGE[name], clue, range(clue.seed + 1, clue.seed + POINTS), runs=(outcome_at,))
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("first", range(POINTS, POINTS + LONG_POINTS, LONG_CHUNK))
 def test_many_more_points_hold(first: int) -> None:
     run_points(first, LONG_CHUNK)

@@ -5,6 +5,7 @@ import secrets
 import pytest
 
 from cluster.sim.campaigns.parallel import Task, run_task
+from tests.support.suites import sized
 
 SEEDS = {"lite": 120, "swarm": 80, "dlog": 15, "transactions": 10, "settings": 12, "syncs": 24}
 """Together about two and a half minutes of one slow core."""
@@ -23,11 +24,11 @@ def test_fixed_seeds_hold(profile):
     assert_holds(Task(1, SEEDS[profile] // 2, profile))
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.timeout(900)
 @pytest.mark.parametrize("profile", SEEDS)
 def test_new_seeds_hold(profile, capsys):
-    task = Task(10**9 + secrets.randbelow(10**12), SEEDS[profile], profile)
+    task = Task(10**9 + secrets.randbelow(10**12), SEEDS[profile] // sized(2, 1), profile)
     with capsys.disabled():  # also if the run never ends
         print(f"\nraftdeck sim run --profile {profile} --seed {task.first} --seeds {task.seeds}")
     assert_holds(task)
