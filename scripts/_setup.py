@@ -12,7 +12,7 @@ the difference while it holds `.venv.lock`. It removes no package. Two files in 
 An environment is replaced only if it cannot work: its interpreter has changed, or the checkout has moved.
 It does not matter which `python3` runs this file.
 
-crcmod exists only as source code, and so do lz4, zstandard and lmdb for Python 3.15. Their build tools are in
+crcmod exists only as source code, and so do the locked lz4 and lmdb for Python 3.15. Their build tools are in
 the lock too and are installed first, so that no step downloads packages that are not in the lock.
 
 This file uses only the standard library and syntax of Python 3.6, so that an old Python can at
@@ -51,7 +51,7 @@ ALWAYS = (
     "editables",
 )  # for the README's examples, and to build raftdeck
 BUILD_BACKENDS = ("packaging", "setuptools", "setuptools-scm", "vcs-versioning", "wheel")
-COMPILED = frozenset({"lmdb", "lz4", "zstandard"})  # they have no wheels for Python 3.15
+COMPILED = frozenset({"lmdb", "lz4"})  # the locked versions have no wheels for Python 3.15
 EXIT_UNFIT = 4  # the environment is unfit, as everywhere in raftdeck
 OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
