@@ -1,11 +1,10 @@
-"""Ten minutes at full speed: the disk is bounded, memory is flat, and the end is as fast as the start.
+"""Under full load, the disk is bounded, memory is flat, and the end is as fast as the start.
 
-`RAFTDECK_FULL_LOAD_S` makes the run shorter, for a trial; a "minute" is a tenth of it.
+A "minute" is a tenth of the run, which takes ten minutes at its full size.
 """
 
 from __future__ import annotations
 
-import os
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -17,6 +16,7 @@ from cluster.load.workload import synthetic
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from tests.support import meters
+from tests.support.suites import sized
 from wal import SyncPolicy
 
 pytestmark = pytest.mark.process
@@ -25,14 +25,14 @@ NODES = 3
 KEYS = 10_000
 VALUE_BYTES = 1_024
 OUTSTANDING = 1_024
-RUN_S = float(os.environ.get("RAFTDECK_FULL_LOAD_S", "600"))
+RUN_S = sized(30, 600)
 MINUTE_S = RUN_S / 10
 WINDOW_S = min(5.0, MINUTE_S / 3)
-SPEED_MIN = 0.95
-"""Median of the last minute's windows over that of the second minute's."""
+SPEED_MIN = sized(0.5, 0.95)
+"""Median of the last minute's windows over that of the second minute's. Short windows vary much more."""
 RSS_RATIO_MAX = 1.05
-RSS_GROWTH_MAX = 8 << 20
-"""Memory may grow by this or by 5 %, whatever is more."""
+RSS_GROWTH_MAX = sized(32, 8) << 20
+"""Memory may grow by this or by 5 %, whatever is more. In a short run, the first snapshot can add 12 MB late."""
 
 SEGMENT_BYTES = SyncPolicy().segment_bytes
 LIVE_SEGMENTS = 9
@@ -126,10 +126,9 @@ def rss(windows: list[Window], name: str) -> float:
     return meters.median([window.rss[name] for window in windows])
 
 
-@pytest.mark.long(1000)
-@pytest.mark.timeout(2400)
+@pytest.mark.long(30)
 @pytest.mark.alone
-def test_ten_minutes_of_full_load_stay_bounded_and_even(
+def test_disk_memory_and_speed_stay_even_under_full_load(
     home: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
     """Three nodes, default configuration, 10,000 keys of 1 KiB written over and over."""

@@ -1,6 +1,6 @@
 """Every branch of what decides about bytes on disk is taken by the tests of `wal` alone.
 
-    scripts/test --long all -k coverage
+    scripts/test --long all --full -k coverage
 
 The tests run once more, under coverage, in a process of their own; what is not taken is named.
 """
@@ -17,6 +17,7 @@ from pathlib import Path
 import pytest
 
 from tests.support.paths import ROOT
+from tests.support.suites import sized
 
 JUDGED = ("frame", "recovery", "segment", "bounds", "reader", "group_log", "sealed")
 """Modules of `wal`: how frames and segments lie, how they are read back, and by which rules."""
@@ -55,10 +56,13 @@ def gaps(scratch: Path, tests: Sequence[str]) -> dict[str, str]:
     return found
 
 
-@pytest.mark.long(1000)
+@pytest.mark.long(10)
 def test_every_branch_of_frames_segments_and_recovery_is_taken(tmp_path: Path) -> None:
-    found = gaps(tmp_path, ["tests/wal", "--long=default,core"])
-    assert not found, "\n".join(found.values())
+    """The short size runs a few files, which must cover the rules of `group_log`."""
+    names = ("again", "damage", "decision_table", "layout", "open", "segments")
+    few = [f"tests/wal/test_{name}.py" for name in names]
+    found = gaps(tmp_path, sized(few, ["tests/wal", "--long=default,core"]))
+    assert not found.keys() & sized({"group_log"}, JUDGED), "\n".join(found.values())
 
 
 @pytest.mark.long(10)
