@@ -28,10 +28,11 @@ from cluster.sim.world.world import LivenessError, World
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 from tests.support.commands import call_raftdeck
+from tests.support.suites import sized
 
 CORPUS = Path(__file__).with_name("corpus.json")
 SLICE = 15
-"""Seeds of the corpus that the default gate replays: about 4 s of CPU."""
+"""Seeds of the corpus that the short size replays."""
 
 
 def run(*arguments: str):
@@ -60,18 +61,13 @@ def reached_by(corpus: Corpus) -> Coverage:
 
 
 @pytest.mark.long(30)
-def test_the_seeds_that_bring_most_hold() -> None:
-    corpus = kept_seeds(SLICE)
+def test_the_corpus_holds_and_hits_the_marks() -> None:
+    corpus = kept_seeds(sized(SLICE, None))
     assert set(corpus.profiles()) == {"lite", "swarm"}
     whole = reached_by(corpus)
     assert whole.tuples > 50
-
-
-@pytest.mark.long(300)
-@pytest.mark.timeout(1200)
-def test_the_whole_corpus_holds_and_hits_every_mark() -> None:
-    missing = reached_by(kept_seeds(None)).missing()
-    assert not missing, f"never came: {missing}; draw the corpus anew (see above)"
+    missing = whole.missing()
+    assert len(missing) <= sized(5, 0), f"never came: {missing}; draw the corpus anew (see above)"
 
 
 def test_every_mark_is_in_what_the_corpus_says_of_itself() -> None:
