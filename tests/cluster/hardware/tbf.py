@@ -1,8 +1,9 @@
-"""Holds the emulated card against the kernel's tbf: `python -m tests.cluster.hardware.tbf [own] [etcd]`.
+"""Holds the emulated card against the kernel's tbf: `python -m tests.cluster.hardware.tbf [own] [etcd] [--first]`.
 
 It moves into a network namespace of its own first. Each setting runs the same writers twice, with `--nic` and with tbf.
 For tbf, our nodes talk TCP on loopback, and their client is not shaped. etcd runs on packets, with a tbf on the
 interface of each node and of the clients. The kernel has no part in the distance: both runs emulate it.
+With `--first`, each part runs only its first setting.
 
 These results are from two cores with Linux 7.3 and etcd 3.6.17, with 8 s for each side:
 
@@ -179,15 +180,15 @@ def run_etcd(cluster, setting, *, by_kernel):
         return measure([partial(put_to_etcd, link) for link in links], setting.value_bytes)
 
 
-def own_rows(home):
-    for setting in OWN:
+def own_rows(home, count):
+    for setting in OWN[:count]:
         yield f"own, {setting}", *(run_own(home, setting, by_kernel=x) for x in (False, True))
 
 
-def etcd_rows(home):
+def etcd_rows(home, count):
     kernel = {}
     with etcd(home, "packets") as cluster:
-        for setting in ETCD:
+        for setting in ETCD[:count]:
             kernel[setting] = run_etcd(cluster, setting, by_kernel=True)
             yield (
                 f"etcd on packets, {setting}",
@@ -202,22 +203,22 @@ def etcd_rows(home):
         )
 
 
-def compare(parts):
+def compare(words):
     """Print the table. Return whether all figures agree."""
     subprocess.run(["ip", "link", "set", "lo", "up", "mtu", "1500"], check=True)
     try_network_setting(
         "ipv4/tcp_congestion_control", "reno"
     )  # BBR pauses to measure the round trip
     print(f"{'':60}   MB/s    tbf  ratio     ms    tbf  ratio")
-    ratios = []
+    ratios, count = [], 1 if "--first" in words else None
     with tempfile.TemporaryDirectory() as home, ExitStack() as stack:
         subprocess.run(
             ["mount", "-t", "tmpfs", "-o", "mode=700", "none", home], check=True
         )  # syncs cost nothing
         stack.callback(subprocess.run, ["umount", "--lazy", home], check=True)
         os.environ["XDG_RUNTIME_DIR"] = home
-        for part in parts:
-            for name, ours, kernel in {"own": own_rows, "etcd": etcd_rows}[part](Path(home)):
+        for part in [word for word in words if word != "--first"] or ["own", "etcd"]:
+            for name, ours, kernel in {"own": own_rows, "etcd": etcd_rows}[part](Path(home), count):
                 ratios += [ours[0] / kernel[0], ours[1] / kernel[1]]
                 rates = f"{ours[0]:6.3f} {kernel[0]:6.3f} {ratios[-2]:6.2f}"
                 print(
@@ -229,6 +230,4 @@ def compare(parts):
 
 if __name__ == "__main__":
     code = f"import sys, {__spec__.name} as x; sys.exit(not x.compare(sys.argv[1:]))"
-    os.execvp(
-        NAMESPACE[0], [*NAMESPACE, sys.executable, "-c", code, *(sys.argv[1:] or ["own", "etcd"])]
-    )
+    os.execvp(NAMESPACE[0], [*NAMESPACE, sys.executable, "-c", code, *sys.argv[1:]])

@@ -27,6 +27,7 @@ from tests.support.packets import inside, needs_packets
 from tests.support.pinned import etcd_on_path
 from tests.support.puppets import running
 from tests.support.servers import ask, servers, toy_recipe
+from tests.support.suites import sized
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -175,15 +176,17 @@ def test_on_packets_two_peers_share_the_card_of_their_sender(home):
 
 
 @needs_packets
-@pytest.mark.long(300)
+@pytest.mark.long(30)
 @pytest.mark.alone
 @pytest.mark.needs("ip")
-def test_the_card_agrees_with_the_kernels_tbf():
+@pytest.mark.parametrize("part", ["own", "etcd"])
+def test_the_card_agrees_with_the_kernels_tbf(part):
     probe = f"tc qdisc add dev lo root {tbf.tbf(10**6)}"
     if subprocess.call([*tbf.NAMESPACE, *probe.split()]):
         pytest.skip("no network namespaces: tbf cannot be added in one")
     with etcd_on_path():
-        subprocess.run([sys.executable, "-m", tbf.__name__], check=True, timeout=600)
+        words = [sys.executable, "-m", tbf.__name__, part, *sized(["--first"], [])]
+        subprocess.run(words, check=True, timeout=600)
 
 
 @pytest.mark.long(10)
