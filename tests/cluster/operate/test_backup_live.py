@@ -26,6 +26,7 @@ from node.kv.machine import KeyValueMachine
 from tests.cluster.operate.restored import ask
 from tests.support.commands import call_raftdeck
 from tests.support.hand import START_S
+from tests.support.suites import sized
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
@@ -139,7 +140,7 @@ def test_a_minority_that_is_left_becomes_a_cluster_that_lost_nodes_cannot_join(
             cluster.act("start", "n3")
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(10)
 def test_backups_while_leaders_die_have_all_that_was_acknowledged(
     home: Path, tmp_path: Path
 ) -> None:
@@ -148,7 +149,7 @@ def test_backups_while_leaders_die_have_all_that_was_acknowledged(
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready(START_S)
         with cluster.client() as client, counting(client) as acknowledged:
-            for number in range(20):
+            for number in range(sized(6, 20)):
                 frame = cluster.wait_ready(TIMEOUT_S)
                 victim = frame.node(frame.leader(number % spec.groups) or 1)
                 assert victim.process.pid is not None

@@ -11,6 +11,7 @@ from cluster.client.store import Store, with_prefix
 from dashboard.cli.main import main
 from node.kv.model import Select
 from tests.cluster.gateways.etcd.leaders import make_leader
+from tests.support.suites import sized
 
 pytestmark = [
     pytest.mark.process,
@@ -18,6 +19,7 @@ pytestmark = [
     pytest.mark.needs("kube-apiserver", "openssl"),
 ]
 WRITES_PER_S, WAIT_S = 20, 60
+VICTIMS = sized(["n1"], ["n1", "n2", "n3"])
 
 
 def stored(cluster):
@@ -41,7 +43,7 @@ def heal(cluster, traffic):
     traffic.await_watch()
 
 
-@pytest.mark.long(300)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("engine", ["memory", "badger"])
 def test_kubernetes_loses_nothing_while_nodes_are_killed_frozen_and_cut_off(
     engine, raftdeck, tmp_path
@@ -52,7 +54,7 @@ def test_kubernetes_loses_nothing_while_nodes_are_killed_frozen_and_cut_off(
         Traffic(server, WRITES_PER_S) as traffic,
     ):
         traffic.await_writes(20)
-        for node in ("n1", "n2", "n3"):  # one of them has the server's own watch
+        for node in VICTIMS:  # one of the three has the server's own watch
             make_leader(cluster, node)
             cluster.node.kill(node)
             traffic.await_writes(20)
@@ -60,11 +62,11 @@ def test_kubernetes_loses_nothing_while_nodes_are_killed_frozen_and_cut_off(
             heal(cluster, traffic)
 
         cluster.node.pause("leader")
-        write_for(traffic, 60)
+        write_for(traffic, sized(5, 60))
         traffic.await_watch()  # the server has left the frozen node, so its cache moves on too
         heal(cluster, traffic)
 
-        for node in ("n1", "n2", "n3"):
+        for node in VICTIMS:
             make_leader(cluster, node)
             cluster.net.isolate(node)
             write_for(traffic, 8)  # long enough for the node to end watches with "no leader"
