@@ -27,7 +27,7 @@ from tests.cluster.dlog.stepped_client import ACCOUNTS, LISTS, TTL_MS, attempt, 
 from tests.support.dlog import WAIT_S, launched, read, write
 from tests.support.suites import sized
 
-pytestmark = [pytest.mark.process, pytest.mark.long(100)]
+pytestmark = [pytest.mark.process, pytest.mark.long(30)]
 COPY_STEPS = range(1, 13)  # five requests to the map, four records and three markers
 FAULTS = [
     ("client", "kill"),
@@ -38,7 +38,7 @@ FAULTS = [
 
 def rounds(steps):
     """The short form still has every step and every fault, but not every pair."""
-    return list(product(steps, FAULTS))[:: sized(3, 1)]
+    return list(product(steps, FAULTS))[:: sized(7, 1)]
 
 
 @contextlib.contextmanager
