@@ -1,6 +1,6 @@
-"""Ten minutes of watching under load: memory and CPU of the dashboard stay what they were.
+"""While the dashboard watches a cluster under load, its memory and CPU stay what they were.
 
-`RAFTDECK_DASHBOARD_S` makes the run shorter, for a trial; a "minute" is a tenth of it.
+A "minute" is a tenth of the run, which takes ten minutes at its full size.
 """
 
 from __future__ import annotations
@@ -12,49 +12,48 @@ import os
 import sys
 from dataclasses import replace
 from itertools import pairwise
-from pathlib import Path
 
 import pytest
 from rich.cells import cached_cell_len
 
 from cluster.bench.dashboard.screens import Screen, pump, shut
 from cluster.bench.replication.driver import PacedPlan
-from cluster.bench.stage import Reading, Stage, rss_bytes
+from cluster.bench.stage import Stage, rss_bytes
 from dashboard.presenter.history import SAMPLES_MAX
 from dashboard.screen.app import DeckApp, Look
 from dashboard.screen.controller import Controller
 from tests.dashboard.fake_source import FakeSource
 from tests.dashboard.scenes import frames_of
 from tests.support import meters
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
 NODES = 11
-RUN_S = float(os.environ.get("RAFTDECK_DASHBOARD_S", "600"))
+RUN_S = sized(20, 600)
 MINUTE_S = RUN_S / 10
 RATE = 1_000.0
 KEPT_BYTES_MAX = 8 * MINUTE_S * 10 * 6_000
 """Ten frames a second are kept for ten minutes, some 4 kB each; from the end of the second minute on."""
-SLACK_BYTES = 8 << 20
-CPU_GROWTH_MAX = 1.2
+SLACK_BYTES = sized(12, 8) << 20  # caches take 8 MB in the first half minute
+CPU_GROWTH_MAX = sized(2, 1.2)  # short windows vary much more
 FRAME_MS = 100
 AFTER_FULL_MAX = 1 << 20
 
 
-@pytest.mark.long(1000)
-@pytest.mark.timeout(1800)
+@pytest.mark.long(30)
 @pytest.mark.alone
-def test_ten_minutes_of_watching_stay_even(home: Path, capsys: pytest.CaptureFixture[str]) -> None:
-    readings: list[Reading] = []
+def test_memory_and_cpu_of_the_dashboard_stay_even_under_load(home, capsys):
     with contextlib.ExitStack() as stack:
         stage = stack.enter_context(Stage(NODES, home / "data"))
         screen = Screen(stage.name)
         stack.callback(shut, [screen])
         screen.wait_shown()
         stage.begin(PacedPlan(RUN_S + 5, rate=RATE))
-        for _ in range(11):
-            readings.append(stage.reading([screen.pid]))
+        readings = [stage.reading([screen.pid])]
+        for _ in range(10):
             pump([screen], MINUTE_S)
+            readings.append(stage.reading([screen.pid]))
         written = screen.bytes_read
         stage.end(lambda: pump([screen], 0.05))
     cpu = [
