@@ -22,6 +22,7 @@ from dashboard.course import catalogue, lesson, own_raft
 from dashboard.course.full_raft import Node
 from tests.planted.own_raft_bugs import edited
 from tests.planted.retry_bugs import MISTAKES, RIGHT
+from tests.support.suites import sized
 
 STAGE = "raft-retries"
 NOT_LEADER = {"type": "error", "code": 11}
@@ -138,11 +139,11 @@ def play(program):
 
 
 @pytest.mark.process
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_node_passes_the_simulator(name, tmp_path):
     node, edits = RIGHT[name]
-    campaign = simulate(edited(edits, tmp_path, node), 50)
+    campaign = simulate(edited(edits, tmp_path, node), sized(10, 50))
     assert (campaign.failures, campaign.undecided) == ([], 0)
 
 

@@ -24,9 +24,10 @@ from tests.cluster.gateways.kafka.consumers import needs_kcat
 from tests.cluster.gateways.kafka.kafka_copier import NO_NEW_BOOTSTRAP
 from tests.support.dlog import WAIT_S, launched, read, settled_leaders
 from tests.support.homes import processes_naming
+from tests.support.suites import sized
 
-pytestmark = [pytest.mark.process, pytest.mark.long(100)]
-KILLS, EVERY_S, PAUSE_S = 8, 5, 0.02
+pytestmark = [pytest.mark.process, pytest.mark.long(30)]
+KILLS, EVERY_S, PAUSE_S = sized(4, 8), 5, 0.02
 
 
 @pytest.fixture
@@ -163,7 +164,6 @@ def test_a_pipeline_loses_nothing_and_repeats_nothing(shaken, library):
     print(f"{library}: {len(numbers)} records; the copier started {len(copiers)} times")
 
 
-@pytest.mark.long(30)
 @needs_kcat
 def test_kcat_loses_nothing_and_writes_nothing_twice(shaken, home):
     """A consumer of a group may print a record again after a rebalance: kcat commits only now and then."""
