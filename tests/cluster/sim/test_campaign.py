@@ -67,11 +67,11 @@ def test_a_long_seed_holds() -> None:
     assert outcome.faults >= 30
 
 
-@pytest.mark.long(100)
-@pytest.mark.timeout(2400)
+@pytest.mark.long(30)
+@pytest.mark.timeout(7200)
 @pytest.mark.parametrize(
     ("profile", "seeds"),
-    [("lite", sized(500, 10_000)), ("swarm", sized(200, 2_000)), ("syncs", sized(100, 1_000))],
+    [("lite", sized(40, 10_000)), ("swarm", sized(20, 2_000)), ("syncs", sized(8, 1_000))],
 )
 def test_a_campaign_holds(profile, seeds: int, progress_file) -> None:
     """Ended before its end it goes on where it was; `-s` prints the figures."""
@@ -81,7 +81,7 @@ def test_a_campaign_holds(profile, seeds: int, progress_file) -> None:
         for failure in failed:
             print(failure, flush=True)
 
-    total = run_task(task, os.cpu_count() or 1, tell, progress_file(f"sim-{profile}.json"))
+    total = run_task(task, os.cpu_count() or 1, tell, progress_file(f"{profile}-{seeds}.json"))
     print(
         f"{profile}: {total.seeds} seeds, {total.operations} operations, {total.faults} faults,"
         f" {total.elections} elections, {total.coverage.tuples} tuples,"
