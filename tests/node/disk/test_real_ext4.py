@@ -25,6 +25,7 @@ from node.disk.support import refusal
 from tests.node.disk.real_ext4 import machine
 from tests.node.disk.real_ext4.programs import RULES, random_program
 from tests.node.disk.real_ext4.witness import Watched
+from tests.support.suites import sized
 
 pytestmark = [
     pytest.mark.process,
@@ -34,7 +35,7 @@ pytestmark = [
 ]
 
 FIRST_SEED = int(os.environ.get("TEST_FIRST_SEED", "1"))
-PROGRAMS_PER_BOOT = 60
+PROGRAMS_PER_BOOT = sized(12, 60)
 TRIES = 6
 """Some rules need a commit to overtake a write, or the right sectors to tear."""
 FURTHER_TRIES = 36
@@ -85,7 +86,7 @@ def lacking(home, runner, steps, states, version=2):
     return [(syncs, shown(state)) for syncs, state in states if not watched.allows(syncs, state)]
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("boot", range(2))
 def test_the_model_has_every_state_that_ext4_leaves_of_random_programs(boot, runner, tmp_path):
     first = FIRST_SEED + boot * PROGRAMS_PER_BOOT

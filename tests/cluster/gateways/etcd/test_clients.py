@@ -45,6 +45,7 @@ from node.kv.model import (
 from tests.cluster.gateways.requests import watching
 from tests.support.children import child_process
 from tests.support.hand import PATIENT
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
@@ -295,7 +296,7 @@ def test_a_snapshot_from_etcdctl_can_be_restored(cluster, store, home):
         )
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.needs("etcdctl")
 def test_etcdctl_loses_no_write_and_no_event_while_the_leader_dies_every_5_s(raftdeck, tmp_path):
     ended, numbers, acked = threading.Event(), count(1), dict[str, int]()
@@ -343,7 +344,7 @@ def test_etcdctl_loses_no_write_and_no_event_while_the_leader_dies_every_5_s(raf
         ]
         writers = [pool.submit(write, etcdctl(cluster, "txn")) for _ in range(3)]
         try:
-            for _ in range(12):
+            for _ in range(sized(3, 12)):
                 ended.wait(5)
                 cluster.wait_ready(WAIT_S)
                 cluster.node.kill("leader", seconds=1)
@@ -356,6 +357,6 @@ def test_etcdctl_loses_no_write_and_no_event_while_the_leader_dies_every_5_s(raf
         stored = {
             x.key.decode(): x.mod_revision for x in Store(client).do(Select(b"a", b"z")).items
         }
-    assert len(acked) > 100
+    assert len(acked) > sized(25, 100)
     assert acked.items() <= stored.items()
     assert main(["check", str(tmp_path / "history")]) == 0
