@@ -139,7 +139,7 @@ def play(program):
 
 
 @pytest.mark.process
-@pytest.mark.long(30)
+@pytest.mark.long(10)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_node_passes_the_simulator(name, tmp_path):
     node, edits = RIGHT[name]
