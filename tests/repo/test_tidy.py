@@ -14,6 +14,7 @@ from pathlib import Path
 
 import pytest
 
+from scripts._gate import EXPECTED_SKIPS
 from tests.support.installing import PROJECT
 from tests.support.paths import ROOT
 from tests.support.sources import statements_of
@@ -31,6 +32,7 @@ TEST_MODULE = re.compile(r"^\w+ (tests\b.*|\..*)?\b(test_\w+|conftest)\b")
 # "is no voter" is a statement in the files of lessons.
 STILTED = re.compile(r"(?<![Tt]here )\b(is|are) no (?!longer|voter)|whole number|exists already")
 OUTSIDE = re.compile(r"\.\./shared|ROOT\.parent|ROOT / \"\.\.|/ \"shared\" /")
+SKIP = re.compile(r"\b(skip|skipif|importorskip)\(")
 WARNS = (
     'warnings.warn(f"raftdeck: {idle}", stacklevel=4)',
     'warnings.warn(f"raftdeck: {too_short}", stacklevel=4)',
@@ -95,6 +97,25 @@ def sleep(source: str) -> Iterator[str]:
             yield f"line {node.lineno}: wait for the event, not for time"
         if isinstance(node, ast.ImportFrom) and any(name.name == "sleep" for name in node.names):
             yield f"line {node.lineno}: wait for the event, not for time"
+
+
+def unknown_skip(source: str) -> Iterator[str]:
+    """The gate fails such a skip, but only on the machines where it happens."""
+    for call in ast.walk(statements_of(source)[0]) if SKIP.search(source) else ():
+        if isinstance(call, ast.Call) and SKIP.match(getattr(call.func, "attr", "") + "("):
+            reason = reason_of_skip(call)
+            if not re.search("|".join(EXPECTED_SKIPS), reason):
+                yield f"line {call.lineno}: EXPECTED_SKIPS lacks {reason!r}; see tests/support/refusals.py"
+
+
+def reason_of_skip(call: ast.Call) -> str:
+    """Return the literal text of the reason, with `…` for each part that is computed."""
+    given = [word.value for word in call.keywords if word.arg == "reason"]
+    if not given and call.func.attr == "importorskip":
+        return "could not import …"
+    reason = (given or call.args or [None])[-1]
+    parts = reason.values if isinstance(reason, ast.JoinedStr) else [reason]
+    return "".join(str(x.value) if isinstance(x, ast.Constant) else "…" for x in parts)
 
 
 def stilted_message(source: str) -> Iterator[str]:
@@ -226,6 +247,7 @@ RULES: list[tuple[Rule, Callable[[], list[Path]]]] = [
         outside_input,
         lambda: [path for path in python_files("tests") if not path.samefile(__file__)],
     ),
+    (unknown_skip, lambda: python_files("tests")),
     (stilted_message, lambda: python_files(*PACKAGES)),
     (python_warning, lambda: python_files(*PACKAGES)),
     (undocumented, lambda: python_files(*PACKAGES)),
@@ -254,6 +276,10 @@ PLANTED: list[tuple[Rule, str, str]] = [
     (import_of_tests, "import test_open", "import latest_open"),
     (outside_input, 'ROOT.parents[1] / "data"', 'ROOT / "data"'),
     (outside_input, 'open("../shared/data")', 'admin.create("shared")'),
+    (unknown_skip, 'pytest.skip("Linux only")', 'pytest.skip("needs Linux")'),
+    (unknown_skip, "pytest.skip(why)", 'pytest.skip(f"no tracing: {why}")'),
+    (unknown_skip, 'mark.skipif(x, reason="slow")', 'mark.skipif(x, reason="needs Linux")'),
+    (unknown_skip, 'pytest.importorskip("a", reason="no a")', 'pytest.importorskip("a")'),
     (stilted_message, 'fail(f"{x} is no number")', 'fail(f"{x} is not a number")'),
     (stilted_message, 'fail("a whole number")', '"""A whole number."""'),
     (stilted_message, 'fail("it is no log")', 'fail("there is no log"); assert x, "it is no log"'),

@@ -26,6 +26,7 @@ from tests.support.hand import PATIENT
 from tests.support.packets import inside, needs_packets
 from tests.support.pinned import etcd_on_path
 from tests.support.puppets import running
+from tests.support.refusals import need_namespaces
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.suites import sized
 from tests.support.waiting import until
@@ -181,9 +182,7 @@ def test_on_packets_two_peers_share_the_card_of_their_sender(home):
 @pytest.mark.needs("ip")
 @pytest.mark.parametrize("part", ["own", "etcd"])
 def test_the_card_agrees_with_the_kernels_tbf(part):
-    probe = f"tc qdisc add dev lo root {tbf.tbf(10**6)}"
-    if subprocess.call([*tbf.NAMESPACE, *probe.split()]):
-        pytest.skip("no network namespaces: tbf cannot be added in one")
+    need_namespaces(*tbf.NAMESPACE, *f"tc qdisc add dev lo root {tbf.tbf(10**6)}".split())
     with etcd_on_path():
         words = [sys.executable, "-m", tbf.__name__, part, *sized(["--first"], [])]
         subprocess.run(words, check=True, timeout=600)

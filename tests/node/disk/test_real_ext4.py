@@ -21,7 +21,6 @@ import os
 
 import pytest
 
-from node.disk.support import refusal
 from tests.node.disk.real_ext4 import machine
 from tests.node.disk.real_ext4.programs import RULES, random_program
 from tests.node.disk.real_ext4.witness import Watched
@@ -31,6 +30,8 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.long(10),
     pytest.mark.needs("kernel"),
+    pytest.mark.tracing,
+    pytest.mark.x86_64,  # this machine's compiler builds the guest's program
     pytest.mark.timeout(1800),
 ]
 
@@ -44,8 +45,7 @@ FURTHER_TRIES = 36
 
 @pytest.fixture(scope="module")
 def runner(tmp_path_factory):
-    if reason := refusal() or machine.missing():
-        pytest.skip(f"no real ext4 can be tried: {reason}")
+    machine.need_tools()
     return machine.build(tmp_path_factory.mktemp("runner"))
 
 

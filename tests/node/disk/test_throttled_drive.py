@@ -27,7 +27,6 @@ from typing import NamedTuple
 import pytest
 
 from node.disk.disk import Disk
-from node.disk.support import refusal
 from node.hardware.notation import read_disk
 from tests.node.disk.real_ext4 import machine
 from wal import OsFilesystem
@@ -38,6 +37,8 @@ pytestmark = [
     pytest.mark.process,
     pytest.mark.long(30),
     pytest.mark.needs("kernel"),
+    pytest.mark.tracing,
+    pytest.mark.x86_64,  # this machine's compiler builds the guest's program
     pytest.mark.timeout(600),
 ]
 
@@ -70,8 +71,7 @@ SETTINGS = {
 
 @pytest.fixture(scope="module")
 def program(tmp_path_factory):
-    if reason := refusal() or machine.missing():
-        pytest.skip(f"no throttled drive can be tried: {reason}")
+    machine.need_tools()
     return machine.build(tmp_path_factory.mktemp("program"), "timed")
 
 

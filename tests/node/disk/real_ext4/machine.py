@@ -11,6 +11,8 @@ import struct
 import subprocess
 from pathlib import Path
 
+import pytest
+
 from scripts import _tools
 from tests.node.disk.real_ext4.programs import PAGE, SETUP, SYNCS, Step, text_of
 from tests.node.disk.rig import contents
@@ -34,16 +36,10 @@ def kernel():
     return Path(os.environ["TEST_KERNEL"]) if _tools.find("kernel") else None
 
 
-def missing():
-    """Say what this machine lacks, or return nothing."""
-    if os.uname().machine != "x86_64":
-        return "the guest's program is built with this machine's compiler, so it needs x86-64"
+def need_tools() -> None:
     for tool, package in _TOOLS.items():
         if not shutil.which(tool, path=_ENVIRONMENT["PATH"]):
-            return f"it needs {tool}, from Debian's package {package}"
-    if not (path := kernel()) or not path.is_file():
-        return "it needs a kernel with NVMe and ext4 built in: set TEST_KERNEL to its vmlinuz"
-    return ""
+            pytest.skip(f"not installed: {tool}, from Debian's package {package}")
 
 
 def _call(*command, codes=(0,)):
