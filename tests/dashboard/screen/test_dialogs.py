@@ -161,7 +161,7 @@ def test_the_footer_offers_no_step_after_the_tour(make_rig):
         assert "pause tour" in shown(app)
         tour.is_over = True
         app.paint()
-        assert "pause tour" not in await until(app, "space pause")
+        await until(app, lambda: "pause tour" not in shown(app) and "q quit" in shown(app))
 
     run(story, make_rig(tour=tour), size=(80, 24))
 

@@ -28,7 +28,7 @@ async def click(app, text, line_with=""):
 def test_every_tab_names_its_key_at_80_columns_and_opens_its_page(rig):
     async def story(app, pilot):
         pages = [PAGES[name] for name in rig.controller.tabs]
-        words = [word for page in pages for word in (page.opener.labels[0], page.title)]
+        words = [word for page in pages for word in (page.opener.labels[0], *page.title.split())]
         assert shown(app).splitlines()[1].split() == words
         for page in reversed(pages):
             await send(app, "N")
