@@ -272,8 +272,11 @@ class Reader:
         return ours == theirs or ours is None or theirs is None
 
     def _is_named(self, inode: Inode) -> bool:
-        names = self._notes.names
-        return any(inode == name.operation.inode or inode in name.directories for name in names)
+        return any(
+            inode in (name.operation.inode, *name.directories)
+            or (name.operation.kind == "exchange" and inode == name.removed)
+            for name in self._notes.names
+        )
 
     def _msync(self, thread: int, address: int, size: int, flags: int) -> Call | None:
         """It covers its range of a file that is compared. Other files count as synced whole."""

@@ -11,22 +11,25 @@ import pytest
 from tests.node.disk import model
 from tests.node.disk.rig import running
 from tests.support.paths import ROOT
+from tests.support.suites import sized
 
 pytestmark = pytest.mark.process
 
-REUSES_AN_INODE = 42
+REUSES_AN_INODE, SYNCS_AN_EXCHANGED_FILE_FROM_OUTSIDE = 42, 2268454795
 
 
 @pytest.mark.long(3, core=["5", "6", "7", "8", "12"])
-@pytest.mark.parametrize("seed", [*range(1, 13), REUSES_AN_INODE])
+@pytest.mark.parametrize(
+    "seed", [*range(1, 13), REUSES_AN_INODE, SYNCS_AN_EXCHANGED_FILE_FROM_OUTSIDE]
+)
 def test_cuts_of_a_random_program_leave_what_the_model_allows(seed, disk, tmp_path):
     model.check(seed, tmp_path / "model")
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 def test_cuts_of_new_random_programs_leave_what_the_model_allows(disk, tmp_path):
     first = random.getrandbits(32)
-    for seed in range(first, first + 200):
+    for seed in range(first, first + sized(30, 200)):
         print("seed", seed)
         model.check(seed, tmp_path / "model")
         shutil.rmtree(tmp_path / "model")
