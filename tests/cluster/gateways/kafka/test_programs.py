@@ -17,13 +17,15 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer
 from cluster.system.exits import CommandError
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
+from tests.support.suites import sized
 from tests.support.waiting import wait_until
 
-pytestmark = [pytest.mark.process, pytest.mark.long(100)]
+pytestmark = [pytest.mark.process, pytest.mark.long(30)]
 WAIT_S = 180
 FREEZE_S = 4
 """A client waits for a frozen broker until its request times out, which takes up to a minute by default."""
 NODES = (1, 2, 3)
+VICTIMS = sized(NODES[:1], NODES)
 MOVED = ("NOT_COORDINATOR", "COORDINATOR_LOAD_IN_PROGRESS", "NOT_LEADER_FOR_PARTITION")
 
 
@@ -86,14 +88,14 @@ def feeding(send):
 
 
 def shake(cluster, work):
-    """Kill each broker, and then freeze each. So every leader and coordinator is hit. `work` must get done."""
+    """Kill each victim, and then freeze each. The full size hits every leader and coordinator. `work` must get done."""
     work()
-    for node in NODES:
+    for node in VICTIMS:
         cluster.node.kill(node)
         work()
         cluster.node.start(node)
         cluster.wait_for("healthy=all", WAIT_S)
-    for node in NODES:
+    for node in VICTIMS:
         cluster.node.pause(node, seconds=FREEZE_S)
         work()
         cluster.wait_for("healthy=all", WAIT_S)
