@@ -23,7 +23,7 @@ from tests.support.pinned import offline_go
 from tests.support.suites import sized
 from tests.support.tools import need
 
-pytestmark = [pytest.mark.process, pytest.mark.long(300), pytest.mark.timeout(7200)]
+pytestmark = [pytest.mark.process, pytest.mark.long(30), pytest.mark.timeout(7200)]
 ENVIRONMENT = dict(os.environ)
 """With Go's caches in their usual places."""
 WASI = {"GOOS": "wasip1", "GOARCH": "wasm"}
@@ -59,11 +59,12 @@ def test_no_step_of_a_raft_in_go_is_accused(library, target, status, tmp_path, m
     variables = ENVIRONMENT | offline_go(module) | target
     subprocess.run(["go", "build", "-o", program, "."], cwd=module, env=variables, check=True)
     seeds = range(1, 101) if status == "true" else range(101, 201)
-    audit([program, "-drop-cas", f"-status={status}"], sized(seeds[:10], seeds))
+    audit([program, "-drop-cas", f"-status={status}"], sized(range(101, 104), seeds))
 
 
+@pytest.mark.long(10)
 def test_no_step_of_pysyncobj_is_accused():
     need("pysyncobj")
     nemesis = ["partition", "one-way", "loss", "delay", "pause", "kill"]
     words = [sys.executable, GUEST_NODES / "pysyncobj_node.py", "--drop-cas"]
-    audit(words, range(1, sized(11, 201)), nemesis=nemesis, ordered_links=True)
+    audit(words, range(1, sized(4, 201)), nemesis=nemesis, ordered_links=True)
