@@ -25,7 +25,7 @@ def site_of(root, guide):
     return subprocess.run(command, cwd=root, capture_output=True, text=True, check=False)
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(3)
 def test_the_site_has_a_search_and_loads_nothing_from_elsewhere(tmp_path):
     assert site_of(tmp_path, "[it](b.md#what-a---flag-does)").stderr == ""
     front = (tmp_path / "site" / "index.html").read_text()
@@ -38,7 +38,7 @@ def test_the_site_has_a_search_and_loads_nothing_from_elsewhere(tmp_path):
         assert not re.findall(r'src="http|<link[^>]*"http|url\("?http', path.read_text()), path
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(3)
 def test_a_broken_link_fails_the_build(tmp_path):
     ended = site_of(tmp_path, "[a](no-page.md) [b](b.md#no-heading) ![c](no-picture.svg)")
     assert ended.returncode == 1

@@ -370,7 +370,7 @@ def create_both(admin):
     create_sql_view(admin, "copies", "SELECT n FROM log", COLUMNS)
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 def test_each_record_counts_once_if_the_archiver_is_killed_at_any_step(cluster, admin, warehouse):
     create_both(admin)
     for step in count(1):

@@ -14,7 +14,7 @@ from cluster.bench.harness import run_bench
 pytestmark = pytest.mark.process
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(3)
 @pytest.mark.alone
 def test_one_round_measures_every_case_and_leaves_nothing(home: Path) -> None:
     data = home / "data"

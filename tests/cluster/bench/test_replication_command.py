@@ -37,7 +37,6 @@ def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) ->
 
 
 @pytest.mark.long(100)
-@pytest.mark.alone
 def test_a_tiny_bench_runs_every_part_and_leaves_nothing(home: Path) -> None:
     """`home` is in the path of every socket and every file."""
     data = home / "data"

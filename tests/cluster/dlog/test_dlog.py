@@ -285,7 +285,7 @@ def test_errors_say_whether_a_record_may_be_in_the_log(home):
         assert read(admin) in ([0, 2], [2])
 
 
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.alone
 def test_the_lab_loses_what_it_must_and_the_benches_run(home, capfd):
     def report(line):

@@ -199,7 +199,6 @@ def test_percolator_reads_a_snapshot_and_the_first_committer_wins(cluster, sourc
 
 
 @pytest.mark.long(100)
-@pytest.mark.alone
 def test_only_independent_clocks_break_snapshot_isolation(home, capfd):
     def rows(line):
         main([*line.split(), "--json", "--data", str(home)])

@@ -341,8 +341,7 @@ def failing_seed(program, fits, **options):
     return seed
 
 
-@pytest.mark.long(100)
-@pytest.mark.timeout(900)
+@pytest.mark.long(3)
 def test_a_lease_fails_only_with_clock_drift(tmp_path):
     program = edited(LEASE, tmp_path)
     seed = failing_seed(program, lambda plan: plan.burst_ns, clock_drift=70)
