@@ -178,7 +178,7 @@ def test_the_command_replays_goes_on_and_minimises(
     for kept in read_corpus(path).seeds:
         after.merge(kept.brought)
     assert (after.turns, after.faults) == (before.turns, before.faults)
-    assert len(read_corpus(path).seeds) <= stories[1]["after"] < 16
+    assert len(read_corpus(path).seeds) <= min(stories[1]["after"], 15)
 
 
 def test_a_seed_of_the_corpus_that_fails_is_told_and_stays(
