@@ -33,7 +33,7 @@ NO_ADVICE = {
     "bank.py": {"--total"},
 }
 WORD = re.compile(
-    r"(?:raftdeck|use) (sim \w+|test|crash-test|check|lesson)\b|(?<![\w`-])(--[a-z][a-z-]+)|[;\n]"
+    r"(?:raftdeck|use) (sim \w+|test|crash-test|check|lesson|up)\b|(?<![\w`-])(--[a-z][a-z-]+)|[;\n]"
 )
 
 
