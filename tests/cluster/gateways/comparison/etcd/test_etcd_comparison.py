@@ -24,7 +24,7 @@ def test_an_episode_shows_exactly_the_known_differences(name, home, pinned_etcd)
 
 
 @pytest.mark.process
-@pytest.mark.long(100)
+@pytest.mark.long(30)
 @pytest.mark.parametrize("engine", [x for x in ENGINES if x != "memory"])
 @pytest.mark.parametrize("name", ["keys", "limits", "watches"])
 def test_every_engine_gives_the_answers_of_etcd(name, engine, home, pinned_etcd):
