@@ -13,6 +13,7 @@ from cluster.knobs.joining import is_add, parse_add
 from cluster.knobs.placement import check_region
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.system.exits import UsageError
+from cluster.system.names import NUMBERED
 from cluster.view.selectors import regions_in
 from node.hardware.notation import read_hardware, texts_of
 
@@ -61,6 +62,6 @@ def _after(step: Step, texts: Mapping[str, str], last_node: int | None) -> dict[
         for term in terms:
             if (found := re.fullmatch("n?([0-9]{1,9})", term)) and int(found[1]) > last_node:
                 raise UsageError(
-                    f"there is no node n{found[1]} in a cluster of {last_node}; name another one, or raise cluster.nodes"
+                    f"there is no node {NUMBERED(int(found[1]))} in a cluster of {last_node}; name another one, or raise cluster.nodes"
                 )
     return dict(texts)

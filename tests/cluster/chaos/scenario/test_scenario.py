@@ -130,7 +130,7 @@ def test_a_longer_run_stretches_the_steps_and_draws_more_of_a_mix(tmp_path):
         ('do = "net isolate leader"\nexpect = "writes"', 0, "system-out"),
         ('do = "node kill follower"\nexpect = "no writes"', 1, "failure"),
         ('do = "net cut all --messages SnapshotPart"', 3, "error"),
-        ('do = "node kill n9"', 3, "error"),
+        ('do = "node kill leader:7"', 3, "error"),
     ],
 )
 def test_the_verdict_is_in_the_exit_code_and_in_every_file(tmp_path, capsys, step, code, tag):
