@@ -180,8 +180,8 @@ def test_a_client_in_the_event_loop_answers_waits_times_out_and_closes(cluster):
 
 
 @pytest.mark.long(30)
+@pytest.mark.needs("etcdctl")
 def test_the_bench_of_single_calls_has_every_figure(home, tmp_path):
-    require_etcd()
     report = run_bench(bench.EtcdBench(tmp_path, ["calls"], rounds=1, seconds=0.2), print)
     assert [row["who"] for row in report.rows] == ["raftdeck", "echo", "etcd"]
     assert all(row[name] > 0 for row in report.rows for name in row if name.endswith("_ms"))
