@@ -22,7 +22,11 @@ NOT_INSTALLED = '# mypy: disable-error-code="import-not-found,import-untyped"\n'
 def examples() -> Iterator[tuple[str, str | None, str]]:
     """Yield the origin, the file name if the page gives one, and the text of each example."""
     for path in sorted((ROOT / "docs" / "examples").rglob("*.py")):
-        lenience = NOT_INSTALLED if path.parent.name in ("faults", "findings", "rabbitmq") else ""
+        lenience = (
+            NOT_INSTALLED
+            if path.parent.name in ("faults", "findings", "rabbitmq", "search")
+            else ""
+        )
         yield name_of(path), None, lenience + path.read_text(encoding="utf-8")
     for page in PAGES:
         if page.parent == ROOT / "docs" / "reference" / "python":

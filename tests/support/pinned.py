@@ -87,5 +87,5 @@ def pinned_kafka():
 
 @pytest.fixture
 def installed_valkey():
-    if not (shutil.which("valkey-server") or shutil.which("redis-server")):
-        pytest.skip("not installed: valkey-server or redis-server")
+    if not shutil.which("valkey-server"):
+        need("redis-server")
