@@ -93,7 +93,9 @@ def steps_of(text: str) -> Iterator[Command | Block]:
                 yield Command(line, tuple(output))
         elif language in ("sh", "bash") or (not language and any(map(PROGRAM.match, lines))):
             yield from (Command(line) for line in lines if line and not line.startswith("#"))
-        elif found["file"] or language == "python":
+        elif language == "python" and not (found["file"] or "").endswith(".py"):
+            yield Block(language, body, None)  # the sentence may end with the name of a class
+        elif found["file"]:
             yield Block(language, body, found["file"])
 
 
