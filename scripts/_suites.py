@@ -24,8 +24,8 @@ ALONE_FACTOR = 3
 """While a test runs alone, the other two workers wait."""
 CELLS_S = 6
 """The suite takes as many cells of a matrix as fit into this time."""
-SHARES = 16
-"""With this many, a share takes about 7 minutes, and a run of CI stays within 40."""
+SHARES = 8
+"""With this many, a run of CI stays within 40 minutes."""
 CHANGED_S = 300
 """CI spends this much on the tests of changed packages, beside its share: 100 s with three workers."""
 GUARD_S_MAX = 300

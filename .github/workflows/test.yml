@@ -41,7 +41,7 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
-        job: [0, 1, 2, 3, 4, 5, 6, 7]
+        share: [1, 2, 3, 4, 5, 6, 7, 8] # `SHARES` in scripts/_suites.py
     runs-on: ubuntu-latest
     container:
       image: buildpack-deps:bookworm
@@ -54,18 +54,8 @@ jobs:
           persist-credentials: false
       - run: git config --system safe.directory "$PWD"
       - uses: mamba-org/setup-micromamba@v2
-      # Together the jobs run all shares once, and each run takes the next cells of the matrices.
-      - shell: bash
-        env:
-          JOB: ${{ strategy.job-index }}
-          JOBS: ${{ strategy.job-total }}
-        run: |
-          shares=$(python3 -c 'from scripts._suites import SHARES; print(SHARES)')
-          status=0
-          for ((share = JOB + 1; share <= shares; share += JOBS)); do
-            .ci/run --share $((GITHUB_RUN_NUMBER * shares + share)) || status=1
-          done
-          exit $status
+      # Each run takes the next cells of the matrices.
+      - run: .ci/run --share $((GITHUB_RUN_NUMBER * ${{ strategy.job-total }} + ${{ matrix.share }}))
 
   core:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
