@@ -117,16 +117,21 @@ def fail_over_s(cluster: LocalCluster) -> float:
 
 @pytest.mark.long(10)
 def test_sixty_four_groups_spread_share_their_fsyncs_and_fail_over(tmp_path: Path) -> None:
+    """Prints group-writes per fsync of each node, with one write per group and round."""
+    rounds = sized(20, 200)
     with running(tmp_path / "data", GROUPS) as cluster:
         frame = cluster.wait_for(is_spread, TIMEOUT_S, "the leaders are not spread")
         assert min(leads(frame)[node] for node in range(1, NODES + 1)) >= LED_MIN
-        assert all(ratio > 1 for ratio in writes_per_fsync(cluster, rounds=5).values())
+        ratios = writes_per_fsync(cluster, rounds)
+        figures = ", ".join(f"n{node} {ratio:.1f}" for node, ratio in sorted(ratios.items()))
+        print(f"\ngroup-writes per fsync: {figures}")
+        assert min(ratios.values()) > 1
         fail_over_s(cluster)
         with cluster.client() as client:
             for key in keys_of(GROUPS):
                 item = client.get(key, TIMEOUT_S).item
                 assert item is not None
-                assert item.value == b"4"
+                assert item.value == b"%d" % (rounds - 1)
 
 
 # ---- one busy group among idle ones ---------------------------------------------------------------
@@ -264,14 +269,3 @@ def test_fail_over_takes_as_long_with_many_groups_as_with_one(tmp_path: Path) ->
         medians[groups] = statistics.median(times)
         print(f"{groups:6d} {medians[groups] * 1e3:11.0f} {max(times) * 1e3:8.0f}")
     assert medians[GROUPS] <= medians[1] + 1.0, "it grows with the number of groups"
-
-
-@pytest.mark.long(10)
-def test_many_groups_share_one_fsync(tmp_path: Path) -> None:
-    """Prints group-writes per fsync of each node, 64 groups, one write per group and round."""
-    with running(tmp_path / "data", GROUPS) as cluster:
-        cluster.wait_for(is_spread, TIMEOUT_S, "the leaders are not spread")
-        ratios = writes_per_fsync(cluster, rounds=sized(20, 200))
-    figures = ", ".join(f"n{node} {ratio:.1f}" for node, ratio in sorted(ratios.items()))
-    print(f"\ngroup-writes per fsync: {figures}")
-    assert min(ratios.values()) > 1

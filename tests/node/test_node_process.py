@@ -289,14 +289,6 @@ def test_a_torn_tail_is_cut_and_said(start: Start) -> None:
     assert get(again, b"k") == b"kept"
 
 
-@pytest.mark.long(1)
-def test_the_directory_of_another_cluster_is_78(start: Start, home: Path, filled: Hand) -> None:
-    before = filled.hashes()
-    foreign = replace(config_for(home), cluster_id="ee" * 16)
-    refused(start(foreign), 78, str(filled.config.data_dir), "belongs to cluster", "of its own")
-    assert filled.hashes() == before
-
-
 @pytest.mark.long(3)
 def test_the_directory_of_another_node_is_78(start: Start, home: Path, filled: Hand) -> None:
     before = filled.hashes()
@@ -323,15 +315,6 @@ def test_a_log_of_another_cluster_under_the_right_identity_is_78(
     (filled.config.data_dir / "IDENTITY.json").write_text(json.dumps(document))
     before = filled.hashes()
     refused(start(replace(config_for(home), cluster_id="ee" * 16)), 78, str(filled.config.wal_dir))
-    assert filled.hashes() == before
-
-
-@pytest.mark.long(1)
-def test_a_newer_identity_is_76(start: Start, filled: Hand) -> None:
-    path = filled.config.data_dir / "IDENTITY.json"
-    path.write_text(path.read_text().replace('"format": 1', '"format": 9'))
-    before = filled.hashes()
-    refused(start(), 76, str(path), "format 9 is newer", "update raftdeck")
     assert filled.hashes() == before
 
 

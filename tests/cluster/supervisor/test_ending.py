@@ -8,7 +8,7 @@ import sys
 import psutil
 import pytest
 
-from cluster.local import LocalCluster, remove_leftovers
+from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.supervisor.children.processes import NodeProgram, module_environment
 from cluster.system.exits import CommandError, Exit
@@ -64,17 +64,6 @@ def test_a_killed_supervisor_takes_every_node_with_it_even_frozen_ones(spec, hom
     assert run.leftover
     with LocalCluster.launch(spec, STUB) as again:
         assert again.wait_ready().leader() == 1
-
-
-@pytest.mark.long(1)
-def test_leftovers_of_dead_supervisors_are_removed_by_name(spec, home):
-    cluster = LocalCluster.launch_detached(spec, STUB)
-    cluster.close()
-    os.kill(cluster.supervisor_pid, signal.SIGKILL)
-    assert wait_until(lambda: not processes_naming(str(home)))
-    os.waitpid(cluster.supervisor_pid, 0)
-    assert remove_leftovers() == ["deck"]
-    assert list_runs() == []
 
 
 LAUNCHER = """

@@ -3,26 +3,23 @@
 What is proved here is about processes, locks, sockets and frames; nothing about Raft.
 """
 
-import json
 import os
 import shlex
 import signal
 from collections import deque
 from dataclasses import replace
-from pathlib import Path
 
 import psutil
 import pytest
 import zmq
 
 from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec, load_spec
+from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import Control
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import control_path, frames_path, list_runs, run_dir_of
 from cluster.view.frames import ClusterFrame, ProcessState
-from node.identity import IDENTITY_FILE
 from node.lanes.admin import decode_reply, encode_request
 from tests.support.paths import PLANTED
 from tests.support.waiting import wait_until
@@ -235,7 +232,7 @@ def test_every_frame_that_is_no_request_is_counted(cluster):
 
 
 @pytest.mark.long(3)
-def test_a_killed_node_is_dead_on_return_and_starts_again(cluster):
+def test_a_killed_node_is_dead_on_return_and_until_it_is_started(cluster):
     before, starts = truth(cluster, 1).pid, truth(cluster, 1).starts
     result = cluster.act("kill", "leader")
     assert (result.nodes, result.states) == ((1,), {"n1": "killed"})
@@ -244,19 +241,14 @@ def test_a_killed_node_is_dead_on_return_and_starts_again(cluster):
     killed = cluster.frame().node(1)
     assert (killed.process.signal, killed.process.cause) == (signal.SIGKILL, "user")
     assert (killed.process.pid, killed.snapshot) == (None, None)
+    stream = cluster.stream()
+    for _ in range(12):  # longer than a round of the supervisor's slowest polling
+        assert stream.newest(5).node(1).process.state is ProcessState.KILLED
+    stream.close()
     assert cluster.act("start", "n1").states == {"n1": "running"}
     after = truth(cluster, 1)
     assert after.pid != before
     assert after.starts == starts + 1
-
-
-@pytest.mark.long(3)
-def test_a_killed_node_is_not_restarted(cluster):
-    cluster.act("kill", "n3")
-    stream = cluster.stream()
-    for _ in range(12):  # longer than a round of the supervisor's slowest polling
-        assert stream.newest(5).node(3).process.state is ProcessState.KILLED
-    stream.close()
 
 
 @pytest.mark.long(3)
@@ -400,26 +392,6 @@ def test_an_entry_module_that_does_not_exist_is_reported(spec):
         cluster.wait_ready()
 
 
-@pytest.mark.long(10)
-def test_a_directory_of_another_node_or_cluster_is_refused_and_left_alone(spec):
-    with launch(spec) as cluster:
-        cluster.wait_ready()
-    identities = [spec.node_dir(n) / IDENTITY_FILE for n in (1, 2)]
-    texts = [path.read_text() for path in identities]
-    for wrong, words in (
-        (json.loads(texts[1]) | {"node": 1}, "belongs to node n1, not to n2"),
-        (json.loads(texts[1]) | {"cluster_id": "f" * 32}, "belongs to cluster ffff"),
-    ):
-        identities[1].write_text(json.dumps(wrong))
-        with launch(spec) as cluster, pytest.raises(CommandError, match=words) as e:
-            cluster.wait_ready()
-        assert e.value.exit_code is Exit.USAGE
-        assert json.loads(identities[1].read_text()) == wrong
-    identities[1].write_text(texts[1])
-    with launch(spec) as cluster:
-        cluster.wait_ready()
-
-
 @pytest.mark.long(1)
 @pytest.mark.filterwarnings("ignore:This process .* is multi-threaded")
 def test_a_forked_child_cannot_use_its_parents_cluster_and_is_told_at_once(cluster):
@@ -489,17 +461,6 @@ def test_a_cluster_that_cannot_be_asked_is_ended_with_the_command_that_up_names(
         assert call(*shlex.split(command))[0] == Exit.NO_CLUSTER
 
 
-@pytest.mark.long(1)
-def test_a_directory_of_something_else_is_refused_and_left_alone(spec):
-    spec.data_dir.mkdir()
-    (spec.data_dir / "thesis.tex").write_text("ten years")
-    with pytest.raises(CommandError, match=r"thesis\.tex") as caught:
-        launch(spec)
-    assert caught.value.exit_code is Exit.USAGE
-    assert [path.name for path in spec.data_dir.iterdir()] == ["thesis.tex"]
-    assert list_runs() == []
-
-
 # --- robustness -----------------------------------------------------------------------
 
 
@@ -532,16 +493,3 @@ def test_a_nodes_log_is_bounded(spec):
         assert path.with_name("node.log.1").stat().st_size >= 5 << 20
         cluster.act("restart", "n1")
         assert path.stat().st_size < 6 << 20
-
-
-@pytest.mark.long(30)
-def test_data_survives_from_one_up_to_the_next(spec):
-    with launch(spec) as cluster:
-        cluster.wait_ready()
-    kept = {path: path.read_bytes() for path in Path(spec.data_dir).rglob(IDENTITY_FILE)}
-    assert len(kept) == 3
-    found = load_spec(spec.data_dir)
-    assert found is not None
-    with launch(found) as cluster:
-        cluster.wait_ready()
-        assert all(path.read_bytes() == text for path, text in kept.items())

@@ -118,11 +118,10 @@ def hashes(data: Path) -> dict[str, str]:
 
 @pytest.mark.long(10)
 def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -> None:
-    for selector in ("n9", "boss", "n1,n9"):
+    for selector in ("n9", "boss", "n1,n9", "leeder"):
         done = raftdeck("node", "kill", selector).must(Exit.USAGE)
-        assert "n1" in done.err
-        assert "n3" in done.err
-        assert "leader" in done.err
+        assert done.out == b""
+        assert "choose from: n1, n2, n3, leader" in done.err
     raftdeck("node", "explode", "n1").must(Exit.USAGE, "kill")
     raftdeck("fly").must(Exit.USAGE, "unknown command 'fly'", "raftdeck --help")
     raftdeck("status", "--cluster", "nobody").must(Exit.NO_CLUSTER, "nobody", "deck")
@@ -139,7 +138,7 @@ def test_wrong_selectors_names_keys_and_values(deck: LocalCluster, home: Path) -
     assert raftdeck("kv", "put", longest, stdin=largest).code == 0
     assert run_raftdeck("kv", "get", longest, "--timeout", WAIT_S, text=False).stdout == largest
     raftdeck("kv", "get", "absent").must(Exit.FAILED, "absent")
-    assert len(deck.wait_ready(WAIT_S).nodes) == 3
+    assert len(deck.wait_ready(WAIT_S).healthy()) == 3
 
 
 @pytest.mark.long(10)
@@ -150,9 +149,10 @@ def test_a_directory_or_name_in_use_is_unfit_and_its_cluster_goes_on(
     assert raftdeck("node", "pause", "all").code == 0  # an election would write to the logs
     before = hashes(home / "data")
     same = raftdeck("up", "-d", "-n", "3", "--name", "deck", "--data", home / "data")
-    same.must(Exit.UNFIT, "deck", "raftdeck down")
+    holder = f"supervisor pid {deck.supervisor_pid}"
+    same.must(Exit.UNFIT, "deck", "raftdeck down", holder)
     other = raftdeck("up", "-d", "-n", "3", "--name", "other", "--data", home / "data")
-    other.must(Exit.UNFIT, str(home / "data"))
+    other.must(Exit.UNFIT, str(home / "data"), f"held by cluster 'deck' ({holder})")
     elsewhere = raftdeck("up", "-d", "-n", "3", "--name", "deck", "--data", home / "data2")
     elsewhere.must(Exit.UNFIT, "deck")
     assert hashes(home / "data") == before
@@ -196,23 +196,6 @@ def refused_up(data: Path, name: str, nodes: int, code: Exit, *parts: str) -> Do
     return done
 
 
-def damage(segment: Path, what: bytes) -> int:
-    data = bytearray(segment.read_bytes())
-    place = data.index(what)
-    data[place] ^= 1
-    segment.write_bytes(data)
-    return place
-
-
-@pytest.mark.long(3)
-def test_a_damaged_segment_fails_and_is_named_with_its_byte(stopped: Callable[..., Path]) -> None:
-    data = stopped()
-    place = damage(data / "n1" / "wal" / "00000001.wal", b"value 2 ")
-    done = refused_up(data, "deck", 1, Exit.FAILED, "00000001.wal", "byte", "raftdeck wal verify")
-    named = int(done.err.split("byte ")[1].split(":")[0].split()[0])
-    assert named <= place < named + 4_096
-
-
 @pytest.mark.long(10)
 def test_the_directories_of_two_nodes_exchanged_are_a_usage_error(
     stopped: Callable[..., Path],
@@ -229,16 +212,7 @@ def test_a_node_directory_of_another_cluster_is_a_usage_error(stopped: Callable[
     data, other = stopped("deck"), stopped("other")
     shutil.rmtree(data / "n1")
     shutil.copytree(other / "n1", data / "n1")
-    refused_up(data, "deck", 1, Exit.USAGE, "belongs to cluster")
-
-
-@pytest.mark.long(3)
-def test_a_cluster_directory_under_another_name_or_size_is_a_usage_error(
-    stopped: Callable[..., Path],
-) -> None:
-    data = stopped()
-    refused_up(data, "other", 1, Exit.USAGE, "name = deck", "not other")
-    refused_up(data, "deck", 3, Exit.USAGE, "nodes = 1", "not 3")
+    refused_up(data, "deck", 1, Exit.USAGE, str(data / "n1"), "belongs to cluster", "of its own")
 
 
 @pytest.mark.long(1)
@@ -247,6 +221,8 @@ def test_a_directory_that_holds_something_else_is_a_usage_error(home: Path) -> N
     data.mkdir()
     (data / "letter.txt").write_text("precious")
     refused_up(data, "deck", 1, Exit.USAGE, "letter.txt", "empty directory")
+    assert [path.name for path in data.iterdir()] == ["letter.txt"]
+    assert leftovers(home) == []
 
 
 @pytest.mark.parametrize("name", ["CLUSTER.json", "n1/IDENTITY.json"])
@@ -257,7 +233,9 @@ def test_a_newer_format_is_unfit_and_says_what_to_do(
     data = stopped()
     document = json.loads((data / name).read_text())
     (data / name).write_text(json.dumps(document | {"format": 9}))
-    refused_up(data, "deck", 1, Exit.UNFIT, name, "9 is newer", "update raftdeck")
+    refused_up(
+        data, "deck", 1, Exit.UNFIT, str(data / name), "format 9 is newer", "update raftdeck"
+    )
 
 
 # --- a full disk ----------------------------------------------------------------------
@@ -327,13 +305,18 @@ def test_ctrl_c_ends_a_foreground_cluster_and_leaves_its_data_alone(
     ) as up:
         assert up.stdout is not None
         assert up.stderr is not None
-        assert "leads" in up.stdout.readline()
+        first = up.stdout.readline()
+        assert first.startswith("cluster deck: 3 nodes up")
+        assert "leads" in first
+        assert up.stderr.readline() == "to watch it: raftdeck dash deck\n"
+        assert up.stderr.readline() == "Ctrl-C ends the cluster; its data stays.\n"
+        assert up.stderr.readline().startswith("n1 started (pid ")
         assert raftdeck("kv", "put", "k", "kept").code == 0
         assert len(processes_naming(str(home))) >= 4
         up.send_signal(number)
         words = up.stderr.read()
         assert up.wait(40) == Exit.INTERRUPTED, words
-    assert words.strip().splitlines()[-1].endswith(str(data))
+    assert words.splitlines()[-1] == f"data: {data}"
     assert processes_naming(str(home)) == []
     assert leftovers(home) == []
     assert not (data / "LOCK").exists()

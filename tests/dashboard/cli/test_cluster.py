@@ -13,7 +13,7 @@ import pytest
 from cluster.client.types import Range
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProgram, module_environment
+from cluster.supervisor.children.processes import module_environment
 from cluster.system.exits import Exit
 from cluster.system.paths import list_runs
 from cluster.view.frames import ProcessState
@@ -141,22 +141,6 @@ def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, 
 
 
 # --- foreground -----------------------------------------------------------------------
-
-
-@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
-@pytest.mark.long(3)
-def test_an_interrupted_up_ends_the_cluster_and_says_where_the_data_is(home, tmp_path, number):
-    with start_cli("up", "-n", "3", "--data", tmp_path / "data") as up:
-        assert up.stdout.readline().startswith("cluster deck: 3 nodes up")
-        assert up.stderr.readline() == "to watch it: raftdeck dash deck\n"
-        assert up.stderr.readline() == "Ctrl-C ends the cluster; its data stays.\n"
-        assert up.stderr.readline().startswith("n1 started (pid ")
-        up.send_signal(number)
-        _, errors = up.communicate(timeout=END_S)
-        assert up.returncode == 130
-    assert errors.splitlines()[-1] == f"data: {tmp_path / 'data'}"
-    assert processes_naming(str(home)) == []
-    assert list_runs() == []
 
 
 @pytest.mark.long(3)
@@ -292,14 +276,6 @@ def test_several_running_clusters_must_be_told_apart(call, held, three, tmp_path
 # --- nodes ----------------------------------------------------------------------------
 
 
-@pytest.mark.long(3)
-def test_an_unknown_selector_names_the_valid_ones(call, three):
-    code, out, err = call("node", "kill", "leeder")
-    assert (code, out) == (2, b"")
-    assert "choose from: n1, n2, n3, leader" in err
-    assert len(three.wait_ready().healthy()) == 3
-
-
 @pytest.mark.long(1)
 def test_random_says_what_it_picked(call, held, three):
     result = held("node", "pause", "random", "--seed", "5")
@@ -428,54 +404,7 @@ def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
     assert "nothing was acknowledged" in err
 
 
-# --- refusals: a clear error, the right code, nothing lost -----------------------------
-
-
-@pytest.mark.long(3)
-def test_a_directory_in_use_is_refused(call, three):
-    data = three.spec.data_dir
-    code, _, err = call("up", "--name", "deck", "--data", data, "--detach")
-    assert code == 4
-    assert f"supervisor pid {three.supervisor_pid}" in err
-    code, _, err = call("up", "--name", "two", "--data", data, "--detach")
-    assert code == 4
-    assert f"held by cluster 'deck' (supervisor pid {three.supervisor_pid})" in err
-    assert len(three.wait_ready().healthy()) == 3
-
-
-def disk_is_full(frame):
-    [node] = frame.nodes
-    return node.snapshot.wal.disk_full
-
-
-@pytest.mark.long(10)
-def test_a_full_disk_refuses_puts_serves_reads_and_recovers(call, home, tmp_path, planted):
-    flag = tmp_path / "full"
-    spec = ClusterSpec(
-        name="deck",
-        data_dir=tmp_path / "data",
-        nodes=1,
-        wal=SMALL,
-    )
-    program = NodeProgram("full_disk_node", (str(planted),), {"full_flag": str(flag)})
-    value = tmp_path / "value"
-    value.write_bytes(os.urandom(200_000))
-    with LocalCluster.launch(spec, program) as cluster:
-        cluster.wait_ready()
-        assert call("kv", "put", "kept", "safe")[0] == 0
-        flag.touch()
-        while not disk_is_full(cluster.frame()):
-            call("kv", "put", "large", "--file", value, "--timeout", "1")
-        code, _, err = call("kv", "put", "refused", "x", "--timeout", "3")
-        assert code == 1, err
-        assert "disk" in err.lower()
-        assert "not applied" in err
-        assert call("kv", "get", "kept", "--node", "n1")[1] == b"safe"
-        flag.unlink()
-        cluster.wait_for(lambda frame: not disk_is_full(frame), 60)
-        assert call("kv", "put", "after", "x")[0] == 0
-        assert call("kv", "get", "kept")[1] == b"safe"
-        assert call("kv", "get", "refused")[0] == 1
+# --- marks and imports ----------------------------------------------------------------
 
 
 @pytest.mark.long(1)

@@ -1,12 +1,11 @@
 """`raftdeck up` on directories that are damaged, emptied, foreign or gone: named, kept, worked around."""
 
-import json
+import re
 import shutil
 
 import pytest
 
 from cluster.system.paths import list_runs
-from node.identity import IDENTITY_FILE
 from tests.support.homes import processes_naming
 
 pytestmark = pytest.mark.process
@@ -37,11 +36,17 @@ def content(data):
 def test_what_a_directory_was_made_with_cannot_be_changed(call, home, tmp_path):
     data = stopped_with_data(call, tmp_path)
     before = content(data)
-    for change in (["-n", "5"], ["--groups", "2"], ["--name", "other"]):
+    for change, kept, wanted in (
+        (["-n", "5"], "nodes = 3", "not 5"),
+        (["--groups", "2"], "groups = 1", "not 2"),
+        (["--name", "other"], "name = deck", "not other"),
+    ):
         code, _, err = call("up", "--detach", "--data", data, *change)
         assert code == 2
-        assert "holds a cluster with" in err
+        assert f"holds a cluster with {kept}" in err
+        assert wanted in err
     assert content(data) == before
+    assert processes_naming(str(home)) == []
 
 
 @pytest.mark.long(10)
@@ -56,7 +61,7 @@ def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, home):
     code, _, err = call("up", "--detach", "--data", data)
     assert code == 1
     assert "n2 ended with exit 65" in err
-    assert "00000001" in err
+    assert re.search(r"00000001\.wal, byte \d+.*raftdeck wal verify", err.splitlines()[-1]), err
     assert segment.read_bytes() == bytes(damaged)
     assert content(data)[segment] == before[segment]
     assert processes_naming(str(home)) == []
@@ -67,31 +72,6 @@ def test_a_corrupt_log_is_refused_named_and_kept(call, tmp_path, home):
     assert call("status", "--wait", "caughtup=3")[0] == 0
     assert call("kv", "get", "k", "--node", "n2")[1] == b"v"
     assert call("down")[0] == 0
-
-
-@pytest.mark.long(10)
-def test_foreign_and_newer_node_directories_are_refused_and_kept(call, home, tmp_path):
-    data = stopped_with_data(call, tmp_path)
-    identity = data / "n2" / IDENTITY_FILE
-    ours = identity.read_text()
-    for change, wanted, words in (
-        ({"cluster_id": "f" * 32}, 2, "belongs to cluster"),
-        ({"node": 1}, 2, "belongs to node n1"),
-        ({"format": 2}, 4, "format 2 is newer than 1"),
-    ):
-        identity.write_text(json.dumps(json.loads(ours) | change))
-        before = content(data)
-        code, _, err = call("up", "--detach", "--data", data)
-        assert code == wanted
-        assert words in err
-        assert {p: t for p, t in content(data).items() if "n2" in str(p)} == {
-            p: t for p, t in before.items() if "n2" in str(p)
-        }
-    identity.write_text(ours)
-    (data / "CLUSTER.json").write_text('{"format": 9}')
-    code, _, err = call("up", "--detach", "--data", data)
-    assert code == 4
-    assert "update raftdeck" in err
 
 
 @pytest.mark.long(10)
