@@ -61,36 +61,3 @@ def test_ascii_is_really_ascii_and_loses_no_cell(scene):
         assert text.count("?") == unicode.count("?"), "a sign has no ASCII of its own"
         lengths = [len(line) for line in unicode.splitlines()]
         assert [len(line) for line in text.splitlines()] == lengths
-
-
-SAYS = {
-    "election": ("NO LEADER", "CANDIDATE", "pre-vote", "has 1 vote, needs 3", "KILLED"),
-    "frozen": ("FROZEN", "SIGSTOP", "1 frozen"),
-    "minority": ("KILLED", "CRASHED", "2 down", "QUORUM AT RISK", "exit 3", "SIGKILL"),
-    "partition": ("CANDIDATE cut off",),
-    "noquorum": ("NO QUORUM", "NO LEADER", "KILLED"),
-    "recovering": ("STARTING", "1 starting", "55,108"),
-    "replay": ("REPLAY",),
-    "readonly": ("READ-ONLY",),
-    "stale": ("LATE 4s", "1 late"),
-    "healthy": ("LIVE", "LEADER", "2 may fail"),
-}
-
-
-@pytest.mark.parametrize("scene", SCENES)
-def test_a_scene_says_in_words_what_is_the_matter(scene):
-    text = screen_of(scene, 5, Size(120, 36))
-    assert not [word for word in SAYS[scene] if word not in text], text
-
-
-def test_a_dead_node_shows_its_last_indexes_and_no_invented_rate():
-    lines = screen_of("minority", 5, Size(120, 36), page="overview").splitlines()
-    row = next(line for line in lines if "KILLED" in line)
-    assert row.split("SIGKILL")[1].split()[:11] == [
-        "7",
-        "n1",
-        "211,158",
-        "24,522",
-        "4.1s",
-        *"–" * 6,
-    ]

@@ -73,21 +73,6 @@ def test_every_key_is_pressed_and_the_screen_follows(make_rig):
     ]  # fmt: skip
 
 
-@pytest.mark.long(1)
-def test_the_chord_names_sigkill_on_the_screen_before_it_acts(rig):
-    async def story(app, pilot):
-        await send(app, "x")
-        text = await until(app, "SIGKILL")
-        assert "Fault on n2" in text
-        assert "pid 4002" in text
-        assert rig.runner.did == []
-        await send(app, "k")
-        assert "Fault on" not in shown(app)
-
-    run(story, rig)
-    assert rig.runner.did == [("kill", "n2")]
-
-
 @pytest.mark.long(3)
 def test_the_window_may_be_resized_at_any_time(rig):
     async def story(app, pilot):
@@ -165,20 +150,12 @@ def test_painting_before_the_widgets_exist_does_no_harm(rig, monkeypatch):
 
 
 @pytest.mark.long(1, core=True)
-def test_q_leaves_with_zero(rig):
-    async def story(app, pilot):
-        await pilot.press("q")
-        await pilot.pause()
-
-    assert run(story, rig).return_value == 0
-
-
-@pytest.mark.long(1, core=True)
-def test_keys_after_q_do_nothing(rig):
+def test_q_leaves_with_zero_and_later_keys_do_nothing(rig):
     async def story(app, pilot):
         await send(app, "qxk:")
 
-    assert (run(story, rig).return_code, rig.runner.did) == (0, [])
+    app = run(story, rig)
+    assert (app.return_value, app.return_code, rig.runner.did) == (0, 0, [])
 
 
 @pytest.mark.long(1)

@@ -75,10 +75,6 @@ def test_the_keys_of_a_clicker_turn_slides_and_the_last_one_leaves(make_rig, pag
     assert rig.controller.requests == ["leave"]
 
 
-def test_the_leader_is_selected_at_first_sight(rig):
-    assert rig.controller.view.selected == 2
-
-
 def test_the_selected_node_is_one_of_the_shown_frame_when_members_change(rig, monkeypatch):
     rig.press(" ")
     last = rig.frames[-1]

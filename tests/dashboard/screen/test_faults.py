@@ -6,22 +6,12 @@ from dataclasses import replace
 import pytest
 
 from cluster.faults.actions import ACTIONS, ActionResult
-from cluster.system.declared import DECLARED
 from cluster.view.faults import FaultTruth
 from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from tests.dashboard.scenes import frame_of, frames_of, picture_of
 from tests.support.suites import first_by_default
-
-
-@pytest.mark.long(1, core=True)
-def test_the_palette_runs_the_example_of_every_verb(rig):
-    for action in (one for one in ACTIONS if one.name != DECLARED):  # see test_palette.py
-        line = action.example.removeprefix("raftdeck ")
-        rig.runner.did.clear()
-        rig.press(":", *line, "enter", *"y" * action.asks)
-        assert rig.runner.did == [(action.name, line.split(maxsplit=2)[2])], line
 
 
 @pytest.mark.parametrize(

@@ -32,8 +32,9 @@ def test_every_command_and_verb_runs_from_a_page(rig, page):
         assert (command, True) in ran
     for action in (one for one in ACTIONS if one.name != DECLARED):  # it needs a recipe
         deck.view, deck.dialog, rig.runner.did[:] = start, None, []
-        rig.press(":", *action.example.removeprefix("raftdeck "), "enter", *"y" * action.asks)
-        assert [name for name, _ in rig.runner.did] == [action.name]
+        line = action.example.removeprefix("raftdeck ")
+        rig.press(":", *line, "enter", *"y" * action.asks)
+        assert rig.runner.did == [(action.name, line.split(maxsplit=2)[2])], line
 
 
 def test_a_command_does_not_open_a_page_that_a_browser_refuses(rig):

@@ -62,31 +62,6 @@ def demo_command(tmp_path: Path, home: Path) -> list[str]:
 
 
 @pytest.mark.long(10)
-def test_a_presenter_kills_the_leader_by_keys_restarts_it_and_leaves(tmp_path, home, terminal):
-    screen = terminal([*RAFTDECK, *demo_command(tmp_path, home)])
-    led = screen.await_text(r"▲ n(\d) term (\d+)")
-    assert len(processes_of(home)) >= 5
-    screen.press("lx")
-    old = screen.await_text(r"Fault on n(\d) ▲ LEADER")[1]  # perhaps no longer the first one
-    screen.await_text(r"k +kill +SIGKILL: ends at once")
-    screen.press("k")
-    screen.await_text(rf"n{old} killed by you \(x k\)")
-    new = screen.await_text(rf"▲ n([^{old}]) term (\d+)")
-    assert int(new[2]) > int(led[2])
-    screen.await_text("TOUR PAUSED")
-    screen.press("xr")
-    screen.await_text(rf"start: n{old} running")
-    screen.await_text("3 up")
-    screen.press("q")
-    screen.await_text("end the demo and its cluster")
-    screen.press("y")
-    assert screen.ends() == 0
-    assert screen.restored()
-    assert "removed the demo's data" in screen.said
-    assert_nothing_is_left(home)
-
-
-@pytest.mark.long(10)
 def test_a_hastened_tour_comes_to_its_verdict(tmp_path, home, terminal):
     command = demo_command(tmp_path, home)
     command[command.index("600")] = "90"

@@ -105,13 +105,15 @@ def assert_all_is_as_before(tmux: Tmux, home: Path, tmp_path: Path, before: str)
 def test_a_presenter_in_tmux_kills_the_leader_restarts_it_and_leaves(tmux, tmp_path, home):
     before = tmux.settings("before", tmp_path)
     led = begin(tmux, tmp_path, home)
+    assert len(processes_of(home)) >= 5
     tmux.press("l", "x")
     old = tmux.await_text(r"Fault on n(\d) ▲ LEADER")[1]  # perhaps no longer the first one
-    tmux.await_text("SIGKILL: ends at once")
+    tmux.await_text(r"k +kill +SIGKILL: ends at once")
     tmux.press("k")
     tmux.await_text(rf"n{old} killed by you \(x k\)")
     new = tmux.await_text(rf"▲ n([^{old}]) term (\d+)")
     assert int(new[2]) > int(led[2])
+    tmux.await_text("TOUR PAUSED")
     tmux.press("x", "r")
     tmux.await_text(rf"start: n{old} running")
     tmux.await_text("3 up")

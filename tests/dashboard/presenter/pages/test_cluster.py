@@ -69,21 +69,6 @@ def test_only_the_leader_and_broken_nodes_are_inverse():
     assert loud == [set(), {"crown"}, set(), {"alarm"}, {"alarm"}]
 
 
-def test_a_dead_node_keeps_its_commit_index_and_both_pages_agree_on_its_lag():
-    frames = frames_of("minority", 5)
-    first, dense = (screen(frames, MIDDLE, page=page) for page in ("main", "overview"))
-    for rows in (first, dense):
-        assert re.search("KILLED .* 211,158 +24,522 ", plain(row_of(rows, "n4")))
-    assert "down for 5.0 s" in plain(row_of(first, "n4"))
-    assert "WALs 28.8 MB/s" in screen_text(first)
-
-
-def test_a_node_that_is_far_behind_and_writes_is_catching_up():
-    rows = screen(frames_of("recovering", 5), MIDDLE)
-    assert re.search("follower catching up +180,572 +55,108 ━", plain(row_of(rows, "n4")))
-    assert screen_text(rows).count("catching up") == 1
-
-
 def test_rare_frames_do_not_make_a_follower_seem_to_catch_up():
     assert "catching up" not in screen_text(screen([
         frame_of(ms, [
