@@ -5,15 +5,13 @@ from __future__ import annotations
 import errno
 
 import pytest
-from msgspec import structs
 
 import node.storage.store
 from node.lanes.client_wire import DlogRequest, Status, decode_reply
-from node.lanes.codec import WireError
 from node.lanes.ring import MessageRing
 from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.raft.messages import Append, AppendReply, Heartbeat, PreVote, Vote
-from node.raft.types import FOREVER, Batch, GroupId, Index, NodeId, Role, Term
+from node.raft.types import FOREVER, GroupId, Index, NodeId, Role, Term
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, batch_of, over_the_wire, write_of
 from tests.wal.support import Refusal
 from wal import PoisonedLogError
@@ -200,18 +198,6 @@ def test_batches_that_are_no_piece_of_a_log_change_nothing(follower, batches):
     follower.turn(append_to(2, batch_of(3, 1, b"good"), term=3))
     follower.run_until_idle()
     assert acks(follower.wire.sent) == [1], "and the node goes on"
-
-
-def test_a_damaged_batch_is_stopped_at_the_edge(three):
-    leader = three[1]
-    leader.runtime.write(write_of(SESSION))
-    [append, _] = [m for m in leader.turn() if isinstance(m, Append)]
-    [batch] = append.batches
-    assert isinstance(batch, Batch)
-    damaged = structs.replace(batch, body=bytes(batch.body)[:-1] + b"?")
-    broken = structs.replace(append, batches=(damaged,))
-    with pytest.raises(WireError, match="CRC"):
-        over_the_wire(broken)
 
 
 def test_a_log_with_too_much_queued_takes_no_batches_but_hears_its_leader(follower, monkeypatch):

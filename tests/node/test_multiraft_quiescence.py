@@ -40,15 +40,11 @@ def write(town: Town, group: int) -> int:
     return len(leader.replies.take())
 
 
-@pytest.mark.long(1)
-def test_all_groups_become_quiescent_each_led_by_its_preferred_node(town):
+@pytest.mark.long(3, core=True)
+def test_an_idle_cluster_sends_one_beat_per_peer_and_interval_and_nothing_else(town):
     assert [town.leader(group) for group in town.groups] == [g % 3 + 1 for g in town.groups]
     assert all(node.multi.next_deadline > town.now for node in town.nodes())
     assert not any(node.multi._awake for node in town.nodes())
-
-
-@pytest.mark.long(3, core=True)
-def test_an_idle_cluster_sends_one_beat_per_peer_and_interval_and_nothing_else(town):
     town.run(20 * BEAT)
     sent = town.take_sent()
     assert of_groups(sent) == set()

@@ -530,14 +530,6 @@ def test_a_restarted_node_applies_its_log_again_to_the_same_state(alone):
     assert alone.runtime.machine.digest() == digest
 
 
-def test_a_batch_with_lengths_that_do_not_add_up_cannot_break_apply(three):
-    """The edge refuses such a batch; a state machine that met one must still not raise."""
-    machine = three[1].runtime.machine
-    sound = batch_of(1, 99, b"one", b"two")
-    for body in (b"", b"\xff" * 8, bytes(sound.body)[:-1], bytes(sound.body) + b"x"):
-        assert [o.code for o in machine.apply(sound.meta, 0, body)] == [5, 5]
-
-
 def test_a_machine_on_disk_gets_only_what_our_own_log_has_synced(three):
     leader = three[1]
     leader.runtime.machine_on_disk = True

@@ -33,7 +33,7 @@ from wal.recovery import Recovered, RecoveryMode
 from wal.sealed import read_sealed
 from wal.segment import SEALED_NAME, segment_number
 
-FIRST, SECOND, THIRD = (f"{DIRECTORY}/{number:08d}.wal" for number in (1, 2, 3))
+FIRST, SECOND = (f"{DIRECTORY}/{number:08d}.wal" for number in (1, 2))
 SEALED = f"{DIRECTORY}/{SEALED_NAME}"
 PAGE = ROOT / "docs" / "explanation" / "durability.md"
 
@@ -249,6 +249,7 @@ def test_default(name: str) -> None:
     assert row.last in (None, last)
     with opened(fs) as log:  # what is appended behind the cut stays
         log.append([batch(last + 1)])
+    assert recover(fs, DIRECTORY, IDENTITY).torn is None
     with opened(fs):
         pass
     assert last_of(recover(fs, DIRECTORY, IDENTITY)) == last + 1

@@ -13,10 +13,8 @@ from tests.wal.support import (
     DIRECTORY,
     IDENTITY,
     batch,
-    copy_of,
     fill_segments,
     open_log,
-    spans,
     wal_names,
 )
 from wal import CorruptLogError, hard_state_record, recover
@@ -116,20 +114,6 @@ def test_a_flip_under_an_open_log_is_never_served() -> None:
         assert refused == inside, (offset, mask)
         fs.flip(FIRST, offset, mask)
     log.abort()
-
-
-def test_a_torn_tail_is_cut_before_anything_is_appended() -> None:
-    fs = small_log()
-    for frame in frames(fs)[-3:]:
-        copy = copy_of(fs)
-        copy.flip(FIRST, (frame.position & 0xFFFF_FFFF) + 97)
-        log, found = open_log(copy)
-        following = found.groups[0].last_index + 1
-        log.append([batch(following, term=9)])
-        log.abort()
-        _, found = open_log(copy)
-        assert spans(found)[-1] == (9, following, following)
-        assert found.torn is None
 
 
 @pytest.mark.long(1, core=True)

@@ -48,30 +48,6 @@ def test_what_is_not_synced_is_seen_and_lost(wary: Rig) -> None:
     assert cut(wary).fs.open_read(wary.path("a")).pread(10, 0) == b"kept"
 
 
-def test_a_created_file_is_lost_without_a_sync_of_its_directory(wary: Rig) -> None:
-    file = wary.fs.open(wary.path("a"), create=True)
-    file.pwritev([b"content"], 0)
-    file.sync()
-    assert wary.fs.listdir(wary.wal) == ["a"]
-    assert not cut(wary).fs.exists(wary.path("a"))
-    wary.fs.sync_dir(wary.wal)
-    assert cut(wary).fs.open_read(wary.path("a")).pread(10, 0) == b"content"
-
-
-def test_a_rename_is_lost_without_a_sync_of_its_directory(wary: Rig) -> None:
-    file = wary.fs.open(wary.path("a"), create=True)
-    wary.fs.sync_dir(wary.wal)
-    wary.fs.rename(wary.path("a"), wary.path("b"))
-    file.pwritev([b"x"], 0)
-    file.datasync()
-    assert wary.fs.listdir(wary.wal) == ["b"]
-    after = cut(wary)
-    assert after.fs.listdir(after.wal) == ["a"]
-    assert after.fs.open_read(after.path("a")).pread(1, 0) == b"x", "content follows the file"
-    wary.fs.sync_dir(wary.wal)
-    assert cut(wary).fs.listdir(wary.wal) == ["b"]
-
-
 def test_a_renamed_file_is_found_again_after_it_was_closed(wary: Rig) -> None:
     file = wary.fs.open(wary.path("a"), create=True)
     file.pwritev([b"x"], 0)
@@ -103,18 +79,6 @@ def test_a_write_of_nothing_changes_nothing(wary: Rig) -> None:
     file.pwritev([], 10)
     file.zero_fill(10, 0)
     assert file.size() == 0
-
-
-def test_an_unlinked_file_returns_without_a_sync_of_its_directory(wary: Rig) -> None:
-    wary.fs.open(wary.path("a"), create=True).close()
-    wary.fs.sync_dir(wary.wal)
-    wary.fs.unlink(wary.path("a"))
-    assert not wary.fs.exists(wary.path("a"))
-    with pytest.raises(FileNotFoundError):
-        wary.fs.open(wary.path("a"))
-    assert cut(wary).fs.exists(wary.path("a"))
-    wary.fs.sync_dir(wary.wal)
-    assert not cut(wary).fs.exists(wary.path("a"))
 
 
 def test_after_a_failed_sync_the_next_one_succeeds_and_lies(wary: Rig) -> None:

@@ -165,8 +165,8 @@ def test_a_body_that_does_not_add_up_is_bad_throughout(replica, shift):
     entry = encode(commands.put(b"k", b"v" * 10), replica.session, 1, 1)
     body = struct.pack("<2I", len(entry), len(entry)) + entry + entry + bytes(max(0, shift))
     cut = body[: len(body) + min(0, shift)]
-    assert [o.code for o in replica.body(2, cut)] == [BAD, BAD]
-    assert [o.code for o in replica.body(2, b"\x01")] == [BAD, BAD]
+    for wrong in (cut, b"", b"\x01", b"\xff" * 8):
+        assert [o.code for o in replica.body(2, wrong)] == [BAD, BAD]
     assert replica.machine.revision == 0
 
 

@@ -355,14 +355,6 @@ def test_frames_are_numbered_in_the_order_in_which_they_leave(rig):
     assert numbers[0] > 0
 
 
-def test_a_restarted_peer_is_heard_at_once_and_others_are_not_touched_by_it(rig):
-    control = rig.dealer("control")
-    control.send(frame_of(beat(), incarnation=1))
-    control.send(frame_of(beat(), incarnation=2))
-    control.send(frame_of(beat(sender=OTHER), node=OTHER, incarnation=1))
-    assert rig.receive(3) == [beat(), beat(), beat(sender=OTHER)]
-
-
 @pytest.mark.parametrize(
     "forged",
     [

@@ -246,26 +246,17 @@ def fail_sync(operation: str, path: str) -> None:
         raise OSError(errno.EIO, os.strerror(errno.EIO), path)
 
 
-def test_a_failed_fsync_is_a_failure_that_says_what_and_where(rig):
-    rig.append(batch_of(1, 1, b"safe"))
-    rig.sync()
-    rig.disk.before = fail_sync
-    rig.append(batch_of(1, 2, b"lost"))
-    assert rig.sync() == []
-    assert isinstance(rig.store.failure, PoisonedLogError)
-    assert "00000001.wal" in str(rig.store.failure)
-    with pytest.raises(PoisonedLogError):
-        rig.append(batch_of(1, 3, b"refused"))
-
-
-def test_completions_before_the_failure_are_told_and_none_behind_it(rig):
+def test_a_failed_fsync_names_its_file_and_only_earlier_writes_complete(rig):
     rig.append(batch_of(1, 1, b"a"))
     assert rig.driver.pump()
     rig.disk.before = fail_sync
     rig.append(batch_of(1, 2, b"b"))
     rig.append(batch_of(1, 3, b"c"))
     assert rig.sync() == [1]
-    assert rig.store.failure is not None
+    assert isinstance(rig.store.failure, PoisonedLogError)
+    assert "00000001.wal" in str(rig.store.failure)
+    with pytest.raises(PoisonedLogError):
+        rig.append(batch_of(1, 4, b"refused"))
 
 
 def test_a_failure_of_the_logs_own_records_is_a_failure(rig):

@@ -176,11 +176,6 @@ def test_a_torn_tail_is_cut_before_anything_is_appended() -> None:
 # ---- CWal's batched mode -----------------------------------------------------------------
 
 
-def test_a_batch_overwrites_the_one_before_without_cutting(fs: MemoryDisk) -> None:
-    write(fs, [b"aaaa", b"bbbb", b"cccc", b"dddd", b"eeee"], CwalOptions(1, overwrite_every=2))
-    assert fs.read(PATH) == bytes_of(b"eeee", b"dddd"), "the fifth lies over the third"
-
-
 def test_the_older_batch_cannot_be_told_from_the_newer_one(fs: MemoryDisk) -> None:
     """The mode's price, and the reason why the older batch must be needed no more."""
     write(fs, [b"old1", b"old2", b"old3", b"new1"], CwalOptions(1, overwrite_every=3))

@@ -12,8 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.wal.disks import Killed, Rig, fails
-from tests.wal.support import batch, open_log, spans
-from wal import CorruptLogError, OsFilesystem
+from wal import OsFilesystem
 from wal.faults.faults import FAULTS_MAX, POINTS, DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem, flip_bit
 from wal.filesystem import File, FileMode
@@ -338,21 +337,6 @@ def test_a_flipped_bit_is_flipped_and_flips_back(rig: Rig) -> None:
     assert file.pread(2, 0) == b"\x00\x10"
     with pytest.raises(ValueError, match="ends before"):
         flip_bit(rig.disk, rig.path("a"), 2, 0)
-
-
-def test_a_flipped_bit_of_a_log_is_found_at_its_place(rig: Rig) -> None:
-    log, _ = open_log(rig.fs, rig.wal)
-    for index in range(1, 6):
-        log.append([batch(index)])
-    log.abort()
-    path = rig.path("00000001.wal")
-    flip_bit(rig.disk, path, 700, 3)
-    with pytest.raises(CorruptLogError, match=r"00000001\.wal"):
-        open_log(rig.fs, rig.wal)
-    flip_bit(rig.disk, path, 700, 3)
-    log, found = open_log(rig.fs, rig.wal)
-    assert len(spans(found)) == 5
-    log.abort()
 
 
 def test_a_full_disk_gives_two_threads_its_space_only_once() -> None:

@@ -112,26 +112,43 @@ def test_a_power_cut_takes_what_was_not_synced(disk: Disk) -> None:
     assert read(disk, "d/a") == b"durable"
 
 
-def test_a_name_is_durable_only_after_its_directory_was_synced(disk: Disk) -> None:
-    file = disk.fs.open(f"{disk.root}/d/a", create=True)
-    file.pwritev([b"content"], 0)
-    file.datasync()
-    disk.cut()
-    assert names(disk) == []
+@pytest.mark.parametrize("sync", ["datasync", "sync"])
+def test_a_name_is_durable_only_after_its_directory_was_synced(disk: Disk, sync: str) -> None:
+    for is_synced in (False, True):
+        file = disk.fs.open(f"{disk.root}/d/a", create=True)
+        file.pwritev([b"content"], 0)
+        getattr(file, sync)()
+        assert names(disk) == ["a"]
+        if is_synced:
+            disk.fs.sync_dir(f"{disk.root}/d")
+        disk.cut()
+        assert names(disk) == ["a"] * is_synced
+    assert read(disk, "d/a") == b"content"
 
 
 def test_an_unsynced_rename_and_an_unsynced_unlink_come_undone(disk: Disk) -> None:
     write(disk, "d/a", b"a")
     write(disk, "d/b", b"b")
+    file = disk.fs.open(f"{disk.root}/d/a")
     disk.fs.rename(f"{disk.root}/d/a", f"{disk.root}/d/c")
     disk.fs.unlink(f"{disk.root}/d/b")
+    file.pwritev([b"x"], 0)
+    file.datasync()
     assert names(disk) == ["c"]
+    assert not disk.fs.exists(f"{disk.root}/d/b")
+    with pytest.raises(FileNotFoundError):
+        disk.fs.open(f"{disk.root}/d/b")
     disk.cut()
     assert names(disk) == ["a", "b"]
+    assert read(disk, "d/a") == b"x", "content follows the file"
     disk.fs.rename(f"{disk.root}/d/a", f"{disk.root}/d/c")
     disk.fs.sync_dir(f"{disk.root}/d")
     disk.cut()
     assert names(disk) == ["b", "c"]
+    disk.fs.unlink(f"{disk.root}/d/b")
+    disk.fs.sync_dir(f"{disk.root}/d")
+    disk.cut()
+    assert names(disk) == ["c"]
 
 
 def test_a_sync_of_one_directory_leaves_the_others_unsynced(disk: Disk) -> None:

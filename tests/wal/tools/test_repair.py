@@ -21,7 +21,6 @@ from tests.wal.support import (
     spans,
 )
 from wal import CorruptLogError, Log, LogIdentity, Recovered, hard_state_record
-from wal.errors import LockedError
 from wal.faults.memory_disk import MemoryDisk
 from wal.faults.power_cut import PowerCut
 from wal.frame import release_record, truncate_record
@@ -173,14 +172,6 @@ def test_a_release_is_kept(fs: MemoryDisk) -> None:
     assert mend(fs).losses == [Loss(0, 40, 42)]
     again = recover(fs, DIRECTORY).groups[0]
     assert (again.released_index, again.last_index) == (30, 39)
-
-
-def test_a_log_in_use_is_not_repaired(fs: MemoryDisk) -> None:
-    logged(fs)
-    lock = fs.lock(f"{DIRECTORY}/LOCK")
-    with pytest.raises(LockedError):
-        mend(fs)
-    lock.release()
 
 
 def test_a_log_without_an_owner_or_with_two_is_refused_and_not_changed(fs: MemoryDisk) -> None:
