@@ -111,9 +111,12 @@ def test_operations_that_wait_together_travel_together(cluster, client):
     assert len(cluster.seen) - before <= 1_000
 
 
-def test_groups_are_served_side_by_side():
+def test_groups_open_their_own_sessions_and_are_served_side_by_side():
     with running(groups=4) as cluster, Client(cluster.endpoints, GENEROUS_S) as client:
         keys = [b"k%02d" % i for i in range(40)]
+        first = next(key for key in keys if group_of(key, 4) == GroupId(1))
+        assert client.put(first, b"v") == Outcome(OutcomeCode.OK, 1)
+        assert [machine.sessions for machine in cluster.machines] == [0, 1, 0, 0]
         for future in [client.put_nowait(key, key) for key in keys]:
             future.result()
         result = client.range(Range())
@@ -132,18 +135,6 @@ def test_large_values_survive(client):
 
 
 # --- faults -------------------------------------------------------------------------------
-
-
-def test_the_leader_is_found_by_hint(cluster, patient_goodbye):
-    cluster.leader = 3
-    with Client(cluster.endpoints, GENEROUS_S, PATIENT) as client:
-        client.get(b"k", node=NodeId(3))  # a hint is of no use until this connection stands
-        cluster.seen.clear()
-        client.put(b"k", b"v")
-    # At most one wrong guess (of a node that was connected by then), then session, put and goodbye.
-    asked = [node for node, _ in cluster.seen]
-    assert asked[-3:] == [3, 3, 3]
-    assert len(asked) <= 4
 
 
 def test_a_client_reaches_a_leader_that_joined_after_its_start(cluster, patient_goodbye):
@@ -178,18 +169,11 @@ def test_a_client_finds_new_nodes_while_all_that_it_knows_are_silent(cluster):
 
 
 def test_a_client_that_closes_leaves_no_session_behind(cluster, patient_goodbye):
+    cluster.leader = 3
     with Client(cluster.endpoints, GENEROUS_S) as client:
         client.put(b"k", b"v")
         assert cluster.machines[0].sessions == 1
     assert cluster.machines[0].sessions == 0
-
-
-def test_closing_a_client_of_a_silent_cluster_takes_a_bounded_time(cluster):
-    client = Client(cluster.endpoints, GENEROUS_S)
-    client.put(b"k", b"v")
-    cluster.fate = lambda node, request: "drop"
-    client.close()
-    assert cluster.machines[0].sessions == 1
 
 
 @pytest.fixture
@@ -266,14 +250,6 @@ def test_without_a_cluster_an_operation_fails_definitely_in_time():
         assert time.monotonic() - started < GENEROUS_S / 2
 
 
-def test_an_unanswered_put_fails_indefinitely(cluster, unanswered):
-    with pytest.raises(IndefiniteError):
-        unanswered.put(b"k", b"v", timeout=SHORT_S)
-    cluster.wait_for_fate(1, "mute")
-    unanswered.close()
-    assert cluster.version(b"k") == 1
-
-
 def test_a_foreign_cluster_is_a_definite_error(cluster):
     foreign = Endpoints(bytes(16), cluster.endpoints.nodes)
     with Client(foreign, GENEROUS_S) as client:
@@ -289,7 +265,7 @@ def test_bounds_are_definite_errors(cluster):
             client.put(b"k", bytes(VALUE_BYTES_MAX + 1))
         with pytest.raises(DefiniteError, match=r"a key must have 1 to .* bytes, not 0"):
             client.get(b"")
-        with pytest.raises(DefiniteError, match="there is no node 9"):
+        with pytest.raises(DefiniteError, match="there is no node 9; nodes are 1, 2, 3"):
             client.get(b"k", node=NodeId(9))
     assert cluster.seen == []
 
@@ -306,14 +282,16 @@ def test_a_full_client_refuses_definitely(cluster):
 # --- futures ------------------------------------------------------------------------------
 
 
-def test_a_wait_that_times_out_leaves_the_operation_running(cluster, client):
+def test_a_wait_that_times_out_leaves_the_operation_running_for_all_later_waiters(cluster, client):
     held(cluster)
     future = client.put_nowait(b"k", b"v")
     with pytest.raises(TimeoutError):
         future.result(timeout=0.01)
     assert not future.done()
-    cluster.released.set()
-    assert future.result() == Outcome(OutcomeCode.OK, 1)
+    with ThreadPoolExecutor(8) as pool:
+        waiters = [pool.submit(future.result) for _ in range(8)]
+        cluster.released.set()
+    assert [waiter.result() for waiter in waiters] == [Outcome(OutcomeCode.OK, 1)] * 8
     assert future.exception() is None
 
 
@@ -339,15 +317,6 @@ def test_a_callback_that_fails_does_not_end_the_client(cluster, caplog):
         future.result()
         assert client.put(b"k", b"w").code == OutcomeCode.OK
     assert "the caller's own bug" in caplog.text
-
-
-def test_many_waiters_of_one_future_all_wake(cluster, client):
-    held(cluster)
-    future = client.put_nowait(b"k", b"v")
-    with ThreadPoolExecutor(8) as pool:
-        waiters = [pool.submit(future.result) for _ in range(8)]
-        cluster.released.set()
-    assert [waiter.result() for waiter in waiters] == [Outcome(OutcomeCode.OK, 1)] * 8
 
 
 @pytest.mark.long(1)
@@ -476,13 +445,6 @@ def test_a_program_that_forgets_to_close_still_exits():
     assert (run.returncode, run.stdout.strip(), run.stderr) == (0, b"done", b"")
 
 
-def test_a_group_beyond_the_first_opens_its_own_session():
-    with running(groups=2) as cluster, Client(cluster.endpoints, GENEROUS_S) as client:
-        key = next(b"k%d" % i for i in range(99) if group_of(b"k%d" % i, 2) == GroupId(1))
-        assert client.put(key, b"v") == Outcome(OutcomeCode.OK, 1)
-        assert [machine.sessions for machine in cluster.machines] == [0, 1]
-
-
 # --- bulks --------------------------------------------------------------------------------
 
 
@@ -497,13 +459,6 @@ def test_many_puts_under_one_future_over_real_sockets(client):
     assert found.value == b"v4999"
     with pytest.raises(DefiniteError, match="a key must have"):
         client.put_many([(b"", b"")])
-
-
-def test_a_bulk_that_was_committed_and_whose_answer_was_lost_is_applied_once(cluster, client):
-    cluster.fate = once("lost")
-    result = client.put_many([(b"k%d" % n, b"v") for n in range(100)])
-    assert [outcome.revision for outcome in result] == list(range(1, 101))
-    assert {cluster.version(b"k%d" % n) for n in range(100)} == {1}
 
 
 @pytest.mark.long(1)

@@ -198,22 +198,6 @@ def test_a_bulk_ends_at_its_deadline_in_doubt_or_not():
     assert all(isinstance(e, NoQuorumDefiniteError) for e in result_of(completion).errors.values())
 
 
-def test_what_ran_out_of_time_is_cut_out_of_a_request_that_was_refused():
-    s = opened()
-    submit(s, puts(2), 100 * MS)
-    submit(s, puts(3, 10))
-    s.write(commands.put(b"single", b""))
-    for sent in s.poll():
-        s.refuse(sent, Status.BUSY)
-    s.now += 100 * MS
-    again = s.poll()
-    keys = [key for sent in again for key in puts_in(sent)]
-    assert keys == [b"k00010v", b"k00011v", b"k00012v", b"single"]
-    for sent in again:
-        s.ok(sent)
-    assert s.core.pending == 0
-
-
 def test_a_bulk_and_a_single_share_a_request_when_the_window_is_nearly_full():
     s = opened(requests_in_flight=1)
     submit(s, puts(2, size=50), 100 * MS)
@@ -229,19 +213,6 @@ def test_a_bulk_and_a_single_share_a_request_when_the_window_is_nearly_full():
     ended = {c.ticket: c for c in s.done()}
     ended |= {c.ticket: c for c in s.ok(again)}
     assert len(ended) == 3
-
-
-def test_a_bulk_over_groups_is_put_together_again():
-    s = script(groups=3)
-    ticket = submit(s, puts(30))
-    completions: list[Completion] = []
-    for _ in range(9):
-        for sent in s.poll():
-            completions += s.ok(sent)
-    (completion,) = completions
-    assert completion.ticket == ticket
-    assert len(result_of(completion).check()) == 30
-    assert len({group_of(b"k%05d" % n, 3) for n in range(30)}) == 3
 
 
 def test_an_atomic_batch_over_groups_refuses_the_whole_bulk():

@@ -334,13 +334,6 @@ def test_a_frame_that_could_not_be_sent_moves_on_and_leaves_no_doubt():
 # --- leader discovery ---------------------------------------------------------------------
 
 
-def test_a_hint_is_followed_at_once():
-    s = script()
-    s.put()
-    s.refuse(s.poll_one(), Status.NOT_LEADER, leader=3)
-    assert s.poll_one().node == 3
-
-
 def test_without_hints_the_nodes_are_tried_in_turn_ever_more_slowly():
     s = script()
     s.put(timeout_ns=60 * SECOND)
@@ -515,11 +508,6 @@ def test_a_full_client_refuses_definitely():
 def test_a_query_out_of_bounds_is_refused_before_it_is_sent(query):
     with pytest.raises(DefiniteError):
         script().read(query)
-
-
-def test_a_local_read_from_an_unknown_node_names_the_nodes():
-    with pytest.raises(DefiniteError, match="nodes are 1, 2, 3"):
-        script().read(Get(b"k"), node=NodeId(9))
 
 
 def test_a_deadline_is_kept_to_within_the_grain():

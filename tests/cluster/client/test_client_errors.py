@@ -19,11 +19,15 @@ from node.lanes.client_wire import Status
 from tests.cluster.client_script import MS, SECOND, expired, opened, script
 
 
-def test_a_write_that_was_never_sent_fails_definitely():
+def test_a_write_that_was_never_sent_fails_definitely_and_nothing_keeps_running():
     s = script()
-    s.put(timeout_ns=100 * MS)
-    (error,) = expired(s)
-    assert type(error) is NoQuorumDefiniteError
+    s.put(timeout_ns=10 * MS)
+    s.poll_one()  # only the request for a session
+    s.poll(wait_ns=20 * MS)
+    assert [type(completion.error) for completion in s.done()] == [NoQuorumDefiniteError]
+    assert s.core.pending == 0
+    assert s.core.next_deadline() is None
+    assert s.poll(wait_ns=10 * SECOND) == []
 
 
 def test_a_write_whose_last_attempt_is_unanswered_fails_indefinitely():
@@ -105,6 +109,9 @@ def test_a_final_refusal_fails_at_once_and_definitely(status):
     (completion,) = s.refuse(s.poll_one(), status, text="the reason")
     assert type(completion.error) is DefiniteError
     assert f"{status.name} the reason" in str(completion.error)
+    assert completion.error.status is status
+    s.put()
+    assert [c.error for c in s.ok(s.poll_one())] == [None]
 
 
 def test_a_final_refusal_after_an_unanswered_attempt_is_indefinite():
@@ -122,7 +129,9 @@ def test_a_full_disk_while_opening_a_session_fails_the_waiting_writes():
     s.put(b"b")
     errors = [c.error for c in s.refuse(s.poll_one(), Status.DISK_FULL)]
     assert [type(error) for error in errors] == [DefiniteError] * 2
+    assert all(error.status is Status.DISK_FULL for error in errors)
     assert s.core.next_deadline() is None
+    s.open()  # the next write asks for a session again
 
 
 @pytest.mark.parametrize(
@@ -182,30 +191,9 @@ def test_abandon_is_definite_only_for_what_was_never_sent():
     assert s.core.pending == 0
 
 
-def test_nothing_keeps_running_after_the_last_deadline():
-    s = script()
-    s.put(timeout_ns=10 * MS)
-    s.poll_one()
-    s.poll(wait_ns=20 * MS)
-    assert s.core.pending == 0
-    assert s.core.next_deadline() is None
-    assert s.poll(wait_ns=10 * SECOND) == []
-
-
 def test_no_quorum_errors_are_of_both_kinds():
     for kind, other in ((DefiniteError, IndefiniteError), (IndefiniteError, DefiniteError)):
         mixed = NoQuorumDefiniteError if kind is DefiniteError else NoQuorumIndefiniteError
         assert issubclass(mixed, NoQuorumError)
         assert issubclass(mixed, kind)
         assert not issubclass(mixed, other)
-
-
-def test_a_refusal_has_the_code_of_the_node():
-    s = script()
-    for _ in ("the open_session is refused", "the put is refused"):
-        s.put()
-        (completion,) = s.refuse(s.poll_one(), Status.DISK_FULL, leader=1)
-        assert completion.error.status is Status.DISK_FULL
-        s.put()
-        while not s.ok(s.poll_one()):
-            pass

@@ -8,7 +8,16 @@ import pytest
 
 from cluster.client.api import AsyncClient, Client
 from cluster.client.bulk import BulkResult, KeyList
-from cluster.client.types import FOLLOWER, LEASE, DefiniteError, Get, GetResult, read_mode, stale
+from cluster.client.types import (
+    FOLLOWER,
+    LEASE,
+    DefiniteError,
+    Get,
+    GetResult,
+    NoQuorumDefiniteError,
+    read_mode,
+    stale,
+)
 from node.kv.commands import EncodeError
 from node.lanes.client_wire import Consistency, Status
 from node.limits import KEY_BYTES_MAX
@@ -75,9 +84,7 @@ def test_gets_without_an_answer_fail_together_and_definitely():
     s.poll(wait_ns=200 * MS)
     (completion,) = s.done()
     assert isinstance(completion.result, BulkResult)
-    assert [type(error).__mro__[2] for error in completion.result.errors.values()] == (
-        [DefiniteError] * 2
-    )
+    assert [*map(type, completion.result.errors.values())] == [NoQuorumDefiniteError] * 2
 
 
 def test_a_range_is_no_answer_to_gets():
@@ -104,7 +111,8 @@ def test_both_clients_get_many_keys_from_all_groups():
             return await client.get_many(keys)
 
     with running(groups=3) as cluster, Client(cluster.endpoints, GENEROUS_S) as client:
-        client.put_many([(key, key) for key in keys])
+        assert len(client.put_many([(key, key) for key in keys])) == len(keys)
+        assert {cluster.version(key) for key in keys} == {1}, "each is in its own group"
         assert values(client.get_many(keys)) == keys
         assert values(client.get_many(keys[:5], mode=FOLLOWER)) == keys[:5]
         assert values(asyncio.run(story())) == keys

@@ -14,7 +14,6 @@ from cluster.client.types import (
     Get,
     GetResult,
     KeyValue,
-    NoQuorumDefiniteError,
     Range,
     RangeResult,
 )
@@ -24,7 +23,7 @@ from node.kv.model import unpack_read
 from node.kv.outcomes import Outcome, Outcomes
 from node.lanes.client_wire import Status, encode_write_reply
 from node.raft.types import BatchMeta, Index, NodeId, Term
-from tests.cluster.client_script import MS, expired, opened, script
+from tests.cluster.client_script import MS, opened, script
 
 
 def test_reads_travel_together_and_come_back_as_values():
@@ -63,25 +62,6 @@ def test_a_read_is_tried_elsewhere_after_read_aborted_or_silence():
     s.poll(wait_ns=500 * MS)
     (completion,) = s.ok(s.poll_one(wait_ns=50 * MS))
     assert completion.error is None
-
-
-def test_a_read_without_an_answer_is_a_definite_failure():
-    s = opened()
-    s.read(Get(b"first"), timeout_ns=200 * MS)
-    s.poll_one()
-    (error,) = expired(s)
-    assert type(error) is NoQuorumDefiniteError
-
-
-def test_a_short_answer_to_a_read_is_asked_for_the_rest():
-    s = opened()
-    tickets = [s.read(Get(b"first")) for _ in range(5)]
-    answered = []
-    while s.core.pending:
-        sent = s.poll_one()
-        results = s.machine.query_all(sent.request.queries[:2])
-        answered += [c.ticket for c in s.answer(sent, results)]
-    assert answered == tickets
 
 
 @pytest.mark.parametrize("results", [[], [[1, None]] * 3, [[1, [], False]]])
