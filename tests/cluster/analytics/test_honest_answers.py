@@ -118,11 +118,6 @@ def test_a_reader_keeps_one_range_for_a_run_of_compacted_records(admin):
     assert (rows["offset"].to_pylist(), gaps) == ([1_002, 1_003], [(2, 1_002)])
 
 
-def test_a_frame_takes_a_log_as_the_admin_returns_it(admin, warehouse):
-    write(admin, orders(0, 3))
-    assert len(warehouse.frame(admin.log("log")).collect()) == 3
-
-
 def test_a_time_beyond_the_range_of_the_engine_is_reported(admin, work, warehouse):
     write(admin, [Record(b"{}", time_ms=1 << 60)])
     create_sql_view(admin, "v", "SELECT max(time) FROM log")

@@ -352,7 +352,7 @@ def test_a_segment_of_an_earlier_version_is_read_again(
     assert old == {x: x.read_bytes() for x in old} != {}
     drain(work)
     assert not any(x.exists() for x in old)
-    assert warehouse.frame("log").collect()["price"].sum() == 123
+    assert [warehouse.frame(x).collect()["price"].sum() for x in ("log", log)] == [123, 123]
     archive(admin, "log", {"price": "text"})
     assert {*warehouse.sql("SELECT price FROM log")[0].to_pylist()} == {"n/a", "100", "20", "3"}
 

@@ -249,7 +249,7 @@ def test_a_query_that_fails_on_a_record_stops_its_view_and_warns_readers(cluster
 
 
 @pytest.mark.long(3)
-def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
+def test_a_query_warns_of_a_view_that_is_behind_or_whose_log_was_removed(
     cluster, admin, work, warehouse, *, monkeypatch, capfd
 ):
     monkeypatch.setattr(freshness, "CATCH_UP_S", 0)
@@ -272,8 +272,11 @@ def test_a_query_warns_of_a_view_that_is_behind_while_no_archiver_runs(
     assert warnings() == [warning]
     drain(work)
     assert warnings() == []
-    admin.remove("log")
-    assert "its log log was removed" in warnings()[0]
+    for change in (admin.remove, admin.create):
+        change("log")
+        assert warehouse.sql("SELECT * FROM v")[0].to_pylist() == [1]
+        (warning,) = warehouse.warnings
+        assert "out of date, because its log log was removed" in warning
 
 
 @pytest.mark.long(3)
@@ -301,18 +304,6 @@ def test_windows_joins_and_views_of_them_warn_when_they_are_out_of_date(
     admin.remove("log")
     assert "its log log was removed" in warnings("v")
     assert "the view v: it is out of date, because its log log was removed" in warnings("total")
-
-
-@pytest.mark.long(3)
-def test_a_view_whose_log_was_removed_warns_readers(admin, work, warehouse):
-    write(admin, orders(0, 3))
-    create_sql_view(admin, "v", "SELECT count(*) AS n FROM log")
-    drain(work)
-    for change in (admin.remove, admin.create):
-        change("log")
-        assert warehouse.sql("SELECT n FROM v").to_pylist() == [{"n": 3}]
-        (warning,) = warehouse.warnings
-        assert "out of date, because its log log was removed" in warning
 
 
 @pytest.mark.long(30)

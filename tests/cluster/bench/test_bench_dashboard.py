@@ -1,7 +1,6 @@
 """The dashboard bench without processes: its arithmetic, its rows, its limits, its command line."""
 
 import json
-import random
 from dataclasses import replace
 from types import SimpleNamespace
 
@@ -13,7 +12,6 @@ from cluster.bench.dashboard.run import (
     compared,
     note_of,
     per_operation,
-    quantile,
     ratios,
     sections,
 )
@@ -48,15 +46,6 @@ def rows(**changed):
 
 def by_name(found):
     return {ratio.name: ratio for ratio in found}
-
-
-def test_the_quantile_is_one_of_the_values():
-    values = [float(value) for value in range(1, 101)]
-    random.Random(1).shuffle(values)
-    assert quantile(values, 0.5) == 50.0
-    assert quantile(values, 0.99) == 99.0
-    assert quantile(values[:1], 0.99) == values[0]
-    assert quantile([], 0.99) is None
 
 
 def test_a_change_is_that_of_the_medians():

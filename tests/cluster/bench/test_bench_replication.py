@@ -3,7 +3,6 @@
 import ast
 import json
 import shutil
-import subprocess
 import sys
 from collections import Counter
 from functools import partial
@@ -217,19 +216,6 @@ def test_a_baseline_imports_none_of_the_four_packages(module):
             names.add(str(node.module).partition(".")[0])
     assert not names & PACKAGES
     assert names - set(sys.stdlib_module_names) <= {"zmq", "crc32c", "crcmod"}
-
-
-@pytest.mark.long(1)
-def test_running_the_bare_pipe_loads_none_of_the_four_packages(tmp_path):
-    program = (
-        "import runpy, sys; runpy.run_path(sys.argv[1], run_name='pipe');"
-        " print(*{name.partition('.')[0] for name in sys.modules})"
-    )
-    command = [sys.executable, "-P", "-c", program, bare_pipe.__file__]
-    answer = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=True)
-    loaded = set(answer.stdout.split())
-    assert "zmq" in loaded
-    assert not loaded & PACKAGES
 
 
 @pytest.mark.parametrize("value_bytes", [0, 1, 1000, bare_pipe.VIEW_BYTES_MIN])

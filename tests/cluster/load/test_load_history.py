@@ -13,6 +13,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import Exit
+from tests.support.children import child_process
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.paths import PLANTED
 
@@ -30,17 +31,10 @@ def three_nodes(tmp_path: Path, program: NodeProgram | None = None) -> Iterator[
         yield cluster
 
 
-@contextlib.contextmanager
-def load(path: Path, *arguments: str) -> Iterator[subprocess.Popen[str]]:
+def load(path: Path, *arguments: str):
     """Run `raftdeck load --history` beside the test; it is gone when the test ends."""
     command = [*RAFTDECK, "load", "--history", str(path), *LOAD, *arguments]
-    with subprocess.Popen(
-        command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True
-    ) as process:
-        try:
-            yield process
-        finally:
-            process.kill()
+    return child_process(command, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
 
 def lines_of(path: Path) -> int:

@@ -19,7 +19,7 @@ from cluster.gateways.kafka.topics import topic_id
 from node.dlog.messages import Append
 from node.dlog.records import Origin, pack
 from tests.cluster.gateways.kafka.batches import plain
-from tests.cluster.gateways.kafka.raw import Line
+from tests.cluster.gateways.kafka.raw import Line, produced
 from tests.support.dlog import WAIT_S, launched
 from tests.support.hand import PATIENT
 from wal.checksum import crc32c
@@ -198,10 +198,17 @@ def test_list_offsets_finds_the_highest_timestamp_also_after_a_trim(topic):
 
 
 @pytest.mark.long(1)
-def test_only_the_leader_answers(topic):
-    topic.connect(topic.now.sequencer % 3 + 1)
+def test_only_the_leader_answers_and_the_others_hang_up_on_acks_0(topic):
+    def produce(node, acks):
+        return produced(topic.cluster, node, 8, topic.name, plain(), acks=acks, timeout_ms=9_000)
+
+    topic.connect(2)
     codes = topic.fetch({0: 9})[0].error_code, topic.offset(-1).error_code, topic.epoch_end(1)
     assert codes == (NOT_LEADER,) * 3
+    assert [produce(node, -1).error_code for node in (1, 2, 3)] == [0, NOT_LEADER, NOT_LEADER]
+    with pytest.raises(EOFError):
+        produce(2, 0)
+    assert topic.admin.offsets(topic.name)[0] == range(1)
 
 
 @pytest.mark.long(1, core=True)
@@ -277,14 +284,14 @@ def test_a_refusal_names_the_leader(topic):
     now, port = topic.now, topic.line.socket.getpeername()[1]
     topic.connect(now.sequencer % 3 + 1)
     batch = [{"name": topic.name, "partition_data": [{"index": 0, "records": plain()}]}]
-    produced = topic.line.ask(ProduceRequest, 11, acks=-1, topic_data=batch)
+    refused = topic.line.ask(ProduceRequest, 11, acks=-1, topic_data=batch)
     topic.begin_fetch({0: 0}, version=16)
     fetched = topic.line.receive()
-    for part in (*produced.responses[0].partition_responses, *fetched.responses[0].partitions):
+    for part in (*refused.responses[0].partition_responses, *fetched.responses[0].partitions):
         leader = part.current_leader
         assert part.error_code == NOT_LEADER
         assert (leader.leader_id, leader.leader_epoch) == (now.sequencer, now.term)
-    for response in (produced, fetched):
+    for response in (refused, fetched):
         assert [(x.node_id, x.port) for x in response.node_endpoints] == [(now.sequencer, port)]
 
 

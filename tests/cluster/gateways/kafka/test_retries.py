@@ -11,8 +11,6 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 
 from cluster.gateways.kafka import configs
-from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
-from tests.cluster.gateways.kafka.raw import produced
 from tests.support.dlog import WAIT_S, launched, read
 from tests.support.hand import PATIENT
 
@@ -73,19 +71,6 @@ def test_injected_failures_open_no_gap_and_repeat_nothing(home, caplog):
         assert read(admin) == list(range(60))
         assert "encountered error" in caplog.text
         assert "out of order" not in caplog.text
-
-
-def test_only_the_leader_takes_a_batch_and_the_others_hang_up_on_acks_0(home):
-    def produce(node, acks):
-        return produced(cluster, node, 8, "log", plain(b"7"), acks=acks, timeout_ms=9_000)
-
-    with launched(home, **LED_BY_N1) as (cluster, admin):
-        admin.create("log")
-        cluster.wait_for(lambda _: admin.describe("log")[0].now.sequencer == 1, WAIT_S)
-        assert [produce(node, -1).error_code for node in (1, 2, 3)] == [0, NOT_LEADER, NOT_LEADER]
-        with pytest.raises(EOFError):
-            produce(2, 0)
-        assert read(admin) == [7]
 
 
 def stream_until(producer, sent, condition):
