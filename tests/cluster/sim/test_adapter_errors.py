@@ -11,6 +11,7 @@ from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from tests.cluster.sim.adapted import run_source, short, under_adapter
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 from tests.support.commands import call_raftdeck
 
 pytestmark = pytest.mark.process
@@ -31,11 +32,6 @@ def hold():
 for _ in range(2): threading.Thread(target=hold).start()
 time.sleep(1); lock.release(); caught(lambda: time.sleep(1))"""
 BROKEN_ARRAYS = "Array.prototype.findLastIndex = null;"
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def assert_is_unknown(run, words):

@@ -16,6 +16,7 @@ from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from dashboard.course import own_raft
 from tests.cluster.sim.adapted import ECHO_JS, NODES, interpreter, run_source, short, under_adapter
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 from tests.support.commands import call_raftdeck
 from tests.support.tools import need
 from wal.common.quantities import SECOND
@@ -29,11 +30,6 @@ PROGRAMS = {
     "ordinary/counter.mjs": "g-counter",
     "broadcast.js": "broadcast",
 }
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 @pytest.fixture

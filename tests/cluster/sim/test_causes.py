@@ -27,6 +27,7 @@ from cluster.sim.world.schedule import FaultKind
 from cluster.system.exits import Exit
 from dashboard.course.own_raft import REFERENCE
 from node.guest.journal import Sent, Step
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 from tests.support.commands import call_raftdeck
 from wal.common.quantities import MS, SECOND
 
@@ -44,11 +45,6 @@ for line in sys.stdin:
     body |= {"type": body["type"] + "_ok", "in_reply_to": body["msg_id"]}
     print(json.dumps({"src": message["dest"], "dest": message["src"], "body": body}), flush=True)
 """
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def plan_with(workload, faults):

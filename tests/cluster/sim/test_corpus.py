@@ -23,7 +23,6 @@ from cluster.sim.campaigns.corpus import (
 from cluster.sim.campaigns.parallel import Task, run_chunk
 from cluster.sim.campaigns.progress import Progress
 from cluster.sim.checks.coverage import Coverage, Mark
-from cluster.sim.world.plan import Profile
 from cluster.sim.world.world import LivenessError, World
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
@@ -71,8 +70,9 @@ def test_the_corpus_holds_and_hits_the_marks() -> None:
 
 
 def test_every_mark_is_in_what_the_corpus_says_of_itself() -> None:
-    whole = Coverage()
-    for kept in read_corpus(CORPUS).seeds:
+    corpus, whole = read_corpus(CORPUS), Coverage()
+    assert tuple(corpus.profiles()) == ("lite", "swarm")
+    for kept in corpus.seeds:
         whole.merge(kept.brought)
     assert not whole.missing(), "python tests/cluster/sim/draw_corpus.py"
 
@@ -219,10 +219,3 @@ def test_what_cannot_be_done_is_named(
 ) -> None:
     assert main(["sim", "run", "--seeds", "1", "--jobs", "1", *arguments]) == code
     assert said in capfd.readouterr().err
-
-
-PROFILES: tuple[Profile, ...] = ("lite", "swarm")
-
-
-def test_the_repository_keeps_seeds_of_both_profiles() -> None:
-    assert tuple(read_corpus(CORPUS).profiles()) == PROFILES

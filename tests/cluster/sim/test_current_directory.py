@@ -145,17 +145,6 @@ def test_a_tool_that_builds_the_project_stays_in_the_users_directory(words, stay
     assert (Mirror(command, tmp_path).entered(command) == command) == stays
 
 
-@pytest.mark.long(1)
-@pytest.mark.process
-def test_each_run_of_a_store_starts_without_the_file_of_the_last(home):
-    before = content(home)
-    with Processes(under_adapter("store.py")) as processes:
-        first, second = (run_guest(short("lin-kv", 1), processes) for _ in range(2))
-        assert (processes.mirror.path / "data/state.json").exists()
-    assert (second.failure, second.unknown, second.digest) == (None, "", first.digest)
-    assert content(home) == before
-
-
 @pytest.mark.long(10)
 @pytest.mark.process
 def test_a_file_that_an_earlier_run_left_to_the_user_is_named_and_kept():

@@ -17,6 +17,8 @@ from cluster.sim.world.plan_file import decode_plan, encode_plan
 from cluster.sim.world.schedule import DAMAGE, LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from cluster.view.frames import ProcessState
+from cluster.view.signs import ending
+from cluster.view.tables import status_table
 from node.raft.types import NodeId
 from tests.cluster.sim.disks import content_of, written
 from wal import CorruptLogError, recover
@@ -280,11 +282,6 @@ def test_every_profile_draws_every_kind_of_damage() -> None:
         assert kinds.issuperset(DAMAGE), profile
 
 
-def test_damage_is_kept_in_a_schedule() -> None:
-    plan = plan_with(*((kind, 1000, 100, 1) for kind in DAMAGE))
-    assert decode_plan(encode_plan(plan)) == plan
-
-
 @pytest.mark.long(3, core=True)
 def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:
     plan = plan_with((FaultKind.WIPE, 1500, 100, 0))
@@ -296,8 +293,11 @@ def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:
     assert "refuses to start" in told.text
     assert told.node is not None
     truth = last.node(told.node).process
-    assert truth.state is ProcessState.CRASHED
+    assert [x.node for x in last.nodes if x.process.state is ProcessState.CRASHED] == [told.node]
     assert "IDENTITY.json is missing" in truth.last_log[0]
+    assert "emptied" in truth.last_log[0]
+    assert ending(truth) == "", "a simulated process has no exit code"
+    assert "None" not in status_table(last)
 
 
 @pytest.mark.long(1)

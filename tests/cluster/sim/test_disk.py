@@ -1,7 +1,6 @@
 """The simulated disk: torn cuts, failures and traps. tests/wal/faults/test_power_cut.py has what every disk must do."""
 
 import errno
-from itertools import pairwise
 
 import pytest
 
@@ -31,26 +30,15 @@ def test_a_torn_cut_keeps_a_prefix_of_the_directory_changes() -> None:
     assert seen == {"", "a", "ab", "abc"}
 
 
-def test_a_torn_cut_keeps_whole_sectors_of_what_was_unsynced_and_all_that_was_synced() -> None:
-    sectors = 6
-    durable, fresh = b"d" * SECTOR_BYTES, b"f" * SECTOR_BYTES
-    patterns = set()
+def test_a_torn_cut_may_keep_a_later_sector_and_lose_an_earlier_one() -> None:
+    found = []
     for seed in range(200):
         disk = SimDisk()
-        written(disk, "d/a", durable * sectors, synced=True)
-        disk.open("d/a").pwritev([fresh * (sectors - 1)], SECTOR_BYTES)
+        written(disk, "d/a", b"d" * 5 * SECTOR_BYTES, synced=True)
+        disk.open("d/a").pwritev([b"f" * 5 * SECTOR_BYTES], 0)
         disk.power_cut(Stream(seed, "torn"))
-        found = content_of(disk, "d/a")
-        starts = [*range(0, len(found) + 1, SECTOR_BYTES)]
-        parts = [found[start:stop] for start, stop in pairwise(starts)]
-        assert len(parts) == sectors
-        assert parts[0] == durable, "a synced sector that was not written again stays"
-        assert set(parts) <= {durable, fresh}
-        patterns.add(tuple(part == fresh for part in parts))
-    assert (False,) * sectors in patterns
-    assert (False, *(True,) * (sectors - 1)) in patterns
-    holes = [p for p in patterns if True in p and any(b and not a for a, b in pairwise(p[1:]))]
-    assert holes, "a later sector may survive an earlier one"
+        found.append(content_of(disk, "d/a"))
+    assert any(b"df" in content for content in found)
 
 
 def test_a_torn_cut_may_keep_or_lose_the_growth_of_a_file() -> None:

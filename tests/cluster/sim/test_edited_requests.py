@@ -9,6 +9,7 @@ from cluster.sim.guests.choice import adapted
 from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from tests.cluster.sim.adapted import run_source, short
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 EDITS = """
@@ -20,11 +21,6 @@ for message in map(json.loads, sys.stdin):
     print(json.dumps(message), flush=True)
 """
 DONE = '    print(json.dumps(message | {"dest": "raftdeck", "body": {"type": "done"}}), flush=True)'
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 @pytest.mark.parametrize("done", ["", DONE], ids=["adapted", "opted in"])

@@ -321,17 +321,6 @@ def test_a_schedule_with_an_impossible_fault_is_refused(change, words):
         decode_as(GuestPlan, json.dumps(document))
 
 
-@pytest.mark.long(10)
-def test_a_cut_off_leader_serves_a_stale_read_only_if_its_clock_is_slow(tmp_path):
-    drift = GuestFault(0, SECOND, FaultKind.CLOCK_RATE, "leader", SECOND, 300)
-    cut = GuestFault(1, SECOND, FaultKind.CUT, "leader", SECOND)
-    traffic = Traffic(kind="lin-kv", rate=60, concurrency=3, key_count=4)
-    plan = replace(short(drift, cut, timeout_ns=30 * MS, burst_ns=MS), traffic=traffic)
-    program = edited(LEASE, tmp_path)
-    assert "linearizab" in run(plan, program).failure.kind
-    assert run(replace(plan, faults=(cut,)), program).failure is None
-
-
 def failing_seed(program, fits, **options):
     """Return the first seed that fails. To save time, only the plans that fit are run."""
     with Processes(python(program)) as processes:
@@ -347,6 +336,7 @@ def test_a_lease_fails_only_with_clock_drift(tmp_path):
     seed = failing_seed(program, lambda plan: plan.burst_ns, clock_drift=70)
     assert seed
     plan = draw_guest_plan(seed, clock_drift=70)
+    assert "linearizab" in run(plan, program).failure.kind
     others = tuple(fault for fault in plan.faults if fault.kind is not FaultKind.CLOCK_RATE)
     assert run(replace(plan, faults=others), program).failure is None
 

@@ -13,7 +13,7 @@ from cluster.sim.campaigns.parallel import Task, run_task
 from cluster.sim.checks.coverage import Coverage, Mark
 from cluster.sim.checks.oracle import OracleError
 from cluster.sim.world.plan import PROFILES, draw_plan
-from cluster.sim.world.plan_file import decode_plan, encode_plan
+from cluster.sim.world.plan_file import decode_plan
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
 from node.kv import ids
@@ -134,12 +134,6 @@ def test_every_profile_draws_them_after_all_other_faults(profile):
         by_number = sorted(plan.faults, key=lambda fault: fault.number)
         are_lives = [fault.kind in LIVES for fault in by_number]
         assert are_lives == sorted(are_lives)
-
-
-def test_a_schedule_keeps_them():
-    faults = tuple(ScheduledFault(n, SECOND, kind, "one", MS, 300) for n, kind in enumerate(LIVES))
-    plan = replace(QUIET, faults=faults, leases=True)
-    assert decode_plan(encode_plan(plan)) == plan
 
 
 @pytest.mark.long(1, core=True)

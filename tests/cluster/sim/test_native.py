@@ -19,6 +19,7 @@ from cluster.sim.guests.own_files import OwnFiles
 from cluster.sim.guests.processes import AT_SYNC, Process, Processes, RefusedError, command_for
 from cluster.sim.guests.world import run_guest
 from tests.cluster.sim.adapted import short
+from tests.cluster.sim.directories import directory_and_cache  # noqa: F401
 from tests.cluster.sim.native import INIT, TICK, compiled, run_alone, under_adapter
 from tests.support.tools import need
 
@@ -90,12 +91,6 @@ OPTS_IN = r"""int main() { for (char line[4096]; fgets(line, sizeof line, stdin)
   answer(line); usleep(DELAY); puts("{\"src\":\"n1\",\"dest\":\"raftdeck\",\"body\":{\"type\":\"done\"}}"); }}"""
 STRICT = r"""int main() { for (char line[4096]; fgets(line, sizeof line, stdin); answer(line))
   if (strstr(line, "\"now\"") || strstr(line, "\"seed\"")) return 1; }"""
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, tmp_path_factory, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.getbasetemp() / "cache"))
 
 
 def run_main(body):

@@ -18,6 +18,7 @@ from cluster.sim.guests.world import run_guest
 from cluster.sim.world.plan_file import decode_as, encode_plan
 from cluster.sim.world.schedule import FaultKind
 from tests.cluster.sim.adapted import NODES, under_adapter
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 from tests.support.paths import ROOT
 from wal.common.quantities import MS, SECOND
 
@@ -27,11 +28,6 @@ CUT = GuestFault(0, SECOND // 2, FaultKind.POWER, "all", 10 * MS, nodes=(1,))
 PLAN = GuestPlan(
     1, 1, TRAFFIC, SECOND, faults=(CUT,), kills="always", own_files="ext4", own_files_version=2
 )
-
-
-@pytest.fixture(autouse=True)
-def _work_here(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def store(words):

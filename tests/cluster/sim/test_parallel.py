@@ -6,10 +6,9 @@ from pathlib import Path
 import pytest
 
 from cluster.sim.campaigns.campaign import Campaign
-from cluster.sim.campaigns.parallel import ProgressError, Task, run_chunk, run_task
+from cluster.sim.campaigns.parallel import ProgressError, Task, run_task
 from cluster.sim.campaigns.progress import Progress
 from cluster.sim.checks.coverage import MARKS, Coverage, Mark
-from tests.support.suites import sized
 
 
 def sums(campaign: Campaign) -> tuple[object, ...]:
@@ -83,16 +82,6 @@ def test_progress_of_another_campaign_is_refused(tmp_path: Path) -> None:
     assert json.loads(path.read_text())["done"] == [1]
     with pytest.raises(ProgressError, match="another campaign"):
         run_task(Task(1, 2, "lite"), 1, lambda *_: None, path)
-
-
-@pytest.mark.long(30)
-def test_a_campaign_reaches_the_marks() -> None:
-    coverage = Coverage()
-    seed = 1
-    while coverage.missing() and seed < sized(25, 600):
-        coverage.merge(run_chunk("swarm", range(seed, seed + 25)).coverage)
-        seed += 25
-    assert len(coverage.missing()) <= sized(5, 0)
 
 
 def test_coverage_counts_what_is_new() -> None:

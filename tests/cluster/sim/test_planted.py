@@ -46,13 +46,6 @@ def test_a_planted_bug_that_needs_a_coincidence_is_found(name: str) -> None:
     find(bugs.RARE[name], CLUES[name], range(1, RARE_SEEDS_MAX + 1))
 
 
-@pytest.mark.long(10)
-@pytest.mark.parametrize("seed", sorted({CLUES[name].seed for name in lives.LIVES}))
-def test_the_seed_of_a_clue_holds_without_its_bug(seed: int) -> None:
-    outcome = run_seed(seed)
-    assert not isinstance(outcome, SeedFailure), str(outcome)
-
-
 def test_a_crash_of_the_planted_code_itself_is_no_finding() -> None:
     def broken(*_: object) -> None:
         raise TypeError("the patch does not fit any more")

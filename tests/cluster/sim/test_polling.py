@@ -22,14 +22,10 @@ from tests.cluster.sim.adapted import (
     short,
     under_adapter,
 )
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 from wal.common.quantities import MS
 
 pytestmark = pytest.mark.process
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def assert_answers_30_ms_late(command, latest_ms=40):

@@ -31,6 +31,7 @@ from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import decode_as, encode_plan
 from cluster.sim.world.schedule import FaultKind
 from cluster.system.exits import Exit, UsageError
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 from tests.planted.own_raft_bugs import edited
 from tests.support.commands import call_raftdeck
 from tests.support.waiting import until
@@ -39,11 +40,6 @@ from wal.common.quantities import SECOND
 pytestmark = pytest.mark.process
 NODES = Path(__file__).parents[1] / "kinds" / "program" / "nodes"
 LIGHT = ("-w", "echo", "--rate", "1", "--nemesis", "delay", "--nodes", "3")
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def voter(flaw):

@@ -7,6 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.cluster.sim.adapted import run_source
+from tests.cluster.sim.directories import working_directory  # noqa: F401
 
 pytestmark = pytest.mark.process
 BEGIN = """import asyncio, os, queue, signal, sys, threading, time
@@ -91,11 +92,6 @@ while not news:
 OTHERS["a loop reads the clock under a semaphore"] = OTHERS[
     "a loop reads the clock under a lock"
 ].replace("threading.Lock()", "threading.Semaphore()")
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, monkeypatch):
-    monkeypatch.chdir(tmp_path)
 
 
 def assert_reaches_its_end(source):

@@ -12,9 +12,6 @@ from cluster.sim.world.liveness.lasting import Lasting
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import encode_plan
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
-from cluster.view.frames import ProcessState
-from cluster.view.signs import ending
-from cluster.view.tables import status_table
 from tests.support.commands import call_raftdeck
 
 MS = 1_000_000
@@ -56,21 +53,6 @@ def test_a_run_is_recorded_with_its_faults_and_leaders(tmp_path: Path) -> None:
     assert snapshot is not None
     assert snapshot.wal.fsyncs > 0
     assert snapshot.wal.fsync_p99_ns > 0
-
-
-@pytest.mark.long(10)
-def test_a_node_that_stays_out_is_shown_without_an_exit_code_that_it_does_not_have(
-    tmp_path: Path,
-) -> None:
-    wipe = ScheduledFault(0, 2_000 * MS, FaultKind.WIPE, "leader", 700 * MS)
-    outcome = record_run(replace(draw_plan(3), faults=(wipe,)), tmp_path / "run")
-    assert not isinstance(outcome, SeedFailure), outcome
-    with Recording.open(tmp_path / "run") as recording:
-        last = list(recording.frames_since(0))[-1]
-    [out] = [part for part in last.nodes if part.process.state is ProcessState.CRASHED]
-    assert ending(out.process) == ""
-    assert "emptied" in out.process.last_log[0]
-    assert "None" not in status_table(last)
 
 
 @pytest.mark.long(3)

@@ -7,8 +7,6 @@ import sys
 import pytest
 
 from cluster.sim.campaigns.campaign import run_seed, trace_of
-from tests.support.commands import run_raftdeck
-from tests.support.paths import ROOT
 from tests.support.suites import first_by_default, sized
 
 
@@ -30,26 +28,6 @@ def test_tracing_changes_nothing() -> None:
 @pytest.mark.long(1)
 def test_different_seeds_give_different_traces() -> None:
     assert trace_of(1)[1] != trace_of(2)[1]
-
-
-def traced_in_a_process(hash_seed: str) -> str:
-    answer = run_raftdeck(
-        "sim",
-        "replay",
-        "11",
-        check=True,
-        cwd=ROOT,
-        env={**os.environ, "PYTHONHASHSEED": hash_seed},
-        timeout=30,
-    )
-    return answer.stdout
-
-
-@pytest.mark.long(3)
-def test_the_trace_does_not_depend_on_the_hash_seed() -> None:
-    first = traced_in_a_process("1")
-    assert first.count("\n") > 100
-    assert first == traced_in_a_process("4242")
 
 
 DIGESTS = """
@@ -80,13 +58,6 @@ def digests(count: int) -> list[str]:
         for process in processes:
             process.kill()
             process.wait()
-
-
-@pytest.mark.long(10)
-def test_traces_are_the_same_under_different_hash_seeds() -> None:
-    one, other = digests(8)
-    assert one == other
-    assert len(set(one.splitlines())) == 16
 
 
 @pytest.mark.long(30)

@@ -15,6 +15,7 @@ from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from tests.cluster.sim.adapted import NODES
+from tests.cluster.sim.directories import directory_and_cache  # noqa: F401
 from tests.cluster.sim.native import run_alone, under_adapter
 from tests.support.commands import call_raftdeck
 from tests.support.suites import sized
@@ -39,12 +40,6 @@ def built(tmp_path_factory):
     command = [need("cargo"), "build", "-q", f"--target-dir={target}"]
     subprocess.run(command, cwd=place, env=ENVIRONMENT, check=True)
     return lambda line: (str(target / "debug" / line.split()[0]), *line.split()[1:])
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, tmp_path_factory, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.getbasetemp() / "cache"))
 
 
 def campaign(words, *flags):

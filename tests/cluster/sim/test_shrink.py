@@ -1,6 +1,5 @@
 """The shrinker: what is left fails in the same way, and nothing of it can be left out."""
 
-import importlib.util
 import json
 from collections.abc import Sequence
 from dataclasses import replace
@@ -18,15 +17,11 @@ from cluster.sim.world.plan import PROFILES, draw_plan
 from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.world import World
 from dashboard.cli.testing.sim import sim
+from tests.cluster.sim.hunt import load_planted
 from tests.planted.clues import CLUES
-from tests.support.paths import PLANTED
 from tests.support.suites import first_by_default
 
-_SPEC = importlib.util.spec_from_file_location("raft_bugs", PLANTED / "raft_bugs.py")
-assert _SPEC is not None
-assert _SPEC.loader is not None
-bugs = importlib.util.module_from_spec(_SPEC)
-_SPEC.loader.exec_module(bugs)
+bugs = load_planted("raft_bugs.py")
 
 
 @pytest.mark.long(1, core=True)

@@ -13,6 +13,7 @@ from cluster.sim.guests.processes import Processes, command_for
 from cluster.sim.guests.world import run_guest
 from cluster.system.exits import Exit
 from node.guest.journal import Step
+from tests.cluster.sim.directories import directory_and_cache  # noqa: F401
 from tests.support.commands import call_raftdeck
 from tests.support.pinned import offline_go
 from tests.support.suites import sized
@@ -61,12 +62,6 @@ OPENER = r"""(module
       (call {call} (i32.load (i32.const 8)) {rest}))))))"""
 ENVIRONMENT = dict(os.environ)
 """With Go's caches in their usual places."""
-
-
-@pytest.fixture(autouse=True)
-def _in_own_directory(tmp_path, tmp_path_factory, monkeypatch):
-    monkeypatch.chdir(tmp_path)
-    monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path_factory.getbasetemp() / "cache"))
 
 
 def built(directory, target, source="."):
