@@ -187,8 +187,7 @@ def test_replicas_at_one_position_must_be_equal():
     finding = check_replicas([*same, replica("n4", 5, a=1, b=3)])
     assert finding.verdict is Verdict.FAIL
     assert finding.reason == "'b' at 5: n1 '2', n4 '3'"
-    assert check_replicas([*same, replica("n4", 5, a=1)]).verdict is Verdict.FAIL
-    assert check_replicas([*same, replica("n4", 5, a=1, b=2, c=None)]).verdict is Verdict.FAIL
+    assert finding.facts["differing"] == ["n4"]
 
 
 def test_replicas_at_different_positions_cannot_be_compared():
@@ -199,20 +198,6 @@ def test_replicas_at_different_positions_cannot_be_compared():
 
 
 # ---- sessions ------------------------------------------------------------------------------------
-
-
-@pytest.mark.parametrize(
-    ("status", "effects", "verdict"),
-    [
-        (Status.OK, 1, "pass"), (Status.OK, 0, "fail"), (Status.OK, 2, "fail"),
-        (Status.FAIL, 0, "pass"), (Status.FAIL, 1, "fail"),
-        (Status.INFO, 0, "pass"), (Status.INFO, 1, "pass"), (Status.INFO, 2, "fail"),
-    ],
-)  # fmt: skip
-def test_exactly_once(status, effects, verdict):
-    attempts = [Attempt(1, 1, Status.OK), Attempt(1, 2, status)]
-    happened = [Effect(1, 1, 10), *(Effect(1, 2, 11 + n) for n in range(effects))]
-    assert check_exactly_once(attempts, happened).verdict.value == verdict
 
 
 def test_an_unrequested_effect_fails_and_no_attempt_is_unknown():

@@ -57,11 +57,6 @@ def test_a_log_and_edn_say_the_same():
     assert len(read(LOG).nemesis) == 1
 
 
-def test_a_vector_of_tagged_maps_is_read_as_maps_in_lines():
-    vector = "[" + EDN.replace("{", "#jepsen.history.Op{") + "]\n; the end"
-    assert shape(read(vector)) == shape(read(EDN))
-
-
 def test_json_lines_and_a_json_array_say_the_same_as_edn():
     documents = [
         {"process": process, "type": type_, "f": f, "value": value}

@@ -258,8 +258,12 @@ def test_exactly_once_counts_the_effects_of_all_attempts_in_any_order():
         least, most = Status.OK in answers, set(answers) != {Status.FAIL}
         for count in range(3):
             effects = [Effect(1, 1, position) for position in range(count)]
-            found = check_exactly_once([Attempt(1, 1, x) for x in answers], effects)
-            assert (found.verdict == "pass") == (least <= count <= most), (answers, count)
+            attempts = [Attempt(1, 1, x) for x in answers]
+            expected = "pass" if least <= count <= most else "fail"
+            assert check_exactly_once(attempts, effects).verdict == expected, (answers, count)
+            attempts.append(Attempt(1, 2, Status.OK))  # another request of the same session
+            effects.append(Effect(1, 2, 10))
+            assert check_exactly_once(attempts, effects).verdict == expected, (answers, count)
 
 
 def test_replicas_pass_exactly_if_two_of_them_are_equal():

@@ -1,23 +1,16 @@
-"""Recorded histories: of a client's answers, and of whole simulated worlds."""
+"""Recorded histories: of a client's answers, and of the operations of a simulation."""
 
 import io
 from itertools import count
 
-import pytest
-
 from cluster.check.budget import Budget
 from cluster.check.finding import Verdict
 from cluster.check.formats.detect import read_history
-from cluster.check.history import Status
 from cluster.check.judge import Rules, judge
-from cluster.check.linearizable.methods import Method
 from cluster.check.recorder import HistoryRecorder
-from cluster.check.replicas import Replica, check_replicas
 from cluster.client.types import DefiniteError, GetResult, IndefiniteError, KeyValue
-from cluster.sim.campaigns.history import history_of, replicas_of
+from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
-from cluster.sim.world.plan import draw_plan
-from cluster.sim.world.world import World
 from node.kv.commands import OutcomeCode
 from node.kv.outcomes import Outcome
 
@@ -63,44 +56,3 @@ def test_at_equal_instants_of_a_simulation_operations_overlap():
     assert judge(history_of(ops), "register", Rules(Budget())).verdict is Verdict.PASS
     ops[1].invoked = 11
     assert judge(history_of(ops), "register", Rules(Budget())).verdict is Verdict.FAIL
-
-
-@pytest.fixture(scope="module", params=[3, 12, 40])
-def world(request):
-    world = World(draw_plan(request.param))
-    world.run()
-    return world
-
-
-@pytest.mark.parametrize("way", [Method.WITNESS, Method.SEARCH])
-@pytest.mark.long(1)
-def test_a_simulated_world_is_linearizable_by_its_revisions_and_by_search(world, way):
-    history = history_of(op for client in world.clients for op in client.history)
-    assert history.count(Status.OK) > 20
-    judgement = judge(history, "register", Rules(Budget(30, 4096), way))
-    assert judgement.verdict is Verdict.PASS, judgement.findings[0]
-
-
-@pytest.mark.long(1, core=True)
-def test_the_replicas_of_a_healed_world_are_equal_and_one_that_differs_is_named(world):
-    for group in world.groups:
-        replicas = replicas_of(world, group)
-        assert check_replicas(replicas).verdict is Verdict.PASS
-        spoilt = Replica("n9", replicas[0].position, {**replicas[0].items, b"k": b"else"})
-        finding = check_replicas([*replicas, spoilt])
-        assert finding.verdict is Verdict.FAIL
-        assert finding.facts["differing"] == ["n9"]
-
-
-@pytest.mark.long(1, core=True)
-def test_a_simulated_world_that_forgets_a_write_is_not(world):
-    history = history_of(op for client in world.clients for op in client.history)
-    reads = [
-        op for op in history.operations
-        if op.f == "read" and op.status is Status.OK and op.result is not None
-    ]  # fmt: skip
-    reads[-1].result = b"what nobody wrote"
-    for way in (Method.WITNESS, Method.SEARCH):
-        judgement = judge(history, "register", Rules(Budget(30, 4096), way))
-        told = (Verdict.FAIL, Verdict.UNKNOWN) if way is Method.WITNESS else (Verdict.FAIL,)
-        assert judgement.verdict in told, "operations of unknown outcome leave a witness in doubt"

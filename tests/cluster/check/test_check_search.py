@@ -117,15 +117,6 @@ def test_the_committed_order_is_a_witness_of_a_real_run_and_not_of_a_mutated_one
     assert refused > 50
 
 
-def test_a_witness_has_to_respect_real_time():
-    history = sample_history(SampleSpec(40, processes=1, kind="unique", seed=2))
-    writes = [op for op in history.operations if op.f == "write"]
-    writes[0].position, writes[1].position = writes[1].position, writes[0].position
-    complaint = check_witness([writes[0], writes[1]], RegisterModel)
-    assert complaint is not None
-    assert "ended before" in complaint.reason
-
-
 def test_a_witness_is_compared_with_whatever_began_last_and_not_with_its_neighbour(log):
     history = log(
         """
@@ -142,6 +133,7 @@ def test_a_witness_is_compared_with_whatever_began_last_and_not_with_its_neighbo
     complaint = check_witness(history.operations, RegisterModel)
     assert complaint is not None
     assert complaint.operations == (three, two)
+    assert "ended before" in complaint.reason
 
 
 def test_a_write_of_unknown_outcome_that_a_witness_places_respects_real_time(log):

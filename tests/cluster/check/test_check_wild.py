@@ -29,6 +29,9 @@ FORMS = {
     "plain": PLAIN,
     "records": PLAIN.replace("{:type", "#jepsen.history.Op{:type"),
     "a vector of records": f"#jepsen.history.History [{PLAIN}]",
+    "tagged maps in a vector": "["
+    + PLAIN.replace("{:type", "#jepsen.history.Op{:type")
+    + "]\n; end",
     "namespaced maps": PLAIN.replace("{:type", "#:jepsen{:type"),
     "namespaced names": PLAIN.replace(":process", ":jepsen.op/process"),
     "namespaced operations": PLAIN.replace(":f :", ":f :register/"),

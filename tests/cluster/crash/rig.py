@@ -27,3 +27,8 @@ def python(source):
 
 def text_of(result):
     return " ".join(str(result).split())
+
+
+def doubt(result):
+    assert result.verdict == "unknown", result
+    return " ".join(one.reason for one in result.problems)

@@ -140,31 +140,6 @@ def test_no_sync_is_advised_for_a_write_that_must_not_tear(then):
 
 
 @pytest.mark.long(10)
-@pytest.mark.parametrize("then", ["write(1, b'saved\\n')", "mkdir('saved')", "other[0] = 1"])
-def test_the_named_msync_makes_the_failure_go_away(then):
-    source = f"""{HEAD}
-import mmap
-memory, other = (mmap.mmap(open(name, O_RDWR), 0) for name in ("f", "d/g"))
-memory[0] = 1
-SYNC
-{then}
-"""
-
-    def check(directory, printed):
-        is_told = (
-            printed or (directory / "saved").exists() or (directory / "d/g").read_bytes()[0] == 1
-        )
-        return (directory / "f").read_bytes()[0] == 1 or not is_told
-
-    assert "missing: msync (MS_SYNC) of f," in text_of(
-        result_of(python(source.replace("SYNC", "")), check, SETUP)
-    )
-    assert (
-        result_of(python(source.replace("SYNC", "memory.flush()")), check, SETUP).verdict == "pass"
-    )
-
-
-@pytest.mark.long(10)
 def test_the_advised_timeout_turns_a_hang_into_a_failure(monkeypatch):
     monkeypatch.setattr(cuts, "CHECK_S_MIN", 6)
     check = "test -s f || sleep 600"

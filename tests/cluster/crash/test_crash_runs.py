@@ -7,7 +7,6 @@ import os
 import re
 import signal
 import subprocess
-import sys
 import tempfile
 from contextlib import suppress
 from pathlib import Path
@@ -18,9 +17,10 @@ import pytest
 
 from cluster.crash import cuts, recording, run
 from cluster.crash.scratch import fingerprint
-from cluster.deck import VerdictError, crash_test
 from cluster.system.exits import UnsupportedFaultError, UsageError
 from node.disk.calls import numbers
+from tests.cluster.crash import rig
+from tests.cluster.crash.rig import doubt, python
 from tests.node.disk.rig import mark
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.waiting import wait_until
@@ -51,23 +51,11 @@ def verify(directory, printed):
 
 
 def result_of(command, check=verify, setup=OLD, **options):
-    try:
-        return crash_test(command, check=check, setup=setup, seed=1, **options)
-    except VerdictError as error:
-        return error.result
+    return rig.result_of(command, check, setup, **options)
 
 
 def causes(result):
     return [(x.judge, x.facts["missing_syncs"], x.facts["needs"]) for x in result.problems]
-
-
-def doubt(result):
-    assert result.verdict == "unknown", result
-    return " ".join(one.reason for one in result.problems)
-
-
-def python(source):
-    return [sys.executable, "-S", "-c", source]
 
 
 def test_a_replacement_with_both_syncs_passes_at_every_cut(raftdeck):

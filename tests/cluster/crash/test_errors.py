@@ -18,7 +18,7 @@ from cluster.crash.rule import Content, Rule, contents
 from cluster.system.exits import UsageError
 from node.disk import tree
 from tests.cluster.crash import rig, savers
-from tests.cluster.crash.rig import working_directory  # noqa: F401
+from tests.cluster.crash.rig import doubt, working_directory  # noqa: F401
 from tests.support.commands import RAFTDECK, call_raftdeck
 
 pytestmark = pytest.mark.process
@@ -37,11 +37,6 @@ def result_of(command, faults=BOTH, setup=OLD, check=None, **options):
 def causes(result):
     assert result.verdict == "fail", result
     return [(x.judge, *map(Remedy, x.facts["remedies"])) for x in result.problems]
-
-
-def doubt(result):
-    assert result.verdict == "unknown", result
-    return " ".join(one.reason for one in result.problems)
 
 
 @pytest.mark.long(3, core=True)

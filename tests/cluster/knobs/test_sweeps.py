@@ -148,6 +148,10 @@ def test_a_sweep_measures_by_turns_and_leaves_nothing_behind(cluster, tmp_path):
     cluster.tune(writers=2)
     assert cluster.frame().sweep is None
 
+    cluster.tune(engine="ledger")
+    with pytest.raises(UsageError, match="would end this cluster's ledger"):
+        cluster.start_sweep("engine")
+
 
 @pytest.mark.process
 @pytest.mark.long(10)
@@ -179,14 +183,6 @@ def test_the_settings_return_however_a_sweep_ends(cluster):
     with pytest.raises(OperationFailedError, match="a fault began"):
         cluster.sweep("batch", [1, 2], rounds=9, watch=disturb)
     assert "disk slow" in ended()
-
-
-@pytest.mark.process
-@pytest.mark.long(3)
-def test_a_sweep_never_ends_a_ledger(cluster):
-    cluster.tune(engine="ledger")
-    with pytest.raises(UsageError, match="would end this cluster's ledger"):
-        cluster.start_sweep("engine")
 
 
 @pytest.mark.process

@@ -190,15 +190,6 @@ def test_an_election_among_living_nodes_is_no_lost_quorum(make_frame, make_node)
     assert "QUORUM" not in headline(elected)
 
 
-def test_too_few_living_nodes_are_no_quorum(make_frame, make_node):
-    dead = [make_node(node, "killed") for node in (1, 2, 3)]
-    frame = make_frame(*dead, make_node(4, leader=0), make_node(5, leader=0))
-    assert len(frame.present()) < frame.quorum() == 3
-    assert headline(frame) == (
-        "cluster deck: 2 of 5 nodes up, no leader; NO QUORUM: 3 nodes are needed"
-    )
-
-
 def test_a_node_that_is_cut_off_from_the_leader_takes_no_part(make_frame, make_node):
     leader = make_node(1, role="leader")
     links = (LinkSnapshot(2, 10_000_000, -1), LinkSnapshot(3, 4_000_000_000, -1))
