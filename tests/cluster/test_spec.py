@@ -16,7 +16,7 @@ def spec(tmp_path, **changes):
     return ClusterSpec(**({"name": "deck", "data_dir": tmp_path / "data"} | changes))
 
 
-def test_a_spec_survives_its_file(tmp_path):
+def test_a_spec_survives_its_file_and_a_move_of_its_directory(tmp_path):
     original = spec(
         tmp_path,
         nodes=7,
@@ -25,6 +25,8 @@ def test_a_spec_survives_its_file(tmp_path):
         wal=SyncPolicy(segment_bytes=1 << 20, fill_step_bytes=1 << 16),
     )
     assert ClusterSpec.from_json(original.to_json(), original.data_dir) == original
+    moved = ClusterSpec.from_json(original.to_json(), tmp_path / "elsewhere")
+    assert moved == replace(original, data_dir=tmp_path / "elsewhere")
 
 
 @pytest.mark.parametrize(
@@ -54,12 +56,6 @@ def test_a_data_directory_cannot_name_the_code_that_is_run(tmp_path):
     assert not document.keys() & planted.keys()
     (tmp_path / SPEC_FILE).write_text(json.dumps(document | planted))
     assert load_spec(tmp_path) == replace(original, data_dir=tmp_path)
-
-
-def test_a_directory_can_be_moved(tmp_path):
-    original = spec(tmp_path)
-    moved = ClusterSpec.from_json(original.to_json(), tmp_path / "elsewhere")
-    assert moved == replace(original, data_dir=tmp_path / "elsewhere")
 
 
 def test_every_cluster_has_an_id_of_its_own(tmp_path):

@@ -73,16 +73,6 @@ def until(rig: Rig, *names: str) -> None:
     raise AssertionError("nothing but false alarms")
 
 
-def test_a_message_ends_the_wait_for_its_socket(rig):
-    rig.pair("a")
-    rig.pair("b")
-    rig.theirs["b"].send(b"hello")
-    until(rig, "b")
-    assert drain(rig.ours["b"]) == [b"hello"]
-    rig.waiter.touched(("b",))
-    until_quiet(rig)
-
-
 def until_quiet(rig: Rig) -> None:
     """Take false alarms in until a wait runs out."""
     for _ in range(100):

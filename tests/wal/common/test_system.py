@@ -6,6 +6,7 @@ import os
 import resource
 import socket
 import tempfile
+import threading
 
 import pytest
 
@@ -42,14 +43,18 @@ def test_waiting_sees_bytes_and_the_end_at_any_descriptor_number(lowest, request
 
 def test_a_wake_never_blocks_and_one_drain_resets_it():
     wake = Wake()
+    assert not os.get_inheritable(wake.fd)
+    assert not readable([wake], 0)
     wake.drain()
     os.write(wake.write_fd, bytes(2 << 20))  # fills the pipe
     wake()
     assert readable([wake], 0)
     wake.drain()
     assert not readable([wake], 0)
-    wake()
-    assert readable([wake], 0)
+    caller = threading.Thread(target=wake)
+    caller.start()
+    assert readable([wake], 60)
+    caller.join()
     wake.close()
 
 

@@ -33,13 +33,15 @@ def segment(node: Path, number: int) -> Path:
 # ---- verify ------------------------------------------------------------------------------
 
 
-def test_verify_says_that_a_log_is_intact_and_where_it_ends(node: Path) -> None:
+def test_verify_says_that_a_log_is_intact_and_leaves_it_alone(node: Path) -> None:
+    before = {path.name: path.read_bytes() for path in (node / "wal").iterdir()}
     result = run("verify", node)
     assert result.returncode == 0
     assert result.stdout.splitlines()[0] == f"intact     {node}/wal"
     assert "in 2 segments" in result.stdout
     assert result.stderr == ""
     assert run("verify", node / "wal").stdout == result.stdout, "either directory will do"
+    assert {path.name: path.read_bytes() for path in (node / "wal").iterdir()} == before
 
 
 def test_verify_computes_every_checksum_with_the_reference_if_asked(node: Path) -> None:
@@ -229,12 +231,6 @@ def test_a_wrong_position_names_the_right_form(node: Path) -> None:
         result = run("dump", f"--from={place}", node)
         assert result.returncode == 2
         assert "SEGMENT:BYTE" in result.stderr
-
-
-def test_verify_leaves_the_log_alone(node: Path) -> None:
-    before = {path.name: path.read_bytes() for path in (node / "wal").iterdir()}
-    assert run("verify", node).returncode == 0
-    assert {path.name: path.read_bytes() for path in (node / "wal").iterdir()} == before
 
 
 # ---- a log that is being written ---------------------------------------------------------
