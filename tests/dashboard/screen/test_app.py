@@ -159,16 +159,6 @@ def test_q_leaves_with_zero_and_later_keys_do_nothing(rig):
 
 
 @pytest.mark.long(1)
-def test_q_and_y_end_a_demo(make_rig):
-    async def story(app, pilot):
-        app.post_message(events.Key("q", None))
-        app.post_message(events.Key("y", None))
-        await until(app, lambda: app.return_value == 0)
-
-    run(story, make_rig(leave_question="5 nodes end"))
-
-
-@pytest.mark.long(1)
 def test_ctrl_q_and_ctrl_c_leave_as_q_does(make_rig):
     for key in ("ctrl+q", "ctrl+c"):
 

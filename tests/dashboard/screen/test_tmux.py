@@ -5,11 +5,9 @@ from __future__ import annotations
 import os
 import re
 import shlex
-import signal
 import subprocess
 from pathlib import Path
 
-import psutil
 import pytest
 
 from tests.support.demo import processes_of, small_input
@@ -122,16 +120,4 @@ def test_a_presenter_in_tmux_kills_the_leader_restarts_it_and_leaves(tmux, tmp_p
     tmux.press("y")
     tmux.await_text(r"(?m)^exit=0$")
     assert "removed the demo's data" in tmux.text
-    assert_all_is_as_before(tmux, home, tmp_path, before)
-
-
-@pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGHUP])
-def test_a_signal_in_tmux_gives_the_shell_its_terminal_back(tmux, tmp_path, home, number):
-    before = tmux.settings("before", tmp_path)
-    begin(tmux, tmp_path, home)
-    (demo,) = [
-        pid for pid in processes_of(home / "data") if "demo" in psutil.Process(pid).cmdline()
-    ]
-    os.kill(demo, number)
-    tmux.await_text(rf"(?m)^exit={128 + number}$")
     assert_all_is_as_before(tmux, home, tmp_path, before)

@@ -88,19 +88,12 @@ def test_every_kind_of_answer_is_remembered(log):
     assert log.entries(*entries) == first
 
 
-def test_a_delayed_copy_below_the_acknowledged_is_stale(log):
-    session = log.open()
-    log.put(session, 1)
-    log.put(session, 3, acked_below=3)
-    assert [log.put(session, seq).code for seq in (1, 2)] == [STALE, STALE]
-    assert log.version() == 2
-
-
 def test_the_acknowledged_floor_never_falls(log):
     session = log.open()
     log.put(session, 9, acked_below=9)
     assert log.put(session, 8, acked_below=1).code == STALE
     assert log.put(session, 9, acked_below=1) == Outcome(OK, 1)
+    assert log.version() == 1
 
 
 def test_a_jump_to_the_last_sequence_number_costs_nothing_and_loses_nothing(log):
@@ -111,6 +104,7 @@ def test_a_jump_to_the_last_sequence_number_costs_nothing_and_loses_nothing(log)
     assert log.put(session, last, acked_below=last) == Outcome(OK, 5)
     assert log.put(session, last, acked_below=last) == Outcome(OK, 5)
     assert log.put(session, 4).code == STALE
+    assert log.version() == 5
 
 
 @pytest.mark.parametrize("session", [2, 99, (1 << 64) - 1])

@@ -42,6 +42,9 @@ def test_a_quiet_tail_moves_and_the_segments_behind_it_are_used_again(follower: 
     assert 0 < stats.bytes_copied <= 3 * 3 * 200, "once per five segments"
     assert follower.multi.groups[QUIET].snapshot_index == 0, "nothing was to be snapshotted"
     assert headers(follower, QUIET) == said
+    told = wal_snapshot(follower.store)
+    assert told.released == stats.segments_released > 0
+    assert (told.recycled, told.bytes_copied) == (stats.segments_recycled, stats.bytes_copied)
 
 
 def test_a_snapshot_that_fails_is_tried_again_soon_and_each_pause_is_longer(
@@ -131,19 +134,6 @@ def test_a_log_of_many_small_batches_is_released_in_slices(
         rest_follows = 0 < starts[-1] < 96
         assert follower.compactor.busy is rest_follows
     assert [later - earlier for earlier, later in pairwise(starts)] == [0, *[10] * 9, 6]
-
-
-def test_the_metrics_tell_what_was_released_recycled_and_copied(follower: Follower) -> None:
-    follower.append(QUIET, 1, SESSION)
-    follower.keep_busy(8)
-    stats = follower.store.log.stats()
-    told = wal_snapshot(follower.store)
-    assert (told.released, told.recycled, told.bytes_copied) == (
-        stats.segments_released,
-        stats.segments_recycled,
-        stats.bytes_copied,
-    )
-    assert min(told.released, told.recycled, told.bytes_copied) > 0
 
 
 def test_a_tail_that_a_voter_still_needs_moves_and_is_served_from_its_new_place(
