@@ -38,13 +38,19 @@ def threaded(fs: MemoryDisk, policy: SyncPolicy = SMALL) -> Iterator[Log]:
     log.abort()
 
 
+def append_and_hold(fs: Gate, log: Log, context: object = None) -> AppendHandle:
+    """Append batch 2, and hold its sync at the gate."""
+    fs.close_gate()
+    handle = log.append([batch(2)], context=context)
+    fs.await_one()
+    return handle
+
+
 def test_what_gathers_while_the_disk_syncs_shares_the_next_sync() -> None:
     fs = Gate()
     with threaded(fs) as log:
-        fs.close_gate()
         before = fs.syncs
-        first = log.append([batch(2)])
-        fs.await_one()
+        first = append_and_hold(fs, log)
         others = [log.append([batch(index)]) for index in range(3, 203)]
         assert not first.durable
         fs.let_one_pass()
@@ -103,9 +109,7 @@ def test_handles_without_a_context_are_waited_for_and_not_told() -> None:
 def test_waiting_gives_up_in_time_and_can_go_on() -> None:
     fs = Gate()
     with threaded(fs) as log:
-        fs.close_gate()
-        handle = log.append([batch(2)])
-        fs.await_one()
+        handle = append_and_hold(fs, log)
         with pytest.raises(TimeoutError, match=r"not durable after 0\.01 s"):
             handle.wait(0.01)
         fs.open_gate()
@@ -115,9 +119,7 @@ def test_waiting_gives_up_in_time_and_can_go_on() -> None:
 def test_closing_finishes_what_is_queued() -> None:
     fs = Gate()
     with threaded(fs) as log:
-        fs.close_gate()
-        handles = [log.append([batch(2)])]
-        fs.await_one()
+        handles = [append_and_hold(fs, log)]
         handles += [log.append([batch(index)]) for index in range(3, 30)]
         fs.open_gate()
         assert log.seal_and_close()
@@ -131,9 +133,7 @@ def test_closing_finishes_what_is_queued() -> None:
 def test_one_failed_sync_fails_all_waiting_callers() -> None:
     fs = Gate()
     with threaded(fs) as log:
-        fs.close_gate()
-        handles = [log.append([batch(2)])]
-        fs.await_one()
+        handles = [append_and_hold(fs, log)]
         handles += [log.append([batch(index)]) for index in range(3, 6)]
 
         fs.before = Mock(side_effect=OSError(errno.EIO, "injected"))
@@ -169,9 +169,7 @@ def test_no_caller_waits_for_a_thread_that_has_ended(where: str) -> None:
     fs = Gate()
     with threaded(fs) as log:
         fail = Mock(side_effect=ZeroDivisionError("planted"))
-        fs.close_gate()
-        first = log.append([batch(2)], context="first")
-        fs.await_one()
+        first = append_and_hold(fs, log, context="first")
         second = log.append([batch(3)])
         if where == "in a job":
             fs.before = fail

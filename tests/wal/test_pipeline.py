@@ -42,6 +42,13 @@ class Rig:
         self.index += 1
         return self.log.append([batch(self.index, size=size)])
 
+    def append_and_hold(self) -> AppendHandle:
+        """Append a batch, and hold its sync at the gate."""
+        self.fs.close_gate()
+        handle = self.append()
+        self.fs.await_one()
+        return handle
+
     def await_writes(self, writes: int) -> None:
         """Wait until so many writes have begun since the log was opened."""
         with self._written:
@@ -61,10 +68,8 @@ def pipelined() -> Iterator[Rig]:
 
 def test_the_next_job_is_written_while_one_syncs_and_completes_with_the_next_sync() -> None:
     with pipelined() as rig:
-        rig.fs.close_gate()
         before = rig.fs.syncs
-        first = rig.append()
-        rig.fs.await_one()
+        first = rig.append_and_hold()
         others = []
         for place in range(3):
             others.append(rig.append())
@@ -84,9 +89,7 @@ def test_the_next_job_is_written_while_one_syncs_and_completes_with_the_next_syn
 
 def test_what_is_written_ahead_of_a_sync_is_bounded() -> None:
     with pipelined() as rig:
-        rig.fs.close_gate()
-        first = rig.append()
-        rig.fs.await_one()
+        first = rig.append_and_hold()
         handles = [first]
         for place in range(JOBS_MAX - 1):
             handles.append(rig.append())
@@ -100,7 +103,6 @@ def test_what_is_written_ahead_of_a_sync_is_bounded() -> None:
 
 def test_a_failed_sync_fails_what_was_written_meanwhile_as_well() -> None:
     with pipelined() as rig:
-        rig.fs.close_gate()
         wait = rig.fs.before
 
         def fail(operation: str, path: str) -> None:
@@ -109,8 +111,7 @@ def test_a_failed_sync_fails_what_was_written_meanwhile_as_well() -> None:
                 raise OSError(errno.EIO, "injected")
 
         rig.fs.before = fail
-        first = rig.append()
-        rig.fs.await_one()
+        first = rig.append_and_hold()
         second = rig.append()
         rig.await_writes(2)
         syncs = rig.fs.syncs
@@ -126,9 +127,7 @@ def test_a_failed_sync_fails_what_was_written_meanwhile_as_well() -> None:
 def test_a_failed_write_fails_what_waits_for_a_sync_as_well() -> None:
     """Nothing is acknowledged by a log that has met an error, though its sync would succeed."""
     with pipelined() as rig:
-        rig.fs.close_gate()
-        first = rig.append()
-        rig.fs.await_one()
+        first = rig.append_and_hold()
         wait = rig.fs.before
 
         def fail(operation: str, path: str) -> None:
@@ -148,9 +147,7 @@ def test_a_failed_write_fails_what_waits_for_a_sync_as_well() -> None:
 
 def test_a_full_disk_lets_earlier_jobs_complete_and_later_ones_wait() -> None:
     with pipelined() as rig:
-        rig.fs.close_gate()
-        first = rig.append()
-        rig.fs.await_one()
+        first = rig.append_and_hold()
         wait, refused, full = rig.fs.before, threading.Event(), threading.Event()
         full.set()
 

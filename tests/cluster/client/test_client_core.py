@@ -34,6 +34,14 @@ from tests.cluster.client_script import (
     script,
 )
 
+
+def one_write_sent() -> tuple[Script, Sent]:
+    """A client with an open session, and the unanswered first attempt of its put."""
+    s = opened()
+    s.put()
+    return s, s.poll_one()
+
+
 # --- sessions and batching ----------------------------------------------------------------
 
 
@@ -163,9 +171,7 @@ def test_the_default_span_fits_what_replicas_keep():
 
 @pytest.mark.parametrize("status", [Status.NOT_LEADER, Status.BUSY, Status.LEAD_LOST])
 def test_a_refused_write_is_sent_again_with_the_same_session_and_number(status):
-    s = opened()
-    s.put()
-    first = s.poll_one()
+    s, first = one_write_sent()
     assert s.refuse(first, status) == []
     again = s.poll_one(wait_ns=SECOND // 10)
     assert again.id != first.id
@@ -176,9 +182,7 @@ def test_a_refused_write_is_sent_again_with_the_same_session_and_number(status):
 
 
 def test_an_unanswered_write_that_was_applied_is_answered_on_retry_not_applied():
-    s = opened()
-    s.put()
-    first = s.poll_one()
+    s, first = one_write_sent()
     s.apply(first)
     assert s.poll(wait_ns=499 * MS) == []
     assert s.poll(wait_ns=MS) == []  # silent: backs off
@@ -208,9 +212,7 @@ def test_a_late_answer_to_an_attempt_that_was_given_up_counts():
 
 @pytest.mark.parametrize("status", [Status.BUSY, Status.NOT_LEADER, Status.DISK_FULL])
 def test_a_late_refusal_does_not_disturb_the_attempt_that_is_out(status):
-    s = opened()
-    s.put()
-    first = s.poll_one()
+    s, first = one_write_sent()
     s.poll(wait_ns=500 * MS)
     second = s.poll_one(wait_ns=50 * MS)
     assert s.refuse(first, status) == []
@@ -309,9 +311,7 @@ def test_reads_do_not_teach_how_long_writes_take():
 
 
 def test_after_a_lost_connection_the_next_node_is_asked_at_once():
-    s = opened()
-    s.put()
-    first = s.poll_one()
+    s, first = one_write_sent()
     s.core.peer_lost(first.node, s.now)
     again = s.poll_one(wait_ns=2 * MS)
     assert again.node != first.node
@@ -478,9 +478,7 @@ def test_while_the_leader_is_unknown_one_request_searches_for_it():
 
 
 def test_a_busy_leader_is_left_alone_for_a_while_and_stays_the_leader():
-    s = opened()
-    s.put()
-    first = s.poll_one()
+    s, first = one_write_sent()
     s.refuse(first, Status.BUSY)
     assert s.poll() == []
     assert s.poll_one(wait_ns=2 * MS).node == first.node
