@@ -112,6 +112,12 @@ class Terminal:
         same = termios.tcgetattr(self.slave) == self.attributes
         return off > on >= 0 and self.raw.rfind(CURSOR_ON) > 0 and mouse and same
 
+    def leave(self) -> None:
+        """Quit the dashboard, which must give the terminal back as it was."""
+        self.press("q")
+        assert self.ends() == 0
+        assert self.restored()
+
     def hang_up(self) -> None:
         """Take the terminal away, as a closed window does."""
         os.close(self.slave)

@@ -47,12 +47,6 @@ def recorded_state(cluster: LocalCluster, node: int) -> str:
         return "" if latest is None else latest.node(node).process.state.value
 
 
-def leave(screen: Terminal) -> None:
-    screen.press("q")
-    assert screen.ends() == 0
-    assert screen.restored()
-
-
 @pytest.mark.long(10)
 @pytest.mark.linux
 def test_a_full_disk_stops_the_recording_and_nothing_else(cluster, dashboard):
@@ -71,7 +65,7 @@ def test_a_full_disk_stops_the_recording_and_nothing_else(cluster, dashboard):
     resource.prlimit(cluster.supervisor_pid, resource.RLIMIT_FSIZE, (hard, hard))
     screen.await_text("recording resumed: [0-9,]+ frames are mi", 60)
     until(lambda: cluster.frame().recording)
-    leave(screen)
+    screen.leave()
     with Recording.open(cluster.spec.data_dir) as recording:
         told = [event.text for event in recording.events() if event.kind == "recorder"]
     assert told[0].startswith("not recorded"), "what happened meanwhile is not lost"
@@ -97,7 +91,7 @@ def test_who_is_called_afterwards_goes_back_to_what_happened(cluster, dashboard)
     screen.await_text(rf"n{old} +✖ KILLED .*SIGKILL")
     screen.await_text(f"n{old} killed by you")
     screen.press("G")
-    leave(screen)
+    screen.leave()
 
 
 @pytest.mark.long(10)
@@ -113,15 +107,15 @@ def test_a_hanging_supervisor_is_shown_and_delays_no_key(cluster, dashboard):
         screen.await_text(r"NO STATUS for [\d.]+ s")
     first.press("xk")
     first.await_text("kill n. …")
-    leave(first)
+    first.leave()
     late = dashboard()
     late.await_text("waiting for the first status")
-    leave(late)
+    late.leave()
     os.kill(cluster.supervisor_pid, signal.SIGCONT)
     cluster.mark("awake again")
     second.await_text("awake again")
     second.await_text("LIVE")
-    leave(second)
+    second.leave()
 
 
 @pytest.mark.long(10)
@@ -137,6 +131,6 @@ def test_a_supervisor_that_is_gone_is_told_and_its_last_picture_stays(cluster, d
     first.await_text("kill: .*(gone|no running|not)")
     first.press("{")
     first.await_text("PAUSED")
-    leave(first)
-    leave(second)
+    first.leave()
+    second.leave()
     assert "the supervisor is gone: the cluster is down" in second.said

@@ -124,12 +124,6 @@ def cluster(module_home):
         yield launched
 
 
-def leave(screen: Terminal) -> None:
-    screen.press("q")
-    assert screen.ends() == 0
-    assert screen.restored()
-
-
 @pytest.mark.long(10)
 def test_a_crash_inside_and_a_closed_window_leave_the_cluster_alone(cluster, terminal):
     screen = terminal([*CRASHING, "dash"])
@@ -207,7 +201,7 @@ def test_a_dashboard_that_was_stopped_gives_the_terminal_back_and_paints_all_aga
         lambda: re.fullmatch("╭─ Leader .*Written to (disk|logs) ─*╮", screen.text.splitlines()[2]),
         "narrow tiles",
     )
-    leave(screen)
+    screen.leave()
 
 
 @pytest.mark.long(10)
@@ -256,7 +250,7 @@ def test_ctrl_z_does_not_hang_a_terminal_without_a_shell(cluster, terminal):
     screen.await_that(lambda: screen.raw.count(ALTERNATE_ON) > 1, "the way back")
     screen.press("?")
     screen.await_text("words, signs and keys")
-    leave(screen)
+    screen.leave()
 
 
 def rows_of(screen: Terminal) -> dict[int, list[str]]:
@@ -293,7 +287,7 @@ def compare_screen(cluster: LocalCluster, terminal) -> None:
         assert f"n{node}" in " ".join(psutil.Process(pid).cmdline())
         assert pid == frame.node(node).process.pid
         resident[node] = psutil.Process(pid).memory_info().rss
-    leave(screen)
+    screen.leave()
     shown = {node: (int(words[3]), int(words[5].replace(",", ""))) for node, words in rows.items()}
     data_dir = cluster.spec.data_dir
     cluster.act("kill", "all")

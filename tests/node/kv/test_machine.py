@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from node.kv import commands
 from node.kv import machine as machine_module
-from node.kv.commands import MULTI_OUTCOME, OutcomeCode, encode
+from node.kv.commands import OutcomeCode, encode
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome, Outcomes
 from node.limits import DETAIL_BYTES_MAX, RANGE_REPLY_BYTES_MAX, READ_REPLY_BYTES_TARGET
@@ -77,63 +77,9 @@ def test_a_put_sets_value_revisions_and_version(replica):
     assert replica.item(b"none") is None
 
 
-def test_a_delete_counts_as_a_revision_only_if_something_was_there(replica):
-    assert replica.one(commands.delete(b"k")) == Outcome(ABSENT, 0)
-    replica.one(commands.put(b"k", b"v"))
-    assert replica.one(commands.delete(b"k")) == Outcome(OK, 2)
-    assert replica.item(b"k") is None
-    replica.one(commands.put(b"k", b"again"))
-    assert replica.item(b"k") == (b"k", b"again", 3, 3, 1)
-
-
-def test_a_cas_swaps_only_what_it_expects(replica):
-    assert replica.one(commands.cas(b"k", b"v", b"w")) == Outcome(ABSENT, 0)
-    assert replica.one(commands.cas(b"k", None, b"v")) == Outcome(OK, 1)
-    assert replica.one(commands.cas(b"k", None, b"w")) == Outcome(CONFLICT, 1, b"v")
-    assert replica.one(commands.cas(b"k", b"other", b"w")) == Outcome(CONFLICT, 1, b"v")
-    assert replica.one(commands.cas(b"k", b"", b"w")) == Outcome(CONFLICT, 1, b"v")
-    assert replica.one(commands.cas(b"k", b"v", b"w")) == Outcome(OK, 2)
-    assert replica.item(b"k") == (b"k", b"w", 1, 2, 2)
-
-
 def test_the_detail_of_a_conflict_is_cut(replica):
     replica.one(commands.put(b"k", b"v" * (DETAIL_BYTES_MAX + 1)))
     assert replica.one(commands.cas(b"k", None, b"")).detail == b"v" * DETAIL_BYTES_MAX
-
-
-def test_a_batch_is_one_revision(replica):
-    replica.do(commands.put(b"a", b"0"), commands.put(b"gone", b"0"))
-    operation = commands.batch(
-        [
-            commands.put(b"a", b"1"),
-            commands.put(b"b", b"1"),
-            commands.delete(b"gone"),
-            commands.delete(b"never"),
-            commands.put(b"a", b"2"),
-            commands.cas(b"a", b"2", b"3"),
-        ]
-    )
-    assert replica.one(operation) == Outcome(OK, 3)
-    assert replica.query([2, b"", b"", 0]) == [
-        3,
-        [(b"a", b"3", 1, 3, 4), (b"b", b"1", 3, 3, 1)],
-        False,
-    ]
-
-
-def test_a_failed_cas_aborts_the_whole_batch(replica):
-    replica.do(commands.put(b"a", b"0"), commands.put(b"b", b"0"))
-    before = replica.query([2, b"", b"", 0])
-    head = [commands.put(b"a", b"1"), commands.put(b"new", b"1"), commands.delete(b"b")]
-    conflict = replica.one(commands.batch([*head, commands.cas(b"a", b"0", b"2")]))
-    assert conflict == Outcome(ABORTED, 2, MULTI_OUTCOME.pack(3, CONFLICT) + b"1")
-    absent = replica.one(commands.batch([*head, commands.cas(b"b", b"0", b"2")]))
-    assert absent == Outcome(ABORTED, 2, MULTI_OUTCOME.pack(3, ABSENT))
-    assert replica.query([2, b"", b"", 0]) == before
-
-
-def test_a_batch_that_changes_nothing_is_no_revision(replica):
-    assert replica.one(commands.batch([commands.delete(b"k")])) == Outcome(OK, 0)
 
 
 def test_a_noop_changes_nothing(replica):

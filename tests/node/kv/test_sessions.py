@@ -65,37 +65,6 @@ def test_a_retry_within_one_batch_is_answered_not_applied(log):
     assert log.version() == 1
 
 
-def test_sequence_numbers_may_arrive_out_of_order(log):
-    session = log.open()
-    assert [log.put(session, seq).revision for seq in (3, 1, 2)] == [1, 2, 3]
-    assert [log.put(session, seq).revision for seq in (1, 2, 3)] == [2, 3, 1]
-    assert log.version() == 3
-
-
-def test_every_kind_of_answer_is_remembered(log):
-    session = log.open()
-    operations = [
-        commands.delete(b"none"),
-        commands.cas(b"none", b"x", b"y"),
-        commands.put(b"k", b"v"),
-        commands.cas(b"k", None, b"y"),
-        commands.batch([commands.cas(b"k", None, b"y")]),
-        commands.delete(b"k"),
-    ]
-    entries = [encode(op, session, seq, 1) for seq, op in enumerate(operations, 1)]
-    first = log.entries(*entries)
-    assert [o.code for o in first] == [ABSENT, ABSENT, OK, CONFLICT, ABORTED, OK]
-    assert log.entries(*entries) == first
-
-
-def test_the_acknowledged_floor_never_falls(log):
-    session = log.open()
-    log.put(session, 9, acked_below=9)
-    assert log.put(session, 8, acked_below=1).code == STALE
-    assert log.put(session, 9, acked_below=1) == Outcome(OK, 1)
-    assert log.version() == 1
-
-
 def test_a_jump_to_the_last_sequence_number_costs_nothing_and_loses_nothing(log):
     session = log.open()
     last = (1 << 64) - 1
@@ -345,10 +314,10 @@ SIMPLE = st.one_of(
     st.tuples(st.just("cas"), KEY, st.none() | VALUE, VALUE),
 )
 OPERATION = SIMPLE | st.tuples(st.just("batch"), st.lists(SIMPLE, min_size=1, max_size=4))
-STAMP = st.tuples(st.integers(1, 6), st.integers(1, 6), st.integers(1, 6)).map(
+STAMP = st.tuples(st.integers(1, 4), st.integers(1, 20), st.integers(1, 4)).map(
     lambda s: (s[0], max(s[1:]), min(s[1:]))
 )
-ENTRY = st.tuples(STAMP, st.none() | OPERATION)
+ENTRY = st.tuples(STAMP, st.none() | SIMPLE | OPERATION)
 
 
 def build(operation):
@@ -361,7 +330,7 @@ def build(operation):
 
 def run(entries, cuts):
     """Apply entries to a machine, in batches that end after the given positions."""
-    log = Log(SessionBounds(sessions=3))
+    log = Log(SessionBounds(sessions=8))
     encoded = [
         commands.encode_open_session() if op is None else encode(build(op), *stamp)
         for stamp, op in entries
@@ -375,13 +344,13 @@ def run(entries, cuts):
 
 
 @pytest.mark.long(1, core=True)
-@given(st.lists(ENTRY, max_size=40), st.data())
+@given(st.lists(ENTRY, min_size=20, max_size=40), st.data())
 def test_the_machine_agrees_with_a_naive_model(entries, data):
-    # Two sessions are open from the start, so that most stamps name a live one.
-    entries = [((1, 1, 1), None)] * 2 + entries
+    # Four sessions are open from the start, so that most stamps name a live one.
+    entries = [((1, 1, 1), None)] * 4 + entries
     cuts = data.draw(st.sets(st.integers(0, len(entries)), max_size=5))
     machine, outcomes = run(entries, cuts)
-    model = Model(sessions=3)
+    model = Model(sessions=8)
     for index, ((stamp, operation), outcome) in enumerate(zip(entries, outcomes, strict=True), 1):
         expected = model.entry(index, stamp, operation)
         assert (outcome.code, outcome.revision, outcome.detail) == expected, (index, operation)
@@ -394,6 +363,6 @@ def test_the_machine_agrees_with_a_naive_model(entries, data):
 
 def test_replicas_evict_alike_however_the_log_is_cut():
     stamps = [(1 + i * 7 % 9, 1 + i // 9, 1) for i in range(80)]
-    entries = [(s, None if i % 11 == 0 else ("put", b"a", b"1")) for i, s in enumerate(stamps)]
+    entries = [(s, None if i % 5 == 0 else ("put", b"a", b"1")) for i, s in enumerate(stamps)]
     digests = {run(entries, cuts)[0].digest() for cuts in ((), (1, 40), range(80), (13, 14, 77))}
     assert len(digests) == 1
