@@ -3,7 +3,7 @@
 `main` starts the process. `process` is its main loop. `multiraft` runs one turn of all groups, and
 `runtime` is one group. `config` declares the settings of a node.
 
-    raft/             the Raft core
+    raft/, policy/    the Raft core; when a leader hands over, and how far a node lags
     kv/, engines/     the state machine with etcd's data model, and its storage engines
     dlog/             sequencers and storage of the distributed log
     guest/            the wrapper of a user's program

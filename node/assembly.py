@@ -19,11 +19,11 @@ from node.lanes.codec import batch_builder
 from node.lanes.pacer import IsCrossing, Unsent, never_crossing
 from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
+from node.policy.preference import preferred_node
+from node.policy.readiness import OwnLags
 from node.ports import Clock, LogStore, ReplySink, SnapshotError, StoredGroup, Transport
 from node.raft.core import Core
 from node.raft.log_view import LogView
-from node.raft.readiness import OwnLags
-from node.raft.transfer import preferred_node
 from node.raft.types import (
     HOLD_BYTES_MAX,
     NO_NODE,
@@ -190,15 +190,17 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         config = member.core_config(group)
         builder = batch_builder(group, as_first_of_term(noop) if group < member.groups else noop)
         core = Core(config, found.hard_state, log, builder, now, contacts=contacts)
-        core.arrivals, core.own_lags = arrivals, own_lags
-        if found.hard_state.term:
-            core.promise(now)
-        elif member.hurries and member.realistic and member.election_ms_min > ELECTION_MS[0]:
+        core.arrivals = arrivals
+        core.keep_earlier_promise(now)
+        hurries = member.hurries and not found.hard_state.term
+        if hurries and member.realistic and member.election_ms_min > ELECTION_MS[0]:
             timeout = core.next_deadline - now
             core.postpone(timeout * ELECTION_MS[1] // member.election_ms_max - timeout)
-        elif member.hurries and group < member.groups:
+        elif hurries and group < member.groups:
             core.postpone(-config.election_ns_min * 9 // 10)  # the random part stays
-        return _runtime(core, ports, shared, noop)
+        runtime = _runtime(core, ports, shared, noop)
+        runtime.policy.own_lags = own_lags
+        return runtime
 
     numbers = map(GroupId, range(member.groups))
     groups = {group: create(group, member.noop, stored.get(group)) for group in numbers}

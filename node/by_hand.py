@@ -88,7 +88,7 @@ class HandControl:
                 core.heard_at -= by_ns
             led, elections, is_due = core.leadership, core.elections_started, core.timer_at <= now
             core.is_held = False
-            core.tick(now)
+            group.policy.tick(now)
             core.is_held = True
             group.attention[core.config.group] = group
             if core.elections_started > elections:
@@ -108,6 +108,6 @@ class HandControl:
             return "no voter"
         outcome = "election" if first.leadership is None else "heartbeat"
         for group in groups:
-            group.core.time_out(now)
+            group.policy.time_out(now)
             group.attention[group.core.config.group] = group
         return outcome

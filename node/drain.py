@@ -8,9 +8,10 @@ from typing import Final
 from node.hardware.machines import Hardware, hardware_allowance_ns
 from node.limits import EMULATED_DRAIN_NS_MAX
 from node.multiraft import MultiRaft
+from node.policy import heirs
 from node.raft.cause import Reason
 from node.raft.quorum import is_quorum
-from node.raft.transfer import TransferRefusal, successor
+from node.raft.transfer import TransferRefusal
 from node.raft.types import NEVER, NO_NODE, GroupId, NodeId, Role
 from node.runtime import GroupRuntime
 
@@ -71,6 +72,6 @@ def _hand_over(group: GroupRuntime, alive: Collection[NodeId], now: int) -> int:
     if leadership.transfer is not None and leadership.transfer.target in alive:
         return leadership.transfer.moved_at
     voters = [node for node in core.membership.voters if node in alive]
-    heir = successor(leadership.progress, voters, core.config.leader_nodes)
+    heir = heirs.best(group.policy, voters)
     is_behind = heir != NO_NODE and group.transfer(heir, Reason.STOP, now) is TransferRefusal.BEHIND
     return now if is_behind else NEVER  # we still serve meanwhile

@@ -4,11 +4,12 @@ Theory of operation
 -------------------
 `turn(now, messages)` does all the work of a node, in a process and in the simulator alike:
 
-1. Pass the received messages to the cores. 2. Handle writes that became durable, and send the
-messages that waited for them. 3. Check the timers, after the messages. 4. Build batches from the
-clients' writes. 5. Take the `Ready` of each core, send what may leave now, and append to the log
-**once** for all groups. 6. Apply committed batches. 7. Continue a snapshot, if one is due.
-8. Give the distributed log its turn.
+1. **Receive:** pass the messages, and the writes that became durable, to the cores.
+2. **Tick:** check the timers, and build batches from the clients' writes.
+3. **Store and send:** take the `Ready` of each core, append to the log once for all groups, and send what may leave.
+4. **Apply** the committed batches.
+
+Then snapshots, quiescence and the distributed log get their turn.
 
 Only active groups take part (`_awake`). A quiescent group (`node.raft.quiescence`) costs nothing
 per turn. `pulse` sends the heartbeats of the node for them. A single put takes about three turns, most of
@@ -28,7 +29,7 @@ node that knows of the group only in that way does not campaign.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from operator import attrgetter
 from typing import Final, Protocol
 
@@ -40,22 +41,12 @@ from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequ
 from node.lanes.pacer import IsCrossing, Unsent, never_crossing
 from node.lanes.ring import MessageRing
 from node.limits import BATCH_ENTRIES_MAX, LATE_MESSAGES_MAX, LATE_TURN_NS
+from node.messages import LogSync, LogSyncReply, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
+from node.policy import members
 from node.ports import Clock, GroupWrite, LogStore, Transport, WriteDone
 from node.pulse import Pulse, leads_quiescent
 from node.raft.core import Core
-from node.raft.messages import (
-    Append,
-    AppendReply,
-    HeartbeatReply,
-    LogSync,
-    LogSyncReply,
-    Message,
-    NodeBeat,
-    Parcel,
-    SnapshotFetch,
-    SnapshotPart,
-)
-from node.raft.quorum import is_quorum
+from node.raft.messages import Append, AppendReply, HeartbeatReply, Message
 from node.raft.ready import PersistToken, Ready
 from node.raft.types import NEVER, Batch, BatchMeta, Buffer, CoreConfig, GroupId, Membership, NodeId
 from node.runtime import GroupRuntime
@@ -210,7 +201,7 @@ class MultiRaft:
         self._retimed, now = retimed, self._clock.now_ns()
         self.pulse.change_timers(retimed(self._first.core.config))
         for number, group in self.groups.items():
-            group.core.change_timers(retimed(group.core.config), self.pulse.timeouts, now)
+            group.policy.change_timers(retimed(group.core.config), self.pulse.timeouts, now)
             self._awake[number] = group
 
     def join_group(self, number: GroupId) -> GroupRuntime | None:
@@ -261,13 +252,9 @@ class MultiRaft:
         voters: tuple[NodeId, ...],
         now: int,
         learners: tuple[NodeId, ...] = (),
-        down: Iterable[int] = (),
+        down: Collection[int] = (),
     ) -> None:
-        """Let every group that we lead change its voters (see `Core.change_voters`). Repeat it until done.
-
-        If too many of them are silent, nothing begins. Otherwise the group would lose its quorum by the
-        change, and could not go back. `down` are dead or frozen; a node cannot tell that from a cut link.
-        """
+        """Let every group that we lead change its voters (`members.change`). Repeat it until done."""
         wanted = Membership(voters, permanent_learners=learners)
         for number, group in self.groups.items():
             core = group.core
@@ -275,12 +262,8 @@ class MultiRaft:
                 continue
             core.wake(now)
             self._awake[number] = group
-            core.wanted_may_run = is_quorum(wanted, set(voters).difference(down))
             silent = set(core.membership.members) - self.pulse.alive(now) - {core.config.node}
-            if is_quorum(wanted, set(voters) - silent):
-                core.change_voters(voters, learners)
-            else:
-                core.leadership.has_waiting_change = True
+            members.change(group.policy, wanted, silent, down)
 
     def _note_members(self) -> None:
         """Tell the pulse which other nodes there are, after the members of a group have changed."""
@@ -338,13 +321,21 @@ class MultiRaft:
             if group.core.leader == peer:
                 group.core.forget_leader(now, spread_ns)
                 self._awake[number] = group
-            elif group.core.leadership and (its := group.core.leadership.progress.get(peer)):
+            elif group.core.leadership and (its := group.policy.tenure.peers.get(peer)):
                 its.readiness.note_contact(answers=False)
 
-    def turn(self, now: int, messages: Sequence[Message], apply_ns: int) -> None:  # noqa: PLR0912 - a flat list of steps
+    def turn(self, now: int, messages: Sequence[Message], apply_ns: int) -> None:
         """Run one turn (see the module text). `apply_ns` limits the time for applying batches."""
-        store, pulse, transfer = self._store, self.pulse, self.snapshot_transfer
         lateness = self._lateness(now) if now > self.due_at else 0
+        self._receive(messages, lateness, now)
+        has_quiescent = self._tick(lateness, now)
+        self._store_and_send(now)
+        self._apply(apply_ns)
+        self._finish(lateness, now, apply_ns, has_quiescent=has_quiescent)
+
+    def _receive(self, messages: Sequence[Message], lateness: int, now: int) -> None:
+        """Take the news of the peers and of the disk."""
+        store = self._store
         store.look_at_disk(now)
         if lateness > LATE_TURN_NS:
             self._forgive(lateness, now)
@@ -356,6 +347,10 @@ class MultiRaft:
             self._measure_queue(now, lateness)
         for done in store.completions():
             self._take_completion(done, now)
+
+    def _tick(self, lateness: int, now: int) -> bool:
+        """Run the timers, and let the groups propose. Return whether one of the awake groups is quiescent now."""
+        pulse, transfer = self.pulse, self.snapshot_transfer
         if pulse.quiescent:
             self._judge_quiescence(lateness, now)
         if self._uplink.is_watched:
@@ -375,17 +370,15 @@ class MultiRaft:
             self._install_fetched(transfer, now)
         if transfer is not None and transfer.damaged:
             self._replace_damaged(transfer)
-        self._hand_out(now)
+        return has_quiescent
+
+    def _finish(self, lateness: int, now: int, apply_ns: int, *, has_quiescent: bool) -> None:
+        """Do what no write waits for, and plan the next turn."""
+        pulse = self.pulse
         if self._uplink.has_lagging:
             self._uplink.look(now)
         if self._ring.remarks.waiting:
             self._ring.take_remarks()
-        busy = []
-        for item in self._awake_items:  # a comprehension would be a call in every turn
-            if item[1].has_backlog:
-                busy.append(item)
-        if busy:
-            self._apply(busy, apply_ns)
         if self.compactor is not None:
             self.compactor.step(now, apply_ns)
         if has_quiescent or pulse.quiescent:
@@ -448,7 +441,7 @@ class MultiRaft:
             ):
                 group.core.leadership.appends_are_crossing(message.sender, now)
                 self._uplink.is_watched = True
-            group.core.step(message, now)
+            group.policy.step(message, now)
             self._awake[message.group] = group
 
     def _take_snapshot_message(self, message: Message, now: int) -> None:
@@ -549,7 +542,7 @@ class MultiRaft:
         self._ring.take_remarks()
         self._ring.did("sync", core.config.group, fields)
 
-    def _hand_out(self, now: int) -> None:
+    def _store_and_send(self, now: int) -> None:
         """Write to the log first, then send. The write only queues, but makes new batches readable."""
         leaving: list[Message] = []
         later: list[Message] = []
@@ -618,11 +611,17 @@ class MultiRaft:
                     ]
                 messages[position] = replace(message, batches=tuple(batches))
 
-    def _apply(self, waiting: list[tuple[GroupId, GroupRuntime]], apply_ns: int) -> None:
-        """Apply batches of these groups in turn, until none is left or the time is over.
+    def _apply(self, apply_ns: int) -> None:
+        """Apply batches of the groups in turn, until none is left or the time is over.
 
         The next call starts with the group after the last one.
         """
+        waiting = []
+        for item in self._awake_items:  # a comprehension would be a call in every turn
+            if item[1].has_backlog:
+                waiting.append(item)
+        if not waiting:
+            return
         stop_at = self._clock.now_ns() + apply_ns
         if len(waiting) > 1:
             waiting.sort(key=lambda item: (item[0] <= self._applied_last, item[0]))

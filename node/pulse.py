@@ -28,8 +28,9 @@ from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
+from node.messages import DOZING, ROUSING, USUAL, NodeBeat
 from node.raft.election import Timeouts, timeouts_in_force
-from node.raft.messages import DOZING, ROUSING, USUAL, Heartbeat, HeartbeatReply, Message, NodeBeat
+from node.raft.messages import Heartbeat, HeartbeatReply, Message
 from node.raft.types import FOREVER, NEVER, CoreConfig, GroupId, NodeId, Role, Term
 from node.runtime import GroupRuntime
 from wal.common.quantiles import QuantileWindow
@@ -238,7 +239,7 @@ class Pulse:
         self._judged_at = now
         woken: list[GroupRuntime] = []
         for group in self.quiescent.values():
-            group.core.judge_quiescence(now)
+            group.policy.judge_quiescence(now)
             if not group.core.quiescent:
                 woken.append(group)
         for group in woken:

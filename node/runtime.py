@@ -48,6 +48,7 @@ from node.limits import (
     READS_PENDING_MAX,
     UNCACHED_BYTES_MIN,
 )
+from node.policy.policy import Policy
 from node.ports import Loaded, LogStore, ReplySink, SnapshotError, StateMachine
 from node.raft.all_roles import remark
 from node.raft.cause import Reason
@@ -122,7 +123,7 @@ class GroupStart(msgspec.Struct, frozen=True, kw_only=True):
 
 
 class GroupRuntime:
-    """Core, state machine and waiting clients of one group."""
+    """Core, policy, state machine and waiting clients of one group."""
 
     def __init__(
         self,
@@ -136,9 +137,9 @@ class GroupRuntime:
     ) -> None:
         """Use a core with the recovered log. Only what `start` names is applied yet."""
         shared, start = shared or Shared(), start or GroupStart()
-        self.core = core
+        self.core, self.policy = core, Policy(core)
         self.machine = machine
-        self.applied = self.core.applied = core.log.start.index
+        self.applied = self.policy.applied = core.log.start.index
         self.batches_proposed = 0
         self.entries_applied = 0
         self.entries_acked = 0
@@ -197,13 +198,13 @@ class GroupRuntime:
     def restored(self, snapshot: Loaded) -> None:
         """Set the applied index at start. The machine was loaded from `snapshot`."""
         self.core.restored(snapshot.place, snapshot.membership)
-        self.applied = self.core.applied = snapshot.place.index
+        self.applied = self.policy.applied = snapshot.place.index
 
     def resumed(self, index: Index) -> None:
         """Set the applied index at start. The machine has kept its state on disk up to `index`."""
         self.core.resumed(index)
         self.bytes_at_snapshot = -self.core.log.bytes_between(self.applied, index)
-        self.applied = self.core.applied = index
+        self.applied = self.policy.applied = index
 
     def install(self, snapshot: Loaded) -> bool:
         """Take over a snapshot of another node. `apply_next` loads it, one chunk per call.
@@ -219,14 +220,14 @@ class GroupRuntime:
         return True
 
     def transfer(self, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
-        """Begin to hand the leadership over (`Core.transfer`)."""
+        """Begin to hand the leadership over (`Policy.transfer`)."""
         self.attention[self._group] = self
-        return self.core.transfer(target, reason, now)
+        return self.policy.transfer(target, reason, now)
 
     def stay(self, now: int, *, stays: bool) -> None:
-        """Set `Core.stays`. A quiescent leader wakes up, so that it can hand over."""
+        """Set `Policy.stays`. A quiescent leader wakes up, so that it can hand over."""
         self.attention[self._group] = self
-        self.core.stays = stays
+        self.policy.stays = stays
         self.core.wake(now)
 
     def campaign_again(self, now: int) -> None:
@@ -337,7 +338,7 @@ class GroupRuntime:
         """Take part in a turn: run the timers, propose the waiting writes, and refuse those that are lost."""
         self.turns += 1
         core = self.core
-        core.tick(now)
+        self.policy.tick(now)
         if core.quiescent and self.needs_core:
             core.wake(now)
         if core.leadership is not None:
@@ -456,7 +457,7 @@ class GroupRuntime:
             raise SnapshotError(snapshot.path, str(error)) from None
         self._loading = None
         self._has_leases = bool(self.machine.state.leases)
-        self.applied = self.core.applied = snapshot.place.index
+        self.applied = self.policy.applied = snapshot.place.index
         if self.waits.parked:
             self.waits.notice(self.machine.state)
 
@@ -469,7 +470,7 @@ class GroupRuntime:
         outcomes = yield from self.machine.apply_in_steps(batch.meta, batch.leader_time_ms, body)
         for place in () if outcomes.run else outcomes.places_of(OutcomeCode.BAD_OPERATION):
             self._note_skipped(base + place)
-        self.applied = self.core.applied = last_index
+        self.applied = self.policy.applied = last_index
         self._has_leases = bool(self.machine.state.leases)
         self.entries_applied += batch.meta.count
         self.bytes_applied += batch.meta.size

@@ -21,8 +21,9 @@ from typing import Final
 
 from node.lanes.pacer import Unsent
 from node.limits import KIB
+from node.messages import SnapshotPart
 from node.raft.core import Core
-from node.raft.messages import Append, SnapshotPart
+from node.raft.messages import Append
 from node.raft.quorum import quorum_size
 from node.raft.types import FOREVER, NEVER, NO_INDEX, GroupId, Index, NodeId
 from node.runtime import GroupRuntime
@@ -141,7 +142,7 @@ def _quorum_queue(core: Core, unsent: Unsent, lagging: Collection[int]) -> int:
     sizes = sorted(
         unsent.sizes[peer, (Append, core.config.group)]
         for peer, its in core.leadership.progress.items()
-        if peer in voters and peer not in lagging and (its.active or its.was_alive)
+        if peer in voters and peer not in lagging and its.answers
     )
     needed = quorum_size(len(voters)) - 1
     return sizes[needed - 1] if 0 < needed <= len(sizes) else 0

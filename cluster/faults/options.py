@@ -15,7 +15,7 @@ from cluster.faults.apis import ERRORS, REQUESTS
 from cluster.system.exits import CommandError, Exit
 from cluster.system.suggestions import as_choice, did_you_mean
 from node.fault_fields import NUMBERS, WORDS
-from node.raft.messages import MESSAGE_TYPES
+from node.messages import MESSAGE_TYPES
 from wal.common.quantities import Unit, read_quantity, read_whole
 
 _MESSAGES: Final = tuple(kind.__name__ for kind in MESSAGE_TYPES.values())

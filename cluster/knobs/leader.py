@@ -1,4 +1,4 @@
-"""The knob `leader_region`: which nodes it names. The leaders move themselves (`node.raft.handover`)."""
+"""The knob `leader_region`: which nodes it names. The leaders move themselves (`node.policy.preference`)."""
 
 from __future__ import annotations
 

@@ -65,6 +65,7 @@ _WORDS: Final[Mapping[str, tuple[str, Callable[[Fields], str]]]] = {
     "Vote": ("", _campaign),
     "VoteReply": ("", _ballot),
     "TimeoutNow": ("", "term {term}".format_map),
+    "Wake": (HEARTBEATS, lambda _: ""),
     "SnapshotOffer": ("", "term {term}, to {index} of term {last_term}".format_map),
     "Append": (APPENDS, _append),
     "AppendReply": (APPENDS, _append_reply),

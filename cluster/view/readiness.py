@@ -1,4 +1,4 @@
-"""What a cluster may lose now, and who has caught up, by what its leaders report (`node.raft.readiness`)."""
+"""What a cluster may lose now, and who has caught up, by what its leaders report (`node.policy.readiness`)."""
 
 from __future__ import annotations
 

@@ -7,22 +7,25 @@ from typing import Final
 
 from node.dlog.host import Known
 from node.dlog.storage import Storage
-from node.raft.core import Core
-from node.raft.readiness import StageMeter, lag_limit_ns
+from node.policy.policy import Policy
+from node.policy.readiness import StageMeter, lag_limit_ns
 from node.raft.types import NEVER
 
 _RECORDS: Final = -1
 
 
 class RecordLag:
-    """Raft does not see these records, but a new write would wait behind them (`node.raft.readiness`)."""
+    """Raft does not see these records, but a new write would wait behind them (`node.policy.readiness`)."""
 
     def __init__(self) -> None:
         self.look_at = NEVER
         self._meter = StageMeter()
 
-    def look(self, core: Core, storage: Storage, partitions: Mapping[int, Known], now: int) -> None:
-        """Update the node's `OwnLags`, which any `core` has."""
+    def look(
+        self, policy: Policy, storage: Storage, partitions: Mapping[int, Known], now: int
+    ) -> None:
+        """Update the node's `OwnLags`, which any `policy` has."""
+        core = policy.core
         self.look_at = now + 2 * core.config.heartbeat_ns
         overdue = sum(
             head.size
@@ -32,4 +35,4 @@ class RecordLag:
         )
         done, limit_ns = storage.written_bytes, lag_limit_ns(core.timeouts.low)
         lag_ns = self._meter.estimate(done, done + overdue, now, limit_ns)
-        core.own_lags.note(_RECORDS, lag_ns, "disk", now, limit_ns)
+        policy.own_lags.note(_RECORDS, lag_ns, "disk", now, limit_ns)

@@ -40,10 +40,10 @@ from node.kv.machine import KeyValueMachine
 from node.kv.model import TO_THE_END, Item
 from node.lanes.client_wire import RequestError
 from node.limits import MIB
+from node.messages import Parcel
 from node.multiraft import MultiRaft
 from node.ports import LogStore, ReplySink, Transport
 from node.raft.cause import Reason
-from node.raft.messages import Parcel
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term
 from node.runtime import GroupRuntime
 from wal.common.quantities import MS, SECOND
@@ -155,7 +155,7 @@ class Dlog:
         if self.storage is not None:
             self.storage.turn(now)
             if now >= self._lag.look_at:
-                self._lag.look(self._root.core, self.storage, self.partitions, now)
+                self._lag.look(self._root.policy, self.storage, self.partitions, now)
         self.loop.run(now)
         if self._proposals:
             self._write_proposals()

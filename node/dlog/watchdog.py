@@ -28,7 +28,6 @@ from node.dlog.messages import Canvass, Done, Probe, Reach
 from node.dlog.quorums import Placement
 from node.dlog.sequencer import Sequencer
 from node.multiraft import MultiRaft
-from node.raft.progress import STUCK_CHECKS
 from node.raft.quorum import is_quorum
 from node.raft.types import NEVER, GroupId, NodeId
 from node.runtime import GroupRuntime
@@ -62,10 +61,10 @@ class Watchdog:
 
     def storing(self, partition: int) -> set[int]:
         """See `Host`. An acknowledged entry of this term proves both directions of the link, and the disk."""
-        core, nodes = self._raft.groups[self._group_of(partition)].core, self._host.up()
-        for peer, its in core.leadership.progress.items() if core.leadership else ():
-            is_stuck = its.stuck_checks >= STUCK_CHECKS
-            if is_stuck or its.full or core.log.term_at(its.match) != core.term:
+        group, nodes = self._raft.groups[self._group_of(partition)], self._host.up()
+        core = group.core
+        for peer, its in group.policy.tenure.peers.items() if core.leadership else ():
+            if its.is_stuck or its.is_full or core.log.term_at(its.progress.match) != core.term:
                 nodes = nodes - {peer}
         return nodes
 
@@ -183,15 +182,18 @@ class Watchdog:
         return renewed is not None
 
     async def _recheck_preferred(self) -> None:
-        groups = [group for group in self._led() if group.core.is_preferred_unfit]
-        if not {node for group in groups for node in group.core.preferred_nodes} & self._host.up():
+        groups = [group for group in self._led() if group.policy.is_preferred_unfit]
+        if (
+            not {node for group in groups for node in group.policy.preferred_nodes}
+            & self._host.up()
+        ):
             return
         canvass = Canvass(0, self._wait_ns)
         reaches = await self._canvass(canvass, await self.reach(canvass))
         for group in groups:
-            if nodes := [node for node in group.core.preferred_nodes if node in reaches]:
+            if nodes := [node for node in group.policy.preferred_nodes if node in reaches]:
                 ours = self._fitness(group, self._host.node, reaches)
-                group.core.is_preferred_unfit = any(
+                group.policy.is_preferred_unfit = any(
                     self._fitness(group, x, reaches) < ours for x in nodes
                 )
 
@@ -247,8 +249,9 @@ class Watchdog:
 
 
 def _lags(group: GroupRuntime) -> bool:
-    core = group.core
-    return not core.leader or (core.leadership is None and core.commit < core.leader_commit)
+    core, beat = group.core, group.policy.last_beat
+    is_behind = core.leadership is None and beat is not None and core.commit < beat.commit
+    return not core.leader or is_behind
 
 
 def _could_lead(group: GroupRuntime, node: int, reach: Reach) -> bool:

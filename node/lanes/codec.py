@@ -45,18 +45,8 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_ENVELOPE_BYTES_MAX,
 )
-from node.raft.messages import (
-    MESSAGE_TYPES,
-    Append,
-    Bulk,
-    Heartbeat,
-    HeartbeatReply,
-    Message,
-    NodeBeat,
-    Parcel,
-    SnapshotFetch,
-    SnapshotPart,
-)
+from node.messages import MESSAGE_TYPES, Bulk, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
+from node.raft.messages import Append, Heartbeat, HeartbeatReply, Message
 from node.raft.types import (
     NO_NODE,
     Batch,

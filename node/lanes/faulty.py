@@ -15,7 +15,8 @@ from typing import Final, NamedTuple
 from node.fault_rules import FaultRules, Rule, Transit
 from node.lanes.held import HELD_BYTES_MAX, HeldMessages, Label
 from node.lanes.ring import NO_ROUTE, MessageRing, State, kind_of
-from node.raft.messages import Message, Relay
+from node.messages import Relay
+from node.raft.messages import Message
 from node.raft.types import FOREVER, Buffer
 
 _OVERHEAD_BYTES: Final = 512

@@ -22,7 +22,8 @@ from node.fault_rules import FaultRules
 from node.lanes.card import Delivery, NetworkCard
 from node.lanes.codec import WireError
 from node.lanes.pacer import QUEUE_NS, SILENCE_NS, Flow, Unsent
-from node.raft.messages import MESSAGE_TYPES, Append, Bulk, Message
+from node.messages import MESSAGE_TYPES, Bulk
+from node.raft.messages import Append, Message
 from node.raft.types import Buffer, NodeId
 from wal.common.quantities import MS
 from wal.common.wires import SharedWire

@@ -50,16 +50,8 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_HIGH_WATER_MARK,
 )
-from node.raft.messages import (
-    MESSAGE_TYPES,
-    Append,
-    Bulk,
-    Message,
-    Parcel,
-    Relay,
-    RelayReply,
-    SnapshotPart,
-)
+from node.messages import MESSAGE_TYPES, Bulk, Parcel, Relay, RelayReply, SnapshotPart
+from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
 from node.sockets import Socket, drain, has_room, send_parts
 

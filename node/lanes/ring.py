@@ -16,16 +16,14 @@ from typing import Any, Final, Literal
 
 import msgspec
 
+from node.messages import NodeBeat, Parcel, SnapshotPart
 from node.raft.messages import (
     Append,
     AppendReply,
     Message,
-    NodeBeat,
-    Parcel,
     PreVote,
     PreVoteReply,
     SnapshotOffer,
-    SnapshotPart,
     TimeoutNow,
     Vote,
     VoteReply,

@@ -9,8 +9,15 @@
 from __future__ import annotations
 
 from node.raft.cause import Cause, Reason
-from node.raft.messages import Append, AppendReply, Heartbeat, Message, Vote, VoteReply
-from node.raft.quorum import Tally
+from node.raft.messages import (
+    Append,
+    AppendReply,
+    Heartbeat,
+    HeartbeatReply,
+    Message,
+    Vote,
+    VoteReply,
+)
 from node.raft.remarks import Explanation, Remark
 from node.raft.roles import TRANSITIONS, Event
 from node.raft.state import State
@@ -42,9 +49,8 @@ def assert_invariants(state: State) -> None:
     leads = state.leadership is not None
     assert leads == (state.role is _LEADER), "only a leader has the leader's state"
     assert leads == (state.leader == state.config.node), "a leader follows no other"
-    assert (state.tally is None) == (leads or state.role is _FOLLOWER), (
-        "only candidates count votes"
-    )
+    counts = state.tally is not None or state.pre_tally is not None
+    assert counts != (leads or state.role is _FOLLOWER), "only candidates count votes"
 
 
 # ---- terms and roles (§5.1) ------------------------------------------------------------------
@@ -94,13 +100,10 @@ def change_role(state: State, event: Event, now: int, leader: NodeId = NO_NODE) 
     state.role = role
     state.leader = leader
     state.quiescent = False
-    state.elected_by = state.votes if role is _LEADER else ()
-    state.tally = state.late_tally = None
+    state.elected_by = ()
+    state.tally = state.pre_tally = None
     if role is _LEADER:
         return
-    if role is not _FOLLOWER:
-        assert leader == NO_NODE, "a candidate has no leader"
-        state.tally = Tally(state.membership)
     state.heard_at = now
     # Without PreVote, a refusal must leave the timer alone (figure 2), or each split vote starts all timers together.
     if state.config.pre_vote or role is not _FOLLOWER or leader != NO_NODE or not had_timer:
@@ -151,21 +154,29 @@ def take_membership(state: State, batch: Batch) -> None:
 def is_idle(state: State) -> bool:
     """Tell whether our whole log is committed and durable, and the group may become quiescent."""
     return (
-        state.contacts is not None
+        state.may_quiesce
         and not state.membership.is_changing
         and state.commit == state.durable_index == state.log.last_index
         and state.hard_state_is_durable()
-        and not (state.asks or state.is_held or state.config.timers_only)
+        and not (state.asks or state.is_held)
     )
 
 
+def ends_quiescence(state: State, message: Message) -> bool:
+    """Tell whether a peer needs the leader, or a follower's leader may have moved on to a later term."""
+    if state.leadership is not None:
+        return type(message) is not HeartbeatReply  # that is only a late answer
+    return message.sender == state.leader and message.term > state.term
+
+
 def wake(state: State, now: int) -> None:
-    """End a quiescence. A follower's timer is set as if it had run since the leader's node was last heard."""
+    """End or delay a quiescence. A follower's timer is set as if it had run since the leader's node was last heard."""
+    if (leadership := state.leadership) is not None:
+        leadership.offer.withdraw()
     if not state.quiescent:
         return
     state.quiescent = False
-    if (leadership := state.leadership) is not None:
-        leadership.offer.withdraw()
+    if leadership is not None:
         leadership.heartbeat_at = now
         leadership.quorum_check.arm(now + state.timeouts.high)
     else:

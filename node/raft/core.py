@@ -20,18 +20,21 @@ leader's own log. Three rules make it safe:
 * The leader counts its `durable_index` towards the quorum, not its last index (thesis §10.2.1). It
   commits only entries of its own term by counting (Raft §5.4.2).
 * A follower commits only entries that it has checked against the log of the *current* leader.
+
+The verbs are safe whenever they are called. `node.policy` decides when that is useful.
 """
 
 from __future__ import annotations
 
 from dataclasses import replace
 
-from node.raft import candidate, follower, handover, leader, voter
+from node.raft import candidate, follower, leader, voter
 from node.raft.all_roles import (
     answer_stale,
     assert_invariants,
     change_role,
     commit_up_to,
+    ends_quiescence,
     heard_of,
     heard_peers,
     on_later_term,
@@ -42,13 +45,13 @@ from node.raft.election import Timeouts
 from node.raft.messages import (
     Append,
     Heartbeat,
-    HeartbeatReply,
     Message,
     PreVote,
     PreVoteReply,
     ReadIndexReply,
     SnapshotOffer,
     Vote,
+    Wake,
 )
 from node.raft.quorum import is_quorum
 from node.raft.ready import PersistToken, Ready
@@ -88,14 +91,14 @@ class Core(State):
         config = self.config
         if message.to != config.node or message.group != config.group:
             return
-        if self.quiescent and self.leadership is not None and type(message) is not HeartbeatReply:
-            self.wake(now)  # a peer needs the leader; a heartbeat reply is only a late answer
+        if self.quiescent and ends_quiescence(self, message):
+            self.wake(now)
         # Pre-votes name a term that has not begun, so the rules for terms do not apply to them.
         if type(message) is PreVote:
             voter.on_pre_vote(self, message, now)
         elif type(message) is PreVoteReply and message.granted:
             candidate.on_pre_vote_granted(self, message, now)
-        elif type(message) is Vote and voter.ignores(self, message, now):
+        elif type(message) is Wake or (type(message) is Vote and voter.ignores(self, message, now)):
             return
         elif message.term < self.term:
             answer_stale(self, message)
@@ -165,7 +168,7 @@ class Core(State):
         """Put our remarks where the caller takes them."""
         self.outbox.remarks = remarks
 
-    # ---- requests of clients and operators ---------------------------------------------------
+    # ---- requests of clients -----------------------------------------------------------------
 
     def propose(self, batch: Batch) -> None:
         """Append a batch as the leader. It must have this `term` and the index after `log.last_index`."""
@@ -197,26 +200,45 @@ class Core(State):
             # We have waited for a leader already, so only the random part of the timeout is left.
             self.reset_election_timer(max(now, self.promised_until) - self.timeouts.low)
 
-    def change_voters(self, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...] = ()) -> None:
-        """Begin to change to these `voters` and permanent `learners` (sorted), if we lead and no other change is under way.
+    # ---- verbs for a policy, with `wake` and `forget_leader` ---------------------------------
 
-        The caller repeats it until `membership` shows the result, because the leader may change.
+    def change_voters(self, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...] = ()) -> None:
+        """As an awake leader, take the next step towards these `voters` and permanent `learners` (sorted).
+
+        The caller repeats it until `membership` shows the result.
         """
         leader.change_voters(self, voters, learners)
 
-    def transfer(self, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
-        """Begin to hand the leadership over (see `transfer`). Return why not, if that is impossible.
+    def transfer(
+        self, target: NodeId, reason: Reason, now: int, lag_ns: int = 0
+    ) -> TransferRefusal | None:
+        """Begin to hand the leadership over, in the place of a transfer to another node. Return why not, if impossible.
 
-        A transfer to another node replaces a running one. While the target is `BEHIND`, the caller repeats this.
+        The target gets `lag_ns` of extra time.
         """
-        return handover.begin(self, target, reason, now)
+        return leader.transfer(self, target, reason, now, lag_ns)
+
+    def cancel_transfer(self) -> None:
+        """Accept entries again. A target that was asked already may still take over."""
+        if self.leadership is not None:
+            self.leadership.transfer = None
+
+    def resign(self, reason: Reason, now: int, after_ns: int = 0) -> None:
+        """Stop leading without a successor, and let the others campaign first."""
+        if self.leadership is not None:
+            leader.resign(self, reason, now, after_ns)
 
     def campaign_again(self, now: int) -> None:
         """End our term as the leader, and campaign for the next one: a transfer to ourselves."""
-        assert self.leadership is not None
-        self.wake(now)
-        leader.step_down(self, Reason.REQUEST, now, 0)
-        candidate.take_over(self, Reason.REQUEST, now)
+        if self.leadership is not None:
+            leader.step_down(self, Reason.REQUEST, now, 0)
+            candidate.take_over(self, Reason.REQUEST, now)
+
+    def fall_silent(self, until: int) -> None:
+        """As the leader, send no heartbeats or entries for a while, and miss no answers either."""
+        if self.leadership is not None:
+            self.leadership.silent_until = until
+            self.leadership.quorum_check.arm(until + self.timeouts.high)
 
     # ---- news of the storage -----------------------------------------------------------------
 
@@ -259,7 +281,7 @@ class Core(State):
         self.log.compact(index)
 
     def note_disk(self, now: int, *, full: bool) -> None:
-        """Note whether our disk is full. Such a leader stays awake, to hand over when others have space."""
+        """Note whether our disk is full. Such a leader wakes up, so that its policy can act."""
         self.disk_full = full
         if full and self.leadership is not None:
             self.wake(now)
@@ -291,6 +313,7 @@ class Core(State):
         if (leadership := self.leadership) is not None:
             leadership.heartbeat_at += by_ns
             leadership.quorum_check.at += by_ns
+            leadership.silent_until += by_ns
             if leadership.transfer is not None:
                 leadership.transfer.deadline += by_ns
                 leadership.transfer.wait_until += by_ns
@@ -303,8 +326,6 @@ class Core(State):
         old, self.config, self.timeouts = self.config, config, timeouts
         if self.leadership is not None:
             self.leadership.change_config(config)
-        if config.leader_nodes != old.leader_nodes:
-            self.preferred_offers, self.is_preferred_unfit = 0, False
         untimed = replace(
             old,
             stretches=config.stretches,
@@ -349,14 +370,11 @@ class Core(State):
         follower.forget_leader(self, now, spread_ns)
 
     def wake(self, now: int) -> None:
-        """End the quiescence. A leader sends heartbeats at once; a follower restarts its timer."""
+        """End or delay the quiescence. A leader sends heartbeats at once; a follower restarts its timer."""
         wake(self, now)
 
     def judge_quiescence(self, now: int) -> None:
-        """Check that a quiescent group still hears its leader's node, or a leader a quorum of nodes.
-
-        A leader also wakes up when it may hand over to the preferred node again.
-        """
+        """Check that a quiescent group still hears its leader's node, or a leader a quorum of nodes."""
         if not self.quiescent:
             return
         if self.role is not Role.LEADER:
@@ -365,5 +383,3 @@ class Core(State):
                 self.rested_until = self.heard_at
         elif not is_quorum(self.membership, {self.config.node, *heard_peers(self, now)}):
             leader.step_down(self, Reason.NO_QUORUM, now, self.timeouts.high)
-        elif handover.is_offer_due(self, now):
-            self.wake(now)

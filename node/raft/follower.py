@@ -9,7 +9,7 @@
 
 from __future__ import annotations
 
-from node.raft import candidate, lag
+from node.raft import candidate
 from node.raft.all_roles import (
     commit_up_to,
     enter_term,
@@ -37,7 +37,6 @@ from node.raft.messages import (
 )
 from node.raft.remarks import Remark, explain_mismatch
 from node.raft.state import State
-from node.raft.transfer import URGENT
 from node.raft.types import (
     NO_INDEX,
     NO_NODE,
@@ -71,24 +70,7 @@ def step(state: State, message: Message, now: int) -> None:
         case SnapshotOffer():
             _on_offer(state, message)
         case TimeoutNow() if state.leader == message.sender:
-            _on_timeout_now(state, reason_of(message.reason), now)
-
-
-def _on_timeout_now(state: State, reason: Reason, now: int) -> None:
-    """Take over. If other work has left this node far behind, answer a planned transfer with that lag instead."""
-    own = state.own_lags.worst(now)
-    if own.can_lead or reason in URGENT or state.durable_hard_state.term != state.term:
-        candidate.take_over(state, reason, now)
-        return
-    reply = HeartbeatReply(
-        *head(state, state.leader),
-        0,
-        state.commit,
-        state.verified,
-        full=state.disk_full,
-        apply_ms=own.ns // 1_000_000 + 1,
-    )
-    state.outbox.send_now.append(reply)
+            candidate.take_over(state, reason_of(message.reason), now)
 
 
 # ---- entries (§5.3) --------------------------------------------------------------------------
@@ -124,19 +106,10 @@ def _on_append(state: State, message: Append) -> None:
 
 def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
     commit_up_to(state, min(message.commit, state.verified))
-    state.leader_commit = message.commit
     state.release_limit = max(state.release_limit, min(message.release, state.commit))
     if message.lease:
         state.promise(now)
-    apply_ns = 0
-    # Each read causes a heartbeat, so a follower that lacks nothing skips the estimate.
-    if state.is_measuring or not state.applied >= message.commit <= state.durable_index:
-        apply_ns = lag.measure_own(state, message.commit, now)
-    if state.own_lags.found and state.config.node in state.config.leader_nodes:
-        # Otherwise the leader would pause its writes for us again and again.
-        apply_ns = max(apply_ns, state.own_lags.worst(now).ns)
-    apply_ms = apply_ns // 1_000_000 if apply_ns > state.config.heartbeat_ns else 0
-    has_all = state.commit == message.commit == state.verified and not apply_ms
+    has_all = state.commit == message.commit == state.verified and not state.apply_ms
     state.quiescent = message.quiesce and has_all and is_idle(state)
     reply = HeartbeatReply(
         *head(state, message.sender),
@@ -145,7 +118,7 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
         state.verified,
         state.quiescent,
         state.disk_full,
-        apply_ms,
+        state.apply_ms,
     )
     durable = state.durable_hard_state.term == state.term
     outbox = state.outbox

@@ -7,32 +7,31 @@
 * Send heartbeats (§5.2), and step down if no majority answers (thesis §6.2): `tick`.
 * Answer a read after a majority has confirmed that we still lead (thesis §6.4): `start_read_round`.
 * Change the voters through a joint membership (§6): `change_voters`.
+* Hand the leadership over on request (thesis §3.10): `transfer`.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from node.raft import handover, lag
 from node.raft.all_roles import (
     change_role,
     commit_up_to,
     heard_peers,
-    heard_voters,
     is_idle,
     lose_leader,
     remark,
     take_membership,
+    wake,
 )
 from node.raft.cause import Reason
 from node.raft.leadership import Leadership
 from node.raft.membership import first_step, next_step
 from node.raft.messages import AppendReply, HeartbeatReply, Message, ReadIndex
-from node.raft.quorum import is_quorum
 from node.raft.roles import Event
 from node.raft.state import State
-from node.raft.transfer import successor
-from node.raft.types import NO_NODE, Batch, Index, Membership, NodeId
+from node.raft.transfer import URGENT, Transfer, TransferRefusal, begin_transfer
+from node.raft.types import Batch, Index, Membership, NodeId
 
 
 def step(state: State, leadership: Leadership, message: Message, now: int) -> None:
@@ -43,8 +42,6 @@ def step(state: State, leadership: Leadership, message: Message, now: int) -> No
                 advance_commit(state, leadership)
         case HeartbeatReply():
             leadership.take_heartbeat_reply(message, state.commit, now)
-            if message.apply_ms and leadership.transfer is not None:
-                handover.end_declined(state, leadership, now)
         case ReadIndex():
             leadership.take_read_index(message, state.commit)
 
@@ -66,7 +63,6 @@ def become_leader(state: State, now: int) -> None:
         now=now,
     )
     state.leadership.quorum_check.arm(now + state.timeouts.high)
-    state.leadership.is_requested = state.cause.reason is Reason.REQUEST
     # The others would take a log without a membership for that of the cluster's first voters.
     begins_late = not state.log.last_index and state.membership.voters != state.config.voters
     _propose_own(state, state.membership if begins_late else None)
@@ -76,6 +72,12 @@ def step_down(state: State, reason: Reason, now: int, after_ns: int) -> None:
     """Give the leadership up without a successor."""
     lose_leader(state, reason, now, after_ns)
     change_role(state, Event.STEP_DOWN, now)
+
+
+def resign(state: State, reason: Reason, now: int, after_ns: int) -> None:
+    """Step down although the followers would elect us again. So let them campaign first."""
+    step_down(state, reason, now, after_ns)
+    state.reset_election_timer(now + state.timeouts.high)
 
 
 # ---- entries (§5.3, §5.4.2) ------------------------------------------------------------------
@@ -106,7 +108,6 @@ def advance_commit(state: State, leadership: Leadership) -> None:
     index = leadership.quorum_match(state.durable_index)
     if index > state.commit and state.log.term_at(index) == state.term:
         commit_up_to(state, index)
-        state.was_silence_needless |= leadership.aside.is_silent
         if state.config.announces_commit and index == state.log.last_index:
             leadership.announce(index)
 
@@ -117,18 +118,11 @@ def advance_commit(state: State, leadership: Leadership) -> None:
 def tick(state: State, leadership: Leadership, now: int) -> None:
     """Check the quorum and send heartbeats, each when it is due."""
     if now >= leadership.quorum_check.at:
-        if leadership.aside.is_silent:
-            leadership.aside.wait()
-        elif leadership.may_go_on():
-            is_in_the_way = handover.is_in_the_way(state, leadership, now)
-            leadership.aside.check(
-                is_in_the_way=is_in_the_way, was_needless=state.was_silence_needless
-            )
-        else:
-            reason = Reason.NO_PROGRESS if leadership.hears_quorum else Reason.NO_QUORUM
-            step_down(state, reason, now, state.timeouts.high)
-            if leadership.hears_quorum:  # it would elect us again, so the others campaign first
-                state.reset_election_timer(now + state.timeouts.high)
+        if not leadership.may_go_on():
+            if leadership.hears_quorum:
+                resign(state, Reason.NO_PROGRESS, now, state.timeouts.high)
+            else:
+                step_down(state, Reason.NO_QUORUM, now, state.timeouts.high)
             return
         leadership.quorum_check.arm(now + state.timeouts.high)
     if now >= leadership.heartbeat_at:
@@ -136,48 +130,19 @@ def tick(state: State, leadership: Leadership, now: int) -> None:
 
 
 def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None:
-    """Go on with transfers and changes of voters. Then send heartbeats, or become quiescent."""
-    lag.measure(state, leadership, now)
-    failed = leadership.end_late_transfer(now)
-    if failed is Reason.CHANGE:  # nobody else has tried yet
-        failures = sum(its.failed_transfers for its in leadership.progress.values())
-        state.passes_change_at = min(
-            state.passes_change_at, now + 4 * failures * state.timeouts.high
-        )
-    if state.preferred_offers:
-        handover.forgive_preferred(state, now)
-    if handover.gives_up_for_disk(state, leadership, failed, now):
-        step_down(state, Reason.DISK, now, state.timeouts.high)
-        return
-    heir = leadership.take_heir_with_space(now, state.timeouts.high, full=state.disk_full)
-    if failed is Reason.REMOVAL or (heir and leadership.progress[heir].failed_transfers):
-        # We must not stay, and our heartbeats would prevent an election.
-        step_down(state, Reason.DISK_FULL if heir else Reason.REMOVAL, now, 0)
-        state.reset_election_timer(now + state.timeouts.high)
-        return
-    if heir != NO_NODE:
-        handover.begin(state, heir, Reason.DISK_FULL, now)
-    _step_membership(state, leadership, now)
-    if leadership.has_waiting_change:
-        leadership.has_waiting_change = False
-        handover.pass_change_on(state, now)
-    own = leadership.readiness.lag
-    if own.can_vote and not own.can_lead:
-        handover.make_way_while_replaying(state, leadership, now)
-    if state.config.leader_nodes and not (
-        state.hands_over or state.config.timers_only or state.membership.outgoing
-    ):
-        handover.prefers(state, now, is_idle=False)
-    idle = is_idle(state) and not (leadership.reads or state.hands_over or state.disk_full)
-    idle = idle and not (leadership.aside.is_silent or own.ns)
-    if (
-        idle
-        and leadership.all_quiescent(heard_peers(state, now))
-        and not handover.prefers(state, now)
-    ):
+    """End a transfer that takes too long, and a joint membership. Then send heartbeats, or become quiescent."""
+    leadership.end_late_transfer(now)
+    if state.is_settled and not state.hands_over:
+        if state.membership.outgoing:
+            _propose_own(state, next_step(state.membership, ()))
+        elif not state.membership.may_vote(state.config.node):  # thesis §4.2.2
+            resign(state, Reason.REMOVAL, now, 0)
+            return
+    idle = is_idle(state) and not (leadership.reads or state.hands_over)
+    if idle and leadership.all_quiescent(heard_peers(state, now)):
         state.quiescent = True
     else:
-        quiesce = leadership.offer.renew(leadership.reads, idle=idle and not state.hands_over)
+        quiesce = leadership.offer.renew(leadership.reads, idle=idle)
         _send_heartbeats(state, leadership, now, quiesce=quiesce)
 
 
@@ -211,40 +176,51 @@ def start_read_round(state: State, leadership: Leadership, now: int) -> None:
 def change_voters(
     state: State, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...] = ()
 ) -> None:
-    """Append the first step towards `voters` and permanent `learners`, unless a change or a transfer is under way."""
+    """Append the next step towards `voters` and permanent `learners`, if there is one."""
+    if (following := next_membership(state, voters, learners)) is not None:
+        _propose_own(state, following)
+
+
+def next_membership(
+    state: State, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...]
+) -> Membership | None:
+    """Return what `change_voters` would append now. Each step waits until the one before it is committed."""
     assert voters
     assert set(voters).isdisjoint(learners)
-    if state.hands_over or not state.is_settled or state.membership.outgoing:
-        return
-    first = first_step(state.membership, voters) or state.membership
-    first = replace(first, permanent_learners=learners)
-    if first != state.membership:
-        _propose_step(state, first)
+    leadership, present = state.leadership, state.membership
+    if leadership is None or not state.is_settled or state.hands_over or state.quiescent:
+        return None
+    if present.outgoing:
+        return None  # the next heartbeat ends it
+    first = replace(first_step(present, voters) or present, permanent_learners=learners)
+    reached = [peer for peer, its in leadership.progress.items() if its.match]
+    return first if first != present else next_step(present, reached)
 
 
-def _propose_step(state: State, membership: Membership) -> None:
-    """Append a step of a change. A joint one waits until its working nodes are a quorum: there is no way back."""
-    leadership = state.leadership
-    assert leadership is not None
-    if not membership.outgoing or is_quorum(membership, {*leadership.working(), state.config.node}):
-        _propose_own(state, membership)
-    else:
-        leadership.has_waiting_change = True
+# ---- transfers (thesis §3.10) ----------------------------------------------------------------
 
 
-def _step_membership(state: State, leadership: Leadership, now: int) -> None:
-    """Take the next step of a change of the voters.
-
-    A leader that is removed leads until its removal is committed. Then it hands over. Only now may the
-    others elect a new one without it. If the transfer fails, it steps down. A learner that had to lead
-    (`State.may_campaign`) does the same.
-    """
-    if state.memberships.last_index > state.commit or state.hands_over:
-        return
-    following = next_step(state.membership, leadership.promotable())
-    if following is not None:
-        _propose_step(state, following)
-    elif not state.membership.may_vote(state.config.node):
-        voters = heard_voters(state, now) or state.membership.voters
-        heir = successor(leadership.progress, voters, state.config.leader_nodes)
-        handover.begin(state, heir, Reason.REMOVAL, now)
+def transfer(
+    state: State, target: NodeId, reason: Reason, now: int, lag_ns: int
+) -> TransferRefusal | None:
+    """Take the first step of a transfer. `Leadership.replicate` takes the others."""
+    if state.leadership is None:
+        return TransferRefusal.NOT_LEADER
+    if target == state.config.node:
+        return TransferRefusal.LEADS_ALREADY
+    if target not in state.membership.voters:
+        return TransferRefusal.NO_VOTER
+    wake(state, now)
+    patience_ns = 0 if reason in URGENT else state.timeouts.high + lag_ns
+    wait_until = now + (state.timeouts.high if state.is_busy and patience_ns else 0)
+    deadline = max(wait_until + state.timeouts.high, now + patience_ns)
+    wanted = Transfer(
+        target,
+        reason,
+        deadline,
+        wait_until=wait_until,
+        commit=state.commit,
+        patience_ns=patience_ns,
+    )
+    state.leadership.transfer = begin_transfer(state.leadership.transfer, wanted)
+    return None

@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Iterable
 from operator import attrgetter
 
-from node.raft.aside import StandAside
 from node.raft.cause import Reason
 from node.raft.election import Deadline
 from node.raft.log_view import LogView
@@ -29,12 +28,11 @@ from node.raft.messages import (
 from node.raft.progress import PROBE_BYTES, Progress, ProgressState, releasable
 from node.raft.quiescence import QuiescenceOffer
 from node.raft.quorum import is_quorum, quorum_reached
-from node.raft.readiness import Readiness
 from node.raft.reads import PendingReads
 from node.raft.ready import Outbox, ReadGrant
 from node.raft.transfer import Transfer, may_take_over
 from node.raft.types import (
-    NO_NODE,
+    NEVER,
     Batch,
     BatchMeta,
     CoreConfig,
@@ -80,8 +78,6 @@ class Leadership:
         self._membership = membership
         self.progress: dict[NodeId, Progress] = {}
         """Every other member, also learners."""
-        self.readiness = Readiness()
-        """That of the leader itself."""
         self.reads = PendingReads(life=config.life)
         self.set_membership(membership, Index(log.last_index + 1))
         self.uncommitted_bytes = log.bytes_after(commit)
@@ -92,21 +88,13 @@ class Leadership:
         """The running transfer of this leadership to another node."""
         self.offered = False
         """Whether `TimeoutNow` was ever sent. It may arrive late, and then the voters heed no lease."""
-        self.is_requested = False
-        """Whether the user has chosen this leader."""
         self.heartbeat_at = self._next_beat(now)
         self.quorum_check = Deadline()
         self.hears_quorum = True
-        """Whether a quorum answered before the latest failed check, so that only Appends were missing."""
-        self.aside = StandAside()
-        self.has_waiting_change = False
-        """Whether a change of the voters has lacked its quorum since the last heartbeat."""
-        self._level_at = now
-        """When our disk was last seen to be no slower than a quorum of the others."""
-        self._last_heir = NO_NODE
-        self._only_full_at: int | None = None
-        """Since when our disk is full while a quorum of the others has space."""
-        self._unsynced: deque[tuple[Index, int]] = deque()
+        """Whether a quorum answered before the latest check, even if Appends did not reach it."""
+        self.silent_until = NEVER
+        """Until then, we send neither heartbeats nor entries."""
+        self.unsynced: deque[tuple[Index, int]] = deque()
         """For each pending write of our own disk: the last index, and when it was requested."""
 
     def change_config(self, config: CoreConfig) -> None:
@@ -122,8 +110,6 @@ class Leadership:
             if peer != self._config.node
         }
         self._membership = membership
-        self._recent_end = self._log.last_index
-        """Where the log ended at the latest quorum check or change of the members."""
         self.reads.end_lease()  # new voters have promised nothing
 
     def caught_up(self) -> list[NodeId]:
@@ -137,18 +123,6 @@ class Leadership:
             and progress.match >= self._log.start.index
         ]
 
-    def promotable(self) -> list[NodeId]:
-        """Return the peers that would not delay commits as voters (thesis §4.2.1)."""
-        return [
-            peer
-            for peer, its in self.progress.items()
-            if its.works and its.match and its.readiness.lag.is_caught_up
-        ]
-
-    def working(self) -> set[NodeId]:
-        """Return the peers that answer and store entries."""
-        return {peer for peer, its in self.progress.items() if its.works}
-
     def propose(self, batch: Batch) -> None:
         """Append a batch to the log; `ready` sends it."""
         self.offer.withdraw()
@@ -156,7 +130,7 @@ class Leadership:
         self._outbox.append.append(batch)
         self.uncommitted_bytes += batch.meta.size
 
-    # ---- which nodes are alive, and which disks work --------------------------------------
+    # ---- which nodes are alive, and what they have stored ---------------------------------
 
     def has_quorum(self) -> bool:
         """Tell whether a majority was alive since the last check (thesis §6.2).
@@ -168,14 +142,9 @@ class Leadership:
 
     def may_go_on(self) -> bool:
         """Do the quorum check. If it fails, the leader must step down."""
-        heard = {peer for peer, its in self.progress.items() if its.active}
-        for its in self.progress.values():
-            its.check_storing(self._recent_end)
-        self._recent_end = self._log.last_index
-        if self.has_quorum():
-            return True
+        heard = {peer for peer, its in self.progress.items() if not its.silent_checks}
         self.hears_quorum = is_quorum(self._membership, {*heard, self._config.node})
-        return False
+        return self.has_quorum()
 
     def appends_are_crossing(self, peer: NodeId, now: int) -> None:
         """Note, before a peer's heartbeat reply, that a narrow link is still delivering our Appends to it."""
@@ -198,60 +167,14 @@ class Leadership:
 
     def synced(self, index: Index) -> None:
         """Note that our own disk has stored everything up to `index`."""
-        while self._unsynced and self._unsynced[0][0] <= index:
-            self._unsynced.popleft()
+        while self.unsynced and self.unsynced[0][0] <= index:
+            self.unsynced.popleft()
 
     def stalled_at(self, since: int) -> Index | None:
         """Return the index that our disk was asked to store at `since` or before, and has not stored yet."""
-        if not self._unsynced or self._unsynced[0][1] > since:
+        if not self.unsynced or self.unsynced[0][1] > since:
             return None
-        return self._unsynced[0][0]
-
-    def behind_others_ns(self, now: int) -> int:
-        """Return for how long a quorum of other disks has had entries that our disk lacks; else 0.
-
-        The core calls this with every heartbeat, so it is exact to one interval.
-        """
-        oldest = self._unsynced[0][0] if self._unsynced else self._log.last_index + 1
-        holders = [peer for peer, progress in self.progress.items() if progress.match >= oldest]
-        if not is_quorum(self._membership, holders):
-            self._level_at = now
-        return now - self._level_at
-
-    def shares_stall(self, now: int) -> bool:
-        """Tell whether the disks that are ahead of our stalled one wait too. If so, they count as level.
-
-        They do if a quorum has lacked a later entry for a quarter of our wait. So a disk that hangs for good
-        still gives way to slow ones.
-        """
-        due = now - (now - self._unsynced[0][1]) // 4
-        wanted = max(index for index, asked_at in self._unsynced if asked_at <= due)
-        holders = [peer for peer, progress in self.progress.items() if progress.match >= wanted]
-        if is_quorum(self._membership, holders):
-            return False
-        self._level_at = now
-        return True
-
-    def take_heir_with_space(self, now: int, wait_ns: int, *, full: bool) -> NodeId:
-        """Return the node to hand over to, if our disk is `full` and a quorum has space; else NO_NODE.
-
-        That must hold for `wait_ns`, because nodes that share one disk do not notice at the same moment
-        that it is full. After a failed transfer we wait again, and then ask the next node.
-        """
-        roomy = [
-            peer
-            for peer, progress in (self.progress.items() if full else ())
-            if progress.was_alive and not progress.full and peer in self._membership.voters
-        ]
-        if not roomy or self.transfer is not None or not is_quorum(self._membership, roomy):
-            self._only_full_at = None
-            return NO_NODE
-        if self._only_full_at is None:
-            self._only_full_at = now
-        if now - self._only_full_at < wait_ns:
-            return NO_NODE
-        self._last_heir = min(roomy, key=lambda peer: (peer <= self._last_heir, peer))
-        return self._last_heir
+        return self.unsynced[0][0]
 
     def quorum_match(self, durable_index: Index) -> Index:
         """Return the highest index that a quorum has stored. Our own disk counts up to `durable_index`."""
@@ -266,7 +189,6 @@ class Leadership:
         if transfer is None or now < transfer.deadline:
             return None
         self.transfer = None
-        self.progress[transfer.target].failed_transfers += 1
         return transfer.reason
 
     # ---- answers -------------------------------------------------------------------------
@@ -276,7 +198,7 @@ class Leadership:
         progress = self.progress.get(message.sender)
         if progress is None:
             return False  # it was removed
-        progress.active = progress.answered = True
+        progress.silent_checks, progress.is_fed = 0, True
         if message.ok:
             return message.index <= self._log.last_index and progress.acknowledged(message.index)
         below = min(message.hint_index, message.index - 1)
@@ -292,11 +214,8 @@ class Leadership:
         progress = self.progress.get(message.sender)
         if progress is None:
             return
-        progress.active = True
+        progress.silent_checks, progress.last_reply = 0, message
         progress.has_received(message.received)
-        progress.restarted = message.received < progress.match
-        progress.full, progress.commit = message.full, message.commit
-        progress.readiness.apply_ns = message.apply_ms * 1_000_000
         self.offer.take_answer(message)
         if progress.round < message.round <= self.reads.round:
             progress.round = message.round
@@ -311,9 +230,7 @@ class Leadership:
             return
         if progress.probe_waits:
             progress.probe_waits -= 1
-            return
-        progress.paused = False
-        if progress.state is ProgressState.REPLICATE:
+        elif progress.state is ProgressState.REPLICATE:
             lags = message.commit < min(progress.match, commit)
             is_unconfirmed = progress.restarted and progress.match == self._log.last_index
             if progress.stalled() or lags or is_unconfirmed:
@@ -334,7 +251,7 @@ class Leadership:
         progress = self.progress.get(asked.sender)
         if (
             progress is not None
-            and progress.commit == commit  # else it needs the round's heartbeat to apply the index
+            and progress.last_reply.commit == commit  # else it needs the round's heartbeat
             and self._log.term_at(commit) == asked.term
             and is_quorum(self._membership, {self._config.node, asked.sender})
         ):
@@ -383,10 +300,10 @@ class Leadership:
         last = self._log.last_index
         for peer, progress in self.progress.items():
             assert progress.match < progress.next <= last + 1, "progress within the log"
-            if progress.next <= last and not self.aside.is_silent:
+            if progress.next <= last and now >= self.silent_until:
                 self._replicate_to(peer, progress, commit)
         if self._outbox.append:
-            self._unsynced.append((last, now))
+            self.unsynced.append((last, now))
         transfer = self.transfer
         if transfer is not None and commit > transfer.commit:
             transfer.commit = commit
@@ -467,14 +384,14 @@ class Leadership:
             if is_lowered and not progress.answers:
                 index = releasable(self._log, (own, index), silent_bytes)
             needed.append(index)
-            if progress.offered and progress.was_alive:
+            if progress.offered and progress.answers:
                 hold_bytes = _FETCH_FACTOR * self._config.hold_bytes_max
         return releasable(self._log, needed, hold_bytes)
 
     def send_heartbeats(self, commit: Index, release: Index, now: int, *, quiesce: bool) -> None:
         """Send every follower a heartbeat. With `quiesce`, it offers to become quiescent."""
         self.heartbeat_at = self._next_beat(now)
-        if self.aside.is_silent:
+        if now < self.silent_until:
             return
         lease = self.reads.wants_lease
         for peer in self.progress:

@@ -13,15 +13,14 @@ from collections.abc import Sequence
 from enum import Enum
 
 from node.raft.log_view import LogView
-from node.raft.readiness import Readiness
-from node.raft.types import NEVER, NO_INDEX, Index
+from node.raft.messages import HeartbeatReply
+from node.raft.types import NEVER, NO_INDEX, NO_NODE, NO_TERM, GroupId, Index
 
 PROBE_BYTES = 64 << 10
 """A repeated probe has at most this size, or else one batch and a longer pause. So a follower that can store
 nothing costs about 1.3 MB/s at the usual 20 heartbeats a second."""
 _PROBE_WAITS_MAX = 16
-STUCK_CHECKS = 4
-"""A disk that has stored nothing for so many election timeouts counts as stalled."""
+_NO_REPLY = HeartbeatReply(GroupId(0), NO_NODE, NO_NODE, NO_TERM, 0, NO_INDEX)
 
 
 class ProgressState(Enum):
@@ -41,33 +40,21 @@ class Progress:
     """What the leader knows of one follower. Invariant: match < next ≤ last + 1."""
 
     __slots__ = (
-        "_expected",
-        "_match_before",
-        "_received_before",
         "_repeated_at",
-        "_slow_until",
         "_stall_mark",
-        "active",
-        "answered",
-        "commit",
-        "declines_until",
-        "failed_transfers",
-        "full",
         "inflight",
         "inflight_bytes",
+        "is_fed",
+        "last_reply",
         "match",
         "next",
         "offered",
-        "paused",
         "probe_waits",
         "probes",
-        "readiness",
         "received",
-        "restarted",
         "round",
+        "silent_checks",
         "state",
-        "stuck_checks",
-        "was_alive",
     )
 
     def __init__(self, next_index: Index) -> None:
@@ -75,104 +62,61 @@ class Progress:
         self.match = NO_INDEX
         self.next = next_index
         self.state = _PROBE
-        self.paused = False
         self.probes = 0
         """How often the present probe was sent."""
         self.probe_waits = 0
         """So many heartbeats pass before it is sent again."""
-        self.stuck_checks = 0
-        """The quorum checks in a row at which it lacked entries, and had stored none."""
-        self.failed_transfers = 0
-        self.declines_until = NEVER
-        self.readiness = Readiness()
-        self.active = False
-        """Whether any message arrived since the last quorum check."""
-        self.answered = False
-        """Whether an answer to an Append arrived since then."""
+        self.silent_checks = 2
+        """The quorum checks since its last message. At first, it does not count as heard."""
+        self.is_fed = True
+        """Whether entries have reached it since the last check, or it once had all that were sent."""
         self.received = NO_INDEX
         """The follower has received all entries up to this index, perhaps not yet durably."""
-        self.was_alive = False
-        """The result of the latest `is_alive`."""
         self.offered = NO_INDEX
         """The follower may be fetching a snapshot that ends here, and needs the log after it."""
-        self.full = False
-        """Whether its disk was full at its last answer to a heartbeat."""
-        self.commit = NO_INDEX
-        """The commit index in its last answer to a heartbeat."""
-        self.restarted = False
-        """Whether its last answer to a heartbeat knew less than `match`, as after a restart."""
+        self.last_reply = _NO_REPLY
+        """Its latest answer to a heartbeat."""
         self.round = 0
         self.inflight: deque[tuple[Index, int]] = deque()
         self.inflight_bytes = 0
         self._stall_mark: Index | None = None
         self._repeated_at = NEVER
-        self._expected = NO_INDEX
-        self._received_before = self._match_before = self._slow_until = NO_INDEX
 
     @property
     def answers(self) -> bool:
         """Whether it was heard within one or two election timeouts."""
-        return self.active or self.was_alive
+        return self.silent_checks < 2
 
     @property
-    def works(self) -> bool:
-        """Whether it answers, and stores what it lacks."""
-        return self.answers and self.stuck_checks < STUCK_CHECKS
-
-    @property
-    def is_slow(self) -> bool:
-        """Whether its disk has needed more than an election timeout for the newest entries that it has."""
-        return self._slow_until != NO_INDEX and self.match <= self._slow_until
-
-    def check_storing(self, wanted: Index) -> None:
-        """Update `stuck_checks`. `wanted` is where the leader's log ended at the last check."""
-        is_stuck = self._match_before == self.match < wanted
-        self.stuck_checks = self.stuck_checks + 1 if is_stuck else 0
-        if is_stuck and self.active and self._received_before > self.match:
-            self._slow_until = self.received
-        self._match_before = self.match
+    def restarted(self) -> bool:
+        """Whether its last answer to a heartbeat knew less than `match`, as after a restart."""
+        return self.received < self.match
 
     def is_alive(self) -> bool:
-        """Tell whether the follower was heard, and received entries, since the last call.
+        """Count a quorum check. Tell whether the follower was heard since the last one, and receives entries.
 
-        The leader calls this once per quorum check. Votes and heartbeats use a separate connection,
-        so they do not prove that Appends arrive. It is enough if some new entries arrived, or all
-        that were sent. They need not be durable, because a slow disk is no reason to change the
-        leader.
+        Heartbeats use a separate connection, so they do not prove that Appends arrive. Entries need not be durable,
+        because a slow disk is no reason to change the leader.
         """
-        moved = self.answered or self.received > self._received_before
-        alive = self.active and (moved or self.received >= self._expected)
-        self.active = self.answered = False
-        self._received_before = self.received
-        self._expected = self._outstanding()
-        self.was_alive = alive
+        alive = self.is_fed and not self.silent_checks
+        self.silent_checks, self.is_fed = self.silent_checks + 1, False
         return alive
 
     def has_received(self, index: Index) -> None:
-        """Take the index from a heartbeat reply.
-
-        Replies may arrive out of order, so it normally only grows. But a follower that must be probed may
-        have restarted, and then it has lost what it had not stored.
-        """
-        self.received = max(self.match if self.state is _PROBE else self.received, index)
-
-    def _outstanding(self) -> Index:
-        """Return the index up to which entries should have arrived by now."""
-        if self.state is _REPLICATE:
-            return Index(self.next - 1)
-        if self.state is _PROBE and self.paused:
-            return self.next
-        return NO_INDEX
+        """Take the index from a heartbeat reply. A late reply, or a restart of the follower, lowers it."""
+        sent = self.next - 1 if self.state is _REPLICATE else self.next if self.probes else 0
+        self.is_fed |= index > self.received or max(index, self.match) >= sent
+        self.received = index
 
     def crossing(self, now: int) -> None:
         """Record that pieces of an Append arrive. That counts as an answer, and nothing is repeated now."""
-        self.answered = True
+        self.is_fed = True
         self._repeated_at = now
 
     def may_send(self, messages_max: int, bytes_max: int) -> bool:
         """Tell whether another Append may be sent now."""
         if self.state is _PROBE:
-            return not self.paused
+            return not self.probe_waits
         if self.state is _COMPACTED:
             return False
         return len(self.inflight) < messages_max and self.inflight_bytes < bytes_max
@@ -180,9 +124,10 @@ class Progress:
     def sent(self, last_index: Index, size: int) -> None:
         """Record an Append of `size` bytes that ends at `last_index`."""
         assert last_index >= self.next, "an Append begins at the next index"
+        self.is_fed |= not (self.inflight or self.probes)
         if self.state is _PROBE:
-            self.paused = True
-            self.probe_waits = min(size // PROBE_BYTES, _PROBE_WAITS_MAX) if self.probes else 0
+            longer = min(size // PROBE_BYTES, _PROBE_WAITS_MAX) if self.probes else 0
+            self.probe_waits = 1 + longer
             self.probes += 1
             return
         self.next = Index(last_index + 1)
@@ -195,11 +140,10 @@ class Progress:
         Replies may arrive out of order. One to an earlier Append does not end a probe: the whole window would be
         sent again for each of them, and cause further such replies.
         """
-        grew, is_probing = index > self.match, self.paused and index < self.next
+        grew, is_probing = index > self.match, self.probe_waits and index < self.next
         self.received = max(self.received, index)
         if grew:
             self.match = index
-            self.stuck_checks = 0
             self._stall_mark = None
         if self.next <= self.match:
             self.next = Index(self.match + 1)
@@ -234,7 +178,6 @@ class Progress:
         self.state = _PROBE
         self.next = Index(max(self.match + 1, min(resume_at, prev_index)))
         self._clear_window()
-        self.paused = False
         return True
 
     def may_repeat(self, now: int, interval: int) -> bool:
@@ -259,7 +202,6 @@ class Progress:
     def _clear_window(self) -> None:
         self.inflight.clear()
         self.inflight_bytes = self.probes = self.probe_waits = 0
-        self.paused = False
         self._stall_mark = None
 
 

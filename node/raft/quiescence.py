@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 A node may run many groups, and most of them are idle. If all entries of a group are committed,
 durable and known to every follower, the group needs no heartbeats of its own. It is enough that the
-leader's *node* is alive. One message per node says so for all its groups (`messages.NodeBeat`, sent
+leader's *node* is alive. One message per node says so for all its groups (`node.messages.NodeBeat`, sent
 by `multiraft`).
 
 The leader offers quiescence in its heartbeats. It becomes quiescent when every live peer has agreed
@@ -14,11 +14,10 @@ of elections. It only replaces "I heard my leader" by "I heard my leader's node"
 
 * A leader wakes up for a proposal, a read, any message except a heartbeat reply, and when a peer
   returns. Its messages wake the followers.
-* A follower wakes up for any Append or heartbeat, and when its leader's node is no longer heard.
-  Its election timer then counts from the last contact. If the node is heard again in time, it goes on resting.
-* A follower that is awake and hears no heartbeats (a lost offer, a restart) soon sends PreVotes.
-  They wake the leader. A node that was leader before also sends PreVotes, and tells its quiescent
-  followers so that it no longer leads.
+* A follower wakes up for an Append, a heartbeat or a later term of its leader, and when that node is
+  no longer heard. Its timer then counts from the last contact. If the node is heard again in time, it goes on resting.
+* So the campaign of a node without a leader wakes its leader, or its former followers. A node that cannot
+  campaign sends `Wake`.
 * A quiescent leader stays leader as long as it hears a quorum of nodes.
 """
 

@@ -3,7 +3,7 @@
     follower ──▶ pre-candidate ──▶ candidate ──▶ leader         and from each role back to follower
         ╰──────── leadership transfer ───▲
 
-Late votes can also make a pre-candidate the leader of the term in which it was a candidate.
+A pre-candidate can also still win the term in which it was a candidate.
 
 A node starts as a follower. After that, only `all_roles.change_role` sets the role. Its caller names the
 event, and `TRANSITIONS` gives the new role. An event in a role that its row does not list is a bug,
@@ -29,7 +29,7 @@ class Event(StrEnum):
     CAMPAIGN_LOST = "so many voters refuse that it cannot win"
     LEADER_HEARD = "it hears from another node that leads its term"
     LATER_TERM = "it learns of a later term"
-    STEP_DOWN = "it loses its quorum, cannot hand over with a stalled disk, or must campaign again"
+    STEP_DOWN = "it loses its quorum, resigns, or must campaign again"
     TAKE_OVER = "the leadership is transferred to it, or it has stepped down to campaign again"
 
 

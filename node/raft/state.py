@@ -3,7 +3,7 @@
 currentTerm, votedFor, log[]    `term`, `vote`, `log`
 commitIndex                     `commit`
 nextIndex[], matchIndex[]       `leadership.progress`
-lastApplied                     `applied`, set by the caller, which applies what a `Ready` reports as committed
+lastApplied                     kept by the caller, which applies what a `Ready` reports as committed
 """
 
 from __future__ import annotations
@@ -21,11 +21,9 @@ from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.quorum import Tally
-from node.raft.readiness import OwnLags, StageMeter
 from node.raft.reads import PendingReads
 from node.raft.ready import Outbox
 from node.raft.types import (
-    FOREVER,
     NEVER,
     NO_INDEX,
     NO_NODE,
@@ -93,8 +91,6 @@ class State:
         # Volatile state of a follower.
         self.verified = NO_INDEX
         """Up to here, our log is known to match that of this term's leader."""
-        self.leader_commit = NO_INDEX
-        """The commit index in the latest heartbeat. Ours stays below it while entries do not reach us."""
         self.heard_at = NEVER
         """When `leader` was last heard. Not valid without a leader."""
         self.rested_until: int | None = None
@@ -104,37 +100,21 @@ class State:
         self.asks = PendingReads(life=config.life)
         """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
 
+        # Volatile state of a candidate or pre-candidate.
+        self.tally: Tally | None = None
+        """The votes of our undecided campaign in this term."""
+        self.pre_tally: Tally | None = None
+        """A pre-candidate's pre-votes for the next term."""
+        self.blocked_campaigns = 0
+        """The requests for votes that we have refused for their logs since our last leader or campaign."""
+
         # Volatile state of a leader.
         self.leadership: Leadership | None = None
         """Each follower's next and match index, and all else that ends with the role; None in other roles."""
 
-        self._init_campaign()
-        self._init_handovers()
         self._init_controls()
         self._init_statistics(now)
         self.reset_election_timer(now)
-
-    def _init_campaign(self) -> None:
-        """Create the volatile state of a candidate."""
-        self.tally: Tally | None = None
-        """The votes in our campaign; None in every other role."""
-        self.late_tally: Tally | None = None
-        """Of a pre-candidate: the votes of its undecided campaign in this term. Slow disks may still add some."""
-        self.blocked_campaigns = 0
-        """The requests for votes that we have refused for their logs since our last leader or campaign."""
-
-    def _init_handovers(self) -> None:
-        """Create what a leader remembers across its terms (see `handover`)."""
-        self.was_silence_needless = False
-        """Whether an entry has ever committed while we stood aside (`aside`)."""
-        self.passes_change_at = NEVER
-        """The earliest time at which we pass a waiting change of the voters on again."""
-        self.preferred_at = NEVER
-        """The earliest time for another transfer to the preferred node, in any term, without the backoff."""
-        self.preferred_offers = 0
-        """How many such transfers in a row have not lasted."""
-        self.is_preferred_unfit = False
-        """Whether the preferred node has given the group to us because it could not serve. The caller clears this."""
 
     def _init_controls(self) -> None:
         """Create the fields that the caller sets."""
@@ -142,10 +122,6 @@ class State:
         """The current election timeouts. The caller raises them if its loop is slow."""
         self.promise_ns = self.config.election_ns_min
         """How long a promise lasts. A leader's lease relies on it, so `Core.change_timers` leaves it alone."""
-        self.applied = Index(FOREVER)
-        """How far the state machine is. Only `applying` and the leader's handovers read it."""
-        self.storing, self.applying = StageMeter(keeps_up=False), StageMeter(keeps_up=False)
-        self.own_lags, self.is_measuring = OwnLags(), True
         self.queue_ns = 0
         """How long the settings make a write wait for the disk (`Core.note_queue`). Elections allow for that."""
         self.asks_all_until = NEVER
@@ -155,14 +131,10 @@ class State:
         """
         self.knows_first_voters = True
         """If false, we vote and follow, but do not campaign while our log is empty (`Core.begin_with`)."""
-        self.disk_full = False
-        """Whether our disk has no space for clients' writes (`Core.note_disk`)."""
-        self.wanted_may_run = False
-        """Whether a quorum of the wanted voters may still run. Only then does a leader pass a waiting change on."""
-        self.stays = False
-        """While true, an idle leader does not hand over to the preferred node."""
+        self.disk_full, self.apply_ms = False, 0
+        """What our replies to heartbeats report to the leader's policy (`messages.HeartbeatReply`)."""
         self.is_busy = False
-        """While true, the leader has work outside Raft. It stays too, and a planned transfer waits for a while."""
+        """While true, the leader has work outside Raft, for which a transfer waits for a while."""
         self.is_held = False
         """While true, no timer expires, and the caller calls `postpone` as time passes."""
 
@@ -175,9 +147,6 @@ class State:
         """How often we learned of a new leader, or became one."""
         self.elected_by: tuple[NodeId, ...] = ()
         """While we lead: the votes that we had when we won."""
-        self.shared_stalls = 0
-        """How often our disk stalled as leader while the others' disks stalled too; we stay leader."""
-        self.stall_counted = NO_INDEX
 
     def reset_election_timer(self, start: int) -> None:
         """Draw a new election timeout, which runs from `start` (§5.2)."""
@@ -190,12 +159,15 @@ class State:
     def promise(self, now: int) -> None:
         """Vote for no other node during an election timeout, because our leader's lease relies on it.
 
-        A node promises this when it answers a heartbeat that asks for a lease. The caller also lets it
-        promise this when it starts again: it may have answered one just before it stopped. The node does
-        not campaign in this time either. Only the leader itself can end a promise early
-        (docs/explanation/reads.md).
+        A node promises this when it answers a heartbeat that asks for a lease. It does not campaign in this time
+        either. Nothing ends a promise early, and only a transfer overrules it (docs/explanation/reads.md).
         """
         self.promised_until = now + self.promise_ns
+
+    def keep_earlier_promise(self, now: int) -> None:
+        """Call this when a process starts. The one before it may have made a promise just before it stopped."""
+        if self.durable_hard_state.term:
+            self.promise(now)
 
     def is_bound(self, now: int) -> bool:
         """Tell whether a promise forbids `time_out`."""
@@ -214,19 +186,16 @@ class State:
         return tuple(node for node in self.membership.members if node != self.config.node)
 
     @property
-    def preferred_nodes(self) -> tuple[NodeId, ...]:
-        """The voters to which the leadership returns: the chosen ones, or else that of an idle group."""
-        config = self.config
-        if not config.leader_nodes:
-            return (config.preferred,) if config.preferred else ()
-        return tuple(node for node in self.membership.voters if node in config.leader_nodes)
+    def may_quiesce(self) -> bool:
+        """Whether the group becomes quiescent when it is idle."""
+        return self.contacts is not None and not self.config.timers_only
 
     @property
     def may_campaign(self) -> bool:
         """Whether we know the voters, and may be one of them or keep them from electing one.
 
         A learner or a removed node can have the newest log, and a candidate with another membership can need its
-        vote. Then only that node can win. Its own vote does not count (thesis §4.2.2; ADR 50).
+        vote. Then only that node can win. Its own vote does not count (thesis §4.2.2).
         """
         if self.blocked_campaigns >= _BLOCKED_CAMPAIGNS:
             return True
@@ -235,8 +204,9 @@ class State:
 
     @property
     def votes(self) -> tuple[NodeId, ...]:
-        """The nodes that have voted for us in the current campaign."""
-        return () if self.tally is None else self.tally.granted
+        """The nodes that have granted our latest request for votes or pre-votes."""
+        tally = self.pre_tally or self.tally
+        return () if tally is None else tally.granted
 
     @property
     def uncommitted_bytes(self) -> int:

@@ -9,15 +9,14 @@ Because of the last two, a node that was cut off cannot depose a working leader 
 
 from __future__ import annotations
 
-from node.raft.all_roles import change_role, explained, head, heard_of, lose_leader, remark
+from node.raft.all_roles import change_role, explained, head, heard_of, remark
 from node.raft.cause import Reason
 from node.raft.election import is_up_to_date, may_grant_vote, place_after
-from node.raft.handover import count_offer
 from node.raft.messages import PreVote, PreVoteReply, Vote, VoteReply
 from node.raft.remarks import compare_logs
 from node.raft.roles import Event
 from node.raft.state import State
-from node.raft.types import NEVER, NO_NODE, Role
+from node.raft.types import NO_NODE, Role
 
 
 def on_vote(state: State, message: Vote, now: int) -> None:
@@ -41,7 +40,6 @@ def on_vote(state: State, message: Vote, now: int) -> None:
 
 def on_pre_vote(state: State, message: PreVote, now: int) -> None:
     """Say whether we would vote in the term that the sender wants to begin."""
-    _note_campaign(state, message, now)
     if state.is_storing_vote and not is_sticky(state, now):
         why = f"my vote of term {state.term} is not on my disk yet"
         remark(state, "ignore", why, candidate=message.sender, term=message.term, pre=1)
@@ -65,7 +63,7 @@ def _gives_way(state: State, rival: PreVote, now: int) -> bool:
     """Break the tie between two campaigns after a leader's death: the newer log goes on, or else the next in line.
 
     All survivors notice a death at once, so distant ones campaign before they hear each other. Later campaigns have
-    random timers and never give way, because the rival may be unable to win (ADR 51).
+    random timers and never give way, because the rival may be unable to win.
     """
     cause, voters = state.cause, state.membership.voters
     if cause.reason is not Reason.CONNECTION or now - cause.at >= state.timeouts.low:
@@ -88,9 +86,6 @@ def _judge_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:
 
 def ignores(state: State, message: Vote, now: int) -> bool:
     """Decide whether to keep to our leader, and so neither answer a candidate nor enter its term."""
-    _note_campaign(state, message, now)
-    if message.transfer and message.sender in state.config.leader_nodes:
-        count_offer(state, now)
     if message.transfer or not is_sticky(state, now):
         return False
     remark(state, "ignore", _why_sticky(state, now), candidate=message.sender, term=message.term)
@@ -116,17 +111,3 @@ def _why_sticky(state: State, now: int) -> str:
     if now < state.promised_until:
         return "a leader's lease may still rely on me"
     return f"I still hear my leader n{state.leader}"
-
-
-def _note_campaign(state: State, message: PreVote | Vote, now: int) -> None:
-    """Forget our leader if it campaigns for a later term, because it probably no longer leads.
-
-    Only a `Vote` proves that. A `PreVote` may be from before the sender won this term, so our promise stays.
-    """
-    if message.sender == state.leader and message.term > state.term:
-        lose_leader(state, Reason.LATER_TERM, now)
-        if type(message) is Vote:
-            state.promised_until = NEVER
-        if state.quiescent:
-            state.quiescent = False
-            state.reset_election_timer(now)

@@ -19,9 +19,9 @@ from node.lanes.clients import ClientLane
 from node.lanes.peers import PEER_LANES, PeerTransport
 from node.lanes.write_meter import WriteMeter
 from node.multiraft import MultiRaft
+from node.policy.readiness import NO_LAG, Lag
+from node.policy.state import Tenure
 from node.pulse import Pulse
-from node.raft.leadership import Leadership
-from node.raft.readiness import NO_LAG, Lag
 from node.raft.types import NO_NODE, GroupId, NodeId
 from node.runtime import GroupRuntime
 from node.status.log import log_snapshot
@@ -181,7 +181,7 @@ def group_row(
         durable=core.durable_index,
         elections=core.elections_started,
         quiescent=core.quiescent,
-        shared_stalls=core.shared_stalls,
+        shared_stalls=group.policy.shared_stalls,
         start=core.log.start.index,
         timer_ns=-1 if core.quiescent else max(0, core.timer_at - now),
         votes=core.votes,
@@ -200,7 +200,7 @@ def group_row(
         leaders_seen=core.leaders_seen,
         elected_by=core.elected_by,
         contents=contents,
-        lags=None if leadership is None else _lags(core.config.node, leadership),
+        lags=None if leadership is None else _lags(core.config.node, group.policy.tenure),
         peers=tuple(
             PeerSnapshot(peer, progress.match, progress.next, progress.state.value)
             for peer, progress in (leadership.progress.items() if leadership else ())
@@ -208,18 +208,19 @@ def group_row(
     )
 
 
-def _lags(leader: NodeId, leadership: Leadership) -> tuple[LagSnapshot, ...]:
+def _lags(leader: NodeId, tenure: Tenure) -> tuple[LagSnapshot, ...]:
     found = []
-    for node in (leader, *leadership.progress):
-        if (lag := leadership.progress.get(node, leadership).readiness.lag) is not NO_LAG:
+    for node in (leader, *tenure.peers):
+        if (lag := tenure.peers.get(node, tenure).readiness.lag) is not NO_LAG:
             found.append(_lag_snapshot(node, lag))
     return tuple(found)
 
 
 def own_lag(node: MultiRaft, now: int) -> LagSnapshot | None:
     """Return `NodeSnapshot.lag`."""
-    core = node.groups[GroupId(0)].core
-    return _lag_snapshot(core.config.node, lag) if (lag := core.own_lags.worst(now)).ns else None
+    policy = node.groups[GroupId(0)].policy
+    lag = policy.own_lags.worst(now)
+    return _lag_snapshot(policy.core.config.node, lag) if lag.ns else None
 
 
 def _lag_snapshot(node: int, lag: Lag) -> LagSnapshot:

@@ -11,9 +11,10 @@ from dataclasses import dataclass
 from functools import partial
 from typing import Final
 
+from node.messages import LogSync, LogSyncReply
 from node.ports import LogStore
 from node.raft.core import Core
-from node.raft.messages import LogSync, LogSyncReply, Message
+from node.raft.messages import Message
 from node.raft.quorum import is_quorum
 from node.raft.types import GroupId, LogStart, NodeId, Term
 from node.runtime import GroupRuntime

@@ -113,7 +113,7 @@ class Shortage:
         core = group.core
         if core.leadership is None:
             return False
-        roomy = [peer for peer, progress in core.leadership.progress.items() if not progress.full]
+        roomy = [peer for peer, its in group.policy.tenure.peers.items() if not its.is_full]
         has_quorum = is_quorum(core.membership, [core.config.node, *roomy])
         return not self._store.share_bytes or not has_quorum
 

@@ -27,8 +27,9 @@ from dataclasses import dataclass
 from typing import Final
 
 from node.lanes.pacer import IsCrossing, never_crossing
+from node.messages import SnapshotFetch, SnapshotPart
 from node.ports import Loaded, SnapshotDone, SnapshotError, Snapshots, SnapshotSink
-from node.raft.messages import Message, SnapshotFetch, SnapshotOffer, SnapshotPart
+from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import NEVER, GroupId, Index, LogStart, NodeId, Term
 from node.storage.pieces import PieceWindow
 from wal.errors import WalError

@@ -22,8 +22,9 @@ from node.lanes.client_wire import (
     decode_reply,
 )
 from node.lanes.codec import Sender, build_batch, decode_peer_frame, encode_bulk, encode_control
+from node.messages import SnapshotPart
 from node.raft import all_roles
-from node.raft.messages import Append, Message, SnapshotPart
+from node.raft.messages import Append, Message
 from node.raft.roles import Event
 from node.raft.types import HOLD_BYTES_MAX, Batch, Buffer, GroupId, Index, NodeId, Role, Term
 from node.runtime import GroupRuntime

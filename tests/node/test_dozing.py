@@ -5,8 +5,8 @@ import random
 import pytest
 
 from node.fault_rules import FaultRules, Rule
+from node.messages import DOZING
 from node.pulse import DOZE_NS, IDLE_NS
-from node.raft.messages import DOZING
 from node.raft.types import NodeId
 from tests.node.rig import MS, SESSION, write_of
 from tests.node.town import BEAT, NODES, Town, of_groups

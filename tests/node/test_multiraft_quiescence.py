@@ -10,7 +10,8 @@ from collections import Counter
 import pytest
 from msgspec import structs
 
-from node.raft.messages import NodeBeat, TimeoutNow
+from node.messages import NodeBeat
+from node.raft.messages import TimeoutNow
 from node.raft.types import GroupId, NodeId, Role, Term
 from node.status.status import group_row, row_key
 from node.status.wire import RowTable

@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 import pytest
 
+from node.messages import NodeBeat
 from node.pulse import Pulse
-from node.raft.messages import NodeBeat
 from node.raft.types import FOREVER, GroupId, NodeId, Role, Term
 from tests.node.rig import MS, Node
 

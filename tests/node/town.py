@@ -5,7 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from node.raft.messages import Message, NodeBeat
+from node.messages import NodeBeat
+from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
 from tests.node.rig import MS, Cluster, Node
 

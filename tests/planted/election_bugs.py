@@ -9,13 +9,14 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager
 from unittest.mock import patch
 
+from node.policy import members
+from node.policy.state import Peer
 from node.raft import candidate, follower, leader
 from node.raft.leadership import Leadership
 from node.raft.messages import Message, VoteReply
-from node.raft.progress import Progress
 from node.raft.ready import Outbox
 from node.raft.state import State
-from node.raft.types import Batch, LogStart, Membership, NodeId, Role
+from node.raft.types import Batch, LogStart, Membership, Role
 
 
 def _ignores_blocked_campaigns(
@@ -45,18 +46,18 @@ def learner_never_campaigns() -> AbstractContextManager[object]:
 
 def dead_learner_is_promoted() -> AbstractContextManager[object]:
     """A learner that has once caught up becomes a voter, even if it has died since."""
-    original = Leadership.promotable
+    original = members.promote
 
-    def planted(self: Leadership) -> list[NodeId]:
-        with patch.object(Progress, "works", new=True):
-            return original(self)
+    def planted(state) -> None:
+        with patch.object(Peer, "works", new=True):
+            original(state)
 
-    return patch.object(Leadership, "promotable", planted)
+    return patch.object(members, "promote", planted)
 
 
 def joint_step_needs_dead_nodes() -> AbstractContextManager[object]:
     """A leader begins a joint membership in which the working nodes are no quorum."""
-    return patch.object(leader, "_propose_step", leader._propose_own)
+    return patch.object(members, "is_quorum", lambda *_: True)
 
 
 def read_is_forgotten() -> AbstractContextManager[object]:
@@ -92,7 +93,7 @@ def late_refusal_counts() -> AbstractContextManager[object]:
 
     def planted(state: State, message: Message, now: int) -> None:
         if isinstance(message, VoteReply) and state.role is Role.PRE_CANDIDATE:
-            candidate._count_late_vote(state, message.sender, now)
+            candidate._count_vote(state, message.sender, now, granted=True)
         else:
             original(state, message, now)
 

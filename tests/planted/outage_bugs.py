@@ -3,7 +3,9 @@
 from contextlib import ExitStack, contextmanager
 
 from node.dlog.watchdog import Watchdog
-from node.raft import candidate, follower, handover, voter
+from node.policy import aside, preference
+from node.policy.state import Backoff
+from node.raft import candidate, follower, voter
 from node.raft.leadership import Leadership
 from tests.planted.clues import Clue
 from tests.planted.dlog_bugs import edited
@@ -11,9 +13,9 @@ from tests.planted.dlog_bugs import edited
 BUGS = {
     "a campaign does not wait for a slow voter": ("failover", Clue(88, "a write .* did not complete"), [
         (voter.on_pre_vote, "state.is_storing_vote", "False"),
-        (candidate._become_pre_candidate, "late_tally = undecided", "late_tally = None"),
+        (candidate._become_pre_candidate, "undecided = state.tally", "undecided = None"),
     ]),
-    "an installed snapshot is not acknowledged": ("swarm", Clue(509, "an offer of a snapshot"), [
+    "an installed snapshot is not acknowledged": ("swarm", Clue(441, "an offer of a snapshot"), [
         (follower.install, "state.leader != NO_NODE", "False"),
         (Leadership._skip_received, "progress.arrived(received, 0)", "pass"),
     ]),
@@ -25,14 +27,14 @@ BUGS = {
         (Watchdog._free, "if not stuck:", "if True:"),
     ]),
     "the preferred node always gets its group back": ("dlog", Clue(43, r"began \d+ terms"), [
-        (handover.preferred_heir, " or state.is_preferred_unfit", ""),
-        (handover._next_offer_at, "(factor - 1)", "0"),
+        (preference.heir, " or state.is_preferred_unfit", ""),
+        (Backoff.count, "min(self.attempts, len(waits) - 1)", "0"),
     ]),
     "a probe that has arrived is sent again": ("failover", Clue(39, "which had arrived"), [
         (Leadership._skip_received, "received >= progress.next", "False"),
     ]),
     "a leader that cannot commit keeps its followers": ("failover", Clue(94, "a write .* did not complete"), [
-        (handover.is_in_the_way, "not silent or", "True or"),
+        (aside.check, "not _is_in_the_way(state, now)", "True"),
     ]),
 }  # fmt: skip
 """The profile, the clue and the edits of each bug."""

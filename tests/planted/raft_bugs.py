@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import AbstractContextManager, contextmanager
+from functools import partial
 from typing import Any
 from unittest.mock import patch
 
@@ -28,6 +29,7 @@ from node.raft.ready import PersistToken, ReadGrant, Ready
 from node.raft.types import Batch, Index, LogStart, Membership, NodeId, ReadContext, Role
 from node.runtime import GroupRuntime
 from node.storage.transfer import GIVE_UP_NS, PIECE_BYTES, SnapshotTransfer
+from tests.planted import lease_bugs
 from wal import AppendHandle, Job, JobRunner, SegmentIO
 from wal import log as log_module
 from wal.operations import Operation, Sync, SyncDir
@@ -384,5 +386,9 @@ RARE: dict[str, Planted] = {
     "torn tail is kept": torn_tail_is_kept,
     "late completion accepted": late_completion_accepted,
     "votes compared by index": votes_compared_by_index,
+    **{
+        name: partial(lease_bugs.planted, name)
+        for name in ("the leader's pre-vote ends a promise", "a restart forgets its promise")
+    },
 }
 """They need a coincidence: about a hundred seeds and more."""

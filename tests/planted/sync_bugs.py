@@ -30,7 +30,7 @@ BUGS: dict[str, tuple[Edit, Clue]] = {
 
 @contextmanager
 def planted(bug: str):
-    """Late votes (ADR 50) also end the elections behind a queue. So that bug shows only without them."""
+    """Late votes (ADR 52) also end the elections behind a queue. So that bug shows only without them."""
     is_masked = bug == "elections ignore the queue of syncs"
     with edited(*BUGS[bug][0]), without_late_votes() if is_masked else nullcontext():
         yield

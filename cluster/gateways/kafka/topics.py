@@ -32,7 +32,7 @@ from node.dlog.messages import EndEpoch, Inspect, PartitionReport
 from node.dlog.quorums import COPIES_MAX
 from node.dlog.records import Nodes
 from node.kv.model import WAIT_MS_MAX, Compare
-from node.raft.transfer import preferred_node
+from node.policy.preference import preferred_node
 from wal.common.quantities import SECOND
 
 T = TypeVar("T")

@@ -8,6 +8,7 @@ The caller (the simulator or a test) reports to `GroupInvariants`:
 * `written` and `lost_unsynced`: with syncs off, what is complete without a sync, and when that may be gone (`unsynced`)
 * `observe`: the state of a core after each of its turns
 * `sent`: a message that leaves now
+* `heard` and `observe_promise`: a heartbeat that a node has handled, and its clock after each turn
 * `applied`: an entry that a node applied
 
 The checker keeps its own record of each durable log. It builds it from the disk's reports, not from the
@@ -37,16 +38,18 @@ from cluster.sim.checks.onlooker import (
 )
 from cluster.sim.checks.promises import (
     ACK_IS_DURABLE,
+    LEASE_IS_PROTECTED,
     PROMISE_IS_DURABLE,
     PROMISES_A_TERM,
     PROMISES_NOTHING,
     check_ack,
     check_durable_term,
     check_durable_vote,
+    check_lease,
 )
 from cluster.sim.checks.unsynced import TentativeCommits, holds_majorities
 from node.raft.core import Core
-from node.raft.messages import AppendReply, Message, Vote
+from node.raft.messages import AppendReply, Heartbeat, Message, Vote, VoteReply
 from node.raft.types import (
     NO_NODE,
     BatchMeta,
@@ -419,6 +422,7 @@ INVARIANTS: Final[dict[str, str]] = {
         ORDER_OF_INDEXES,
         PROMISE_IS_DURABLE,
         ACK_IS_DURABLE,
+        LEASE_IS_PROTECTED,
         SNAPSHOT_IS_COMMITTED,
         MEMBERSHIP_OF_THE_LOG,
         RECOVERY,
@@ -639,8 +643,18 @@ class GroupInvariants:
                 check_ack(self._group, message)
         elif isinstance(message, Vote):
             self._check_vote(message.sender, message.term, message.sender)
-        elif message.granted:
+        elif isinstance(message, VoteReply) and message.granted:
             self._check_vote(message.sender, message.term, message.to)
+
+    def heard(self, core: Core, beat: Heartbeat, now: int) -> None:
+        """Note the promise that a heartbeat has asked for. `now` is the receiver's time."""
+        if beat.lease and beat.term == core.durable_hard_state.term == core.term:
+            self._seen[beat.to].promised_until = now + core.promise_ns
+
+    def observe_promise(self, core: Core, now: int) -> None:
+        """Check that a node keeps its latest promise."""
+        if now < (until := self._seen[core.config.node].promised_until):
+            check_lease(core, until, now)
 
     def _check_vote(self, voter: NodeId, term: int, candidate: NodeId) -> None:
         check_durable_vote(self._group, voter, term, candidate)

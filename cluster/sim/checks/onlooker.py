@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 
 from node.raft.types import (
+    NEVER,
     NO_INDEX,
     NO_NODE,
     NO_TERM,
@@ -120,6 +121,7 @@ class NodePicture:
         "log",
         "node",
         "pending",
+        "promised_until",
         "role",
         "start",
         "term",
@@ -135,6 +137,8 @@ class NodePicture:
         self.role = Role.FOLLOWER
         self.commit = NO_INDEX
         self.applied = NO_INDEX
+        self.promised_until = NEVER
+        """By its own clock: until when a lease may rely on it."""
         self.start = NO_INDEX
         """The compaction point. `log` holds the batches after it."""
         self.log: list[BatchMeta] = []

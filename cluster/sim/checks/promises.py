@@ -1,33 +1,31 @@
-"""What a message promises must be on its sender's disk: two rules of `invariants`."""
+"""A node must be able to keep what its messages promise: three rules of `invariants`."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from cluster.sim.checks.onlooker import GroupPicture, Rule, name_of
+from node.messages import LogSync, LogSyncReply, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
+from node.raft.core import Core
 from node.raft.messages import (
     Append,
     AppendReply,
     Heartbeat,
     HeartbeatReply,
-    LogSync,
-    LogSyncReply,
     Message,
-    NodeBeat,
-    Parcel,
     PreVote,
     PreVoteReply,
     ReadIndex,
     ReadIndexReply,
-    SnapshotFetch,
     SnapshotOffer,
-    SnapshotPart,
     TimeoutNow,
+    Wake,
 )
 from node.raft.types import NodeId, Role
+from node.raft.voter import is_sticky
 
 PROMISES_NOTHING: Final = (
-    PreVote, PreVoteReply, NodeBeat, ReadIndex, SnapshotFetch, SnapshotPart, LogSync, LogSyncReply,
+    PreVote, PreVoteReply, NodeBeat, ReadIndex, SnapshotFetch, SnapshotPart, LogSync, LogSyncReply, Wake,
 )  # fmt: skip
 """Messages whose term need not be durable."""
 PROMISES_A_TERM: Final = (
@@ -92,3 +90,19 @@ def check_ack(group: GroupPicture, message: AppendReply) -> None:
                     f"node {message.sender} acks {name_of(batch)}, its leader has {name_of(meta)}"
                 )
             return
+
+
+# A node that has answered a heartbeat for a lease refuses votes for an election timeout, by its own clock and
+# also after a restart. Checked after each turn: O(1). A stale read would need several more coincidences.
+
+LEASE_IS_PROTECTED: Final = Rule(
+    "lease is protected", "thesis §6.4.1: no vote while the leader's lease may rely on this node"
+)
+
+
+def check_lease(core: Core, promised_until: int, now: int) -> None:
+    """Called while a lease may rely on a node."""
+    if not is_sticky(core, now):
+        raise LEASE_IS_PROTECTED.broken(
+            f"node {core.config.node} would vote {(promised_until - now) / 1e6:.0f} ms before its promise ends"
+        )

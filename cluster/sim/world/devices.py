@@ -9,7 +9,8 @@ from cluster.sim.world.heap import EventHeap
 from node.hardware.machines import Hardware
 from node.lanes.card import Delivery, NetworkCard
 from node.lanes.pacer import Flow, Unsent, flow_of
-from node.raft.messages import Bulk, Message
+from node.messages import Bulk
+from node.raft.messages import Message
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import Disk
 from wal.common.wires import IDLE

@@ -23,7 +23,8 @@ from cluster.sim.world.members import Operator
 from cluster.sim.world.node import SimNode
 from cluster.sim.world.probe import Probe
 from cluster.sim.world.schedule import FaultKind, ScheduledFault
-from node.raft.messages import Bulk, Message
+from node.messages import Bulk
+from node.raft.messages import Message
 from node.raft.types import NodeId
 from wal.common.quantities import MS
 from wal.faults.draws import Stream

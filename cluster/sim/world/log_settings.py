@@ -21,7 +21,8 @@ from node.dlog.host import Known
 from node.dlog.records import Record
 from node.dlog.service import Dlog
 from node.kv import commands
-from node.raft.messages import Append, Message, Parcel
+from node.messages import Parcel
+from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, GroupId
 from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream

@@ -20,7 +20,8 @@ from cluster.sim.world.heap import EventHeap
 from node.lanes.faulty import with_flipped_bit
 from node.lanes.paced import HEADER_BYTES
 from node.lanes.pacer import Flow, Pacer, Piece, Unsent
-from node.raft.messages import Bulk, Message, SnapshotPart
+from node.messages import Bulk, SnapshotPart
+from node.raft.messages import Message
 from wal.common.devices import Device
 from wal.common.quantities import SECOND
 from wal.faults.draws import Stream
@@ -160,6 +161,16 @@ class Network:
         if link.duplicates and (bits >> 54) < link.duplicates * 1024 // 1000:
             self.on_fault(frame, "")
             self._schedule(link, frame, link.stream.bits() >> 10, bulk)
+
+    def send_at(self, at_ns: int, source: int, target: int, frame: object, bulk: bool) -> None:
+        """Send a frame later, unless `drop_all` comes first."""
+        generation = self._generation
+
+        def leave() -> None:
+            if generation == self._generation:
+                self.send(source, target, frame, bulk)
+
+        self._heap.at(at_ns, leave)
 
     def send_narrow(self, message: Message, frame: object, size: int) -> None:
         """Send the frame of a message when its `size` bytes have passed the link and the cards. A narrow link paces bulk frames."""

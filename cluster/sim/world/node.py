@@ -40,11 +40,12 @@ from node.lanes.client_wire import decode_request
 from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.lanes.lives import Freshness, PeerLives, life_number
 from node.limits import ASK_ALL_NS, DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
+from node.messages import Bulk, SnapshotPart
 from node.multiraft import MultiRaft
 from node.ports import FrozenState, StateMachine, StoredGroup
 from node.raft.cause import Reason
 from node.raft.follower import LostCommitError
-from node.raft.messages import Bulk, Message, SnapshotPart
+from node.raft.messages import Message
 from node.raft.types import BatchMeta, Buffer, GroupId, NodeId
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.store import WalStore, stored_groups

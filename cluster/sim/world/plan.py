@@ -70,6 +70,7 @@ _SOAK_FAULTS = (30, 60)
 _SHORT_HOLD_PERMILLE = 600
 _SOAK_RARE = (2, 3, 4, 5)
 _MODES_PERMILLE = 250
+_STRAGGLERS_PERMILLE = 330
 _LEARNERS_PERMILLE = 400
 _LEASES_PERMILLE = 200
 _NARROW_PERMILLE = 150
@@ -159,6 +160,8 @@ class Plan:
     """`links` and `disk` add to their times."""
     lasting: Lasting | None = field(default=None, kw_only=True)
     """None: everything heals at once, and the cluster need not become quiet."""
+    stragglers: int = field(default=0, kw_only=True)
+    """Permille of the messages of elections that arrive late (`cluster.sim.world.stragglers`)."""
 
     @property
     def timers(self) -> Timers:
@@ -200,6 +203,8 @@ def draw_plan(seed: int, profile: Profile = DEFAULT_PROFILE) -> Plan:
             plan = _narrowed(plan, narrow)
     if Stream(seed, "read modes").chance(_MODES_PERMILLE):
         plan = replace(plan, reads=READS)
+    if not plan.dlog_groups and (late := Stream(seed, "stragglers")).chance(_STRAGGLERS_PERMILLE):
+        plan = replace(plan, reads=READS, stragglers=late.pick((150, 300, 450)))
     corrupts = any(fault.kind is FaultKind.CORRUPT for fault in plan.faults)
     if corrupts and Stream(seed, "codec").chance(500):
         return replace(plan, codec=True)  # without bytes there is no bit to flip

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from cluster.sim.world.node import SimNode
 from cluster.sim.world.plan import Plan
 from node.dlog.messages import Done, Heads, Reply, Request, Seal, Store, decode
-from node.raft.messages import Parcel
+from node.messages import Parcel
 
 
 class SealError(AssertionError):

@@ -37,6 +37,7 @@ from cluster.sim.world.policies import PolicyChange
 from cluster.sim.world.probe import Probe
 from cluster.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.seals import SealWatch
+from cluster.sim.world.stragglers import Stragglers
 from cluster.sim.world.sync_users import SyncUsers
 from cluster.sim.world.syncs import SyncSwitch
 from cluster.sim.world.timers import TimerChange
@@ -45,8 +46,9 @@ from cluster.sim.world.transactions import TransactionUsers
 from node.assembly import assemble
 from node.hardware.machines import hardware_allowance_ns
 from node.kv.outcomes import Outcome
+from node.messages import Parcel
 from node.raft.follower import LostCommitError
-from node.raft.messages import Append, Message, Parcel, SnapshotOffer
+from node.raft.messages import Append, Heartbeat, Message, SnapshotOffer
 from node.raft.types import (
     BatchMeta,
     Buffer,
@@ -128,6 +130,7 @@ class World:
             self.callers.append(LeaseHolder(self, len(self.callers) + 1))
         self.play = FaultPlay(self)
         self._lives = LifePlay(self)
+        self._stragglers = Stragglers(self.heap, self.network, plan)
         self.operator = Operator(self, self.play.atlas)
         self.faults = len(plan.faults)
         self.copies = 0
@@ -534,8 +537,13 @@ class World:
             self.cover.turned(node, messages, requests)
         if self.log is not None:
             self.log.watch(node)
-        for number, group in node.multi.groups.items():
-            self.timeline.watches[number].observe(group.core, group.applied)
+        groups, watches, now = node.multi.groups, self.timeline.watches, node.clock.now_ns()
+        for message in messages:
+            if type(message) is Heartbeat:
+                watches[message.group].heard(groups[message.group].core, message, now)
+        for number, group in groups.items():
+            watches[number].observe(group.core, group.applied)
+            watches[number].observe_promise(group.core, now)
             if self.trace is not None:
                 self.trace.observe(self.heap.now, group.core, group.applied)
 
@@ -558,7 +566,7 @@ class World:
         """See `NodeWorld`."""
         if self.log is not None and self.log.drops(message):
             return True
-        return self._lives.holds(message, frame)
+        return self._lives.holds(message, frame) or self._stragglers.holds(message, frame)
 
     def applied(
         self,

@@ -6,7 +6,7 @@ from cluster.chaos.scenario.commands import parse_command
 from cluster.faults.fault import ActiveFault, nodes_in
 from node.fault_rules import FaultRules, Rule
 from node.lanes.faulty import FaultyLinks
-from node.raft.messages import NodeBeat
+from node.messages import NodeBeat
 from node.raft.types import GroupId, NodeId, Term
 from wal.common.quantities import MS
 

@@ -17,7 +17,8 @@ from node.fault_rules import FaultRules
 from node.lanes.codec import Sender, encode_alone
 from node.lanes.faulty import FaultyLinks
 from node.lanes.paced import PacedLinks
-from node.raft.messages import Append, NodeBeat
+from node.messages import NodeBeat
+from node.raft.messages import Append
 from tests.cluster.pairs.plan import HOUR_MS, LASTING, can_be_mild, fault_of
 from tests.node.rig import CLUSTER
 from wal.common.quantities import MS

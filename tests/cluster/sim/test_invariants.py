@@ -360,6 +360,14 @@ def test_a_node_that_ignores_a_membership_in_its_log(stage: Stage) -> None:
         stage.hold(2, meta(1, 1))
 
 
+def test_a_node_that_would_vote_while_a_lease_relies_on_it(stage: Stage) -> None:
+    core = stage.core(2, HardState(Term(1)))
+    stage.watch.heard(core, Heartbeat(GROUP, 1, 2, Term(1), Index(0), 1, lease=True), 0)
+    stage.watch.observe_promise(core, core.promise_ns)
+    with red("lease is protected"):
+        stage.watch.observe_promise(core, core.promise_ns - 1)
+
+
 def test_every_invariant_is_seen_red_in_this_file() -> None:
     source = Path(__file__).read_text(encoding="utf-8")
     assert set(re.findall(r'with red\("([^"]+)"\)', source)) == set(INVARIANTS)

@@ -13,7 +13,8 @@ from cluster.sim.world.world import World
 from node.dlog import copies
 from node.dlog.loop import Loop
 from node.kv import commands
-from node.raft.messages import Append, Bulk, Parcel
+from node.messages import Bulk, Parcel
+from node.raft.messages import Append
 from node.raft.types import LogStart
 from node.storage.compaction import CompactionPolicy
 from node.storage.pieces import PieceWindow

@@ -10,8 +10,8 @@ from cluster.sim.world.liveness.phase import CLIENT_NS, SERVES_TIMEOUTS
 from cluster.view.readiness import lag_text, spare_nodes
 from cluster.view.regions import dangers
 from node.kv.commands import put
+from node.policy.readiness import StageMeter, lag_limit_ns
 from node.raft import voter
-from node.raft.readiness import StageMeter, lag_limit_ns
 from tests.cluster.sim.loaded import Loaded
 from wal.common.quantities import MS, SECOND
 

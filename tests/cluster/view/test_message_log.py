@@ -7,7 +7,7 @@ from cluster.view import message_log
 from cluster.view.message_log import MessageLog
 from cluster.view.messages import as_of, filtered, fold, merged
 from node.lanes.ring import MessageRing, Note, Report
-from node.raft.messages import MESSAGE_TYPES
+from node.messages import MESSAGE_TYPES
 from wal.common.quantities import MS
 
 BEAT = "Heartbeat", {"term": 1, "commit": 0}

@@ -32,15 +32,8 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_ENVELOPE_BYTES_MAX,
 )
-from node.raft.messages import (
-    MESSAGE_TYPES,
-    Append,
-    Bulk,
-    Heartbeat,
-    Parcel,
-    SnapshotPart,
-    VoteReply,
-)
+from node.messages import MESSAGE_TYPES, Bulk, Parcel, SnapshotPart
+from node.raft.messages import Append, Heartbeat, VoteReply
 from node.raft.types import Batch, GroupId, Index, NodeId, Term
 from tests.node.mutants import SEAL_BYTES, document_of, mutants, peer_mutants, sealed
 from tests.node.rig import CLUSTER, batch_of, lengths_of, read_of, write_of

@@ -6,7 +6,7 @@ from node.fault_rules import FaultRules, Rule
 from node.hardware.notation import read_hardware
 from node.lanes.card import NetworkCard
 from node.lanes.metered import MeteredLinks
-from node.raft.messages import Relay
+from node.messages import Relay
 from node.raft.types import FOREVER
 from wal.common.quantities import MS
 

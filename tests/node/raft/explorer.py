@@ -6,7 +6,8 @@ A state is: three nodes (a real `Core`, its disk, its storage requests in flight
 that were ever sent. A message stays on the network for ever, and may arrive at any time, again and
 again, or never. So loss, duplication and reordering need no events of their own.
 
-The search is breadth-first. So the first path to a violation is a shortest one.
+`explore` is breadth-first, so its first path to a violation is a shortest one. A stale read can need twenty events,
+which is too deep for that. So `wander` follows random paths through the same states, each to its end.
 
 An event changes one node only, and nodes repeat their states far more often than clusters do. So a
 core runs once for each (state of the node, event); `Local.results` remembers what came of it. The
@@ -19,7 +20,10 @@ from __future__ import annotations
 
 import gc
 import pickle
-from collections.abc import Iterator
+import random
+from collections import defaultdict
+from collections.abc import Collection, Iterator
+from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from itertools import combinations, pairwise
 from pathlib import Path
@@ -27,12 +31,17 @@ from traceback import extract_tb
 
 from msgspec import structs
 
-from node.raft.messages import Append, Heartbeat, Message, VoteReply
+from node.raft.messages import Append, AppendReply, Heartbeat, Message, PreVoteReply, VoteReply
 from node.raft.quorum import is_quorum
 from node.raft.types import Batch, Index, LogStart, Membership, MembershipChange, NodeId, Role
 from tests.node.raft.explored_node import (
+    CAMPAIGN,
     CRASHES,
+    LEASE_READ,
+    READ,
     TIMEOUT,
+    VERBS,
+    WAIT,
     Bounds,
     ExploredNode,
     act,
@@ -47,12 +56,22 @@ from tests.node.raft.transcript import core_text, message_text
 
 NODES = (1, 2, 3)
 START = 1 << 50
-State = tuple[int, int, int, int, int, int]
-"""The three nodes (places in `Explorer.locals`), the messages (a set of bits), the number of crashes,
+State = tuple[int, int, int, int, tuple[int, ...], int]
+"""The three nodes (places in `Explorer.locals`), the messages (a set of bits), what is left of each budget,
 and the longest log that was ever committed (a place in `Explorer.agreed`).
 """
 Event = int | str
 """The number of a message that arrives, or something that a node does by itself."""
+Move = tuple[int, Event]
+"""A node and its event. Time passes for all nodes, so there it is 0."""
+BUDGETS = {
+    event: place
+    for place, events in enumerate((CRASHES, (READ, LEASE_READ), (WAIT,), VERBS))
+    for event in events
+}
+STEPS_MAX = 20
+RECEIVERS = ((), (), (), (1, 2), (1, 3), (2, 3), NODES)
+"""The nodes at which the consequences of a random move arrive at once."""
 Log = tuple[Batch, ...]
 Held = tuple[LogStart, Log]
 """Where a snapshot ends, and the log behind it."""
@@ -77,7 +96,9 @@ class Local:
     membership: Membership
     view: int
     """The same number for all states with equal `stored`, `held`, `commit`, `leads` and `membership`."""
-    results: dict[Event, tuple[int, int]] = field(default_factory=dict)
+    has_lease: bool
+    """Whether it would answer a lease read without asking anybody."""
+    results: dict[object, tuple[int, int]] = field(default_factory=dict)
     """For each event: the node's next state, and the messages that leave."""
     deaf_to: int = 0
     """Messages that change nothing here."""
@@ -108,7 +129,10 @@ class Explorer:
         self._judged: set[tuple[int, ...]] = set()
         self._trying: tuple[int, Event] = (0, 0)
         first, second, third = (self._first(number) for number in NODES)
-        self.start: State = (first, second, third, 0, 0, 0)
+        budgets = bounds.crashes_max, bounds.reads_max, bounds.waits_max, bounds.verbs_max
+        self.start: State = (first, second, third, 0, budgets, 0)
+        for event in bounds.prologue:
+            self.start = self._follow(self.start, (1, event), NODES)[-1]
         self.seen: dict[State, State | None] = {self.start: None}
         """Each visited state, and the one before it."""
 
@@ -141,38 +165,91 @@ class Explorer:
                         found.append(after)
             except AssertionError as error:
                 raise Broken(self._story(state, error)) from error
+            self._try_lease(state)
             if len(seen) >= states_max:
                 break
         return found
 
+    def wander(self, paths: int, seed: int = 1) -> int:
+        """Follow random paths; return how many states were visited. Raise `Broken`.
+
+        Each path favours other kinds of events, nodes and links, so that some messages stay away for long.
+        """
+        draw = random.Random(seed)
+        for _ in range(paths):
+            state, weights = self.start, defaultdict(lambda: draw.choice((1, 1, 5, 25)))
+            for _ in range(STEPS_MAX):
+                if not (moves := list(self._moves(state))):
+                    break
+                (move,) = draw.choices(moves, [self._weight(move, weights) for move in moves])
+                path = self._follow(state, move, draw.choice(RECEIVERS))
+                self._remember(path)
+                self._try_lease(state := path[-1])
+        return len(self.seen)
+
+    def _follow(self, state: State, move: Move, receivers: Collection[int]) -> list[State]:
+        """Return the path of a move, and then of the arrival of each new message for `receivers`."""
+        path, moves = [state], [move]
+        try:
+            for each in moves:
+                if after := self._after(path[-1], *each):
+                    self._judge(after)
+                    new = ((self._messages[x].to, x) for x in numbers_in(after[3] & ~path[-1][3]))
+                    moves += [arrival for arrival in new if arrival[0] in receivers]
+                    path.append(after)
+        except AssertionError as error:
+            self._remember(path)
+            raise Broken(self._story(path[-1], error)) from error
+        return path
+
+    def _remember(self, path: list[State]) -> None:
+        for before, after in pairwise(path):
+            self.seen.setdefault(after, before)
+
+    def _weight(self, move: Move, weights: dict[object, int]) -> int:
+        number, event = move
+        if type(event) is str:
+            return weights[event] * weights[number]
+        message = self._messages[event]
+        return 5 * weights[message.sender, number] * weights[type(message)]
+
     def _behind(self, state: State) -> Iterator[State]:
         """Yield the states that one event makes of this one. `_trying` is the event."""
-        network, crashes, agreed = state[3:]
-        for position, number in enumerate(NODES):
-            place = state[position]
-            local = self.locals[place]
-            for event in self._events(local, network & self._to[number]):
-                fatal = type(event) is str and event in CRASHES
-                if fatal and crashes == self.bounds.crashes_max:
-                    continue
-                self._trying = number, event
-                following, sent = local.results.get(event) or self._happen(place, event)
-                sent &= ~network
-                if following == place and not sent:
-                    continue
-                if sent & self._claiming:
-                    self._check_claims(network, sent)
-                nodes = [*state[:3]]
-                nodes[position] = following
-                longest = agreed
-                if self.locals[following].commit > len(self.agreed[agreed]):
-                    longest = self._agree(agreed, self.locals[following])
-                yield (nodes[0], nodes[1], nodes[2], network | sent, crashes + fatal, longest)
+        for move in self._moves(state):
+            if (after := self._after(state, *move)) is not None:
+                yield after
 
-    @staticmethod
-    def _events(local: Local, arriving: int) -> Iterator[Event]:
-        yield from local.events
-        yield from numbers_in(arriving & ~local.deaf_to)
+    def _moves(self, state: State) -> Iterator[Move]:
+        network, budgets = state[3:5]
+        for number in NODES:
+            local = self.locals[state[number - 1]]
+            for event in local.events:
+                if event not in BUDGETS or budgets[BUDGETS[event]]:
+                    yield number, event
+            for event in numbers_in(network & self._to[number] & ~local.deaf_to):
+                yield number, event
+        if budgets[BUDGETS[WAIT]]:
+            yield 0, WAIT
+
+    def _after(self, state: State, number: int, event: Event) -> State | None:
+        """Return the state after a move; None if it changes nothing."""
+        *nodes, network, budgets, agreed = state
+        self._trying = number, event
+        known = len(self.agreed[agreed]) if event in (READ, LEASE_READ) else 0
+        for position in (number - 1,) if number else range(len(NODES)):
+            place = nodes[position]
+            result = self.locals[place].results.get((event, known) if known else event)
+            nodes[position], sent = result or self._happen(place, event, known)
+            if sent & ~network & self._claiming:
+                self._check_claims(network, sent & ~network)
+            network |= sent
+            if self.locals[nodes[position]].commit > len(self.agreed[agreed]):
+                agreed = self._agree(agreed, self.locals[nodes[position]])
+        if network == state[3] and tuple(nodes) == state[:3]:
+            return None
+        if (spent := BUDGETS.get(event)) is not None:
+            budgets = tuple(left - (place == spent) for place, left in enumerate(budgets))
+        return (*nodes, network, budgets, agreed)
 
     # ---- one node --------------------------------------------------------------------------
 
@@ -200,7 +277,7 @@ class Explorer:
                 if change.index <= last.base_index:
                     disk.membership = change.membership
             disk.release(disk.snapshot)
-        node = ExploredNode(config, disk, START)
+        node = ExploredNode(config, disk, START, quiescence=self.bounds.quiescence)
         node.take(START)  # it may have to store that the snapshot has replaced memberships
         return self._place_of(node, START)
 
@@ -212,7 +289,7 @@ class Explorer:
             for batch in make_log(self.bounds.logs[number - 1])
         ]
 
-    def _happen(self, place: int, event: Event) -> tuple[int, int]:
+    def _happen(self, place: int, event: Event, committed: int) -> tuple[int, int]:
         """Let an event happen to a real core, and remember what comes of it."""
         local = self.locals[place]
         node: ExploredNode = pickle.loads(local.frozen)
@@ -220,13 +297,21 @@ class Explorer:
         if isinstance(event, int):
             now, sent = receive(node, self._messages[event], now)
         else:
-            now, sent = act(node, event, now, self.bounds.change)
+            now, sent = act(node, event, now, self.bounds, committed)
         sent += node.take(now)
+        while node.in_flight and self.bounds.reads:
+            sent += node.persist(now) + node.take(now)
+        for grant in node.grants:
+            assert not grant.ok or grant.index >= grant.context, (
+                f"a stale read: at index {grant.index}, but {grant.context} was committed before it began"
+            )
         check_locally(node)
         leaving = 0
         for message in sent:
-            leaving |= self._bit_of(message)
-        result = local.results[event] = self._place_of(node, now), leaving
+            if not (self.bounds.reads and is_needless(message)):
+                leaving |= self._bit_of(message)
+        result = self._place_of(node, now), leaving
+        local.results[(event, committed) if committed else event] = result
         if result == (place, 0) and isinstance(event, int):
             local.deaf_to |= 1 << event
         return result
@@ -234,9 +319,6 @@ class Explorer:
     def _place_of(self, node: Node, now: int) -> int:
         """Return the place of this state in `locals`; add it if it is new."""
         node.grants.clear()
-        if node.core.leadership is not None and not (self.bounds.change or self.bounds.memberships):
-            for progress in node.leadership.progress.values():
-                progress.active = False  # without quorum checks, only a membership change reads it
         for request in node.in_flight:
             request.messages = sorted(set(request.messages), key=repr)
             stored = request.ready
@@ -251,13 +333,17 @@ class Explorer:
         place = self._places.setdefault(key, len(self.locals))
         if place == len(self.locals):
             core, frozen = node.core, pickle.dumps(node)
-            events = events_of(node, self.bounds)
+            events = events_of(node, now, self.bounds)
             leads = core.term if core.role is Role.LEADER else 0
-            held = held_by(node)
+            held, text = held_by(node), core_text(core)
+            if leads and self.bounds.reads:
+                act(node, LEASE_READ, now, self.bounds)
+                node.take(now)
+            has_lease = any(grant.ok for grant in node.grants)
             node.boot(now)
             view = (held_by(node), held, core.commit, leads, core.membership)
             number = self._views.setdefault(view, len(self._views))
-            self.locals.append(Local(frozen, now, core_text(core), events, *view, number))
+            self.locals.append(Local(frozen, now, text, events, *view, number, has_lease))
         return place
 
     def _bit_of(self, message: Message) -> int:
@@ -281,6 +367,17 @@ class Explorer:
             for promise, to in claims_of(message):
                 for other, bits in self._claims[promise].items():
                     assert other == to or not bits & everything, f"{promise}: {other} and {to}"
+
+    def _try_lease(self, state: State) -> None:
+        """Cut off a leader with a lease, let the others do one thing with all that follows, and then read from it."""
+        for leader in (x for x in NODES if self.locals[state[x - 1]].has_lease):
+            others = set(NODES) - {leader}
+            for number, event in self._moves(state):
+                if number in others and (event == CAMPAIGN or type(event) is int):
+                    path = self._follow(state, (number, event), others)
+                    if path[-1][5] != state[5]:  # they have committed an entry
+                        self._remember(path)
+                        self._follow(path[-1], (leader, LEASE_READ), ())
 
     def _agree(self, agreed: int, local: Local) -> int:
         """Return the place of what a node has committed, in `agreed`."""
@@ -336,8 +433,11 @@ class Explorer:
         path.reverse()
         lines: list[str] = []
         for before, after in pairwise(path):
-            assert after in self._behind(before)  # stops at the event that leads there
-            lines += self._told(*self._trying, before, after)
+            for move in self._moves(before):
+                with suppress(AssertionError):  # of another move
+                    if self._after(before, *move) == after:
+                        break
+            lines += self._told(*move, before, after)
         return lines
 
     def _story(self, state: State, error: AssertionError) -> str:
@@ -345,18 +445,29 @@ class Explorer:
         number, event = self._trying
         frame = extract_tb(error.__traceback__)[-1]
         reason = str(error) or f"{Path(frame.filename).name}: {frame.line}"
-        return "\n".join(["", *self.way_to(state), f"{number} {self._name(event)}", f"→ {reason}"])
+        return "\n".join(
+            ["", *self.way_to(state), f"{number or 'each'} {self._name(event)}", f"→ {reason}"]
+        )
 
     def _told(self, number: int, event: Event, before: State, after: State) -> Iterator[str]:
-        yield f"{number} {self._name(event)}"
+        yield f"{number or 'each'} {self._name(event)}"
         for message in self._messages_of(after[3] & ~before[3]):
             yield f"    {message_text(message)}"
         place = after[number - 1]
-        if place != before[number - 1]:
+        if number and place != before[number - 1]:
             yield f"    = {number} {self.locals[place].text}"
 
     def _name(self, event: Event) -> str:
         return event if isinstance(event, str) else f"gets {message_text(self._messages[event])}"
+
+
+def is_needless(message: Message) -> bool:
+    """Tell whether a search for stale reads can lose a message. These only shorten campaigns and terms."""
+    if isinstance(message, VoteReply):
+        return not message.granted
+    if isinstance(message, AppendReply):
+        return not message.ok and not message.index
+    return isinstance(message, PreVoteReply)
 
 
 def numbers_in(bits: int) -> Iterator[int]:

@@ -59,7 +59,7 @@ class Operation:
         group.wish = self.wish
         if self.successor:
             group.write(leader)  # the successor must catch up first
-            refusal = leader.core.transfer(self.successor, Reason.REQUEST, group.time_of(leader))
+            refusal = leader.policy.transfer(self.successor, Reason.REQUEST, group.time_of(leader))
             assert refusal is None
         return group
 

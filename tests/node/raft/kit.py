@@ -17,6 +17,8 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import structs
 
+from node.messages import NodeBeat
+from node.policy.policy import Policy
 from node.raft.core import Core
 from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
@@ -25,7 +27,6 @@ from node.raft.messages import (
     AppendReply,
     HeartbeatReply,
     Message,
-    NodeBeat,
     SnapshotOffer,
     Vote,
     VoteReply,
@@ -165,6 +166,7 @@ class Node:
             now,
             contacts=self.contacts if self.quiescence else None,
         )
+        self.policy = Policy(self.core)
         if self.disk.snapshot.index:
             self.core.restored(self.disk.snapshot, self.disk.membership)
         self.looked_at = now
@@ -196,14 +198,14 @@ class Node:
         if silent and self.core.role is Role.LEADER:
             self.core.wake(now)
         if not isinstance(message, NodeBeat):
-            self.core.step(message, now)
+            self.policy.step(message, now)
 
     def tick(self, now: int) -> list[Message]:
         """Judge timers and contacts; return the beats of a quiescent leader."""
         self.looked_at = now
-        self.core.tick(now)
-        self.core.judge_quiescence(now)
-        self.core.tick(now)
+        self.policy.tick(now)
+        self.policy.judge_quiescence(now)
+        self.policy.tick(now)
         if not (self.core.quiescent and self.core.role is Role.LEADER):
             return []
         return [
@@ -303,6 +305,9 @@ class Cluster:
         self.network: list[Message] = []
         self.isolated: set[int] = set()
         self.cut_links: set[tuple[int, int]] = set()
+        self.loses: Callable[[Message], object] = lambda _message: False
+        self.stalled: set[int] = set()
+        """The nodes whose disks complete nothing in `settle`."""
         self.leaders: dict[int, int] = {}
         self.committed: dict[int, Batch] = {}
         numbers = range(1, voters + 1)
@@ -416,14 +421,14 @@ class Cluster:
     def settle(self) -> None:
         """Deliver and persist until nothing is under way; no time passes."""
         for _ in range(SETTLE_ROUNDS_MAX):
-            busy = [number for number, node in self.nodes.items() if node.in_flight]
-            if not self.network and not busy:
+            busy = {number for number, node in self.nodes.items() if node.in_flight}
+            if not self.network and busy <= self.stalled:
                 return
             for number in self.nodes:
                 arriving = self.between(to=number)
                 if arriving:
                     self.deliver(*arriving)
-                self.persist(number)
+                self.persist(number, 0 if number in self.stalled else None)
         raise AssertionError("the cluster does not become idle")
 
     def elect(self, number: int) -> None:
@@ -474,7 +479,8 @@ class Cluster:
 
     def _passes(self, message: Message) -> bool:
         ends = {message.sender, message.to}
-        return not ends & self.isolated and (message.sender, message.to) not in self.cut_links
+        is_cut = ends & self.isolated or (message.sender, message.to) in self.cut_links
+        return not (is_cut or self.loses(message))
 
     def _send(self, messages: list[Message]) -> list[Message]:
         self.network += [message for message in messages if self._passes(message)]
@@ -542,7 +548,7 @@ def check_locally(node: Node) -> None:
         assert core.commit == core.durable_index == core.log.last_index, (
             "it is quiescent with work to do"
         )
-        assert core.durable_hard_state == HardState(core.term, core.vote)
+        assert core.hard_state_is_durable()
     start = core.log.start.index
     on_disk = [batch.meta for batch in node.disk.batches if batch.meta.base_index > start]
     durable = [meta for meta in core.log.batches if meta.last_index <= core.durable_index]

@@ -37,7 +37,7 @@ class Lone(Node):
     def step(self, *messages: Message) -> list[Message]:
         """Take messages in, in one turn; return what leaves at once."""
         for message in messages:
-            self.core.step(message, self.now)
+            self.policy.step(message, self.now)
         return self.turn()
 
     def turn(self) -> list[Message]:

@@ -17,16 +17,15 @@ def make(match: int, sends: tuple[int, ...] = ()) -> Progress:
     progress.acknowledged(Index(match))
     for last in sends:
         progress.sent(Index(last), 10)
-    progress.active = True
     progress.is_alive()
     return progress
 
 
 def look(progress: Progress, received: int = 0, *, answered: bool = False) -> bool:
     """Judge a period in which heartbeats were answered and entries up to `received` had arrived."""
-    progress.active = True
-    progress.answered = answered
-    progress.received = max(progress.received, Index(received))
+    progress.silent_checks = 0
+    progress.is_fed |= answered
+    progress.has_received(max(progress.received, Index(received)))
     return progress.is_alive()
 
 
@@ -83,9 +82,7 @@ def test_a_probe_is_expected_to_be_answered():
     assert look(progress)
     assert not look(progress), "it was sent before the last check"
     assert look(progress, answered=True)
-    progress.paused = False
-    assert not look(progress), "expected was an answer"
-    assert look(progress), "and now none is"
+    assert not look(progress), "the next one is expected too"
 
 
 def test_a_follower_that_needs_a_snapshot_is_alive_by_its_heartbeats():
@@ -108,7 +105,7 @@ def pass_check(lone: Lone, *peers: int, received: int = 1) -> bool:
     for peer in peers:
         lone.step(heartbeat_reply((peer, 1), 1, 0, 1, received=received))
     lone.now = lone.leadership.quorum_check.at
-    lone.core.tick(lone.now)
+    lone.policy.tick(lone.now)
     lone.turn()
     return leads(lone)
 
@@ -186,7 +183,7 @@ def run(lone: Lone, until: int) -> None:
         lone.now = core.next_deadline
         for peer in core.peers:
             core.step(heartbeat_reply((peer, 1), 1, 0, 1, received=core.log.last_index), lone.now)
-        core.tick(lone.now)
+        lone.policy.tick(lone.now)
         lone.turn()
     lone.now = until
 
@@ -205,16 +202,16 @@ def test_a_leader_whose_disk_hangs_steps_down_for_a_quorum_of_better_disks(voter
     """They could commit without it; fewer could not, and share the stall."""
     lone = stall(voters, *synced, ns=400 * MS)
     assert (lone.core.role is Role.LEADER) == leads
-    assert lone.core.shared_stalls == (1 if leads else 0)
+    assert lone.policy.shared_stalls == (1 if leads else 0)
     assert lone.core.term == 1
 
 
 def test_a_stall_shorter_than_the_longest_timeout_is_ignored():
     lone = stall(3, 2, 3, ns=299 * MS)
-    assert (lone.core.role, lone.core.shared_stalls) == (Role.LEADER, 0)
+    assert (lone.core.role, lone.policy.shared_stalls) == (Role.LEADER, 0)
     lone.sync()
     run(lone, lone.now + 1000 * MS)
-    assert (lone.core.role, lone.core.shared_stalls) == (Role.LEADER, 0)
+    assert (lone.core.role, lone.policy.shared_stalls) == (Role.LEADER, 0)
 
 
 def test_a_stretched_timeout_gives_a_disk_more_time():
@@ -232,11 +229,11 @@ def test_a_stretched_timeout_gives_a_disk_more_time():
 
 def test_a_shared_stall_is_counted_once_however_long_it_lasts():
     lone = stall(3, ns=3000 * MS)
-    assert (lone.core.role, lone.core.shared_stalls) == (Role.LEADER, 1)
+    assert (lone.core.role, lone.policy.shared_stalls) == (Role.LEADER, 1)
     lone.sync()
     lone.propose()
     run(lone, lone.now + 1000 * MS)
-    assert lone.core.shared_stalls == 2, "another one"
+    assert lone.policy.shared_stalls == 2, "another one"
 
 
 def test_a_shared_stall_that_the_others_overcome_ends_the_lead():
@@ -264,7 +261,7 @@ def test_a_leader_stays_if_the_others_enter_a_shared_stall_one_entry_later(ahead
     lone = stall(3, 2, 3, ns=ahead_ms * MS)
     lone.propose()
     run(lone, lone.now + 3000 * MS)
-    assert (lone.core.role, lone.core.shared_stalls) == (Role.LEADER, 1)
+    assert (lone.core.role, lone.policy.shared_stalls) == (Role.LEADER, 1)
     for peer in (2, 3):
         lone.step(ack((peer, 1), 1, 3))
     run(lone, lone.now + 100 * MS)
@@ -288,7 +285,7 @@ def test_later_unsynced_entries_do_not_excuse_the_oldest():
     lone = stall(3, 2, 3, ns=280 * MS)
     lone.propose()
     run(lone, lone.now + 120 * MS)
-    assert (lone.core.role, lone.core.shared_stalls) == (Role.FOLLOWER, 0)
+    assert (lone.core.role, lone.policy.shared_stalls) == (Role.FOLLOWER, 0)
 
 
 def test_the_oldest_entry_that_waits_is_what_counts():
@@ -301,7 +298,7 @@ def test_the_oldest_entry_that_waits_is_what_counts():
         run(lone, lone.now + 100 * MS)
         if len(lone.in_flight) > 2:
             lone.persist(lone.now)
-    assert (lone.core.role, lone.core.shared_stalls) == (Role.LEADER, 0)
+    assert (lone.core.role, lone.policy.shared_stalls) == (Role.LEADER, 0)
     run(lone, lone.now + 400 * MS)
     assert lone.core.role is Role.FOLLOWER, "now it hangs"
 

@@ -165,7 +165,7 @@ def test_the_lead_is_offered_again_only_after_a_while_and_the_group_rests_meanwh
 def test_a_resting_group_returns_when_the_next_offer_is_due():
     cluster = make_cluster(transfer_ns=3000 * MS)
     cluster.run(1000 * MS)
-    assert cluster.core(2).transfer(NodeId(1), Reason.REQUEST, cluster.now) is None
+    assert cluster.nodes[2].policy.transfer(NodeId(1), Reason.REQUEST, cluster.now) is None
     cluster.run(1000 * MS)
     assert (cluster.leader(), cluster.core(1).quiescent) == (1, True)
     cluster.run(3000 * MS)
@@ -292,10 +292,10 @@ def preferring_node_1(*, is_chosen: bool = True) -> Cluster:
 def test_a_requested_leader_keeps_a_group_from_the_preferred_node_until_it_is_idle(how):
     cluster = preferring_node_1()
     reason = Reason.REQUEST if how == "transferred" else Reason.STOP
-    assert cluster.core(1).transfer(NodeId(2), reason, cluster.now) is None
+    assert cluster.nodes[1].policy.transfer(NodeId(2), reason, cluster.now) is None
     cluster.run(100 * MS)
     if how != "transferred":
-        cluster.core(2).transfer(NodeId(2), Reason.REQUEST, cluster.now)
+        cluster.nodes[2].policy.transfer(NodeId(2), Reason.REQUEST, cluster.now)
     assert led_after(cluster, 2) == 2
     cluster.run(1000 * MS)
     assert cluster.leader() == 1
@@ -303,7 +303,7 @@ def test_a_requested_leader_keeps_a_group_from_the_preferred_node_until_it_is_id
 
 def test_the_preferred_node_returns_under_load_after_the_requested_leader_has_failed():
     cluster = preferring_node_1()
-    cluster.core(1).transfer(NodeId(2), Reason.REQUEST, cluster.now)
+    cluster.nodes[1].policy.transfer(NodeId(2), Reason.REQUEST, cluster.now)
     cluster.run(100 * MS)
     cluster.isolate(1)
     cluster.crash(2)
@@ -314,7 +314,7 @@ def test_the_preferred_node_returns_under_load_after_the_requested_leader_has_fa
 
 def test_a_requested_leader_gives_a_group_back_to_the_leader_region_under_load():
     cluster = preferring_node_1(is_chosen=False)
-    cluster.core(1).transfer(NodeId(2), Reason.REQUEST, cluster.now)
+    cluster.nodes[1].policy.transfer(NodeId(2), Reason.REQUEST, cluster.now)
     cluster.run(100 * MS)
     assert cluster.leader() == 2
     assert led_after(cluster, 2) == 1

@@ -23,7 +23,7 @@ def three() -> Cluster:
 
 
 def transfer(cluster: Cluster, target: int, leader: int = 1) -> TransferRefusal | None:
-    refusal = cluster.core(leader).transfer(NodeId(target), Reason.REQUEST, cluster.now)
+    refusal = cluster.nodes[leader].policy.transfer(NodeId(target), Reason.REQUEST, cluster.now)
     cluster.turn(leader)
     return refusal
 
@@ -41,7 +41,7 @@ def test_the_clients_of_the_old_leader_get_their_answers_first():
     lone = Lone(3, quiescence=True)
     lone.lead()
     lone.propose("x")
-    lone.core.transfer(NodeId(2), Reason.REQUEST, lone.now)
+    lone.policy.transfer(NodeId(2), Reason.REQUEST, lone.now)
     assert not any(isinstance(message, TimeoutNow) for message in lone.step(ack((2, 1), 1, 1)))
     sent = lone.step(ack((2, 1), 1, 2))
     assert not any(isinstance(message, TimeoutNow) for message in sent), "own disk and n3 lack it"
@@ -142,7 +142,7 @@ def test_a_broken_connection_is_the_reason_even_if_the_first_campaign_fails(thre
 
 
 def test_the_new_leader_knows_why_the_old_one_handed_over(three):
-    three.core(1).transfer(NodeId(2), Reason.STOP, three.now)
+    three.nodes[1].policy.transfer(NodeId(2), Reason.STOP, three.now)
     three.turn(1)
     three.settle()
     assert not three.core(1).hands_over

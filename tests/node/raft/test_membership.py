@@ -7,8 +7,9 @@ from types import SimpleNamespace
 
 import pytest
 
+from node.messages import SnapshotPart
 from node.raft.membership import first_step
-from node.raft.messages import Append, SnapshotPart, Vote
+from node.raft.messages import Append, Vote
 from node.raft.quorum import is_quorum, quorum_reached
 from node.raft.types import Membership, NodeId, Role
 from node.uplink import _lagging
@@ -244,7 +245,7 @@ def test_a_learner_without_heartbeats_calls_the_voters_and_stays_a_follower(
 ) -> None:
     with_learner(cluster, 1, 2, 3)
     learner = cluster.core(4)
-    learner.wake(cluster.now)
+    learner.contacts = {}
     cluster.now += 1000 * MS
     learner.tick(cluster.now)
     assert ([x.to for x in learner.outbox.send_now], learner.leader) == ([1, 2, 3], 0)

@@ -142,7 +142,7 @@ def test_match_stays_below_next_and_the_window_is_what_lies_between(next_index, 
             case "refuse":
                 progress.refused(Index(number), Index(min(number, max(1, number - 2))))
             case "pause":
-                progress.paused = False
+                progress.probe_waits = 0
         assert before <= progress.match < progress.next <= last + 1
         assert progress.inflight_bytes == sum(size for _, size in progress.inflight)
         assert len(progress.inflight) <= 8

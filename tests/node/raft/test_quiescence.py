@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
-from node.raft.messages import Heartbeat, HeartbeatReply, Message, PreVoteReply, VoteReply
+from node.raft.messages import Heartbeat, HeartbeatReply, Message, Wake
 from node.raft.types import FOREVER, NodeId, ReadContext, Role
 from tests.node.raft.kit import MS, Cluster, make_log
 from tests.node.raft.letters import (
     ack,
     append,
+    head,
     heartbeat,
     heartbeat_reply,
     pre_vote,
@@ -464,24 +465,17 @@ def test_a_quiescent_follower_keeps_its_leader_while_it_hears_the_node():
     assert (lone.core.term, lone.core.vote, lone.core.quiescent) == (2, 3, False)
 
 
-def test_a_deposed_leader_that_campaigns_wakes_its_quiescent_followers():
+@pytest.mark.parametrize(
+    "message", [pre_vote((2, 1), 4), vote((2, 1), 4, (1, 3)), Wake(*head((2, 1), 4))]
+)
+def test_a_deposed_leader_in_a_later_term_wakes_its_quiescent_followers(message):
     """It restarted, or stepped down; its node is heard all the time, so nothing else would."""
     lone = make_quiescent_follower(term=3)
-    assert lone.step(pre_vote((2, 1), 4, (1, 3))) == [pre_vote_reply((1, 2), 4, granted=True)]
-    assert not lone.core.quiescent
-    assert lone.core.leader == 0
+    lone.step(message)
+    assert (lone.core.quiescent, lone.core.term) == (False, 3)
     assert lone.core.next_deadline <= lone.now + lone.core.timeouts.high
-    lone = make_quiescent_follower(term=3)
-    lone.step(vote((2, 1), 4, (1, 3)))
-    granted = [message.granted for message in lone.sync() if isinstance(message, VoteReply)]
-    assert (granted, lone.core.term, lone.core.vote) == ([True], 4, 2)
-
-
-def test_a_campaign_of_the_leader_with_a_shorter_log_wakes_its_follower_too():
-    lone = make_quiescent_follower(term=3)
-    answers = lone.step(pre_vote((2, 1), 4, (0, 0)))
-    assert [m.granted for m in answers if isinstance(m, PreVoteReply)] == [False]
-    assert not lone.core.quiescent
+    lone.now += lone.core.timeouts.low
+    assert lone.step(pre_vote((2, 1), 4, (1, 3))) == [pre_vote_reply((1, 2), 4, granted=True)]
 
 
 @pytest.mark.parametrize(

@@ -340,19 +340,9 @@ def win_by_late_votes(cluster: Cluster) -> list[Message]:
     return delayed
 
 
-def win_after_waking_the_followers(cluster: Cluster) -> list[Message]:
-    """Return the pre-votes that the former leader 1 sends while its vote waits for its disk."""
-    cluster.elect(1)
-    cluster.core(1).campaign_again(cluster.now)
-    cluster.turn(1)
-    cluster.at_deadline(1)
-    return cluster.drop(kind=PreVote)
-
-
-@pytest.mark.parametrize("win", [win_by_late_votes, win_after_waking_the_followers])
-def test_a_delayed_pre_vote_of_the_leader_lets_nobody_be_elected_during_its_lease(win):
+def test_a_delayed_pre_vote_of_the_leader_lets_nobody_be_elected_during_its_lease():
     cluster = Cluster()
-    delayed = next(message for message in win(cluster) if message.to == 2)
+    delayed = next(message for message in win_by_late_votes(cluster) if message.to == 2)
     cluster.settle()
     assert delayed.term > cluster.core(cluster.leader()).term == cluster.core(1).term
     cluster.isolate(3)

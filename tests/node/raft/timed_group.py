@@ -9,9 +9,10 @@ from collections import deque
 from collections.abc import Iterable
 from dataclasses import replace
 
+from node.policy import members
 from node.raft.election import timeouts_in_force
 from node.raft.messages import Message
-from node.raft.types import Batch, NodeId, ReadContext
+from node.raft.types import Batch, Membership, NodeId, ReadContext
 from tests.node.raft.explored_node import ExploredNode
 from tests.node.raft.kit import MS, make_batch
 
@@ -82,7 +83,7 @@ class TimedGroup:
         )
         self.now = max(self.now, due)
         node = self.running[number]
-        node.core.tick(self.time_of(node))
+        node.policy.tick(self.time_of(node))
         self.turn(node)
         return number
 
@@ -134,7 +135,7 @@ class TimedGroup:
     def repeat_wish(self) -> None:
         """Ask the leader for the wanted voters, as the operator does until the change is done."""
         if self.wish and (leader := self.leader) is not None:
-            leader.core.change_voters(self.wish)
+            members.change(leader.policy, Membership(self.wish))
             self.turn(leader)
 
     def install_offers(self) -> None:
@@ -149,8 +150,9 @@ class TimedGroup:
         core, leadership = node.core, node.core.leadership
         return (
             *(number, number in self.running, number in self.reading, node.offer),
-            *(core.role, core.leader, core.votes, core.late_tally is None, core.may_campaign),
+            *(core.role, core.leader, core.votes, core.tally is None, core.may_campaign),
             *(core.hard_state(), core.log.start, tuple(core.log.batches), core.commit),
             core.hands_over,
-            leadership and tuple((its.match, its.works) for its in leadership.progress.values()),
+            leadership
+            and tuple((x.progress.match, x.works) for x in node.policy.tenure.peers.values()),
         )

@@ -29,27 +29,24 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
+from node.messages import MESSAGE_TYPES, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
 from node.raft.cause import Reason
 from node.raft.core import Core
 from node.raft.messages import (
-    MESSAGE_TYPES,
     Append,
     AppendReply,
     Heartbeat,
     HeartbeatReply,
     Message,
-    NodeBeat,
-    Parcel,
     PreVote,
     PreVoteReply,
     ReadIndex,
     ReadIndexReply,
-    SnapshotFetch,
     SnapshotOffer,
-    SnapshotPart,
     TimeoutNow,
     Vote,
     VoteReply,
+    Wake,
 )
 from node.raft.types import Batch, BatchMeta, Membership, NodeId, ReadContext
 from tests.node.raft.kit import BATCH_BYTES, MS, Cluster
@@ -89,7 +86,7 @@ def _rest(message: Message) -> str:
             return f" round {message.round}"
         case ReadIndexReply():
             return f" round {message.round} index {message.index}"
-        case TimeoutNow():
+        case TimeoutNow() | Wake():
             return ""
         case SnapshotOffer():
             return f" {message.index}@{message.last_term}"
@@ -196,7 +193,7 @@ class Transcript:
 
     def do_transfer(self, words: Sequence[str]) -> None:
         number, target = map(int, words)
-        refusal = self.cluster.core(number).transfer(
+        refusal = self.cluster.nodes[number].policy.transfer(
             NodeId(target), Reason.REQUEST, self.cluster.now
         )
         self.lines += [f"refused: {refusal.value}"] if refusal else []

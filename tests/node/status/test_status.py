@@ -7,7 +7,8 @@ import msgspec
 import pytest
 
 from cluster.supervisor.observe.status_view import StatusView
-from node.raft.messages import Heartbeat, HeartbeatReply, NodeBeat
+from node.messages import NodeBeat
+from node.raft.messages import Heartbeat, HeartbeatReply
 from node.raft.types import GroupId, Index, NodeId, Role, Term
 from node.status.metrics import NodeSnapshot, PeerSnapshot
 from node.status.status import group_row, links, row_key

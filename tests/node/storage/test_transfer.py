@@ -11,7 +11,8 @@ from unittest.mock import patch
 import pytest
 
 from node.kv.machine import KeyValueMachine
-from node.raft.messages import Message, SnapshotFetch, SnapshotOffer, SnapshotPart
+from node.messages import SnapshotFetch, SnapshotPart
+from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import Index, NodeId, Role, Term
 from node.storage.compaction import RETRY_NS_MIN, CompactionPolicy
 from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS, VERIFY_NS, SnapshotTransfer

@@ -18,7 +18,6 @@ its own estimates (`OwnLags`). While one of them is beyond the limit, the node i
 
 A rate under light load shows only the latency, so it predicts far too long a time for a burst. Therefore the estimate
 exceeds the limit only for a node that has just returned, or that has lacked a committed entry for that long.
-No rule of safety reads any of this.
 """
 
 from __future__ import annotations

@@ -1,0 +1,49 @@
+"""When the next step of a membership change is wise. Any step is safe, but there is no way back from a joint one."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from node.policy.state import PolicyState
+from node.raft.leader import next_membership
+from node.raft.quorum import is_quorum
+from node.raft.types import Membership, NodeId
+
+
+def change(
+    state: PolicyState, wanted: Membership, silent: Collection[int] = (), down: Collection[int] = ()
+) -> None:
+    """As an awake leader, begin a change. The caller repeats this until the membership is `wanted`.
+
+    Nothing begins if too many of the wanted voters are `silent`. Those that are `down` are dead or frozen; a node
+    cannot tell that from a cut link.
+    """
+    voters, present = set(wanted.voters), state.core.membership
+    state.wanted_may_run = is_quorum(wanted, voters.difference(down))
+    if not is_quorum(wanted, voters.difference(silent)):
+        state.tenure.has_waiting_change = True
+    elif wanted != Membership(present.incoming, permanent_learners=present.permanent_learners):
+        _step(state, wanted.voters, wanted.permanent_learners)
+
+
+def promote(state: PolicyState) -> None:
+    """Give the learners their votes when they would not delay commits (thesis §4.2.1). The lags must be fresh."""
+    present = state.core.membership
+    if present.incoming:
+        peers = state.tenure.peers
+        ready = {
+            node for node, its in peers.items() if its.works and its.readiness.lag.is_caught_up
+        }
+        if ready.issuperset(present.learners):
+            _step(state, present.incoming, present.permanent_learners)
+
+
+def _step(state: PolicyState, voters: tuple[NodeId, ...], learners: tuple[NodeId, ...]) -> None:
+    core, tenure = state.core, state.tenure
+    following = next_membership(core, voters, learners)
+    if following is None:
+        return
+    if following.outgoing and not is_quorum(following, {*tenure.working(), core.config.node}):
+        tenure.has_waiting_change = True
+    else:
+        core.change_voters(voters, learners)

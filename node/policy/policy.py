@@ -1,0 +1,91 @@
+"""The entry points of a policy. The runtime calls them in the place of the core's methods of the same names."""
+
+from __future__ import annotations
+
+from node.policy import aside, disk, handover, lag, members, preference
+from node.policy.state import PolicyState
+from node.raft.cause import Reason
+from node.raft.election import Timeouts
+from node.raft.messages import Heartbeat, HeartbeatReply, Message, TimeoutNow, Vote
+from node.raft.transfer import TransferRefusal
+from node.raft.types import CoreConfig, NodeId
+
+
+class Policy(PolicyState):
+    """Looks at each message and timer before the core does."""
+
+    def step(self, message: Message, now: int) -> None:
+        """Pass a message to the core. To lose or repeat one is safe, because the network may do that too."""
+        if type(message) is Heartbeat and message.term >= self.core.term:
+            self.last_beat = message
+            lag.report(self, message.commit, now)
+        elif type(message) is TimeoutNow and not handover.accepts(self, message, now):
+            if self.last_beat is not None:  # the answer tells the leader our lag
+                self.step(self.last_beat, now)
+            return
+        elif type(message) is Vote and message.transfer:
+            handover.note_attempt(self, message.sender, now)
+        self.core.step(message, now)
+        if type(message) is HeartbeatReply and message.apply_ms and self.core.hands_over:
+            handover.decide(self, now)
+
+    def tick(self, now: int) -> None:
+        """Handle the timers that are due."""
+        core = self.core
+        leadership = core.leadership
+        if leadership is None or now < core.next_deadline:
+            core.tick(now)
+            return
+        if now >= leadership.quorum_check.at:
+            self._before_quorum_check(now)
+        if now >= leadership.heartbeat_at:
+            self._before_heartbeat(now)
+        core.tick(now)
+        self._while_quiescent(now)
+
+    def time_out(self, now: int) -> None:
+        """Let the election timer expire now, or a leader's heartbeat timer."""
+        leadership = self.core.leadership
+        if leadership is not None:
+            self.core.wake(now)
+            self._before_heartbeat(now)
+        if self.core.leadership is leadership:  # unless it has just resigned
+            self.core.time_out(now)
+
+    def judge_quiescence(self, now: int) -> None:
+        """Check the contacts of a quiescent group, and whether it may return to its preferred node."""
+        self.core.judge_quiescence(now)
+        self._while_quiescent(now)
+
+    def transfer(self, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
+        """Begin a transfer, or return why not. While the target is `BEHIND`, the caller repeats this."""
+        return handover.begin(self, target, reason, now)
+
+    def change_timers(self, config: CoreConfig, timeouts: Timeouts, now: int) -> None:
+        """Take a new configuration. What earlier preferred nodes did says nothing about the new ones."""
+        if config.leader_nodes != self.core.config.leader_nodes:
+            self.is_preferred_unfit = False
+            self.backoff.forgive(self.backoff.tried_at + config.transfer_ns)
+        self.core.change_timers(config, timeouts, now)
+
+    def _before_quorum_check(self, now: int) -> None:
+        tenure = self.tenure
+        for peer in tenure.peers.values():
+            peer.check_storing(tenure.checked_end)
+        tenure.checked_end = self.core.log.last_index
+        aside.check(self, now)
+
+    def _before_heartbeat(self, now: int) -> None:
+        core, tenure = self.core, self.tenure
+        lag.measure(self, now)
+        disk.look(self, now)
+        preference.forgive(self, now)
+        members.promote(self)
+        if aside.is_silent(self, now) or core.disk_full or tenure.readiness.lag.ns:
+            core.wake(now)  # a quiescent leader has no heartbeats at which to look again
+        handover.decide(self, now)
+        tenure.has_waiting_change = False
+
+    def _while_quiescent(self, now: int) -> None:
+        if self.core.quiescent and self.core.leadership is not None:
+            handover.follow(self, handover.PREFERENCE, None, now)

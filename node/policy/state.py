@@ -1,0 +1,173 @@
+"""What a policy remembers: about each peer, about one term as the leader, and across terms. Times are in ns."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from node.policy.readiness import OwnLags, Readiness, StageMeter
+from node.raft.cause import Reason
+from node.raft.core import Core
+from node.raft.leadership import Leadership
+from node.raft.messages import Heartbeat
+from node.raft.progress import Progress
+from node.raft.types import FOREVER, NEVER, NO_INDEX, Index, NodeId
+
+STUCK_CHECKS: Final = 4
+"""A disk that has stored nothing for so many election timeouts counts as stalled."""
+_LASTED_UNITS: Final = 24
+"""A handover has lasted if no other was needed for so many `transfer_ns` beyond its wait."""
+
+
+@dataclass(slots=True)
+class Peer:
+    """What a leader thinks of another member."""
+
+    progress: Progress
+    readiness: Readiness = field(default_factory=Readiness)
+    failed_transfers: int = 0
+    stuck_checks: int = 0
+    """The quorum checks in a row at which it lacked entries, and had stored none."""
+    match_before: Index = NO_INDEX
+    received_before: Index = NO_INDEX
+    slow_until: Index = NO_INDEX
+
+    @property
+    def is_stuck(self) -> bool:
+        """Whether it has long stored nothing of what it lacks."""
+        return self.stuck_checks >= STUCK_CHECKS and self.progress.match == self.match_before
+
+    @property
+    def works(self) -> bool:
+        """Whether it answers, and stores what it lacks."""
+        return self.progress.answers and not self.is_stuck
+
+    @property
+    def is_full(self) -> bool:
+        """Whether its disk has no space for clients' writes."""
+        return self.progress.last_reply.full
+
+    @property
+    def is_slow(self) -> bool:
+        """Whether its disk has needed more than an election timeout for the newest entries that it has."""
+        return self.slow_until != NO_INDEX and self.progress.match <= self.slow_until
+
+    def check_storing(self, wanted: Index) -> None:
+        """Call this before each quorum check. `wanted` is where the leader's log ended at the last one."""
+        its = self.progress
+        is_stuck = self.match_before == its.match < wanted
+        self.stuck_checks = self.stuck_checks + 1 if is_stuck else 0
+        if is_stuck and not its.silent_checks and self.received_before > its.match:
+            self.slow_until = its.received
+        self.match_before, self.received_before = its.match, its.received
+
+
+@dataclass(slots=True)
+class Tenure:
+    """What ends with a term as the leader."""
+
+    leadership: Leadership
+    is_requested: bool
+    """Whether the user has chosen this leader."""
+    checked_end: Index
+    """Where the log ended at the latest quorum check."""
+    level_at: int
+    """When our disk was last seen to be no slower than a quorum of the others."""
+    only_full_at: int = FOREVER
+    """Since when our disk is full while a quorum of the others has space."""
+    checks_in_the_way: int = 0
+    silences: int = 0
+    has_waiting_change: bool = False
+    """Whether a change of the voters has lacked its quorum since the last heartbeat."""
+    readiness: Readiness = field(default_factory=Readiness)
+    """That of the leader itself."""
+    _peers: dict[NodeId, Peer] = field(default_factory=dict)
+    _progress: dict[NodeId, Progress] | None = None
+
+    @property
+    def peers(self) -> dict[NodeId, Peer]:
+        """Every other member."""
+        if (progress := self.leadership.progress) is not self._progress:  # another membership
+            known = {peer.progress: peer for peer in self._peers.values()}
+            self._peers = {node: known.get(its) or Peer(its) for node, its in progress.items()}
+            self._progress = progress
+        return self._peers
+
+    def working(self) -> set[NodeId]:
+        """Return the peers that answer and store entries."""
+        return {node for node, peer in self.peers.items() if peer.works}
+
+
+@dataclass(slots=True)
+class Backoff:
+    """Delays the optional handovers of a node, across its terms: the heir may fail to win, or to serve."""
+
+    reason: Reason | None = None
+    """That of the latest attempt."""
+    tried_at: int = NEVER
+    until: int = NEVER
+    attempts: int = 0
+    """How many in a row have not lasted."""
+
+    def count(self, reason: Reason, waits: tuple[int, ...], unit_ns: int, now: int) -> None:
+        """Note an attempt. The n-th one in a row delays the next by the n-th of `waits`, or else by the last."""
+        if reason is self.reason and now < self.tried_at + unit_ns:
+            return  # the same attempt, seen again
+        if now > self.until + _LASTED_UNITS * unit_ns:
+            self.attempts = 0
+        self.reason, self.tried_at = reason, now
+        self.until = now + waits[min(self.attempts, len(waits) - 1)] * unit_ns
+        self.attempts += 1
+
+    def forgive(self, until: int) -> None:
+        """Forget the attempts, and wait no longer than `until`."""
+        self.attempts, self.until = 0, min(self.until, until)
+
+
+class PolicyState:
+    """The core of a group, and what its policy knows besides."""
+
+    def __init__(self, core: Core) -> None:
+        """Begin with a node that has applied everything. The caller sets the fields of the first block."""
+        self.core = core
+        self.applied = Index(FOREVER)
+        """How far the state machine is."""
+        self.own_lags = OwnLags()
+        """All groups of a node share this."""
+        self.stays = False
+        """While true, a leader does not hand over to the preferred node."""
+        self.is_preferred_unfit = False
+        """Whether the preferred node has given the group to us because it could not serve. The caller clears this."""
+
+        self.last_beat: Heartbeat | None = None
+        self.storing, self.applying = StageMeter(keeps_up=False), StageMeter(keeps_up=False)
+        self.has_declined = False
+        """Whether we have declined a transfer, and still have the lag that was the reason."""
+        self.backoff = Backoff()
+        self.wanted_may_run = False
+        """Whether a quorum of the wanted voters may still run. Only then does a leader pass a waiting change on."""
+        self.commit_at_silence = NO_INDEX
+        self.was_silence_needless = False
+        """Whether an entry has ever committed while we stood aside."""
+        self.shared_stalls = 0
+        """How often our disk stalled as leader while the others' disks stalled too; we stay leader."""
+        self.stall_counted = NO_INDEX
+        self._tenure: Tenure | None = None
+
+    @property
+    def tenure(self) -> Tenure:
+        """What we know as the leader. The core must lead."""
+        core, tenure = self.core, self._tenure
+        assert core.leadership is not None
+        if tenure is None or tenure.leadership is not core.leadership:
+            is_requested, since = core.cause.reason is Reason.REQUEST, core.leadership.since
+            tenure = self._tenure = Tenure(core.leadership, is_requested, NO_INDEX, since)
+        return tenure
+
+    @property
+    def preferred_nodes(self) -> tuple[NodeId, ...]:
+        """The voters to which the leadership returns: the chosen ones, or else that of an idle group."""
+        config = self.core.config
+        if not config.leader_nodes:
+            return (config.preferred,) if config.preferred else ()
+        return tuple(node for node in self.core.membership.voters if node in config.leader_nodes)
