@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from typing import Final
 
-VERSION: Final = "0.14.1"
+VERSION: Final = "0.15.0"
 """As in pyproject.toml. Reading it from the installation's metadata would slow every command down."""
 
 
