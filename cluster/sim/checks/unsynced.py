@@ -20,7 +20,7 @@ from dataclasses import dataclass
 
 from cluster.sim.checks.onlooker import Change, GroupPicture, StoredLog
 from node.raft.core import Core
-from node.raft.types import BatchMeta, Index, Membership, NodeId
+from node.raft.types import BatchMeta, Index, Membership, NodeId, Role
 
 
 def holds_majorities(membership: Membership, nodes: Sequence[NodeId] | Set[NodeId]) -> bool:
@@ -93,7 +93,13 @@ class TentativeCommits:
         last = batches[-1]
         if (last.term, last.last_index) in self._batches:
             return True
-        if self._group.committed_at(last.base_index) == last or last.term != core.term:
+        # A leader may commit and step down in one turn.
+        has_led = (
+            core.role is not Role.LEADER and self._group.leaders.get(last.term) == core.config.node
+        )
+        if self._group.committed_at(last.base_index) == last or not (
+            last.term == core.term or has_led
+        ):
             return False
         holders = {node for node, seen in self._group.nodes.items() if seen.durable.holds(last)}
         count = _Count(last, (core.membership, core.memberships.committed(core.commit)), holders)

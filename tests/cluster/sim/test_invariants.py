@@ -360,6 +360,17 @@ def test_a_node_that_ignores_a_membership_in_its_log(stage: Stage) -> None:
         stage.hold(2, meta(1, 1))
 
 
+def test_a_leader_may_commit_unsynced_entries_and_step_down_in_one_turn(stage: Stage) -> None:
+    leader = stage.lead(1, 1)
+    for index in (1, 2):
+        for node in VOTERS:
+            stage.hold(node, meta(1, index), synced=False)
+            stage.watch.written(node, 1)
+    stage.commit(1, 1)
+    leader.term, leader.role = Term(2), Role.FOLLOWER
+    stage.commit(1, 2)
+
+
 def test_a_node_that_would_vote_while_a_lease_relies_on_it(stage: Stage) -> None:
     core = stage.core(2, HardState(Term(1)))
     stage.watch.heard(core, Heartbeat(GROUP, 1, 2, Term(1), Index(0), 1, lease=True), 0)
