@@ -135,7 +135,8 @@ class TimedGroup:
     def repeat_wish(self) -> None:
         """Ask the leader for the wanted voters, as the operator does until the change is done."""
         if self.wish and (leader := self.leader) is not None:
-            members.change(leader.policy, Membership(self.wish))
+            down = set(self.wish) - self.running.keys()
+            members.change(leader.policy, Membership(self.wish), down=down)
             self.turn(leader)
 
     def install_offers(self) -> None:
