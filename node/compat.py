@@ -70,7 +70,7 @@ def with_flags(cls: Any) -> None:
 
 
 def with_disk_rules(cls: Any) -> None:
-    """Give `Leadership` the questions about its disk that `node.policy.disk` asks now."""
+    """Give `Leadership` the questions about disks and learners that `node.policy` asks now."""
 
     def behind_others_ns(self: Any, now: int) -> int:
         oldest = self.unsynced[0][0] if self.unsynced else FOREVER
@@ -89,5 +89,10 @@ def with_disk_rules(cls: Any) -> None:
         self._heir = min(roomy, key=lambda peer: (peer <= self._heir, peer))
         return int(self._heir)
 
+    def promotable(self: Any) -> list[int]:
+        last = self._log.last_index
+        return [peer for peer, its in self.progress.items() if its.answers and its.match == last]
+
+    cls.promotable = promotable
     cls.behind_others_ns, cls.take_heir_with_space = behind_others_ns, take_heir_with_space
     cls._full_at, cls._heir = FOREVER, NO_NODE

@@ -43,6 +43,8 @@ _REPLACED: Final = {
     "schema-registry": "how-to/kafka",
     "metric-names": "how-to/metrics",
     "unique-numbers": "explanation/durability",
+    "0050-who-may-win-an-election": "contributing/adr/0052-protocol-and-policy",
+    "0051-lag-and-ties": "contributing/adr/0052-protocol-and-policy",
     "client.py": "examples/python/client.py",
     "zookeeper.toml": "examples/zookeeper.toml",
     "cluster/servers/recipes/etcd.toml": "cluster/kinds/server/recipes/etcd.toml",
