@@ -58,6 +58,8 @@ class NotingWorld(World):
             state, why = "delayed", "the link is slow"
         if number := self._rings[message.sender].sent(message, state, why=why):
             self._under_way[id(frame)] = frame, message, [number]
+            if frame is self._stragglers.copied:
+                self.frame_hit(frame, "")
         return is_held
 
     def frame_hit(self, frame: object, why: str) -> None:

@@ -25,6 +25,8 @@ class Stragglers:
         """Hold messages until the faults heal."""
         self._heap, self._network, self._plan = heap, network, plan
         self._stream = Stream(plan.seed, "straggling")
+        self.copied: object = None
+        """The last frame that was sent in time, and will be sent again."""
 
     def holds(self, message: Message, frame: object) -> bool:
         """Tell whether a frame must not be sent now."""
@@ -40,4 +42,5 @@ class Stragglers:
         at_ns = now + self._stream.between(*(x * plan.election_ms_max * MS for x in _TIMEOUTS))
         ends, is_bulk = (message.sender, message.to), isinstance(message, Bulk)
         self._network.send_at(min(at_ns, plan.safety_ns), *ends, frame, is_bulk)
-        return stream.below(3) > 0
+        self.copied = None if stream.below(3) else frame
+        return self.copied is None

@@ -140,7 +140,8 @@ def test_every_profile_draws_them_after_all_other_faults(profile):
 def test_a_schedule_of_an_earlier_release_has_the_same_faults_and_replays():
     stored, drawn = decode_plan((STORED / "schedule.json").read_text()), draw_plan(4)
     others = tuple(fault for fault in drawn.faults if fault.kind not in LIVES)
-    assert stored == replace(drawn, faults=others, leases=False, rings="neighbours", lasting=None)
+    later = {"leases": False, "rings": "neighbours", "lasting": None, "stragglers": 0}
+    assert stored == replace(drawn, faults=others, **later)
     outcome = outcome_of(World(stored))
     assert not isinstance(outcome, SeedFailure), str(outcome)
 
