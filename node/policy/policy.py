@@ -33,7 +33,7 @@ class Policy(PolicyState):
         """Handle the timers that are due."""
         core = self.core
         leadership = core.leadership
-        if leadership is None or now < core.next_deadline:
+        if leadership is None or now < core.timer_at or core.quiescent or core.is_held:
             core.tick(now)
             return
         if now >= leadership.quorum_check.at:
