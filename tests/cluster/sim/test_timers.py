@@ -7,6 +7,7 @@ import pytest
 from cluster.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Step
 from cluster.check.finding import Verdict
 from cluster.sim.campaigns.judges import judge_run
+from cluster.sim.checks.onlooker import InvariantError
 from cluster.sim.checks.oracle import OracleError
 from cluster.sim.scenario import simulate_scenario
 from cluster.sim.world.plan import draw_plan
@@ -23,9 +24,15 @@ def run(seed):
     judge_run(world)
 
 
-@pytest.mark.long(3, core=["10"])
-@pytest.mark.parametrize("seed", [10, 12])
-def test_lease_reads_are_current_unless_a_lease_follows_its_nodes_timers(seed, monkeypatch):
+@pytest.mark.long(3, core=["read"])
+@pytest.mark.parametrize(
+    ("seed", "error", "finding"),
+    [(24, OracleError, "was acknowledged before"), (3, InvariantError, "lease is protected")],
+    ids=["read", "promise"],
+)
+def test_lease_reads_are_current_unless_a_lease_follows_its_nodes_timers(
+    seed, error, finding, monkeypatch
+):
     run(seed)
     change_timers = Core.change_timers
 
@@ -34,7 +41,7 @@ def test_lease_reads_are_current_unless_a_lease_follows_its_nodes_timers(seed, m
         core.promise_ns = config.election_ns_min
 
     monkeypatch.setattr(Core, "change_timers", with_promise)
-    with pytest.raises(OracleError, match="was acknowledged before"):
+    with pytest.raises(error, match=finding):
         run(seed)
 
 
