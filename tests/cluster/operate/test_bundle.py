@@ -69,8 +69,8 @@ def test_no_planted_secret_is_in_the_bundle_of_a_running_or_stopped_cluster(home
     ]  # fmt: skip
     for files, source in ((running, "the running cluster"), (stopped, "the recording")):
         assert [(name, s) for name, text in files.items() for s in secrets if s in text] == []
-        # Any few digits of the card may also be part of a time or a pid, so only its line is searched.
-        assert re.search(r"^ValueError: [^\d\n]+$", files["n1/node.log"], re.MULTILINE)
+        # Any few digits of the card may also be part of a time, a pid or a key, so only its place is searched.
+        assert re.search(r"^ValueError: [^\d\n]+ token=", files["n1/node.log"], re.MULTILINE)
         assert json.loads(files["status.json"])["from"].startswith(source)
         assert json.loads(files["settings.json"])["engine"] == "ledger"
         assert 'File "<RAFTDECK>/node/main.py", line 87, in main' in files["n1/node.log"]
