@@ -179,7 +179,10 @@ def check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any]
     absent = [
         x.node for x in frame.nodes if x.node in frame.learners() and not x.process.state.alive
     ]
-    if names := _unhealthy(frame, *(() if "engine" in fixed else absent)):
+    spared = [] if "engine" in fixed else absent
+    running = [x.node for x in frame.nodes if x.process.state is ProcessState.RUNNING]
+    # If the leader has just died, the others need only time.
+    if names := _unhealthy(frame, *spared, *running) or _unhealthy(frame, *spared):
         raise UnavailableError(
             f"a rolling restart needs all nodes healthy; first start or heal {names}"
         )

@@ -11,7 +11,10 @@ from cluster.client.api import Client
 from cluster.client.types import ClientError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+from cluster.supervisor.rolling import check_restart
+from cluster.system.exits import UnavailableError
 from cluster.view.frames import ClusterFrame
+from tests.support.frames import frame_of, node_frame
 
 pytestmark = pytest.mark.process
 
@@ -71,3 +74,9 @@ def test_a_rolling_restart_fails_no_operation_and_needs_no_election_timeout(tmp_
         elections = [event.effect for event in frame.events if event.kind == "leader"]
         assert any("handed over on request" in effect for effect in elections)
         assert any("handed over before it stopped" in effect for effect in elections)
+
+
+def test_a_refusal_names_the_dead_leader_and_not_the_nodes_that_elect_its_successor():
+    frame = frame_of(node_frame(1, leader=0), node_frame(2, leader=0), node_frame(3, "killed"))
+    with pytest.raises(UnavailableError, match=r"first start or heal n3$"):
+        check_restart(frame, ["engine"], {})
