@@ -637,8 +637,11 @@ class GroupInvariants:
         check_durable_term(self._group, message)
         if isinstance(message, AppendReply):
             # The leader of a later term may have removed these entries. Then the acknowledgement does
-            # not count.
-            state = self._seen[message.sender].durable.hard_state
+            # not count. The record of that term follows the truncation, and may be the next to be synced.
+            seen = self._seen[message.sender]
+            state = seen.durable.hard_state
+            if seen.pending and isinstance(following := seen.pending[0], HardState):
+                state = following
             if message.ok and state.term == message.term:
                 check_ack(self._group, message)
         elif isinstance(message, Vote):

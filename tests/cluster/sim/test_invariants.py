@@ -284,6 +284,16 @@ def test_an_ack_of_what_is_not_on_disk(stage: Stage) -> None:
     stage.watch.sent(ack(1))
 
 
+def test_an_ack_may_leave_when_the_next_term_has_just_cut_its_entry(stage: Stage) -> None:
+    stage.store(2, HardState(Term(1), NodeId(1)))
+    stage.hold(2, meta(1, 1))
+    stage.store(2, Index(1))
+    with red("ack is durable"):
+        stage.watch.sent(ack(1))
+    stage.store(2, HardState(Term(2)), synced=False)
+    stage.watch.sent(ack(1))
+
+
 def test_an_ack_of_something_else_than_the_leader_has(stage: Stage) -> None:
     stage.lead(1, 2)
     stage.hold(1, meta(2, 1))
