@@ -112,9 +112,9 @@ def accepts(state: PolicyState, message: TimeoutNow, now: int) -> bool:
 
 
 def note_attempt(state: PolicyState, candidate: NodeId, now: int) -> None:
-    """Count a chosen node's attempt to take over as a voter too, because we may lead next."""
+    """Count a preferred node's attempt to take over as a voter too, because we may lead next."""
     config, backoff = state.core.config, state.backoff
-    if candidate in config.leader_nodes and (
+    if candidate in state.preferred_nodes and (
         backoff.reason is not Reason.CHANGE or now >= backoff.until
     ):
         backoff.count(Reason.PREFERENCE, PREFERENCE.waits, config.transfer_ns, now)

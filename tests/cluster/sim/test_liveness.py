@@ -146,6 +146,7 @@ RARE = {
     "a slow voter is silent at the start of a term": ("failover", 301_545),
     "a node that is cut from a dozing leader rouses the others": ("swarm", 300_444),
     "a slow quorum looks stalled": ("swarm", 300_515),
+    "a failed handover to the preferred node is repeated at once": ("swarm", 12_501_054),
 }
 
 
