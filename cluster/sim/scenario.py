@@ -165,7 +165,7 @@ def _plan_of(scenario: Scenario, seed: int) -> Plan:
         nodes=shape.nodes, groups=shape.groups, **timers._asdict(),
         clients=_CLIENTS, keys=8, operations=FOREVER, operations_min=0, pace_ns=8 * SECOND // RATE,
         reads=("linearizable",), compaction=CompactionPolicy(20_000, 4_000), virtual_ns_min=0,
-        leases=False, lasting=None,
+        leases=False, lasting=None, stragglers=0,
     )  # fmt: skip
 
 

@@ -173,10 +173,11 @@ def _nodes(search: Search[Plan]) -> None:
 
 
 def _simpler(search: Search[Plan]) -> None:
-    """Remove what is not needed: noise on the links, compaction, encoding, torn writes."""
+    """Remove what is not needed: late messages, noise on the links, compaction, encoding, torn writes."""
     plan = search.plan
     quiet = LinkProfile(plan.links.delay_min, plan.links.delay_spread, 0, in_order=True)
     for change in (
+        {"stragglers": 0},
         {"links": quiet},
         {"links": replace(plan.links, loss=0, duplication=0)},
         {"links": replace(plan.links, in_order=True)},

@@ -53,7 +53,7 @@ class NotingWorld(World):
         state: State = "waiting"
         why = ""
         if is_held:
-            state, why = "held", "a fault holds the link"
+            state, why = "held", "a fault holds it back"
         elif self.network.is_slow(message.sender, message.to):
             state, why = "delayed", "the link is slow"
         if number := self._rings[message.sender].sent(message, state, why=why):

@@ -9,7 +9,7 @@ from cluster.check.finding import Verdict
 from cluster.sim.campaigns.judges import judge_run
 from cluster.sim.checks.onlooker import InvariantError
 from cluster.sim.checks.oracle import OracleError
-from cluster.sim.scenario import simulate_scenario
+from cluster.sim.scenario import _plan_of, simulate_scenario
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.timers import TimerChange
@@ -43,6 +43,11 @@ def test_lease_reads_are_current_unless_a_lease_follows_its_nodes_timers(
     monkeypatch.setattr(Core, "change_timers", with_promise)
     with pytest.raises(error, match=finding):
         run(seed)
+
+
+def test_a_scenario_gets_no_late_messages_from_its_seed():
+    assert draw_plan(2).stragglers
+    assert not _plan_of(Scenario("Nothing happens."), 2).stragglers
 
 
 def test_a_schedule_keeps_its_changes_of_timers_and_names_a_wrong_one():
