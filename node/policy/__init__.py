@@ -1,7 +1,7 @@
 """What one node decides about one Raft group beyond the protocol. Like `node.raft`, it does no I/O.
 
-A policy reads the core, and acts only through the core's verbs. These are safe at any time, so a mistake here can
-cost availability, but no write and no read. Start with `policy`.
+A policy reads the core, calls its verbs, and sets the lag that it reports (`apply_ms`). The verbs are safe at any
+time, so a mistake here can cost availability, but no write and no read. Start with `policy`.
 
 * `state`: what the policy remembers
 * `handover`: the table of reasons for which a leader passes its role on

@@ -95,9 +95,9 @@ def _end_failed(state: PolicyState, now: int) -> Reason | None:
     core.cancel_transfer()
     peer.failed_transfers += 1
     if transfer.reason is Reason.CHANGE:  # nobody else has tried yet
-        state.backoff.forgive(now + 4 * peer.failed_transfers * core.timeouts.high)
+        state.backoff.forgive(Reason.CHANGE, now + 4 * peer.failed_transfers * core.timeouts.high)
     elif transfer.reason is Reason.PREFERENCE and has_declined:  # it has cost no election
-        state.backoff.forgive(now + core.config.transfer_ns)
+        state.backoff.forgive(Reason.PREFERENCE, now + core.config.transfer_ns)
     return None if has_declined else transfer.reason
 
 

@@ -23,7 +23,7 @@ class Policy(PolicyState):
             if self.last_beat is not None:  # the answer tells the leader our lag
                 self.step(self.last_beat, now)
             return
-        elif type(message) is Vote and message.transfer:
+        elif type(message) is Vote and message.transfer and message.term > self.core.term:
             handover.note_attempt(self, message.sender, now)
         self.core.step(message, now)
         if type(message) is HeartbeatReply and message.apply_ms and self.core.hands_over:
@@ -65,7 +65,7 @@ class Policy(PolicyState):
         """Take a new configuration. What earlier preferred nodes did says nothing about the new ones."""
         if config.leader_nodes != self.core.config.leader_nodes:
             self.is_preferred_unfit = False
-            self.backoff.forgive(self.backoff.tried_at + config.transfer_ns)
+            self.backoff.forgive(Reason.PREFERENCE, self.backoff.tried_at + config.transfer_ns)
         self.core.change_timers(config, timeouts, now)
 
     def _before_quorum_check(self, now: int) -> None:

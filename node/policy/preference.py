@@ -70,4 +70,4 @@ def forgive(state: PolicyState, now: int) -> None:
         return
     has_vanished = cause.reason is Reason.SILENCE and cause.leader not in heard_peers(core, now)
     if cause.leader in state.preferred_nodes and (has_vanished or cause.reason in _NO_FAILURES):
-        backoff.forgive(backoff.tried_at + core.config.transfer_ns)
+        backoff.forgive(Reason.PREFERENCE, backoff.tried_at + core.config.transfer_ns)

@@ -119,9 +119,10 @@ class Backoff:
         self.until = now + waits[min(self.attempts, len(waits) - 1)] * unit_ns
         self.attempts += 1
 
-    def forgive(self, until: int) -> None:
-        """Forget the attempts, and wait no longer than `until`."""
-        self.attempts, self.until = 0, min(self.until, until)
+    def forgive(self, reason: Reason, until: int) -> None:
+        """Forget the attempts for this reason, and wait no longer than `until`."""
+        if reason is self.reason:
+            self.attempts, self.until = 0, min(self.until, until)
 
 
 class PolicyState:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from itertools import pairwise
 
 import pytest
@@ -299,6 +300,21 @@ def test_a_requested_leader_keeps_a_group_from_the_preferred_node_until_it_is_id
     assert led_after(cluster, 2) == 2
     cluster.run(1000 * MS)
     assert cluster.leader() == 1
+
+
+@pytest.mark.parametrize(("term", "attempts"), [(2, 0), (10, 1)])
+def test_only_a_new_attempt_of_the_preferred_node_counts(term, attempts):
+    lone = Lone(3, **PREFERRED)
+    lone.step(append((3, 1), 9, (0, 0), [9], 1))
+    lone.step(Vote(lone.config.group, 2, 1, term, 1, 9, transfer=True))
+    assert lone.policy.backoff.attempts == attempts
+
+
+def test_another_preferred_node_does_not_end_the_wait_of_a_membership_change():
+    lone = Lone(3, **PREFERRED)
+    lone.policy.backoff.count(Reason.CHANGE, (12,), 1000 * MS, lone.now)
+    lone.policy.change_timers(replace(lone.config, leader_nodes=(3,)), lone.core.timeouts, lone.now)
+    assert lone.policy.backoff.until == lone.now + 12_000 * MS
 
 
 def test_the_preferred_node_returns_under_load_after_the_requested_leader_has_failed():
