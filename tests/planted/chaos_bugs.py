@@ -15,7 +15,9 @@ from node.kv import reads
 from node.kv.history import History
 from node.kv.writes import _Transaction
 from node.main import main
+from node.policy import handover
 from node.raft import all_roles, candidate, voter
+from node.raft.cause import Reason
 from node.raft.core import Core
 from node.raft.leadership import Leadership
 from node.raft.membership import Memberships
@@ -85,7 +87,8 @@ def commit_waits_for_all() -> AbstractContextManager[object]:
 
 def full_leader_keeps_its_lead() -> AbstractContextManager[object]:
     """The bug that `enospc-rolling` found."""
-    return patch.object(Leadership, "take_heir_with_space", lambda *_, **__: 0)
+    others = [rule for rule in handover.RULES if rule.reason is not Reason.DISK_FULL]
+    return patch.object(handover, "RULES", others)
 
 
 def frames_are_not_checked() -> AbstractContextManager[object]:

@@ -101,7 +101,7 @@ UNIT_OF_WAL = "layout damage segments failures decision_table open flips again"
 
 SUBJECTS = {
     "raft": Subject(
-        ("node/raft/*.py",),  # the invariants are a package of their own: they judge
+        ("node/raft/*.py", "node/policy/*.py"),
         (_pytest("unit", UNIT_OF_RAFT, 180), _simulator("lite"), _simulator("swarm")),
     ),
     "wal": Subject(
