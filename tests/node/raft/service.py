@@ -6,8 +6,8 @@ Here a core is a set of nodes with a majority of every membership that can still
 and the later ones in the logs of these nodes. A search tries the `minimal_cores`, or `all_cores`: a node that is
 not needed can still disturb the others, and it must catch up.
 
-All other nodes die for good, and all messages under way are lost. Nodes of the core that are down return a few
-election timeouts later. Within `SERVICE_TIMEOUTS` from then, the core must
+All other nodes die for good, and all messages under way are lost. Full disks get space again. Nodes of the core that
+are down return a few election timeouts later. Within `SERVICE_TIMEOUTS` from then, the core must
 
 1. elect a leader, and grant or refuse the reads that were pending,
 2. finish the membership change, if it has a majority of the new voters and all learners,
@@ -118,6 +118,8 @@ class CoreRun:
         group.network.clear()
         group.running = {number: node for number, node in group.running.items() if number in core}
         group.reading &= set(core)
+        for node in group.running.values():
+            node.core.disk_full = False
         self._known = {
             change for node in group.nodes.values() for change in node.core.memberships.changes
         }

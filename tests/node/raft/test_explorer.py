@@ -12,7 +12,7 @@ from dataclasses import replace
 import pytest
 
 from node.raft.types import HardState, Membership, NodeId, Term
-from tests.node.raft.explored_node import Bounds
+from tests.node.raft.explored_node import CAMPAIGN, Bounds
 from tests.node.raft.explorer import Broken, Explorer
 from tests.planted import election_bugs
 from tests.planted import raft_bugs as bugs
@@ -119,6 +119,7 @@ STARTS = {
     "late": LATE,
     "leaving": LEAVING,
     "joining": JOINING,
+    "any policy": replace(NEW, verbs_max=2, prologue=(CAMPAIGN,)),
 }
 
 BUGS = {

@@ -52,6 +52,11 @@ class TimedGroup:
                 timers_only=True,
             )
             node.core.change_timers(config, timeouts_in_force(config, 0), now)
+            if leadership := node.core.leadership:  # these times count in the earlier timeouts
+                leadership.silent_until = min(leadership.silent_until, now + ELECTION_TIMEOUT)
+                if transfer := leadership.transfer:
+                    transfer.deadline = min(transfer.deadline, now + ELECTION_TIMEOUT)
+                    transfer.patience_ns = min(transfer.patience_ns, ELECTION_TIMEOUT)
             # A leader picks its successor by the contacts.
             node.quiescence, node.core.contacts = True, node.contacts
             self.running[config.node], self._offsets[config.node] = node, now
