@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from cluster.system.exits import UsageError
 from cluster.view.messages import GAP, HEARTBEATS, MessageRecord
+from node.raft.cause import Reason, reason_of
 
 APPENDS: Final = "appends"
 READS: Final = "reads"
@@ -29,6 +30,11 @@ def _campaign(f: Fields) -> str:
 
 def _ballot(f: Fields) -> str:
     return f"term {f['term']}, {'granted' if f['granted'] else 'refused'}"
+
+
+def _timeout_now(f: Fields) -> str:
+    reason = reason_of(f.get("reason", Reason.REQUEST)).name.lower().replace("_", " ")
+    return f"term {f['term']}, reason: {reason}"
 
 
 def _append(f: Fields) -> str:
@@ -64,7 +70,7 @@ _WORDS: Final[Mapping[str, tuple[str, Callable[[Fields], str]]]] = {
     "PreVoteReply": ("", _ballot),
     "Vote": ("", _campaign),
     "VoteReply": ("", _ballot),
-    "TimeoutNow": ("", "term {term}".format_map),
+    "TimeoutNow": ("", _timeout_now),
     "Wake": (HEARTBEATS, lambda _: ""),
     "SnapshotOffer": ("", "term {term}, to {index} of term {last_term}".format_map),
     "Append": (APPENDS, _append),

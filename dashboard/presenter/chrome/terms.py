@@ -134,6 +134,7 @@ _MESSAGES: Final = (
     Term("PreVote", "would you vote for me? It raises no term", "PreVoteReply"),
     Term("VoteReply", "a vote is granted or refused"),
     Term("NodeBeat", "one heartbeat for all idle groups of a node"),
+    Term("Wake", "a node that cannot campaign asks idle groups for heartbeats"),
     Term("timer", "when it expires, the node starts an election"),
 )
 DLOG_LEGEND: Final = (
