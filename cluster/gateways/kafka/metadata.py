@@ -6,7 +6,8 @@ group, and remembers the replicas. It asks the last leader first, and names it a
 hears of no leader asks more often, which slows a busy cluster further.
 
 Kafka's brokers learn the leaders from the controller, so they also name a leader to which they have no link. A client
-that hears of no leader may ask the same broker for ever. So a broker that finds none asks the nodes directly.
+that hears of no leader may ask the same broker for ever. So a broker that finds none asks the nodes directly. It does
+the same for an unknown topic, if its own node cannot read the catalog.
 
 In a realistic cluster, leaders and replicas follow from the brokers' sessions.
 """
@@ -15,6 +16,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Callable, Collection, Sequence
+from contextlib import suppress
 from typing import Any, Final
 
 from kafka import errors
@@ -22,7 +24,6 @@ from kafka import errors
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.router import Router
-from cluster.dlog.session import Session
 from cluster.gateways.kafka.topics import Topics, topic_id
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from cluster.system.endpoints import HOST
@@ -65,11 +66,11 @@ class Metadata:
     """Any thread may use it."""
 
     def __init__(
-        self, admin: Admin, topics: Topics, connect: Callable[[], Session] | None = None
+        self, admin: Admin, topics: Topics, connect: Callable[[], Admin] | None = None
     ) -> None:
-        """`connect` opens a session that reaches the nodes without the links of this broker's node."""
+        """`connect` opens an admin that reaches the nodes without the links of this broker's node."""
         self._connect, self._connecting = connect, threading.Lock()
-        self._direct_session: Session | None = None
+        self._direct_admin: Admin | None = None
         self._admin, self._topics, self._brokers = admin, topics, topics.brokers
         self._router = admin.session.router
         self._replicas: dict[int, tuple[int, Nodes, tuple[str, ...]]] = {}
@@ -117,14 +118,31 @@ class Metadata:
         listed = leaders.union(self._brokers.members if lists_all else self._brokers.able)
         return self._cluster(request, "node_id", listed) | {"topics": found}
 
-    def _described(self, request: Any, *, wants_all: bool) -> list[Fields]:
-        topics, is_fresh = self._topics, True
+    def _direct(self) -> Admin | None:
+        """Return the way around this node's links. A realistic cluster has none."""
+        if self._connect is None or self._brokers.sessions is not None:
+            return None
+        with self._connecting:
+            self._direct_admin = self._direct_admin or self._connect()
+        return self._direct_admin
+
+    def _refresh(self, request: Any) -> bool:
+        """Read the catalog, and tell whether that has worked in time."""
+        topics = self._topics
         try:
             topics.refresh(_CATALOG_WAIT_S if topics.by_name else None)
         except ClientError:
             if not topics.by_name:
                 raise  # the connection closes; an empty list of topics would be a lie
-            is_fresh = False
+            is_known = all(x.name in topics.by_name for x in request.topics or ())
+            if not is_known and (direct := self._direct()):
+                with suppress(ClientError):
+                    topics.refresh(_CATALOG_WAIT_S, client=direct.map)
+            return False  # the node still could not create a topic
+        return True
+
+    def _described(self, request: Any, *, wants_all: bool) -> list[Fields]:
+        topics, is_fresh = self._topics, self._refresh(request)
         logs, found = list[LogSpec](), list[Fields]()
         if wants_all:
             logs += topics.logs
@@ -212,10 +230,9 @@ class Metadata:
 
     def _leaders_behind_cuts(self, partitions: dict[int, int]) -> dict[int, PartitionSnapshot]:
         """Take one partition for each group, and ask for its leader as a client would."""
-        if self._connect is None or self._brokers.sessions is not None:
+        if (direct := self._direct()) is None:
             return {}
-        with self._connecting:
-            session = self._direct_session = self._direct_session or self._connect()
+        session = direct.session
         asked = (_inspect(session.router, x, _TIMEOUTS_NS[:1]) for x in partitions.values())
         reports = session.run(session.router.loop.gather, asked)
 

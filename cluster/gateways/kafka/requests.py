@@ -36,7 +36,6 @@ from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
 
 from cluster.dlog.admin import Admin
-from cluster.dlog.session import Session
 from cluster.gateways.kafka.audit import check_answer
 from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.brokers import Brokers
@@ -74,8 +73,8 @@ class Broker:
         self.admin, self.brokers = admin, Brokers(node)
         self.topics = Topics(admin, self.brokers, spec)
 
-        def connect() -> Session:
-            return Session(replace(admin.endpoints, via=None))
+        def connect() -> Admin:
+            return Admin(replace(admin.endpoints, via=None))
 
         self.metadata = Metadata(admin, self.topics, connect)
         self.groups = Groups(admin, self.brokers, spec)

@@ -186,14 +186,14 @@ def test_old_and_new_kafka_clients_produce_consume_and_commit(home, fault, role)
 
 
 @pytest.mark.long(30)
-def test_a_topic_that_is_created_while_a_link_is_cut_is_served(home):
+@pytest.mark.parametrize("first", ["third", "peer"])
+def test_a_topic_that_is_created_while_a_link_is_cut_is_served(home, first):
     with launched(home, dlog_groups=3, kafka=True, kafka_port=0) as (cluster, admin):
         admin.create("earlier", len(PARTITIONS))
         settled_leaders(cluster, admin, "earlier")
         inject(cluster, "cut", roles := roles_of(cluster))
         admin.create("log", len(PARTITIONS))
-        # As in Kafka, a broker without a link to the controller does not learn of the topic.
-        servers = cluster.api_endpoints("kafka")[roles["third"]]
+        servers = cluster.api_endpoints("kafka")[roles[first]]
         with kafka_clients(cluster, "group", servers) as clients:
             for number in rounds():
                 exchange(*clients, number)
