@@ -97,8 +97,6 @@ class State:
         """`heard_at` when silence ended a quiescence. While the two are equal, the group has had no other news."""
         self.promised_until = NEVER
         """Until then we neither campaign nor vote for another node: see `promise`."""
-        self.cause = started(now)
-        """Why we lost the last leader that we followed, or were."""
         self.asks = PendingReads(life=config.life)
         """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
 
@@ -115,7 +113,7 @@ class State:
         """Each follower's next and match index, and all else that ends with the role; None in other roles."""
 
         self._init_controls()
-        self._init_statistics()
+        self._init_statistics(now)
         self.reset_election_timer(now)
 
     def _init_controls(self) -> None:
@@ -140,8 +138,10 @@ class State:
         self.is_held = False
         """While true, no timer expires, and the caller calls `postpone` as time passes."""
 
-    def _init_statistics(self) -> None:
-        """Create the fields that are only reported."""
+    def _init_statistics(self, now: int) -> None:
+        """Create the fields about the past. No rule of safety reads them; `cause` breaks ties and guides the policy."""
+        self.cause = started(now)
+        """Why we lost the last leader that we followed, or were."""
         self.elections_started = 0
         self.leaders_seen = 0
         """How often we learned of a new leader, or became one."""
