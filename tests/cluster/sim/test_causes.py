@@ -29,6 +29,7 @@ from dashboard.course.own_raft import REFERENCE
 from node.guest.journal import Sent, Step
 from tests.cluster.sim.directories import working_directory  # noqa: F401
 from tests.support.commands import call_raftdeck
+from tests.support.waiting import until
 from wal.common.quantities import MS, SECOND
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
@@ -146,7 +147,7 @@ def test_a_replay_waits_for_enter_and_names_the_process():
         "replay", "1", *ONE, "--attach=n0", "--bin", VOTER[0], "--", *VOTER[1:], ""
     ) as replay:
         pid = re.search(r"process (\d+), then press Enter", replay.stderr.readline())[1]
-        assert VOTER[2] in psutil.Process(int(pid)).cmdline()
+        assert VOTER[2] in until(psutil.Process(int(pid)).cmdline)  # it is empty during exec
         assert replay.communicate("\n")[0].endswith("every check held\n")
     refused = call_raftdeck("sim", "replay", "1", *ONE, "--attach=n7", "--bin", "false")
     assert "give one of this run's nodes: n0" in refused.stderr
