@@ -76,6 +76,7 @@ from cluster.system.sizes import LOAD_S_MAX, load_allowance_s, reading_allowance
 from cluster.view.states import ProcessState
 from node.exits import PROGRAM_ENDS, NodeExit
 from node.hardware.notation import texts_of
+from node.system import cluster_time
 from node.system.lane_paths import lane_endpoint
 from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
@@ -189,6 +190,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         with contextlib.ExitStack() as opening:
             self._control = opening.enter_context(Control(run_dir))
             hello = self._control.greet()
+            cluster_time.follow(run_dir)
             self.supervisor_pid: int = hello["pid"]
             self._supervisor_run_dir: str = hello["run_dir"]
             self._document = self._control.request("spec")

@@ -92,7 +92,7 @@ class AdminVerbs:
             uptime_ns=max(0, now - self._source.started_ns),
             disk=self._disk.state(),
             strikes=self._clock.strikes | self._disk.strikes(),
-            clock_offset_ns=self._clock.offset_ns,
+            clock_offset_ns=self._clock.skew_ns,
         )
         lanes = (self._transport, self._clients, self.lane)
         believed = now + self._clock.offset_ns

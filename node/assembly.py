@@ -36,6 +36,7 @@ from node.raft.types import (
     Term,
 )
 from node.runtime import GroupRuntime, GroupStart, Shared
+from node.storage.budget import WORK_MIN
 from node.storage.compaction import (
     LOG_STATES,
     LOG_STATES_SMALL,
@@ -137,6 +138,8 @@ def member_of(config: NodeConfig, life: int) -> Member:
             retain_ns=config.retain_s * SECOND,
             log_states=LOG_STATES,
             log_states_small=LOG_STATES_SMALL,
+            work_min=WORK_MIN,
+            shares_trailing=not config.retain_bytes,
         ),
         compression=CODECS[config.compression],
         noop=encode_noop(config.history_bytes_max, int(config.etcd)),

@@ -153,7 +153,7 @@ class NodeSettings:
         choices=tuple(CODECS),
     )  # fmt: skip
     retain_bytes: int = _setting(
-        0, "Keep this many bytes of log before each snapshot. 0: one segment.", "BYTES"
+        0, "Keep this many bytes of log before each snapshot. 0: up to one segment.", "BYTES"
     )
     preferred_leader: int = _setting(
         0,

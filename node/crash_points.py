@@ -8,10 +8,11 @@ from __future__ import annotations
 import contextlib
 import os
 import re
-import time
 from typing import Final
 
 import msgspec
+
+from node.system import cluster_time
 
 OPTION: Final = "crash_points"
 """The option of a node's program that names the file."""
@@ -52,7 +53,7 @@ class PointLog:
         place, _, moment = point.rpartition(".")
         if moment != "before" or place.endswith(".write"):
             return
-        key, now_ms = (place, pattern_of(path)), time.time_ns() // 1_000_000
+        key, now_ms = (place, pattern_of(path)), cluster_time.unix_ms()
         has_room = key in self._listed_ms or len(self._listed_ms) < POINTS_MAX
         if has_room and now_ms >= self._listed_ms.get(key, 0) + REPEAT_MS:
             self._listed_ms[key] = now_ms

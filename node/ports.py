@@ -148,6 +148,9 @@ class LogStore(Protocol):
     def head_number(self) -> int:
         """Number of the current segment."""
 
+    def end_segment(self) -> None:
+        """Begin a new segment with one of the next writes, so that the current one can be released."""
+
     def look_at_disk(self, now: int) -> None:
         """Check the free space, if the last check is old enough. Called once per turn."""
 

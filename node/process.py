@@ -67,12 +67,14 @@ from node.status.status import StatusSource
 from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
+from node.system import cluster_time
 from node.system.waiting import Wake
 from node.tuning import Tuner
 from node.upkeep import Upkeep
 from node.waiter import Waiter
 from wal import Log, LogIdentity, Recovered, SegmentIO, checksum
 from wal.common.quantities import MS
+from wal.common.system.clock import boot_ns
 
 _WAIT_S_MAX: Final = 1.0
 _WRONG_CLOCK_S: Final = 0.005
@@ -112,7 +114,8 @@ class NodeProcess:
         self._life = life_number(time.time_ns())
         me = Sender(config.cluster_id_bytes, NodeId(config.node), self._life)
         self._wake = wake
-        self._stopping = self._orphaned = self._has_diverged = False
+        self._stopping = self._orphaned = self._has_diverged = self._is_unbound = False
+        cluster_time.follow(config.run_dir)
         self._drain: Drain | None = None
         log, recovered = opened
         self._recovered = recovered
@@ -134,6 +137,7 @@ class NodeProcess:
             opening.callback(self._guard_lanes().close)  # it must end while the sockets are open
             self._clock = self._transport.faulty.rules
             """Raft's clock, which a fault may change. Everything else uses the machine's."""
+            self._clock.count_sleep(boot_ns() - time.monotonic_ns())
             self._clients = RelayingLane(self._lanes["client"], me, self._transport, self._group)
             card = self._clients.card = self._transport.card
             self._snapshots = self._open_snapshots(opening)
@@ -162,7 +166,7 @@ class NodeProcess:
 
     def _ports(self) -> Ports:
         def wall_ms() -> int:
-            return (time.time_ns() + self._clock.offset_ns) // MS
+            return (time.time_ns() + self._clock.skew_ns) // MS
 
         dlog = DlogPorts(self._dlog.storage, wall_ms, self._life, self._dlog.has_records)
         return Ports(
@@ -188,8 +192,8 @@ class NodeProcess:
 
     @property
     def restarts(self) -> bool:
-        """Whether the node must start again after `run` (`node.relief`, `_forget_state`)."""
-        needs_restart = self._relief.needs_restart or self._has_diverged
+        """Whether the node must start again after `run` (`node.relief`, `_forget_state`, a lost socket)."""
+        needs_restart = self._relief.needs_restart or self._has_diverged or self._is_unbound
         return needs_restart and not (self._stopping or self._orphaned)
 
     def run(self) -> NodeExit:
@@ -268,7 +272,9 @@ class NodeProcess:
                     waiter.touched(transport.unread)
             if (requests or "client" in ready) and clients.receive(node):
                 waiter.touched(("client",))
-            received_at = time.monotonic_ns()
+            booted_ns, received_at = boot_ns(), time.monotonic_ns()
+            if booted_ns - received_at > clock.awake_limit_ns:
+                clock.count_sleep(booted_ns - received_at)
             if admin.push(received_at):
                 waiter.touched(("admin",))
             if "admin" in ready and admin.handle_ready(received_at):
@@ -309,6 +315,9 @@ class NodeProcess:
             self._engine_writes.look(now)
         if self.restarts:
             say("the disk is full: restarting, to drop unacknowledged writes that do not fit")
+        elif lost := self._upkeep.lost_socket(now):
+            say(f"{lost} was removed: restarting, to make it again")
+            self._is_unbound = True
         return not self.restarts
 
     def _may_end(self, now: int) -> bool:
@@ -433,6 +442,7 @@ class NodeProcess:
             self._context,
             [(self._lanes[x], lane_path(config.run_dir, config.node, x), shares[x]) for x in LANES],
             say,
+            lambda: len(self._peers or config.voters) + 1,
         )
 
     def _unbind(self, lane: Lane) -> None:

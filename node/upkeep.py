@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
-from itertools import cycle
+from itertools import cycle, filterfalse
+from pathlib import Path
 from typing import Final
 
 from node.config import (
     NodeConfig,
 )
 from node.console import say
+from node.lanes.admission import has_socket
 from node.multiraft import MultiRaft
 from node.raft.types import GroupId
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
+from node.system.lane_paths import LANES, lane_path
 from wal.filesystem import Filesystem
 
 _TELL_NS: Final = 1_000_000_000
@@ -26,7 +29,7 @@ class Upkeep:
         self._config, self._node = config, node
         self._snapshots, self._filesystem = snapshots, filesystem
         self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
-        self._tell_at = self._stalls_told = self._failed_told = 0
+        self._sockets_at = self._tell_at = self._stalls_told = self._failed_told = 0
         self._fetch_told = self._damage_told = ""
 
     def look(self, now: int) -> None:
@@ -35,6 +38,15 @@ class Upkeep:
         self._tell_stalls(now)
         self._tell_failed_snapshots()
         self._tell_failed_fetch()
+
+    def lost_socket(self, now: int) -> Path | None:
+        """Return a socket whose file was removed. If the node's configuration is gone too, the supervisor ends it."""
+        if now < self._sockets_at:
+            return None
+        self._sockets_at, config = now + _TELL_NS, self._config
+        paths = (lane_path(config.run_dir, config.node, lane) for lane in LANES)
+        lost = next(filterfalse(has_socket, paths), None)
+        return lost if lost and (config.run_dir / f"n{config.node}.json").exists() else None
 
     def _look_at_snapshot(self) -> None:
         """Check that the snapshot of one group still exists. The next call checks the next group.

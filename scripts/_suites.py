@@ -109,6 +109,7 @@ CAMPAIGNS = {
         cluster/full_load cluster/gateways/flight cluster/groups cluster/large_state cluster/supervisor/idle
         cluster/supervisor/members_live dashboard/true_figures node/engines/in_nodes
         node/lanes/hostile_frames node/storage/small_disk""",
+    "all-day": "cluster/all_day",
     "rust": "cluster/sim/native cluster/sim/rust",
     "kernel": "node/disk/real_ext4 node/disk/throttled_drive",
 }

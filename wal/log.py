@@ -380,6 +380,10 @@ class Log:
         records = [release_record(group, index, term)]
         return self._driver.submit(lambda: self._committer.insist(records, OWN_RECORD))
 
+    def end_segment(self) -> None:
+        """Begin a new segment with one of the next records, because only whole segments are released."""
+        self._committer.reserve.ending = self.head_number
+
     def read(self, group: int, ref: BatchRef) -> Record:
         """Read a durable batch. Both CRCs and its position are checked.
 

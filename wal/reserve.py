@@ -58,6 +58,8 @@ class Reserve:
         """Whether the disk had no space for the reserve."""
         self.holds_back = False
         """Whether the log is cramped, and `admit` has refused the next record."""
+        self.ending = -1
+        """The number of a segment that the log's owner wants to end early. Any thread may set it."""
         self._overflows = False
         """Whether more is queued than prepared, as `admit` found it."""
         self._may_grow = True
@@ -81,6 +83,9 @@ class Reserve:
         head, pool = self._head, self._pool
         is_overdue = not pool.has_room and head.filled_to > self._long_bytes
         if is_overdue and pool.reserve_bytes and self._fits_spare():
+            return 0
+        is_ending = self.ending == head.number and pool.has_room and not self.cramped
+        if is_ending and (not pool.reserve_bytes or self._fits_spare()):
             return 0
         if self.cramped or (pool.reserve_bytes and head.filled_to):
             return self.prepared_end()
@@ -168,7 +173,7 @@ class Reserve:
                 return True
             if head.offset + following > head.filled_to and not self._fits_spare():
                 return True
-        elif head.filled_to > self._long_bytes and not pool:
+        elif (head.filled_to > self._long_bytes or self.ending == head.number) and not pool:
             return True
         self.cramped = self.holds_back = False
         return False

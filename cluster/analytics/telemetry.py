@@ -26,6 +26,7 @@ from cluster.local import LocalCluster
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from node.dlog.records import Record
+from node.system import cluster_time
 
 LOG: Final = "telemetry"
 EVERY_S: Final = 1.0
@@ -45,13 +46,13 @@ def observe(cluster: LocalCluster) -> None:
     """Write telemetry for ever. Rows wait while the cluster has no quorum, so they tell of the outage too."""
     waiting: deque[Record] = deque(maxlen=WAITING_MAX)
     told, term, producer = 0, 0, None
-    frames, since_ms = cluster.stream(), _now_ms()
+    frames, since_ms = cluster.stream(), cluster_time.unix_ms()
     with Admin(cluster.endpoints(), _PROBE_S) as admin:
         while True:
             due = time.monotonic() + EVERY_S
             frame = frames.newest(EVERY_S)
             if frame is not None:
-                waiting += _rows_of(frame, told, since_ms)
+                waiting += _rows_of(frame, told, since_ms, _step_ms())
                 told = max([told, *(event.sequence for event in frame.events)])
             with contextlib.suppress(ClientError):  # the next second tries again
                 producer = producer or _producer(admin)
@@ -75,15 +76,21 @@ def _now_ms() -> int:
     return time.time_ns() // 1_000_000
 
 
+def _step_ms() -> int:
+    """Return how far the wall clock was set since the cluster's start. Records have its time."""
+    step_ms = _now_ms() - cluster_time.unix_ms()
+    return step_ms if abs(step_ms) > 1000 else 0
+
+
 def _row(time_ms: int, kind: str, **fields: Any) -> Record:
     known = {name: value for name, value in fields.items() if value is not None}
     return Record(msgspec.json.encode({"kind": kind, **known}), time_ms=time_ms)
 
 
-def _rows_of(frame: ClusterFrame, told: int, since_ms: int) -> Iterator[Record]:
+def _rows_of(frame: ClusterFrame, told: int, since_ms: int, step_ms: int = 0) -> Iterator[Record]:
     for part in frame.nodes:
         yield _row(
-            frame.unix_ms,
+            frame.unix_ms + step_ms,
             "metric",
             node=part.node,
             state=part.process.state.value,
@@ -91,7 +98,9 @@ def _rows_of(frame: ClusterFrame, told: int, since_ms: int) -> Iterator[Record]:
         )
     for event in frame.events:
         if event.sequence > told and event.unix_ms >= since_ms:
-            yield _row(event.unix_ms, "event", node=event.node, name=event.kind, text=event.text)
+            yield _row(
+                event.unix_ms + step_ms, "event", node=event.node, name=event.kind, text=event.text
+            )
 
 
 def _metrics(part: NodeFrame) -> dict[str, Any]:

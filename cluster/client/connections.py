@@ -23,6 +23,7 @@ from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
 from node.sockets import Socket, receive_parts, send_parts, wait_for_event
+from node.system.descriptors import shortage
 from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
 from node.waiter import Waiter
@@ -92,6 +93,8 @@ class Connections:
         """So many messages may wait for each node and direction. Raises DefiniteError."""
         if is_finalizing():
             raise DefiniteError("Python is exiting, so no client can start its thread")
+        if why := shortage(len(endpoints.nodes)):
+            raise DefiniteError(why)
         self.sockets: dict[NodeId, Socket] = {}
         self.awake = False
         """Whether the next `wait` ends at once."""

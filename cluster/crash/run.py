@@ -35,7 +35,8 @@ from node.disk.accident import Target
 from node.disk.panel import DoubtError
 from node.disk.support import refusal
 from node.disk.tree import CopyError, remove
-from wal.common.system.clock import monotonic, time_ns
+from node.system import cluster_time
+from wal.common.system.clock import monotonic
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
 _UNDISTURBED_SHARE: Final = 0.6
@@ -103,7 +104,7 @@ class _CrashTest:
         )
         title = f"raftdeck {deeds} under the program, and checked what was left."
         self._evidence = Evidence(Scenario(title, name=plan.name), seed, crash=self._record)
-        self._evidence.began_unix_ms = time_ns() // 1_000_000
+        self._evidence.began_unix_ms = cluster_time.unix_ms()
         self._found, self._notes = self._evidence.found, self._evidence.notes
 
     @property

@@ -18,7 +18,13 @@ import zmq
 
 from cluster.client.api import Client
 from cluster.client.store import Store
-from cluster.client.types import ClientError, NoQuorumDefiniteError, Range, prefix_end
+from cluster.client.types import (
+    ClientError,
+    DefiniteError,
+    NoQuorumDefiniteError,
+    Range,
+    prefix_end,
+)
 from cluster.system.closing import Closing, close_if_forgotten
 from node.dlog.copysets import rendezvous
 from node.dlog.ids import TWITTER, IdError, Snowflake
@@ -26,6 +32,7 @@ from node.kv.commands import OutcomeCode
 from node.kv.model import Compare, Put, Txn
 from node.kv.reserved import Scope
 from node.sockets import Socket
+from node.system.descriptors import shortage
 from node.system.sockets import temporary_endpoint
 from wal.common.system.clock import monotonic, time_ns
 
@@ -103,6 +110,8 @@ class Ids(Closing):
 
     def __init__(self, client: Client) -> None:
         """`client` is `Admin.map`."""
+        if why := shortage(1):
+            raise DefiniteError(why)
         self._client, self._context = client, zmq.Context()
         self._sockets: dict[int, Socket] = {}
         close_if_forgotten(self, self._context, self._sockets.values())

@@ -17,7 +17,6 @@ import gc
 import os
 import socket
 import sys
-import time
 import traceback
 from collections.abc import Callable
 from dataclasses import dataclass, replace
@@ -34,6 +33,7 @@ from cluster.system.endpoints import Api
 from cluster.view.frames import ClusterFrame
 from node.lanes.client_wire import ON_NODE
 from node.raft.types import NodeId
+from node.system import cluster_time
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import die_with_parent
 
@@ -161,7 +161,7 @@ class _Link:
             faults.replace(faults.rules)
 
     def _see(self, frame: ClusterFrame) -> None:
-        self._port.frame = replace(frame, unix_ms=time.time_ns() // 1_000_000)
+        self._port.frame = replace(frame, unix_ms=cluster_time.unix_ms())
         self._server.see(self._port.frame)
 
     def _confirm(self, problem: str = "") -> None:

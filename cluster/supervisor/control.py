@@ -9,6 +9,7 @@ that runs then.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 from collections.abc import Mapping
 from pathlib import Path
@@ -29,6 +30,7 @@ from cluster.system.release import note_release
 from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
 from node.raft.types import FOREVER
 from node.sockets import wait_for_event
+from node.system.descriptors import shortage
 from node.system.lane_paths import lane_path
 from wal.common.system.clock import monotonic
 
@@ -64,7 +66,7 @@ class Control(Closing):
         self._path = lane_path(run_dir, node, "admin") if node else control_path(run_dir)
         self._is_for_node = bool(node)
         self._to = NUMBERED(node) if node else "the supervisor"
-        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._context = _new_context()
         self._socket = _connected(self._context, zmq.DEALER, self._path)
         self._sockets = [self._socket]
         close_if_forgotten(self, self._context, self._sockets)
@@ -220,7 +222,7 @@ class FrameStream:
     """A subscription. While it exists, the supervisor publishes ten frames a second, or five with many nodes."""
 
     def __init__(self, run_dir: Path) -> None:
-        self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
+        self._context = _new_context()
         self._socket = _connected(self._context, zmq.SUB, frames_path(run_dir))
         close_if_forgotten(self, self._context, [self._socket])
         self._socket.set(zmq.SUBSCRIBE, b"frame")
@@ -256,6 +258,12 @@ def _refuse_fork(made_by: int) -> None:
             "this process was forked and has no connection to the cluster; connect again with"
             " LocalCluster.attach",
         )
+
+
+def _new_context() -> zmq.Context[zmq.Socket[bytes]]:
+    if why := shortage(1):
+        raise OSError(errno.EMFILE, why)
+    return zmq.Context()
 
 
 def _connected(context: zmq.Context[zmq.Socket[bytes]], kind: int, path: Path) -> zmq.Socket[bytes]:

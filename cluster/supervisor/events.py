@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import time
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
@@ -13,6 +12,7 @@ from cluster.view.events import Cause, Event
 from cluster.view.messages import MessageRecord
 from cluster.view.signs import MARK
 from node.console import shortened
+from node.system import cluster_time
 
 EVENTS_KEPT_MAX: Final = 2_000
 """An hour of chaos at one event every two seconds; about 300 bytes each."""
@@ -73,7 +73,7 @@ class EventLog:
         `step` is the name of the scenario's step that caused it.
         """
         self._sequence += 1
-        unix_ms = time.time_ns() // 1_000_000
+        unix_ms = cluster_time.unix_ms()
         if ago_s and self._events:
             unix_ms = max(unix_ms - int(ago_s * 1000), self._events[-1].unix_ms)
         if self.is_shutting_down:
@@ -134,5 +134,5 @@ class MessageEvents:
     def _add(self, notice: Notice, at_us: int) -> None:
         self._events.add(
             notice.kind, notice.text, cause="system", node=notice.node, effect=notice.effect,
-            group=notice.group, ago_s=max(0.0, time.time() - at_us / 1e6),
+            group=notice.group, ago_s=max(0.0, cluster_time.unix_s() - at_us / 1e6),
         )  # fmt: skip

@@ -8,6 +8,7 @@ from typing import Final
 
 from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.view.frames import ClusterFrame, ProcessState
+from node.system import cluster_time
 
 Look = Callable[[int | None], Operation]
 """Returns a frame, or raises `CommandError` if the sweep must stop. It gets the node that the sweep has frozen."""
@@ -38,7 +39,7 @@ def leaderless_ms(operations: Operations, look: Look) -> Operation:
         if len(running.intersection(frame.voters())) <= frame.quorum():
             return None
         if (leader := frame.leader()) is not None and leader in running:
-            process, frozen_ms = operations.processes[leader], time.time() * 1000
+            process, frozen_ms = operations.processes[leader], cluster_time.unix_s() * 1000
             try:
                 yield from operations.pause(leader)
                 led_ms = yield from _until_led(look, leader, _term(frame), deadline)

@@ -67,9 +67,11 @@ from cluster.supervisor.observe.messages import MessageCollector
 from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.publisher import Publisher, recorder_of
 from cluster.supervisor.operations import ActionRequest, Operation, Operations
+from cluster.supervisor.run_files import RunFiles
 from cluster.supervisor.startup import (
     STOP_SIGNALS,
     catch_signals,
+    check_descriptors,
     occupy_directories,
     parse_arguments,
     read_spec,
@@ -113,7 +115,7 @@ from node.lanes.admin import (
 from node.lanes.admission import CLIENTS_SHARE, Admission
 from node.lanes.tcp import make_key
 from node.status.metrics import plain
-from node.system.machine import raise_descriptor_limit
+from node.system import cluster_time
 
 LOOK_NS_WATCHED: Final = 100_000_000
 LOOK_NS_WITH_NOTES: Final = 400_000_000
@@ -158,6 +160,7 @@ class Supervisor:
         self._program, self._starter = program, starter
         self._locks = (run_dir / LOCK_FILE, spec.data_dir / DATA_LOCK_FILE)
         """If both files are deleted, no command can find this cluster, so it stops."""
+        self._run_files = RunFiles(run_dir)
         self._events = EventLog()
         self._hosts = Hosts(spec, run_dir) if spec.on else None
         self._processes = {n: self._new_process(spec, n) for n in spec.node_ids}
@@ -227,7 +230,7 @@ class Supervisor:
             socket.bind(f"ipc://{path}")
             self._poller.register(socket, zmq.POLLIN)
         guarded = [(socket, path, CLIENTS_SHARE) for socket, path in sockets]
-        self._admission = Admission(self._context, guarded, say)
+        self._admission = Admission(self._context, guarded, say, lambda: len(self._processes))
         for socket in self._pool.sockets():
             self._poller.register(socket, zmq.POLLIN)
         if self._spec.tcp_port:
@@ -318,6 +321,8 @@ class Supervisor:
         if time.monotonic() >= self._next_poll_s:
             if not any(path.exists() for path in self._locks):
                 self._leave("its data directory and its run directory were removed")
+            elif loss := self._run_files.loss(self._processes):
+                self._leave(loss, is_news=True)
             for companion in self._companions:
                 companion.step()
             self._ask()
@@ -513,7 +518,7 @@ class Supervisor:
                 raise UsageError(f"unknown control verb {other!r}")
 
     def _add(self, args: Mapping[str, Any]) -> Operation:
-        count, unix_ms = integer(args, "count", None), time.time_ns() // 1_000_000
+        count, unix_ms = integer(args, "count", None), cluster_time.unix_ms()
         if type(args["learner"]) is not bool:
             raise UsageError("learner: expected true or false")
         joining = Joining(1 if count is None else count, args["learner"], text(args, "region"))
@@ -524,7 +529,7 @@ class Supervisor:
         return outcome
 
     def _act(self, request: ActionRequest) -> Operation:
-        unix_ms = time.time_ns() // 1_000_000
+        unix_ms = cluster_time.unix_ms()
         outcome = yield from self._operations.act(request)
         if (verb := ACTIONS_BY_NAME[request.action]).word != "show":
             line = verb.line(request.selector, verb.checked(request.options))
@@ -534,7 +539,7 @@ class Supervisor:
         return outcome
 
     def _end_fault(self, number: int | None) -> Operation:
-        unix_ms = time.time_ns() // 1_000_000
+        unix_ms = cluster_time.unix_ms()
         outcome = yield from self._faults.end(number)
         self._publisher.note(RecordedCommand(unix_ms, fault=number or 0))
         return outcome
@@ -616,10 +621,12 @@ class Supervisor:
 
     # --- leaving ----------------------------------------------------------------------
 
-    def _leave(self, why: str) -> None:
-        """Begin to stop the cluster. Running operations are given up."""
+    def _leave(self, why: str, *, is_news: bool = False) -> None:
+        """Begin to stop the cluster. Running operations are given up. `is_news`: nobody has asked for it."""
         if self._leaving is not None:
             return
+        if is_news:
+            say(f"stopping the cluster: {why}")
         self._events.is_shutting_down = True
         self._events.add("down", f"cluster is shutting down: {why}", cause="system")
         for pending in self._pending:
@@ -660,7 +667,7 @@ class Supervisor:
 def supervise(spec: ClusterSpec, options: argparse.Namespace, starter: Starter) -> None:
     """Take the locks, run the cluster until it ends, and leave only the data."""
     run_dir, lifeline = options.run_dir, options.lifeline_fd
-    raise_descriptor_limit()
+    check_descriptors(spec, spec.nodes)
     wakeup = catch_signals()
     if spec.on:
         connect(spec.on)  # first, so that a failure leaves no data directory

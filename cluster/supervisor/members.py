@@ -41,6 +41,7 @@ from cluster.knobs.placement import check_region, pinned, places_of_new, seated
 from cluster.spec import ClusterSpec
 from cluster.supervisor.log_guard import check_logs
 from cluster.supervisor.operations import Operation, Operations, sleep
+from cluster.supervisor.startup import check_descriptors
 from cluster.system.exits import (
     CommandError,
     OperationFailedError,
@@ -206,6 +207,8 @@ class Members:
         step = step or max(map(events.step_of, leaving), default="")
         self._removed_by |= dict.fromkeys(leaving, step)
         spec = self.spec
+        if count:
+            check_descriptors(spec, len(spec.node_ids) + count)
         last = max(spec.last_node, *spec.node_ids)
         new = tuple(range(last + 1, last + 1 + count))
         staying = [node for node in self.wanted if node not in leaving]

@@ -323,7 +323,8 @@ class Operations:
         life = process.starts
         process.ask_to_stop()
         timeout_ms = self.spec.stop_timeout_ms + writing_allowance_ms(self.spec.hardware.disk(node))
-        if self.spec.hardware and self.spec.kind.runs_raft:
+        # If the whole cluster ends, no node waits for a handover.
+        if self.spec.hardware and self.spec.kind.runs_raft and not self.events.is_shutting_down:
             timeout_ms += EMULATED_DRAIN_NS_MAX // 1_000_000
         deadline = time.monotonic() + timeout_ms / 1000
         while process.lives(life) and time.monotonic() < deadline:

@@ -14,6 +14,7 @@ from typing import Any, Final
 
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
 from cluster.supervisor.children.processes import NodeProgram
+from cluster.supervisor.run_files import await_predecessor
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.system.paths import (
     DATA_LOCK_FILE,
@@ -26,6 +27,8 @@ from cluster.system.paths import (
     remove_run_files,
 )
 from node.identity import make_directory
+from node.system import cluster_time, descriptors
+from node.system.machine import raise_descriptor_limit
 from node.system.waiting import nonblocking_pipe
 
 STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
@@ -70,13 +73,26 @@ def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec
         holder = Holder(os.getpid(), spec.name, spec.cluster_id, str(run_dir), str(spec.data_dir))
         stack.callback(remove_empty, run_dir)
         take_lock(stack, run_dir, holder, f"cluster {spec.name!r} is already running")
+        await_predecessor(run_dir)
         stack.callback(remove_run_files, run_dir, keep=frozenset({LOCK_FILE}))
         remove_run_files(run_dir, keep=frozenset({LOCK_FILE}))
+        with contextlib.suppress(OSError):  # on a full disk, each process takes the wall clock
+            cluster_time.publish(run_dir)
         make_data_dir(spec.data_dir)
         take_lock(stack, spec.data_dir / DATA_LOCK_FILE, holder, "data directory in use")
         spec = prepare_data_dir(spec)
         redirect_output(spec.data_dir / "supervisor.log")
         yield spec
+
+
+def check_descriptors(spec: ClusterSpec, nodes: int) -> None:
+    """Raise the limit of descriptors. Refuse so many nodes if they could accept no client within it."""
+    limit, needed = raise_descriptor_limit(), descriptors.of_node(nodes) + descriptors.NODE_SPARE
+    if spec.kind.runs_raft and limit < needed:
+        raise UnfitEnvironmentError(
+            f"with {nodes} nodes, each needs {needed} open files, but the hard limit is {limit};"
+            " use fewer nodes, or a shell in which `ulimit -n -H` is higher"
+        )
 
 
 def remove_empty(directory: Path) -> None:

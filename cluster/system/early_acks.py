@@ -20,8 +20,7 @@ import psutil
 from cluster.system.names import NUMBERED
 from node.dlog.producers import ProducerState
 from node.dlog.records import SEQUENCES
-from wal.common.quantities import MS
-from wal.common.system.clock import time_ns
+from node.system import cluster_time
 
 _WORD: Final = struct.Struct("<Q")
 _SLOT: Final = struct.Struct("<7Q")
@@ -63,7 +62,7 @@ class Slot:
     def acknowledge(self, records: int) -> None:
         """Note that a response confirms the first so many records."""
         self._acknowledged = max(self._acknowledged, records)
-        self.write(unix_ms=time_ns() // MS, acknowledged=self._acknowledged)
+        self.write(unix_ms=cluster_time.unix_ms(), acknowledged=self._acknowledged)
 
 
 class EarlyAcks:

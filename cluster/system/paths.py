@@ -28,6 +28,7 @@ The run directory holds:
     supervisor.control  supervisor.frames      the supervisor's sockets
     nI.control  nI.data  nI.snapshot           a node's sockets for its peers
     nI.client  nI.admin                        its sockets for clients and for the supervisor
+    clock                                      the origin of the cluster's time (`node.system.cluster_time`)
     nI.json                                    a node's configuration
     nI.learner                                 empty; the node is a permanent learner
     nI.host                                    with --server: the pid of a node's host
@@ -360,7 +361,7 @@ def how_to_end(holder: Holder | None) -> str:
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
-    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|paused|awaits-client|slow"
+    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|paused|awaits-client|slow|clock"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
     r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )

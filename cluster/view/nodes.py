@@ -11,7 +11,7 @@ from cluster.view.returns import WayBack
 from cluster.view.states import ProcessState
 from cluster.view.traffic import PacketRates
 from node.status.disk import DiskSnapshot
-from node.status.metrics import GroupSnapshot, NodeSnapshot
+from node.status.metrics import GroupSnapshot, NodeSnapshot, find_group
 from node.status.server import ServerSnapshot
 
 FRESH_MS: Final = 2_000
@@ -204,8 +204,7 @@ class NodeFrame:
 
         A dead node's disk may differ: it can have later entries, and lack those after `durable`.
         """
-        earlier = (state for state in self.last_groups if state.group == group)
-        return self.group(group) or next(earlier, None)
+        return self.group(group) or find_group(self.last_groups, group)
 
     def silence_ms(self, peer: int) -> float | None:
         """Return for how long this node had waited in vain for a peer; infinity: never. None if unknown."""

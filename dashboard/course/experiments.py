@@ -41,7 +41,7 @@ from dashboard.course.example_experiments import slow_write, spread
 from dashboard.course.lab import PATIENCE_S, SOURCE, Lab
 from node.dlog.ids import Snowflake, SparseCounter, document_id
 from node.raft.types import NodeId
-from node.system import features
+from node.system import cluster_time, features
 
 OUTAGE_S: Final = 5.0
 """How long `outage` waits for a write at least."""
@@ -187,7 +187,7 @@ def ids(
     back_ms: Annotated[int, Meta(ge=0, le=1_000)],
 ) -> Iterator[str]:
     """Make 4,096 ids in each of 10 ms. Restart with a clock that is behind, and do that again."""
-    place, made, now_ms = lab.place(), list[int](), time.time_ns() // 1_000_000
+    place, made, now_ms = lab.place(), list[int](), cluster_time.unix_ms()
     for _ in range(2):
         with closing(SparseCounter(place)) as counter:
             snowflake = Snowflake(1, counter, lambda: now_ms)  # noqa: B023  # it must see the clock move

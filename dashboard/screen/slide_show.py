@@ -11,7 +11,6 @@ from __future__ import annotations
 import contextlib
 import shutil
 import threading
-import time
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from string import ascii_lowercase
@@ -25,6 +24,7 @@ from dashboard.course.player import Answer, Tone, play
 from dashboard.course.statements import corrections, statements
 from dashboard.course.terminal import choices, folded, paragraphs
 from dashboard.presenter.view import SLIDE_LINES, Measured, Slide
+from node.system import cluster_time
 
 WIDTH_MAX: Final = 118
 RESTORING: Final = "A new cluster is brought to where this slide begins."
@@ -166,7 +166,7 @@ class SlideShow(Closing):
                 self._changed.notify_all()
             page = self._pages[self._at]
             if step > 0 and self._at < len(self._pages) - 1 and page.left_ms is None:
-                page.left_ms = time.time_ns() // 1_000_000
+                page.left_ms = cluster_time.unix_ms()
                 page.supervisor_pid = self._lab.cluster.supervisor_pid if self._lab.shape else None
             self._at = max(0, min(self._at + step, len(self._pages) - 1))
             return self._pages[self._at].left_ms
@@ -217,7 +217,7 @@ class SlideShow(Closing):
             self._measured_before = len(self._lab.measured)
             self._pages[-1].step = step
             self._pages[-1].steps_begun = self._pages[-1].number
-            self._pages[-1].begun_ms = time.time_ns() // 1_000_000
+            self._pages[-1].begun_ms = cluster_time.unix_ms()
 
     def progress(self, line: str) -> None:
         """Show a line in the title."""
@@ -257,7 +257,7 @@ class SlideShow(Closing):
                 self._pages[-1].lines.append((line, style))
                 self._pages[-1].stated.update(stated)
                 if stated:
-                    self._pages[-1].stated_ms = time.time_ns() // 1_000_000
+                    self._pages[-1].stated_ms = cluster_time.unix_ms()
                 self._pages[-1].measured = tuple(self._lab.measured[self._measured_before :])
 
     def _number(self, number: int) -> None:

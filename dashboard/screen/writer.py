@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -16,6 +15,7 @@ from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
 from dashboard.presenter.pages.messages.followed_write import Write
 from dashboard.sources.node_files import EntryFinder
+from node.system import cluster_time
 
 TIMEOUT_S: Final = 300.0
 """Somebody who delivers each message by hand needs minutes for one write."""
@@ -53,7 +53,7 @@ class LiveWriter:
         """See `Writer.put`."""
         self._on_put()
         with self._lock:
-            self.write = write = Write(f"{key}={value}", time.time_ns() // 1000)
+            self.write = write = Write(f"{key}={value}", cluster_time.unix_ns() // 1000)
         _begin(lambda: self._put(write, key.encode(), value.encode()))
 
     def forget(self) -> None:
@@ -84,7 +84,7 @@ class LiveWriter:
                 self._follow(cluster, write, key, value)
         except (CommandError, ClientError) as error:
             outcome = "failed" if isinstance(error, DefiniteError) else "outcome unknown"
-            self._note(write, ended_us=time.time_ns() // 1000, error=f"{outcome}: {error}")
+            self._note(write, ended_us=cluster_time.unix_ns() // 1000, error=f"{outcome}: {error}")
 
     def _follow(self, cluster: LocalCluster, write: Write, key: bytes, value: bytes) -> None:
         """Send the write, and look for its entry in the leader's log until the answer is there."""
@@ -96,7 +96,7 @@ class LiveWriter:
         future = self._connected(cluster).put_nowait(key, value)
 
         def note_answer(_: object) -> None:
-            self._note(write, ended_us=time.time_ns() // 1000)
+            self._note(write, ended_us=cluster_time.unix_ns() // 1000)
             answered.set()
 
         future.add_done_callback(note_answer)

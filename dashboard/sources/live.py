@@ -25,6 +25,7 @@ from dashboard.presenter.history import Sample
 from dashboard.sources.messages import LiveMessages, RecordedMessages
 from dashboard.sources.past import open_life, samples_of
 from dashboard.sources.source import SourceKind
+from node.system import cluster_time
 
 WAIT_S: Final = 0.25
 WINDOW_MS: Final = 600_000
@@ -200,7 +201,7 @@ class LiveSource:
         if latest is None or latest.supervisor_pid != frame.supervisor_pid:
             self._begin_life(frame)
         elif frame.unix_ms <= latest.unix_ms:
-            return  # the clock was set back, so wait until it has passed the last frame
+            return  # of the same millisecond, or of an earlier release whose clock was set back
         else:
             known = self._events[-1].sequence if self._events else 0
             new = [event for event in frame.events if event.sequence > known]
@@ -211,6 +212,7 @@ class LiveSource:
 
     def _begin_life(self, first: ClusterFrame) -> None:
         """Forget an earlier run of the cluster, and read the past of this one."""
+        cluster_time.follow(self._run_dir)
         if self._looking_back is not None:
             self._looking_back.join()
         self._samples, self._older_events = (), ()

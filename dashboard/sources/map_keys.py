@@ -18,6 +18,7 @@ from cluster.system.exits import CommandError
 from dashboard.presenter.pages.map import ListedKey, Listing
 from node.kv.model import Item, KeyValue, ReadPage, RefusedError
 from node.raft.types import NodeId
+from node.system import cluster_time
 
 KEYS_MAX: Final = 200
 FETCHED_MAX: Final = 4_096
@@ -65,7 +66,7 @@ class MapKeys:
             found = Listing(node, prefix, tuple(map(_listed, items)), has_more)
             pause_s = max(EVERY_S, _PAUSE_FACTOR * (time.monotonic() - began))
         self._due = time.monotonic() + pause_s
-        self._newest = found._replace(unix_ms=time.time_ns() // 1_000_000)
+        self._newest = found._replace(unix_ms=cluster_time.unix_ms())
 
     def _read(self, node: NodeId, prefix: bytes) -> tuple[Sequence[KeyValue], bool]:
         """Return the items of one reply, and whether more follow."""

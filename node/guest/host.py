@@ -54,6 +54,7 @@ from node.sockets import Socket, bind_router, has_message
 from node.status.log import log_snapshot
 from node.status.metrics import NodeSnapshot, WalSnapshot, plain
 from node.storage.guard import read_end
+from node.system import cluster_time
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import die_with_parent
 from node.system.waiting import Wake
@@ -79,6 +80,7 @@ class Host:
         self._command = msgspec.json.decode(str(config.entry_options["command"]), type=Command)
         self._started_ns = self._looked_ns = time.monotonic_ns()
         self._life = time.time_ns()
+        cluster_time.follow(config.run_dir)
         self._streams = Streams()
         self._network = Network(config, self._streams, self._deliver)
         self._role = Role(config.node, self._network.numbers)
@@ -243,7 +245,7 @@ class Host:
         role, network = self._role, self._network
         is_change = role.take(message, time.monotonic_ns() - self._started_ns)
         network.inferred = None
-        claim = role.claim(self._life, time.time_ns() // MS)
+        claim = role.claim(self._life, cluster_time.unix_ms())
         if is_change or (self._claim is not None and claim.falls_below(self._claim)):
             assert role.status is not None
             self._tell_progress()

@@ -45,6 +45,7 @@ from node.lanes.ring import EXCERPT_BYTES, NO_ROUTE, GuestMessage, excerpt
 from node.raft.messages import Message
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Term
 from node.status.metrics import LaneSnapshot, LinkSnapshot, TrafficSnapshot
+from node.system import cluster_time
 from wal.common.quantities import MS
 
 UNDER_WAY_BYTES_MAX: Final = 64 << 20
@@ -162,7 +163,7 @@ class Network:
     def tell_supervisor(self, kind: str, **fields: object) -> None:
         """Send a report at once, so that it survives a kill of this process."""
         if self._supervisor is not None:
-            body = {"type": kind, "node": self._config.node, "unix_ms": time.time_ns() // MS}
+            body = {"type": kind, "node": self._config.node, "unix_ms": cluster_time.unix_ms()}
             self._supervisor.send(envelope_of(self.name, RAFTDECK, body | fields).line())
             self._supervisor.flush()
 

@@ -26,12 +26,13 @@ from typing import Any, Final
 import zmq
 
 from node.sockets import Socket
+from node.system.descriptors import NODE_SPARE, of_node
 from node.system.machine import descriptors_in_use, raise_descriptor_limit
 from node.system.waiting import Wake
 
 CLIENTS_SHARE: Final = 1 / 4
-"""New clients are accepted while less than this part of the descriptors is in use: up to 2,048. 15 nodes
-need 200 for themselves, so even a limit of 1,024 descriptors leaves enough."""
+"""New clients are accepted while less than this part of the descriptors is in use: up to 2,048. Under a low
+limit, they get this part of `NODE_SPARE` beyond what the process needs for itself."""
 PEERS_SHARE: Final = 1 / 2
 """The same for peers and the supervisor. So a flood of clients does not lock them out."""
 LOOK_AGAIN_MS: Final = 50
@@ -44,14 +45,19 @@ def shut_path(path: Path) -> Path:
     return path.with_name(f"{path.name}.shut")
 
 
+def has_socket(path: Path) -> bool:
+    """Tell whether a guarded socket still has its file. It may get its other name meanwhile."""
+    return path.exists() or shut_path(path).exists() or path.exists()
+
+
 @dataclass(slots=True)
 class _Door:
-    """A listening socket: its file, its monitor, and how many descriptors close it for new clients."""
+    """A listening socket: its file, its monitor, and its share of the descriptors."""
 
     socket: Socket
     monitor: Socket
     path: Path
-    most: int
+    share: float
     shut: bool = False
 
 
@@ -63,16 +69,17 @@ class Admission:
         context: zmq.Context[Any],
         sockets: Sequence[tuple[Socket, Path, float]],
         tell: Callable[[str], None],
+        nodes: Callable[[], int] | None = None,
     ) -> None:
         """Raise the limit of descriptors, and guard sockets, each with its file and its share.
 
         `tell` gets a line whenever a socket closes or opens for new clients. It is called on the guard's
-        thread.
+        thread, and so is `nodes`, which returns the size of the cluster.
         """
-        self._tell = tell
+        self._tell, self._nodes = tell, nodes
         self._limit = raise_descriptor_limit()
         self._doors = [
-            _Door(socket, _monitor_of(context, socket, path), path, int(self._limit * share))
+            _Door(socket, _monitor_of(context, socket, path), path, share)
             for socket, path, share in sockets
         ]
         self._end = Wake()
@@ -112,8 +119,12 @@ class Admission:
         """Close or open each socket, depending on the descriptors in use."""
         used = descriptors_in_use(self._limit)
         for door in self._doors:
+            most, spare = int(self._limit * door.share), int(NODE_SPARE * door.share)
             # There is a gap between both limits, so that a socket does not close and open all the time.
-            if used >= door.most if not door.shut else used < door.most * 7 // 8:
+            least = most * 7 // 8
+            if self._nodes and (own := of_node(self._nodes())) + spare > most:
+                most, least = own + spare, own + spare * 7 // 8
+            if used >= most if not door.shut else used < least:
                 self._turn(door)
                 change = "accepts no new connections" if door.shut else "accepts connections again"
                 self._tell(f"{door.path.name} {change}: {used} of {self._limit} descriptors in use")

@@ -56,6 +56,8 @@ from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
 from node.sockets import Socket, drain, has_room, send_parts
 
 _RECONNECT_MS = 10
+_RECONNECT_MS_MAX = 100
+"""The pause doubles up to this. It is below the default election timeout, so a restarted node hears its leader in time."""
 _LANE_OF: Final[dict[type[Message], PeerLane]] = {
     **dict.fromkeys(MESSAGE_TYPES.values(), "control"),
     **dict.fromkeys((Append, Parcel, Relay, RelayReply), "data"),
@@ -390,6 +392,7 @@ class PeerTransport:
         socket.setsockopt(zmq.LINGER, 0)
         socket.setsockopt(zmq.SNDHWM, PEER_HIGH_WATER_MARK)
         socket.setsockopt(zmq.RECONNECT_IVL, _RECONNECT_MS)
+        socket.setsockopt(zmq.RECONNECT_IVL_MAX, _RECONNECT_MS_MAX)
         for option, value in self._credentials.items():
             socket.setsockopt(option, value)
         try:

@@ -369,9 +369,13 @@ class Leadership:
 
         With a lowered `silent_bytes_max`, snapshots can follow each other faster than a follower fetches them.
         """
-        return self._config.silent_bytes_max < self._config.hold_bytes_max and any(
-            its.offered and its.answers for its in self.progress.values()
-        )
+        config = self._config
+        return config.silent_bytes_max < config.hold_bytes_max and self.is_snapshot_fetched
+
+    @property
+    def is_snapshot_fetched(self) -> bool:
+        """Whether a follower that answers was offered a snapshot, and has not installed it yet."""
+        return any(its.offered and its.answers for its in self.progress.values())
 
     def releasable(self, own: Index) -> Index:
         """Return the index up to which no voter needs the log. `own` is committed and stored by us."""

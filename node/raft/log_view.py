@@ -174,6 +174,10 @@ class LogView:
         """Return the bytes of the batches behind the batch end `low`, up to the batch end `high`."""
         return max(0, self.bytes_up_to(high) - self.bytes_up_to(low))
 
+    def batches_between(self, low: int, high: int) -> int:
+        """Return how many batches lie behind the batch end `low`, up to the batch end `high`."""
+        return self._position(high) - self._position(low)
+
     def bytes_up_to(self, index: int) -> int:
         """Return the position of the batch end `index`. Compaction does not move it."""
         position = self._position(index)

@@ -8,7 +8,7 @@ on the wire, frozen dataclasses on both sides of it. A test holds the two to eac
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, fields
 from operator import attrgetter
 from typing import Any, Final, Literal
@@ -433,6 +433,13 @@ class WritesSnapshot:
     batches: int = field(default=0, kw_only=True)
 
 
+def find_group(groups: Sequence[GroupSnapshot], group: int) -> GroupSnapshot | None:
+    """Return the status of one group. Only the groups of partitions can be away from the place of their number."""
+    if 0 <= group < len(groups) and groups[group].group == group:
+        return groups[group]
+    return next((part for part in reversed(groups) if part.group == group), None)
+
+
 @dataclass(frozen=True, slots=True)
 class NodeSnapshot:
     """The complete status of a node at one moment."""
@@ -486,7 +493,7 @@ class NodeSnapshot:
 
     def group(self, group: int) -> GroupSnapshot | None:
         """Return the status of one group; None if the node does not run it."""
-        return next((part for part in self.groups if part.group == group), None)
+        return find_group(self.groups, group)
 
     def encode(self) -> dict[str, Any]:
         """Return nested maps and lists of plain values, ready for msgpack or JSON."""

@@ -3,8 +3,9 @@
 Theory of operation
 -------------------
 A group is due when the log has grown by `CompactionPolicy.log_bytes`: three times a large state, eight times a
-small one. So snapshots add at most a third to what is written, while the disk has room. A start reads at
-most four times a large state, and what the log got while the snapshot was written.
+small one. So these snapshots add at most a third to what is written, while the disk has room. A start reads at
+most four times a large state, and what the log got while the snapshot was written. The same limit holds for
+the sum of all groups, and many small writes cause snapshots sooner (`node.storage.budget`).
 The machine is frozen at `applied`, which is a batch end. It must be durable here, because after a crash the log
 must reach the snapshot. While syncs are off, a quorum syncs it first (`node.storage.quorum_sync`). The chunks are
 read out in slices between turns, and the file is written and synced in the background. Only then the
@@ -44,6 +45,7 @@ from __future__ import annotations
 import errno
 from collections import defaultdict, deque
 from collections.abc import Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
 from typing import Final
 
@@ -53,6 +55,7 @@ from node.limits import QUEUED_BYTES_MAX as LOG_QUEUED_BYTES_MAX
 from node.ports import Clock, FrozenState, LogStore, SnapshotDone, Snapshots, SnapshotSink
 from node.raft.types import GroupId, Index, LogStart
 from node.runtime import GroupRuntime
+from node.storage.budget import ReplayBudget
 from node.storage.quorum_sync import QuorumSync
 from node.storage.shortage import Shortage
 
@@ -103,6 +106,10 @@ class CompactionPolicy:
     log_states: float = 1.5
     log_states_small: float = 1.5
     """A process uses LOG_STATES and LOG_STATES_SMALL. Simulated runs are short, and need snapshots sooner."""
+    work_min: int = 0
+    """See `node.storage.budget`. 0: the node has no budget, as in schedules of earlier releases."""
+    shares_trailing: bool = False
+    """Whether `trailing_bytes` is for the whole node, and not for each group."""
 
     def log_bytes(self, state_bytes: int) -> int:
         """Return how much the log grows between two snapshots of a state."""
@@ -202,6 +209,7 @@ class Compactor:
         self._snapshots = ports.snapshots
         self._clock = ports.clock
         self._shortage = Shortage(groups, ports.store, ports.snapshots)
+        self._budget = ReplayBudget()
         self.quorum_sync = QuorumSync(groups, ports.store)
         self.policy = policy
         """The knob `kept_bytes` replaces it (`node.tuning`)."""
@@ -269,6 +277,8 @@ class Compactor:
         if now >= self._look_at or head != self._head_looked_at or self._releasing:
             self._look_at, self._head_looked_at = now + self.policy.look_ns, head
             self._look()
+        if self._active is None and self._budget.round:
+            self._continue_round()
         if self._copies and self._can_copy:
             self._copy_slice()
         if self._active is not None and not self.quorum_sync.step(now):
@@ -287,7 +297,11 @@ class Compactor:
             self._failed(done)
             return
         self._retries.pop(done.group, None)
-        self._look_at = 0  # so that the log is released, and because another group may be due
+        if not self._budget.round:  # a look after each of its groups would take quadratic time
+            self._look_at = 0  # so that the log is released, and because another group may be due
+        if self._budget.ends_segment:
+            self._budget.ends_segment = False
+            self._store.end_segment()
         group.core.log.snapshot = done.place
         self.snapshots_taken += 1
 
@@ -334,6 +348,9 @@ class Compactor:
                 self._ages[number].mark(now, group.core.log.last_index, self.policy.retain_ns)
         for group in self._groups.values():
             self._release(group)
+        if self.policy.work_min and self._active is None and not self._budget.round:
+            groups = [x for x in self._groups.values() if not self._must_wait(x)]
+            self._budget.look(groups, self.policy.work_min, self._limits.log_bytes)
         limit = self._pinned_max()
         copied_max = max(1, self.policy.pinned_segments_max) * self._store.segment_bytes
         pinning: list[tuple[int, GroupId]] = []
@@ -357,6 +374,29 @@ class Compactor:
                 log = self._groups[number].core.log
                 self._copies.append(_Copy(number, Index(log.start.index + 1), log.last_index))
 
+    def _must_wait(self, group: GroupRuntime) -> bool:
+        """Tell whether a group's last snapshot has just failed, or is being fetched."""
+        _, retry_at = self._retries.get(group.core.config.group, (0, 0))
+        leadership = group.core.leadership
+        is_fetched = leadership is not None and leadership.is_snapshot_fetched
+        return is_fetched or (retry_at > 0 and self._clock.now_ns() < retry_at)
+
+    def _continue_round(self) -> None:
+        """Begin the next snapshot of the budget's round. A group that cannot be frozen now stays in it."""
+        waiting = self._budget.round
+        for _ in range(len(waiting)):
+            group = self._groups[number := waiting.popleft()]
+            if group.applied <= group.snapshot_index or self._must_wait(group):
+                continue
+            if not group.is_loading and group.core.durable_index >= group.applied:
+                self._freeze(group)
+                return
+            waiting.append(number)
+
+    def _trailing_bytes(self, group: GroupRuntime) -> int:
+        most, number = self._limits.trailing_bytes, group.core.config.group
+        return self._budget.trailing_bytes(number, most) if self.policy.shares_trailing else most
+
     def _pinned_max(self) -> int:
         """Return how many segments a group may keep now. The module text explains it."""
         live = sum(group.core.log.bytes for group in self._groups.values())
@@ -371,7 +411,7 @@ class Compactor:
             return False
         grown = group.bytes_applied - group.bytes_at_snapshot
         if pinning and core.release_limit > group.snapshot_index:
-            given_up = min(grown, core.log.bytes - policy.trailing_bytes)
+            given_up = min(grown, core.log.bytes - self._trailing_bytes(group))
             if given_up >= max(1, group.machine.state_bytes):
                 return True
         state_bytes = group.machine.state_bytes
@@ -409,6 +449,8 @@ class Compactor:
             return
         membership = group.core.memberships.committed(group.core.commit)
         writer = self._snapshots.begin(group_id, place, membership)
+        with suppress(ValueError):
+            self._budget.round.remove(group_id)
         frozen, before = group.machine.freeze(), group.bytes_at_snapshot
         self._active = _Active(group_id, place, frozen, writer, before)
         group.bytes_at_snapshot = group.bytes_applied
@@ -435,9 +477,8 @@ class Compactor:
         limit = min(group.snapshot_index, core.release_limit)
         if limit <= core.log.start.index:
             return
-        policy = self._limits
-        index = core.log.end_with_bytes_behind(limit, policy.trailing_bytes)
-        if policy.retain_ns:
+        index = core.log.end_with_bytes_behind(limit, self._trailing_bytes(group))
+        if self.policy.retain_ns:
             index = min(index, self._old_enough(group, limit))
         if index > core.log.start.index:
             most = core.log.batch_at(min(len(core.log), RELEASED_BATCHES_MAX) - 1).last_index

@@ -451,6 +451,10 @@ class WalStore:
         """See `LogStore.head_number`."""
         return self._log.head_number
 
+    def end_segment(self) -> None:
+        """See `LogStore.end_segment`."""
+        self._log.end_segment()
+
     @property
     def copying(self) -> bool:
         """Whether copies made by `append_again` are not durable yet."""

@@ -100,8 +100,6 @@ def _matrix(rows: Rows) -> Section:
         for side, name in _CURVES.items():
             curves.setdefault(name, {})[row["nodes"]] = row[side]["ops_per_s"]
     title = "Nodes, value sizes and outstanding operations"
-    text = (
-        "Reads are linearizable. These measurements are short, so most of them contain no snapshot."
-    )
+    text = "Reads are linearizable. These measurements are short, so they contain few snapshots."
     (section,) = table(title, rows, columns, text, *notes_of(rows))
     return replace(section, charts=[Chart(*chart) for chart in charts.items()])

@@ -19,11 +19,13 @@ import sys
 import time
 from functools import partial
 from multiprocessing.connection import Connection
+from pathlib import Path
 from typing import Final
 
 import psutil
 
 from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start, Stop
+from node.system import cluster_time
 from node.system.family import Family
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import (
@@ -52,11 +54,12 @@ class _Keeper:
         self._guard = GroupGuard()  # in case the keeper is killed too
         self._kill_at: float | None = None
 
-    def serve(self) -> None:
+    def serve(self, run_dir: Path) -> None:
         """Follow orders until `RELEASE`. Raises EOFError or OSError if raftdeck has died."""
         try:
             while (order := self._channel.recv()) != RELEASE:
                 if isinstance(order, Start):
+                    cluster_time.follow(run_dir)
                     self._channel.send(self._run(order))
                     self._channel.send(self._end_the_rest())
                     self._kill_at = None
@@ -68,7 +71,9 @@ class _Keeper:
             child = _spawn(order)
         except OSError as error:
             advice = "; check its #! line" * (error.errno in (errno.ENOENT, errno.ENOEXEC))
-            return Ending(time.time(), problem=f"could not start: {error.strerror}{advice}")
+            return Ending(
+                cluster_time.unix_s(), problem=f"could not start: {error.strerror}{advice}"
+            )
         raise_descriptor_limit()  # each guard takes two; the command keeps the user's limit
         began, problem = time.monotonic(), ""
         while (code := reap_children().get(child.pid)) is None:
@@ -80,7 +85,7 @@ class _Keeper:
             self._guard_family(order.group)
             self._listen(min(_TICK_S, _TICK_S_MIN + (time.monotonic() - began) / 10))
         child.returncode = code
-        return Ending(time.time(), code, problem)
+        return Ending(cluster_time.unix_s(), code, problem)
 
     def _guard_family(self, shared_group: int) -> None:
         """On a terminal, the command shares its group with raftdeck's caller, so each process is guarded singly."""
@@ -145,7 +150,7 @@ def main() -> None:
             signal.signal(number, lambda *_: None)  # the command would inherit SIG_IGN
     adopt_orphans()
     try:
-        _Keeper(Connection(int(descriptor))).serve()
+        _Keeper(Connection(int(descriptor))).serve(Path(run_dir))
     except (EOFError, OSError):
         _await_cluster(run_dir)
         shutil.rmtree(directory, ignore_errors=True)

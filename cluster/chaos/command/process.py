@@ -24,6 +24,7 @@ from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start,
 from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.closing import Closing
+from node.system import cluster_time
 from node.system.family import Family
 
 _CENSUS_S: Final = 0.5
@@ -77,7 +78,7 @@ class CommandProcess(Closing):
             try:
                 self.ending = self._channel.recv()
             except (EOFError, OSError):
-                self.ending = Ending(time.time(), problem="lost its parent process")
+                self.ending = Ending(cluster_time.unix_s(), problem="lost its parent process")
         return self.ending
 
     def close(self) -> None:

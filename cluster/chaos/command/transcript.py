@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import re
 import threading
-import time
 from collections import deque
 from collections.abc import Callable, Iterator
 from typing import BinaryIO, Final
 
 from cluster.system.text import printable
+from node.system import cluster_time
 
 OUTPUT: Final = "output.log"
 FILE_BYTES_MAX: Final = 64 << 20
@@ -28,7 +28,7 @@ _Line = tuple[int, float, bytes]
 class Transcript:
     """For any thread."""
 
-    def __init__(self, file: BinaryIO, clock: Callable[[], float] = time.time) -> None:
+    def __init__(self, file: BinaryIO, clock: Callable[[], float] = cluster_time.unix_s) -> None:
         """`file` has no buffer."""
         self.problem = ""
         """Why the file is incomplete."""

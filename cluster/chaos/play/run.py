@@ -36,8 +36,9 @@ from cluster.system.names import NUMBERED
 from cluster.system.own_client import CLIENT_LOGS
 from cluster.view.frames import ClusterFrame
 from node.config import BADGER
+from node.system import cluster_time
 from node.system.family import children_of
-from wal.common.system.clock import monotonic_ns, time_ns
+from wal.common.system.clock import monotonic_ns
 
 LAST_STEP: Final = "final checks"
 """What the events name as the cause when a run heals and restarts nodes at its end."""
@@ -113,7 +114,7 @@ class Run(Closing):
         self._event = max((event.sequence for event in frame.events), default=0)
         self._looked_ms = frame.unix_ms
         # Both origins are the same instant, so that operations and messages are drawn in their order.
-        evidence.began_unix_ms, rest_ns = divmod(time_ns(), 1_000_000)
+        evidence.began_unix_ms, rest_ns = divmod(cluster_time.unix_ns(), 1_000_000)
         inspector.began_ns = monotonic_ns() - rest_ns
         self._look(cluster)
         self._stopping = threading.Event()

@@ -46,7 +46,8 @@ from cluster.view import elections
 from cluster.view.expected_returns import RETURN_OF
 from cluster.view.returns import outcome_text
 from cluster.view.tables import headline, lost_quorum
-from wal.common.system.clock import monotonic, time_ns
+from node.system import cluster_time
+from wal.common.system.clock import monotonic
 
 TIMEOUT_S: Final = 30.0
 FAULT_S: Final = 600
@@ -121,7 +122,7 @@ class Stage(Player):
         step = Step(do=do, name=name, expect=expect)
         check_step(step, self._names.keys() - {""})
         self._steps += 1
-        playing, began_ms = self.play_step(step, self._steps), time_ns() // 1_000_000
+        playing, began_ms = self.play_step(step, self._steps), cluster_time.unix_ms()
         try:
             while True:
                 next(playing)

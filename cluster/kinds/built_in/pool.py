@@ -45,7 +45,7 @@ from node.kv.model import (
     Select,
 )
 from node.kv.reserved import Scope
-from wal.common.system.clock import time_ns
+from node.system import cluster_time
 
 
 def can_share(spec: ClusterSpec) -> bool:
@@ -58,7 +58,7 @@ class Borrowed(LocalCluster):
 
     def __init__(self, run_dir: Path) -> None:
         super().__init__(run_dir)
-        self._since_ms = time_ns() // 1_000_000
+        self._since_ms = cluster_time.unix_ms()
         self._last_event = max((one.sequence for one in super().events()), default=0)
         self._last_fault = max((one.number for one in super().faults()), default=0)
 

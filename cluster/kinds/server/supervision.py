@@ -23,7 +23,8 @@ from cluster.system.exits import UnfitEnvironmentError
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.servers import is_ready
-from wal.common.system.clock import monotonic, monotonic_ns, time_ns
+from node.system import cluster_time
+from wal.common.system.clock import monotonic, monotonic_ns
 
 HINDERED_START_S: Final = 1.0
 """Most servers that cannot start say so within this time."""
@@ -113,7 +114,7 @@ class ServerSupervision(Supervision):
     ) -> str:
         """See `Supervision`."""
         table = program.server.of_node(node).recipe.cut_off
-        recent = faults(time_ns() // 1_000_000 - round(1000 * table.within_s))
+        recent = faults(cluster_time.unix_ms() - round(1000 * table.within_s))
         is_peer_down = any(not x.alive and x.cause == "user" for x in self._processes.values())
         if not (is_peer_down or any(may_cut_off(fault, node) for fault in recent)):
             return f"no fault has cut it off in the last {table.within_s:g} s (cut_off.within_s)"

@@ -637,4 +637,7 @@ def _draw_compaction(seed: int) -> CompactionPolicy:
     if stream.below(5) < 2:
         return CompactionPolicy(1 << 40, 1 << 40, pinned)
     log_bytes_min, trailing_bytes = 1_000 + stream.below(4_000), stream.below(4_000)
-    return CompactionPolicy(log_bytes_min, trailing_bytes, pinned)
+    policy = CompactionPolicy(log_bytes_min, trailing_bytes, pinned)
+    if stream.below(3):
+        return policy
+    return replace(policy, work_min=1 + stream.below(1_000), shares_trailing=stream.chance(700))

@@ -35,6 +35,7 @@ from cluster.supervisor.events import EventLog
 from cluster.system.endpoints import HOST, Api, Published
 from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.nodes import NodeFrame
+from node.system import cluster_time
 from node.system.processes import is_frozen, set_soft_limit
 from node.system.sockets import CAN_RESERVE_PORTS
 
@@ -110,7 +111,7 @@ class _Process:
         """End the process. The starter reaps it."""
         self.is_killed = True
         self.child.send_signal(signal.SIGKILL)
-        self.ended_unix_ns = self.ended_unix_ns or time.time_ns()
+        self.ended_unix_ns = self.ended_unix_ns or cluster_time.unix_ns()
         self.channel.close()
 
 

@@ -33,6 +33,7 @@ from cluster.view.nodes import ProcessTruth
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.fault_fields import WATCH
+from node.system import cluster_time
 from wal.common.redirect import REDIRECTS
 
 CRASH_LINES: Final = 8
@@ -174,7 +175,7 @@ class NodeProcess:
         self._starts = 0
         self._state = ProcessState.STOPPED
         self._cause: Cause = "user"
-        self._since_unix_ms = _unix_ms()
+        self._since_unix_ms = cluster_time.unix_ms()
         self._cpu_percent: float | None = None
         self._rss_bytes: int | None = None
 
@@ -317,7 +318,7 @@ class NodeProcess:
         return self._state
 
     def _become(self, state: ProcessState, cause: Cause) -> None:
-        self._state, self._cause, self._since_unix_ms = state, cause, _unix_ms()
+        self._state, self._cause, self._since_unix_ms = state, cause, cluster_time.unix_ms()
 
     def truth(self) -> ProcessTruth:
         """Return what the supervisor knows about the process, for a frame."""
@@ -347,7 +348,3 @@ def _classify(intent: Intent, exited: Exited) -> tuple[ProcessState, Cause]:
     if exited.code == 0:
         return ProcessState.STOPPED, "system"
     return ProcessState.CRASHED, "system"
-
-
-def _unix_ms() -> int:
-    return time.time_ns() // 1_000_000

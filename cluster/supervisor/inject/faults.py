@@ -32,6 +32,7 @@ from cluster.view.faults import HOLD, FaultTruth
 from node.config import lane_endpoint
 from node.fault_rules import COUNTED_MAX, Rule, write_rules
 from node.raft.types import FOREVER, NodeId
+from node.system import cluster_time
 
 if TYPE_CHECKING:
     from cluster.client.connections import Endpoints
@@ -199,7 +200,7 @@ class Faults:
         names = self.operations.spec.names
         verb = replace(verb, counts=self._injector.counts(verb))
         fault = Running(
-            self._number, verb, nodes, request.options, seed, now, _unix_ms(), names=names,
+            self._number, verb, nodes, request.options, seed, now, cluster_time.unix_ms(), names=names,
             step=request.step,
         )  # fmt: skip
         tables = self._injector.procedures, self._procedures
@@ -262,7 +263,7 @@ class Faults:
             traceback.print_exc()
             fault.error = UnfitEnvironmentError(f"{fault.verb.name}: {error}")
         del self._running[number]
-        fault.ended_unix_ms = _unix_ms()
+        fault.ended_unix_ms = cluster_time.unix_ms()
         said = tuple(filter(None, (fault.doubt, *fault.notes)))
         if fault.error and not str(fault.error).endswith(said):
             fault.notes.append(str(fault.error))
@@ -408,7 +409,3 @@ class Faults:
 def heal_timeout_s(start_timeout_ms: int) -> float:
     """Return how long a heal waits. The end of a fault may start a server, which has its own limit."""
     return max(HEAL_TIMEOUT_S, start_timeout_ms / 1000 + _BEFORE_START_S)
-
-
-def _unix_ms() -> int:
-    return time.time_ns() // 1_000_000

@@ -27,6 +27,7 @@ from cluster.view.frames import ProcessState
 from cluster.view.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
 from cluster.view.raft_messages import describe as describe_raft
 from node.lanes.ring import Report, thinned
+from node.system import cluster_time
 from wal.common.quantities import MS, SECOND
 
 RENEW_NS: Final = SECOND
@@ -66,7 +67,7 @@ class MessageCollector:
         self._lease_ns = 0
         self._told: dict[int, tuple[int | None, int]] = {}
         """For each node: the process that was last told of the lease, and when."""
-        self._offset_ns = time.time_ns() - time.monotonic_ns()
+        self._offset_ns = cluster_time.unix_ns() - time.monotonic_ns()
         self._step_ns = self._expire_ns = self._rested_ns = self._paused_until_ns = 0
         self._reports: deque[tuple[int, int, int, Report]] = deque()
         """When each arrived, its node, and the offset of that node's clock."""
@@ -138,8 +139,8 @@ class MessageCollector:
         if now < self._step_ns:
             return
         self._step_ns = now + STEP_NS
-        if abs((offset_ns := time.time_ns() - now) - self._offset_ns) > SECOND:
-            self._offset_ns = offset_ns  # the wall clock was set
+        if abs((offset_ns := cluster_time.unix_ns() - now) - self._offset_ns) > SECOND:
+            self._offset_ns = offset_ns  # the machine has slept
         for node, process in self._processes.items():
             if process.alive:
                 self.log.started(node, self._now_us())

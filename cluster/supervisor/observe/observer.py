@@ -39,6 +39,7 @@ from cluster.view.signs import INFERRED, in_term
 from cluster.view.traffic import REPORT_S, ClientFigures
 from node.lanes.admin import REPORT_NUMBER, AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
+from node.system import cluster_time
 
 RENEW_NS: Final = 1_000_000_000
 """A standing request is renewed at this age. It ends after three times this age."""
@@ -387,7 +388,7 @@ class Observer:
         now = time.monotonic()
         frame = ClusterFrame(
             sequence=self._sequence,
-            unix_ms=time.time_ns() // 1_000_000,
+            unix_ms=cluster_time.unix_ms(),
             cluster_id=self._spec.cluster_id,
             name=self._spec.name,
             supervisor_pid=supervisor_pid,

@@ -27,6 +27,7 @@ from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
 from cluster.view.frames import ClusterFrame
 from cluster.view.message_log import MessageLog
+from node.system import cluster_time
 
 STREAM_GROUPS_MAX: Final = 64
 """15 nodes × 64 groups × about 250 bytes are 240 KB a frame."""
@@ -137,7 +138,7 @@ def recorder_of(spec: ClusterSpec) -> Recorder | None:
     """Return the recorder of this run, if the specification wants one."""
     if not spec.recording_bytes:
         return None
-    now = time.time_ns() // 1_000_000
+    now = cluster_time.unix_ms()
     header = RunHeader(
         cluster_id=spec.cluster_id,
         name=spec.name,

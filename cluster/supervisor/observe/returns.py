@@ -27,6 +27,7 @@ from node.status.returns import (
     ReturnSnapshot,
     progress_path,
 )
+from node.system import cluster_time
 
 NOTICED_NS_MAX: Final = 3_000_000_000
 """A return that begins later than this after the end of a fault has another cause."""
@@ -95,7 +96,7 @@ class ReturnWatch:
         if way.is_over:
             self._events.add(
                 CAUGHT_UP, f"{NUMBERED(node)} {time_text(way)}", cause="system", node=node,
-                effect=fetched_text(way), ago_s=max(0, time.time() - way.began_unix_ms / 1000 - way.seconds),
+                effect=fetched_text(way), ago_s=max(0, cluster_time.unix_s() - way.began_unix_ms / 1000 - way.seconds),
             )  # fmt: skip
 
     def of(self, process: NodeProcess) -> WayBack | None:
@@ -122,5 +123,5 @@ def _way(node: int, report: ReturnSnapshot, unseen: ReturnPhase) -> WayBack:
         named = {phase.name: phase for phase in phases}
         named[unseen.name] = replace(unseen, ns=unseen.ns + named.get(unseen.name, _NOTHING).ns)
         phases, began_ns = tuple(named[x] for x in PHASES if x in named), began_ns - unseen.ns
-    unix_ms = (time.time_ns() - time.monotonic_ns() + began_ns) // 1_000_000
+    unix_ms = (cluster_time.unix_ns() - time.monotonic_ns() + began_ns) // 1_000_000
     return WayBack(node, unix_ms, phases, report.phase, report.share, report.snapshots)

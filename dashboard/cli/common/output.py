@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import sys
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, Final
 
 import click
@@ -19,9 +19,22 @@ _TO_COPY: Final = ("report: ", "with: ", "raftdeck ")
 
 def print_json(document: Mapping[str, Any]) -> None:
     """Print one document on stdout; bytes that are no text appear as base64 strings."""
-    click.echo(
-        json.dumps(document, default=_plain, ensure_ascii=not encoding.is_unicode(sys.stdout))
-    )
+    click.echo(_as_json(document))
+
+
+def print_json_list(head: Mapping[str, Any], name: str, items: Iterable[object]) -> None:
+    """Print one document with a list that is never in memory as a whole, and then its `count`.
+
+    Nothing is printed before the first item has arrived, so an early error leaves stdout empty.
+    """
+    opening, count = _as_json({**head, name: []}).removesuffix("]}"), 0
+    for count, item in enumerate(items, 1):
+        sys.stdout.write((opening if count == 1 else ", ") + _as_json(item))
+    click.echo(f'{"" if count else opening}], "count": {count}}}')
+
+
+def _as_json(value: object) -> str:
+    return json.dumps(value, default=_plain, ensure_ascii=not encoding.is_unicode(sys.stdout))
 
 
 def _plain(value: object) -> str:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import signal
 import sys
-import time
 from collections.abc import Iterator
 from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
@@ -14,6 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.encoding import needs_ascii
 from dashboard.cli.common.output import note
+from node.system import cluster_time
 
 if TYPE_CHECKING:
     from dashboard.screen.app import Look
@@ -33,8 +33,8 @@ def data_dir_of(run_dir: Path) -> Path | None:
 
 
 def wall_clock_ms() -> int:
-    """Return the wall clock, as frames have it."""
-    return time.time_ns() // 1_000_000
+    """Return the present time, as frames have it."""
+    return cluster_time.unix_ms()
 
 
 def require_terminal(instead: str) -> None:

@@ -6,7 +6,7 @@ import contextlib
 import os
 import shlex
 import sys
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,7 +17,7 @@ from cluster.system.text import printable
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import cluster_option, json_option, mode_option, yes_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import note, print_json, print_json_list
 
 if TYPE_CHECKING:
     from cluster.client.api import Client
@@ -261,21 +261,25 @@ def range_(start: str, end: str, prefix: str | None, **options: Any) -> None:
             first or b"\0", last or TO_THE_END, options["revision"], min(options["limit"], 1 << 62)
         )
         items = _past(found, past, options["timeout"], options["mode"], reader)
-    else:
-        with _client(found, "not all keys were read") as client:
-            wanted = Range(first, last, options["limit"])
-            items = list(client.scan(wanted, options["timeout"], mode=options["mode"], node=reader))
-    if options["as_json"]:
-        print_json(
-            {"schema": KV_SCHEMA, "op": "range", "node": reader}
-            | {"count": len(items), "items": [item_json(item) for item in items]}
-        )
+        _print_range(items, reader, as_json=options["as_json"])
         return
-    if sys.stdout.isatty():
+    with _client(found, "not all keys were read") as client:
+        wanted = Range(first, last, options["limit"])
+        scan = client.scan(wanted, options["timeout"], mode=options["mode"], node=reader)
+        _print_range(scan, reader, as_json=options["as_json"])
+
+
+def _print_range(items: Iterable[KeyValue], reader: NodeId | None, *, as_json: bool) -> None:
+    """Print each item when it arrives, because a range can be larger than the memory."""
+    if as_json:
+        head = {"schema": KV_SCHEMA, "op": "range", "node": reader}
+        print_json_list(head, "items", map(item_json, items))
+    elif sys.stdout.isatty():
         for item in items:
             click.echo(f"{legible(item.key)}\t{legible(item.value, SHOWN_MAX)}")
-        return
-    click.echo(b"".join(item.key + b"\t" + item.value + b"\n" for item in items), nl=False)
+    else:
+        sys.stdout.buffer.writelines(item.key + b"\t" + item.value + b"\n" for item in items)
+        sys.stdout.buffer.flush()
 
 
 for _command in (put, get, delete, range_, cas):

@@ -26,6 +26,7 @@ from dashboard.cli.common.settings import node_options, setting_option
 if TYPE_CHECKING:
     from cluster.local import LocalCluster
     from cluster.spec import ClusterSpec
+    from cluster.system.paths import Holder
     from cluster.view.frames import ClusterFrame
     from wal.policy import SyncPolicy
 
@@ -373,6 +374,9 @@ def down(cluster: str | None, as_json: bool) -> None:
     try:
         run_dir = find_run_dir(cluster)
     except CommandError:
+        if holder := _end_lost(cluster):
+            _say_down(holder.name, holder.data_dir, as_json=as_json)
+            return
         if not removed or (cluster is not None and cluster not in removed):
             raise
         _say_down(removed[0], None, as_json=as_json)
@@ -385,6 +389,17 @@ def down(cluster: str | None, as_json: bool) -> None:
     finally:
         notice.cancel()
     _say_down(run_dir.name, str(found.spec.data_dir), as_json=as_json)
+
+
+def _end_lost(name: str | None) -> Holder | None:
+    """End the cluster that `ls` shows as running, although its run directory is gone."""
+    from cluster.local import end_cluster_of
+    from cluster.system.known import known_clusters
+    from cluster.system.paths import holder_of_data
+
+    named = [path for each, path in known_clusters() if name in (None, each)]
+    running = [path for path in named if holder_of_data(path)]
+    return end_cluster_of(running[0]) if len(running) == 1 else None
 
 
 def _say_down(name: str, data_dir: str | None, *, as_json: bool) -> None:

@@ -28,7 +28,7 @@ from dashboard.cli.inject.sweep import confirmed, run_sweep, stop_sweep
 from dashboard.cli.measure.options import file_option
 from node.config import Timers
 from node.hardware.notation import SETTINGS
-from wal.common.system.clock import time_ns
+from node.system import cluster_time
 
 # The prefix keeps the settings file, which has defaults for `up`, from turning knobs of the same name.
 _knob_options = all_of(
@@ -106,7 +106,7 @@ def _turn(
 
     for name, value in changes.items():
         unsafe = unsafe or confirmed(KNOBS[name].warning(value))
-    began_ms = time_ns() // 1_000_000
+    began_ms = cluster_time.unix_ms()
     try:
         knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
     except KeyboardInterrupt:

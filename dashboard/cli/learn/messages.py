@@ -20,6 +20,7 @@ from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note
 from dashboard.cli.common.recorded import open_recording
+from node.system import cluster_time
 
 if TYPE_CHECKING:
     from cluster.view.messages import MessageRecord
@@ -153,7 +154,7 @@ def followed(take: Callable[[], list[MessageRecord]]) -> Iterator[list[MessageRe
     waiting: list[MessageRecord] = []
     while True:
         waiting = merged(waiting, take())
-        due_us = time.time_ns() // 1000 - SETTLE_US
+        due_us = cluster_time.unix_ns() // 1000 - SETTLE_US
         yield [record for record in waiting if record.at_us <= due_us]
         waiting = [record for record in waiting if record.at_us > due_us]
         time.sleep(FOLLOW_S)

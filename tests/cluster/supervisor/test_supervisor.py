@@ -21,6 +21,7 @@ from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import control_path, frames_path, list_runs, run_dir_of
 from cluster.view.frames import ClusterFrame, ProcessState
 from node.lanes.admin import decode_reply, encode_request
+from tests.support.laptop import suspended
 from tests.support.paths import PLANTED
 from tests.support.waiting import wait_until
 
@@ -446,14 +447,15 @@ def test_a_name_is_used_once_and_the_error_names_its_holder(cluster, tmp_path):
 @pytest.mark.long(3)
 def test_a_cluster_that_cannot_be_asked_is_ended_with_the_command_that_up_names(spec, call, lost):
     with launch(spec) as cluster:
-        for path in cluster.run_dir.iterdir():
-            path.unlink()
-        if lost == "run directory":
-            cluster.run_dir.rmdir()
-            with pytest.raises(CommandError, match=r"its run directory .* was removed"):
-                LocalCluster.attach(str(spec.data_dir))
-        with pytest.raises(CommandError, match="stop it with: raftdeck down") as caught:
-            launch(replace(spec, name="second"))
+        with suspended(cluster):  # otherwise it ends by itself
+            for path in cluster.run_dir.iterdir():
+                path.unlink()
+            if lost == "run directory":
+                cluster.run_dir.rmdir()
+                with pytest.raises(CommandError, match=r"its run directory .* was removed"):
+                    LocalCluster.attach(str(spec.data_dir))
+            with pytest.raises(CommandError, match="stop it with: raftdeck down") as caught:
+                launch(replace(spec, name="second"))
         command = str(caught.value).partition("stop it with: raftdeck ")[2].partition(", or use")[0]
         code, out, err = call(*shlex.split(command))
         assert (code, err) == (0, "")

@@ -13,6 +13,7 @@ from tests.cluster.walk import (
     engine_steps,
     key_steps,
     knob_steps,
+    laptop_steps,
     log_steps,
     node_steps,
     power_steps,
@@ -85,6 +86,9 @@ HARDWARE = "hardware"
 LEARNERS = "learners"
 """Every seventh seed has it."""
 
+LAPTOP = "laptop"
+"""Every ninth seed has it."""
+
 STEPS = (
     Step(compare_with_model, 1),
     Step(key_steps.put_keys, 2),
@@ -117,6 +121,9 @@ STEPS = (
     Step(node_steps.resize, 3, "members"),
     Step(node_steps.replace_nodes, 2, "members"),
     Step(node_steps.try_learner, 4, LEARNERS),
+    Step(laptop_steps.set_clock, 3, LAPTOP),
+    Step(laptop_steps.suspend, 2, LAPTOP),
+    Step(laptop_steps.clean_run_directory, 2, LAPTOP),
     Step(disasters.save_backup, 2, "backups"),
     Step(disasters.restore_backup, 2, "backups", lambda x: x.backup),
     Step(disasters.recover_from_lost_majority, 1.5, "recovery"),
@@ -143,7 +150,7 @@ FEATURES = tuple(
     dict.fromkeys(
         x.feature
         for x in STEPS
-        if x.feature not in (None, POWER, ENGINE_CHANGES, SQL, HARDWARE, LEARNERS)
+        if x.feature not in (None, POWER, ENGINE_CHANGES, SQL, HARDWARE, LEARNERS, LAPTOP)
     )
 )
 
@@ -175,6 +182,8 @@ class Plan:
             self.features.append(HARDWARE)
         if seed % 7 == 0:
             self.features.append(LEARNERS)
+        if seed % 9 == 2:
+            self.features.append(LAPTOP)
         self.engine = rng.choice(ENGINES)
         if seed in BADGER_SEEDS:
             self.engine = "badger"

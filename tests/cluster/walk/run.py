@@ -18,7 +18,7 @@ prefix, and is exact again. Concurrent clients and slow links are left to the si
 | accepted settings work | Every node reports them. Extreme ones must survive a restart of all nodes. |
 
 Every fourth seed can also change the engine of the running cluster, every sixth draws hardware, and every fifth has views, Flight and the registry
-(`--feature sql`). The seed chooses the first engine, a subset of the features (swarm testing) and the steps; `--feature members` skips the seeds
+(`--feature sql`). Every ninth sets the clock, suspends all processes and cleans the run directory (`--feature laptop`). The seed chooses the first engine, a subset of the features (swarm testing) and the steps; `--feature members` skips the seeds
 without that feature.
 
 Where `unshare` allows it, the cluster runs on a private tmpfs that really fills up, which takes up to 2 GiB of memory.
@@ -32,6 +32,7 @@ the steps of existing seeds, so choose those of `test_walk.py` again.
 
 import argparse
 import itertools
+import os
 import shutil
 import signal
 import subprocess
@@ -42,7 +43,8 @@ import time
 from pathlib import Path
 
 from tests.cluster.walk import disk
-from tests.cluster.walk.plan import FEATURES, POWER, SQL, Plan
+from tests.cluster.walk.plan import FEATURES, LAPTOP, POWER, SQL, Plan
+from tests.support.laptop import with_shifted_clock
 from tests.support.paths import ROOT
 
 STEPS = 30
@@ -53,7 +55,10 @@ def run_walk(seed, evidence, disk_kind, steps=STEPS):
     command = [*(disk.NAMESPACE if disk_kind == "tmpfs" else ()), sys.executable]
     command += ["-m", "tests.cluster.walk.walk", str(seed), str(steps), evidence, disk_kind]
     pipes = {"stdin": subprocess.DEVNULL, "stdout": subprocess.PIPE, "stderr": subprocess.PIPE}
-    with subprocess.Popen(command, cwd=ROOT, text=True, process_group=0, **pipes) as child:
+    shifted = with_shifted_clock(evidence) if LAPTOP in Plan(seed).features else {}
+    with subprocess.Popen(
+        command, cwd=ROOT, env=os.environ | shifted, text=True, process_group=0, **pipes
+    ) as child:
         try:
             output = "".join(child.communicate())
         except BaseException:
@@ -77,7 +82,7 @@ def main():
         "--feature",
         action="append",
         default=[],
-        choices=(*FEATURES, POWER, SQL),
+        choices=(*FEATURES, POWER, SQL, LAPTOP),
         help="skip the seeds that lack this feature; can be repeated",
     )
     options = parser.parse_args()

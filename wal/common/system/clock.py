@@ -16,3 +16,7 @@ _MONOTONIC: Final[int] = getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)
 monotonic: Final[Callable[[], float]] = partial(time.clock_gettime, _MONOTONIC)
 monotonic_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, _MONOTONIC)
 time_ns: Final[Callable[[], int]] = partial(time.clock_gettime_ns, time.CLOCK_REALTIME)
+boot_ns: Final[Callable[[], int]] = partial(
+    time.clock_gettime_ns, getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
+)
+"""A monotonic clock that goes on while the machine sleeps. On macOS, `CLOCK_MONOTONIC` is such a clock."""

@@ -11,13 +11,13 @@ last saw each one. All ports run on one machine, and share its clock.
 from __future__ import annotations
 
 import hmac
-import time
 from collections import OrderedDict
 from collections.abc import Callable
 from typing import Final
 
 from cluster.gateways.etcd.auth.accounts import Accounts
 from cluster.gateways.etcd.auth.errors import AuthError, Reason
+from node.system import cluster_time
 
 TTL_NS: Final = 300 * 10**9
 """etcd's `--auth-token-ttl`."""
@@ -28,7 +28,9 @@ REMEMBERED_MAX: Final = 100_000
 class Tokens:
     """The tokens at one port."""
 
-    def __init__(self, now_ns: Callable[[], int] = time.time_ns, *, down_since_ns: int = 0) -> None:
+    def __init__(
+        self, now_ns: Callable[[], int] = cluster_time.unix_ns, *, down_since_ns: int = 0
+    ) -> None:
         """`down_since_ns` is the Unix time at which the port's last process ended; 0 if there was none."""
         self._now_ns = now_ns
         self._started_ns = now_ns()

@@ -1,0 +1,32 @@
+"""How many descriptors the processes need. Without a free one, libzmq aborts the process."""
+
+from __future__ import annotations
+
+import resource
+import sys
+from typing import Final
+
+from node.system.machine import DESCRIPTORS_MAX, descriptors_in_use
+
+NODE_SPARE: Final = 128
+"""Descriptors that a node needs beyond its own: for clients, segments and snapshots."""
+
+
+def of_node(nodes: int) -> int:
+    """Return the descriptors of a node or a supervisor for its own sockets and files, at most."""
+    return 28 + 11 * nodes
+
+
+def shortage(sockets: int) -> str:
+    """Say why this process cannot open a ZeroMQ context with so many connections; empty if it can."""
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    # Outside Linux, each of libzmq's wake-ups takes two. The rest is a margin for other threads.
+    needed = (8 + 4 * sockets) * (1 if sys.platform == "linux" else 2) + 4
+    if not 0 <= limit <= DESCRIPTORS_MAX:  # counting is slow without /dev/fd
+        return ""
+    if (used := descriptors_in_use(limit)) + needed <= limit:
+        return ""
+    return (
+        f"Too many open files: this process has {used} of {limit}, and a connection to the cluster needs"
+        f" {needed}; close other clients, or raise the limit with `ulimit -n`"
+    )
