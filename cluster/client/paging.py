@@ -6,7 +6,7 @@ There is no I/O here. A `Dialogue` is a generator that yields queries and is sen
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Generator
+from collections.abc import Awaitable, Callable, Generator, Iterator
 from typing import Final
 
 from msgspec.structs import replace
@@ -109,6 +109,18 @@ def _select(request: Select) -> Dialogue:
             raise RefusedError(Why.RESULT_TOO_LARGE)
     items, more = arranged(request, items)
     return StoreResult(first.revision, items, count, more)
+
+
+def items_of(request: Select, ask: Callable[[Read], StoreResult]) -> Iterator[Item]:
+    """Yield the first keys of a range at its `revision`, with one page in memory at a time."""
+    check_step(request)
+    query = ReadPage(request.key, request.end, request.revision, request.limit or ALL)
+    while True:
+        page = ask(query)
+        yield from page.items
+        if not (page.next_key and (left := query.wanted - len(page.items))):
+            return
+        query = replace(query, key=page.next_key, wanted=left, is_first=False)
 
 
 def _whole_revisions(query: ReadEvents) -> Dialogue:

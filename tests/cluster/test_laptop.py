@@ -170,3 +170,13 @@ def test_a_range_is_printed_page_by_page_and_ends_quietly_on_a_closed_pipe(clust
             assert b"written meanwhile" in whole.stdout.read()
             cut.stdout.close()
             assert cut.stderr.read() == b""
+
+
+def test_a_range_of_a_past_revision_has_all_pages_up_to_its_limit(cluster):
+    with cluster.client() as client:
+        client.put_many([(b"%02d" % n, b"v" * (300 << 10)) for n in range(40)], WAIT_S)
+        revision = client.put(b"00", b"old", WAIT_S).revision
+        client.put(b"00", b"new", WAIT_S)
+    lines = run_raftdeck("kv", "range", "--revision", revision, "--limit", 39).stdout.splitlines()
+    assert [line[:2] for line in lines] == [f"{n:02}" for n in range(39)]
+    assert lines[0] == "00\told"

@@ -50,5 +50,5 @@ class SimClock:
         self._offset, self._since, self._rate = self.now_ns() - now, now, rate
 
     def jump(self, by_ns: int) -> None:
-        """Jump ahead by `by_ns`, as after a machine's sleep."""
+        """Jump ahead by `by_ns`, as a node does that counts its machine's sleep."""
         self._offset += by_ns

@@ -199,7 +199,7 @@ def get(
     found = attach(cluster)
     reader = _reader(found, node, mode, local=local)
     if revision:
-        past = _past(found, Select(name, revision=revision), timeout, mode, reader)
+        past = list(_past(found, Select(name, revision=revision), timeout, mode, reader))
         result = GetResult(revision, past[0] if past else None)
     else:
         with _client(found, "nothing was read") as client:
@@ -436,11 +436,15 @@ def _past(
     timeout: float | None,
     mode: ReadMode | None,
     node: NodeId | None,
-) -> list[KeyValue]:
+) -> Iterator[KeyValue]:
     from dataclasses import replace
 
-    with store_of(cluster, timeout, "nothing was read") as store:
-        return list(replace(store, mode=mode, node=node).do(request).items)
+    from cluster.client.paging import items_of
+
+    with store_of(
+        cluster, timeout, "not all keys were read" if request.end else "nothing was read"
+    ) as store:
+        yield from items_of(request, replace(store, mode=mode, node=node).do)
 
 
 def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: bool) -> None:

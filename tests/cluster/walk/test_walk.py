@@ -8,7 +8,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long(30), pytest.mark.timeout(900
 
 WALKS = [
     (240, 23), (844, 15), (1094, 13), (1125, 6), (1366, 15), (682, 4), (669, 2), (111, 14), (2753, 6),
-    (13, 14), (79, 12), (42, 4),
+    (13, 14), (79, 12), (42, 4), (506, 8),
 ]  # fmt: skip
 """Seeds and their steps. Together they take nearly every kind of step, and switch syncs off and on."""
 
