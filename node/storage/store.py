@@ -4,7 +4,8 @@ The main thread calls everything here except `_on_complete`, which the WAL threa
 only appends to a deque (atomic under the interpreter) and wakes the main thread.
 
 A batch stays in memory until it is durable *and* older than CACHE_BYTES_MAX of newer ones; after
-that it is read back from its segment, both CRCs verified. A large one leaves earlier (`uncache`).
+that it is read back from its segment, both CRCs verified. A large one leaves earlier (`uncache`), and so
+does a released one.
 What is counted is its bytes and
 SLOT_BYTES for the objects around them.
 
@@ -219,7 +220,7 @@ class WalStore:
                 group.put(slot, number_of_position(ref.position))
                 group.last_term = ref.term
         self._cached: deque[_Slot] = deque()
-        self._cached_bytes = 0
+        self._cached_bytes = self._released = 0
         self._numbers = 0
         self._completed: deque[AppendHandle] = deque()
         self._is_awaited = True
@@ -437,7 +438,12 @@ class WalStore:
 
     def _drop_up_to(self, slots: _GroupSlots, index: Index) -> None:
         for base in list(takewhile(lambda base: base <= index, slots.by_base)):
-            slots.drop(slots.by_base.pop(base))
+            slots.drop(slot := slots.by_base.pop(base))
+            self._released += slot.batch is not None
+        if 2 * self._released > len(self._cached):  # so each batch is looked at only a few times
+            self._cached = deque(x for x in self._cached if x.ref is None or not x.dropped)
+            self._cached_bytes = sum(SLOT_BYTES + slot.size for slot in self._cached)
+            self._released = 0
 
     # ---- pinned segments -----------------------------------------------------------------
 

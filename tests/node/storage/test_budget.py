@@ -57,6 +57,11 @@ def test_a_log_that_a_voter_needs_is_neither_cut_into_short_segments_nor_copied(
     assert node.store.log.stats().bytes_copied == 0
 
 
+def test_released_batches_leave_the_memory():
+    node = Follower(2, BY_WORK)
+    assert max(len(node.store._cached) for _ in writes(node, 10 * BATCHES, 1)) <= 4 * BATCHES
+
+
 def test_an_explicit_trailing_log_is_kept_for_each_group():
     node = Follower(1, replace(BY_WORK, shares_trailing=False))
     for _ in writes(node, 2 * BATCHES, 1):
