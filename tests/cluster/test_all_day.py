@@ -106,9 +106,8 @@ def test_an_old_cluster_costs_no_more_than_a_young_one(home, groups, capsys):
                     pump([screen], FAULT_EVERY_S * 0.9)
                     seen.append(costs(cluster, screen) | restart)
                 peaks.append({name: max(x[name] for x in seen) for name in seen[0]})
-                print(
-                    part, {" ".join(name): round(x, 2) for name, x in peaks[-1].items()}, flush=True
-                )
+                with capsys.disabled():
+                    print(part, {" ".join(name): round(x, 2) for name, x in peaks[-1].items()})
         with cluster.client() as client:
             for key, number in acknowledged.items():
                 assert int(client.get(key, WAIT_S).item.value) >= number
