@@ -98,6 +98,8 @@ ACT_TIMEOUT_S: Final = 210.0
 DOWN_TIMEOUT_S: Final = 90.0
 LOOK_S: Final = 0.05
 """Longest pause between two frames of a wait. Each frame costs every node a reply of about 0.2 ms."""
+LOOK_S_PER_ROW: Final = 0.0003
+"""With many groups the pause is longer. The status of a busy group on one node costs a third of this."""
 STEP_VARIABLE: Final = "RAFTDECK_STEP"
 """A lesson sets it for the commands of its script. They record it as their cause (`LocalCluster.as_step`)."""
 _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
@@ -341,12 +343,13 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         check_seconds("timeout_s", timeout_s)
         deadline = (began := monotonic()) + timeout_s
         while not (is_met := condition(frame := self.frame())):
+            rows = len(frame.nodes) * frame.groups
             if monotonic() > deadline:
                 missing = getattr(condition, "missing", None)
                 why = missing(frame) if missing else what or "the condition does not hold"
                 raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
             waited_s = monotonic() - began  # a short wait looks more often
-            time.sleep(min(LOOK_S, max(LOOK_S / 5, waited_s / 10)))
+            time.sleep(max(min(LOOK_S, max(LOOK_S / 5, waited_s / 10)), rows * LOOK_S_PER_ROW))
         check_finished("condition", is_met)
         return frame
 
@@ -357,11 +360,12 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
 
         If a node ends before that, its error is raised. With `most`, this happens only if
         too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe, plus 30 s
-        for each whole GiB in the data directory, up to 10 GiB.
+        for each whole GiB in the data directory, up to 10 GiB, and 1 s per node for each 100 groups.
         """
         own_wait = self.spec.kind.code.await_ready
         if timeout_s is None:
             timeout_s = self.spec.start_timeout_ms / 1000 if own_wait else READY_TIMEOUT_S
+            timeout_s += self.spec.nodes * (self.spec.groups // 100)
             timeout_s += load_allowance_s(self.spec.data_dir) + max(
                 reading_allowance_s(self.spec.node_dir(node), self.spec.hardware.disk(node))
                 for node in self.spec.node_ids

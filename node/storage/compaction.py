@@ -71,6 +71,8 @@ QUEUED_BYTES_MAX: Final = 8 << 20
 """Bytes that may wait for the snapshot's file. With more, the reading waits, so that memory stays small."""
 LOOK_NS: Final = 200_000_000
 """How often groups are checked, in addition to each new segment."""
+GROUPS_PER_LOOK: Final = 128
+"""With more groups, the checks are rarer in proportion."""
 PINNED_SEGMENTS_MAX: Final = 4
 """Segments that one group may keep from reuse: 256 MiB, about as much as a voter may lag behind."""
 RETAIN_BYTES_MAX: Final = 1 << 30
@@ -275,7 +277,8 @@ class Compactor:
             self._take_completion(self._active)
         head = self._store.head_number
         if now >= self._look_at or head != self._head_looked_at or self._releasing:
-            self._look_at, self._head_looked_at = now + self.policy.look_ns, head
+            pause_ns = self.policy.look_ns * max(1, len(self._groups) // GROUPS_PER_LOOK)
+            self._look_at, self._head_looked_at = now + pause_ns, head
             self._look()
         if self._active is None and self._budget.round:
             self._continue_round()
