@@ -321,8 +321,9 @@ class Supervisor:
         if time.monotonic() >= self._next_poll_s:
             if not any(path.exists() for path in self._locks):
                 self._leave("its data directory and its run directory were removed")
-            elif loss := self._run_files.loss(self._processes):
-                self._leave(loss, is_news=True)
+            elif self._leaving is None and (loss := self._run_files.loss(self._processes)):
+                say(f"stopping the cluster: {loss}")
+                self._leave(loss)
             for companion in self._companions:
                 companion.step()
             self._ask()
@@ -621,12 +622,10 @@ class Supervisor:
 
     # --- leaving ----------------------------------------------------------------------
 
-    def _leave(self, why: str, *, is_news: bool = False) -> None:
-        """Begin to stop the cluster. Running operations are given up. `is_news`: nobody has asked for it."""
+    def _leave(self, why: str) -> None:
+        """Begin to stop the cluster. Running operations are given up."""
         if self._leaving is not None:
             return
-        if is_news:
-            say(f"stopping the cluster: {why}")
         self._events.is_shutting_down = True
         self._events.add("down", f"cluster is shutting down: {why}", cause="system")
         for pending in self._pending:

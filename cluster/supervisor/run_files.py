@@ -15,6 +15,7 @@ import psutil
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.system.paths import control_path, frames_path, nodes_of
 from node.lanes.admission import has_socket
+from node.system import cluster_time
 from node.system.processes import Process
 
 MODULE: Final = "cluster.supervisor.main"
@@ -29,7 +30,7 @@ class RunFiles:
         self._configured: set[int] = set()
 
     def loss(self, nodes: Iterable[int]) -> str:
-        """Say what was removed; empty if nothing was. `nodes` are the members."""
+        """Say what was removed; empty if nothing was. `nodes` are the members. The clock's file is restored."""
         run_dir = self._run_dir
         try:
             is_ours = os.path.samestat(self._identity, run_dir.stat())
@@ -37,6 +38,9 @@ class RunFiles:
             is_ours = False
         if not is_ours:
             return f"its run directory {run_dir} was removed"
+        if not (run_dir / cluster_time.ORIGIN_FILE).exists():
+            with contextlib.suppress(OSError):  # the next look tries again
+                cluster_time.publish(run_dir)
         lost = [x for x in (control_path(run_dir), frames_path(run_dir)) if not has_socket(x)]
         before, self._configured = self._configured, set(nodes_of(run_dir))
         for node in before.intersection(nodes) - self._configured:

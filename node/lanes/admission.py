@@ -46,7 +46,7 @@ def shut_path(path: Path) -> Path:
 
 
 def has_socket(path: Path) -> bool:
-    """Tell whether a guarded socket still has its file. It may get its other name meanwhile."""
+    """Tell whether a guarded socket still has its file. It may be renamed between two looks, so there are three."""
     return path.exists() or shut_path(path).exists() or path.exists()
 
 

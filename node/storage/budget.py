@@ -17,8 +17,11 @@ from node.runtime import GroupRuntime
 WORK_MIN: Final = 1 << 16
 """The work between two rounds, for a small state. One unit is the replay of an entry, which takes about 2 µs."""
 BATCH_WORK: Final = 16
+"""Reading, checking and applying a batch takes about 32 µs beyond its entries."""
 SNAPSHOT_WORK: Final = 128
+"""The CPU time of an empty snapshot: about 0.25 ms."""
 BYTES_PER_WORK: Final = 512
+"""A replay reads about 250 MB/s."""
 WORK_STATES: Final = 4
 """The work between two rounds is at least that of their snapshots times this factor."""
 TRAILING_SHARE: Final = 3

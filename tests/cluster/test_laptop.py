@@ -52,6 +52,8 @@ def test_frames_events_and_faults_keep_their_time_when_the_clock_is_set(cluster,
         cluster.faults()[-1].began_unix_ms,
     )
     assert all(0 <= stamp - began_ms < 1000 * WAIT_S for stamp in stamps)
+    (origin := cluster.run_dir / "clock").unlink()
+    until(lambda: origin.exists() and origin.read_text(), WAIT_S)
     later = "from raftdeck import LocalCluster; from node.system import cluster_time as t; LocalCluster.attach().close(); print(t.unix_ms())"
     assert 0 <= int(with_open_files(256, "-c", later).stdout) - began_ms < 1000 * WAIT_S
 
