@@ -68,6 +68,7 @@ from node.storage.guard import LogGuard
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.system import cluster_time
+from node.system.descriptors import of_node
 from node.system.waiting import Wake
 from node.tuning import Tuner
 from node.upkeep import Upkeep
@@ -442,7 +443,7 @@ class NodeProcess:
             self._context,
             [(self._lanes[x], lane_path(config.run_dir, config.node, x), shares[x]) for x in LANES],
             say,
-            lambda: len(self._peers or config.voters) + 1,
+            lambda: of_node(len(self._peers or config.voters) + 1, config.engine, config.groups),
         )
 
     def _unbind(self, lane: Lane) -> None:

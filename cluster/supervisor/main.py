@@ -116,6 +116,7 @@ from node.lanes.admission import CLIENTS_SHARE, Admission
 from node.lanes.tcp import make_key
 from node.status.metrics import plain
 from node.system import cluster_time
+from node.system.descriptors import of_node
 
 LOOK_NS_WATCHED: Final = 100_000_000
 LOOK_NS_WITH_NOTES: Final = 400_000_000
@@ -160,7 +161,7 @@ class Supervisor:
         self._program, self._starter = program, starter
         self._locks = (run_dir / LOCK_FILE, spec.data_dir / DATA_LOCK_FILE)
         """If both files are deleted, no command can find this cluster, so it stops."""
-        self._run_files = RunFiles(run_dir)
+        self._run_files = RunFiles(run_dir, spec.apis)
         self._events = EventLog()
         self._hosts = Hosts(spec, run_dir) if spec.on else None
         self._processes = {n: self._new_process(spec, n) for n in spec.node_ids}
@@ -230,7 +231,9 @@ class Supervisor:
             socket.bind(f"ipc://{path}")
             self._poller.register(socket, zmq.POLLIN)
         guarded = [(socket, path, CLIENTS_SHARE) for socket, path in sockets]
-        self._admission = Admission(self._context, guarded, say, lambda: len(self._processes))
+        self._admission = Admission(
+            self._context, guarded, say, lambda: of_node(len(self._processes))
+        )
         for socket in self._pool.sockets():
             self._poller.register(socket, zmq.POLLIN)
         if self._spec.tcp_port:

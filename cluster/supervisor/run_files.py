@@ -13,7 +13,7 @@ from typing import Final
 import psutil
 
 from cluster.system.exits import UnfitEnvironmentError
-from cluster.system.paths import control_path, frames_path, nodes_of
+from cluster.system.paths import control_path, frames_path
 from node.lanes.admission import has_socket
 from node.system import cluster_time
 from node.system.processes import Process
@@ -25,9 +25,10 @@ PREDECESSOR_S: Final = 15.0
 class RunFiles:
     """The files without which no command or client finds the cluster. The supervisor holds the directory open."""
 
-    def __init__(self, run_dir: Path) -> None:
+    def __init__(self, run_dir: Path, apis: Iterable[str]) -> None:
         self._run_dir, self._identity = run_dir, run_dir.stat()
-        self._configured: set[int] = set()
+        self._gateways = [run_dir / f"{api}.json" for api in apis]
+        self._seen: set[Path] = set()
 
     def loss(self, nodes: Iterable[int]) -> str:
         """Say what was removed; empty if nothing was. `nodes` are the members. The clock's file is restored."""
@@ -42,10 +43,9 @@ class RunFiles:
             with contextlib.suppress(OSError):  # the next look tries again
                 cluster_time.publish(run_dir)
         lost = [x for x in (control_path(run_dir), frames_path(run_dir)) if not has_socket(x)]
-        before, self._configured = self._configured, set(nodes_of(run_dir))
-        for node in before.intersection(nodes) - self._configured:
-            if not (path := run_dir / f"n{node}.json").exists():  # the listing may have failed
-                lost.append(path)
+        wanted = {*self._gateways, *(run_dir / f"n{node}.json" for node in nodes)}
+        before, self._seen = self._seen, {path for path in wanted if path.exists()}
+        lost += (before & wanted) - self._seen
         return f"{lost[0]} was removed" if lost else ""
 
 

@@ -87,11 +87,12 @@ def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec
 
 def check_descriptors(spec: ClusterSpec, nodes: int) -> None:
     """Raise the limit of descriptors. Refuse so many nodes if they could accept no client within it."""
-    limit, needed = raise_descriptor_limit(), descriptors.of_node(nodes) + descriptors.NODE_SPARE
+    limit = raise_descriptor_limit()
+    needed = descriptors.of_node(nodes, spec.engine, spec.groups) + descriptors.NODE_SPARE
     if spec.kind.runs_raft and limit < needed:
         raise UnfitEnvironmentError(
             f"with {nodes} nodes, each needs {needed} open files, but the hard limit is {limit};"
-            " use fewer nodes, or a shell in which `ulimit -n -H` is higher"
+            " use fewer nodes or groups, or a shell in which `ulimit -n -H` is higher"
         )
 
 

@@ -26,7 +26,7 @@ from typing import Any, Final
 import zmq
 
 from node.sockets import Socket
-from node.system.descriptors import NODE_SPARE, of_node
+from node.system.descriptors import NODE_SPARE
 from node.system.machine import descriptors_in_use, raise_descriptor_limit
 from node.system.waiting import Wake
 
@@ -69,14 +69,14 @@ class Admission:
         context: zmq.Context[Any],
         sockets: Sequence[tuple[Socket, Path, float]],
         tell: Callable[[str], None],
-        nodes: Callable[[], int] | None = None,
+        own: Callable[[], int] = lambda: 0,
     ) -> None:
         """Raise the limit of descriptors, and guard sockets, each with its file and its share.
 
         `tell` gets a line whenever a socket closes or opens for new clients. It is called on the guard's
-        thread, and so is `nodes`, which returns the size of the cluster.
+        thread, and so is `own`, which returns the descriptors that the process needs without clients.
         """
-        self._tell, self._nodes = tell, nodes
+        self._tell, self._own = tell, own
         self._limit = raise_descriptor_limit()
         self._doors = [
             _Door(socket, _monitor_of(context, socket, path), path, share)
@@ -122,7 +122,7 @@ class Admission:
             most, spare = int(self._limit * door.share), int(NODE_SPARE * door.share)
             # There is a gap between both limits, so that a socket does not close and open all the time.
             least = most * 7 // 8
-            if self._nodes and (own := of_node(self._nodes())) + spare > most:
+            if (own := min(self._own(), self._limit - NODE_SPARE)) > 0 and own + spare > most:
                 most, least = own + spare, own + spare * 7 // 8
             if used >= most if not door.shut else used < least:
                 self._turn(door)

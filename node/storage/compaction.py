@@ -412,6 +412,8 @@ class Compactor:
         core, policy = group.core, self._limits
         if group.is_loading or not core.durable_index >= group.applied > group.snapshot_index:
             return False
+        if policy.work_min and core.config.group in self._retries:
+            return True  # no other reason may be left for the snapshot of a round
         grown = group.bytes_applied - group.bytes_at_snapshot
         if pinning and core.release_limit > group.snapshot_index:
             given_up = min(grown, core.log.bytes - self._trailing_bytes(group))

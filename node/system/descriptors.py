@@ -12,9 +12,9 @@ NODE_SPARE: Final = 128
 """Descriptors that a node needs beyond its own: for clients, segments and snapshots."""
 
 
-def of_node(nodes: int) -> int:
+def of_node(nodes: int, engine: str = "memory", groups: int = 0) -> int:
     """Return the descriptors of a node or a supervisor for its own sockets and files, at most."""
-    return 28 + 11 * nodes
+    return 28 + 11 * nodes + (0 if engine == "memory" else 8 * groups)
 
 
 def shortage(sockets: int) -> str:

@@ -3,6 +3,7 @@
 import shutil
 import subprocess
 import sys
+from contextlib import closing
 from dataclasses import replace
 
 import pytest
@@ -88,6 +89,18 @@ def test_a_cluster_stops_cleanly_without_its_run_files(cluster, name):
     )
 
 
+def test_a_cluster_stops_cleanly_without_the_ports_of_its_gateway(home):
+    with LocalCluster.launch(
+        ClusterSpec("deck", home / "data", 1, kafka=True, kafka_port=0)
+    ) as one:
+        one.wait_ready(WAIT_S)
+        with closing(one.stream()) as frames:  # the supervisor has seen the file by its next frames
+            assert all(frames.newest(WAIT_S) for _ in range(3))
+        supervisor = Process(one.supervisor_pid)
+        (one.run_dir / "kafka.json").unlink()
+        assert supervisor.wait(WAIT_S)
+
+
 def test_a_node_makes_a_removed_socket_again(cluster):
     (path := cluster.run_dir / "n2.client").unlink()
     until(path.exists, WAIT_S)
@@ -140,6 +153,7 @@ def test_a_cluster_serves_within_its_limit_of_open_files_or_refuses_to_start(hom
         return with_open_files(256, "-m", "dashboard.cli.main", *words)
 
     assert "the hard limit is 256" in run("up", "-d", "-n", "11").stderr
+    assert "the hard limit is 256" in run("up", "-d", "--groups=16", "--engine=lmdb").stderr
     assert run("up", "-d", "-n", "5").returncode == 0
     try:
         assert run("kv", "put", "k", "v", "--timeout", "30").returncode == 0

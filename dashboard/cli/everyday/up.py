@@ -373,6 +373,7 @@ def down(cluster: str | None, as_json: bool) -> None:
         return
     try:
         run_dir = find_run_dir(cluster)
+        found = attach(str(cluster) if cluster else None)
     except CommandError:
         if holder := _end_lost(cluster):
             _say_down(holder.name, holder.data_dir, as_json=as_json)
@@ -381,7 +382,6 @@ def down(cluster: str | None, as_json: bool) -> None:
             raise
         _say_down(removed[0], None, as_json=as_json)
         return
-    found = attach(str(cluster) if cluster else None)
     notice = threading.Timer(SILENT_S, note, [_SLOW_STOP])
     notice.start()
     try:

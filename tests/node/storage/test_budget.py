@@ -8,6 +8,7 @@ from node.raft.types import GroupId
 from node.storage.budget import BATCH_WORK
 from tests.node.rig import SESSION, put_entry
 from tests.node.storage.follower import EAGER, NEVER, SEGMENT, Follower
+from wal.common.quantities import MS
 
 BATCHES = 40
 BY_WORK = replace(
@@ -68,3 +69,17 @@ def test_an_explicit_trailing_log_is_kept_for_each_group():
         pass
     assert node.compactor.snapshots_taken
     assert node.multi.groups[GroupId(0)].core.log.start.index == 0
+
+
+def test_a_snapshot_that_has_failed_in_a_round_is_tried_again_without_another_round():
+    node = Follower(4, replace(BY_WORK, work_min=4 * BY_WORK.work_min))
+    node.snapshot_runner.failing = True
+    for _ in writes(node, 10 * BATCHES, 1):
+        if node.compactor.snapshots_failed:
+            node.snapshot_runner.failing = False
+            break
+    assert node.compactor.problem
+    for _ in range(20):
+        node.clock.now += 500 * MS
+        node.turn()
+    assert not node.compactor.problem
