@@ -135,9 +135,10 @@ class ClientCore:
         """
         group = _ONLY_GROUP if self._groups == 1 else self._group_of_all(operation.keys)
         self._admit(1, deadline)
-        pending = Pending(self._take_ticket(), operation, now, deadline)
+        ticket = self._take_ticket()
+        pending = Pending(ticket, operation, now, deadline, is_read=False, size=operation.size)
         self._submit(self._lane(group, leader or NO_NODE), pending)
-        return pending.ticket
+        return ticket
 
     def submit_bulk(
         self,
@@ -195,8 +196,7 @@ class ClientCore:
         else:
             gather = Gather(pending.ticket, query, self._groups)
             for number in range(self._groups):
-                part = Pending(pending.ticket, query, now, deadline)
-                part.gather = gather
+                part = Pending(pending.ticket, query, now, deadline, gather=gather)
                 self._submit(self._lane(GroupId(number), *reader), part)
         return pending.ticket
 

@@ -159,7 +159,8 @@ class Engine:
         return self._core.origins.get(node)
 
     def _wake(self) -> None:
-        if not self._connections.awake:
+        """A callback needs no wake-up, because the thread looks at the inbox before it waits."""
+        if not self._connections.awake and threading.get_ident() != self._thread.ident:
             self._connections.wake()
 
     def stop(self) -> None:
@@ -203,7 +204,7 @@ class Engine:
     def _run(self) -> None:
         try:
             while not self._stopping:
-                self._turn(self._core.next_deadline())
+                self._turn(0 if self._inbox else self._core.next_deadline())
             self._say_goodbye()
         except BaseException as error:
             self._ending = f"the client's thread has failed ({type(error).__name__}: {error}); make a new Client"

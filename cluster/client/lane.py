@@ -30,7 +30,7 @@ from operator import attrgetter
 from typing import Final
 
 from cluster.client.bulk import BulkPart, GetResults
-from cluster.client.pace import NEVER, Pace
+from cluster.client.pace import NEVER
 from cluster.client.request import (
     Attempt,
     CloseFlight,
@@ -57,6 +57,7 @@ from cluster.client.types import (
     ReadMode,
     Result,
 )
+from cluster.client.window import Window
 from node.kv.commands import SESSION_ID, Operation, OutcomeCode, entry_header
 from node.kv.outcomes import Outcomes
 from node.lanes.client_wire import ReadReply, Refusal, Reply, Status, WriteReply
@@ -70,7 +71,7 @@ _RESULTS: Final = frozenset(
     (OutcomeCode.OK, OutcomeCode.ABSENT, OutcomeCode.CONFLICT, OutcomeCode.BATCH_ABORTED)
 )
 _TRY_ELSEWHERE: Final = frozenset((Status.NOT_LEADER, Status.LEAD_LOST, Status.READ_ABORTED))
-_is_read: Final = attrgetter("is_read")
+_by_age: Final = attrgetter("number")
 _IF_OLDER: Final = "; if the cluster runs an older raftdeck than this client, restart the cluster"
 
 
@@ -81,17 +82,16 @@ class Lane:
     """
 
     __slots__ = (
-        "_flights",
         "_further_at",
         "_mode",
         "_next_seq",
-        "_paces",
         "_pinned",
         "_polled_at",
         "_reads",
         "_session",
         "_shared",
         "_usual_window",
+        "_windows",
         "_writes",
         "group",
         "route",
@@ -116,12 +116,11 @@ class Lane:
         self._usual_window = min(shared.config.requests_in_flight, REQUESTS_IN_FLIGHT)
         self._writes: deque[Waiting] = deque()
         self._reads: deque[Waiting] = deque()
-        self._flights: list[Flight] = []
+        self._windows = Window(self._timeout), Window(self._timeout)
+        """For writes and for reads, so `is_read` is the index."""
         self._session = 0
         self._next_seq = 1
         self._polled_at = 0
-        self._paces = {True: Pace(), False: Pace()}
-        """For reads (True) and writes (False)."""
         self._further_at = NEVER
         """When a waiting operation may leave although the usual window is full."""
 
@@ -137,33 +136,45 @@ class Lane:
         Requests that are still in flight are applied before that, or never.
         """
         if self._session:
-            self._flights.append(CloseFlight(self._session, self._next_seq))
+            self._add(CloseFlight(self._session, self._next_seq))
             self._session = 0
 
     @property
     def idle(self) -> bool:
         """Whether there is nothing to send and nothing to wait for."""
-        return not (self._flights or self._writes or self._reads)
+        writes, reads = self._windows
+        return not (writes.flights or reads.flights or self._writes or self._reads)
 
     def next_event(self) -> int:
         """Return when `poll` has something to do, even without a reply. Call this right after a poll."""
         event = self._further_at
-        waiting = bool(self._writes or self._reads)
-        for flight in self._flights:
-            if flight.current:
-                event = min(event, flight.timeout_at)
-            else:
-                waiting = True
-        if waiting and self.route.resume_at > self._polled_at:
-            event = min(event, self.route.resume_at)
+        for flight in self._timed():
+            event = min(event, flight.timeout_at)
+        resume_at = self.route.resume_at
+        if resume_at > self._polled_at and (self._writes or self._reads or self._unsent()):
+            event = min(event, resume_at)
         return event
+
+    def _flights(self) -> list[Flight]:
+        writes, reads = self._windows
+        return sorted([*writes.flights, *reads.flights], key=_by_age)
+
+    def _timed(self) -> list[Flight]:
+        """Return the requests whose clocks run."""
+        return [next(iter(x.awaited.values())) for x in self._windows if x.awaited]
+
+    def _unsent(self) -> list[Flight]:
+        writes, reads = self._windows
+        if len(writes.flights) + len(reads.flights) == len(writes.awaited) + len(reads.awaited):
+            return []
+        return [flight for flight in self._flights() if not flight.current]
 
     # --- sending ----------------------------------------------------------------------
 
     def poll(self, now: int) -> None:
         """Handle timeouts, send requests again, and then fill the window with new ones."""
         self._polled_at, self._further_at = now, NEVER
-        for flight in self._flights:
+        for flight in self._timed():
             if flight.current and flight.timeout_at <= now:
                 node = flight.attempts[flight.current].node
                 self._give_up_on(node)
@@ -172,8 +183,8 @@ class Lane:
             self.route.choose_nearest(now)
         if now < self.route.resume_at:
             return
-        for flight in self._flights:
-            if not flight.current and self._may_send():
+        for flight in self._unsent():
+            if self._may_send():
                 if not flight.in_doubt:
                     flight.compact()
                 self._send(flight, now)
@@ -181,31 +192,32 @@ class Lane:
             fresh = self._next_flight()
             if fresh is None:
                 return
-            self._flights.append(fresh)
+            self._add(fresh)
             self._send(fresh, now)
 
+    def _add(self, flight: Flight) -> None:
+        flight.number = self._shared.next_request_id
+        self._windows[flight.is_read].flights[flight] = None
+
     def _may_send(self) -> bool:
-        return self.route.confirmed or not any(flight.current for flight in self._flights)
+        return self.route.confirmed or not any(window.awaited for window in self._windows)
 
     def _next_flight(self) -> Flight | None:
         """Build the next request, if something waits and the window has room."""
-        window = self._shared.config.requests_in_flight
-        reads = sum(map(_is_read, self._flights))
-        writes = len(self._flights) - reads
-        if self._writes and (writes < window or self._may_widen(is_read=False)):
+        size, (writes, reads) = self._shared.config.requests_in_flight, self._windows
+        if self._writes and ((free := size - len(writes.flights)) > 0 or self._may_widen(writes)):
             if self._session:
-                flight = self._next_write(window - writes, writes)
+                flight = self._next_write(writes, free)
                 if flight is not None:
                     return flight
-            elif not any(isinstance(flight, OpenFlight) for flight in self._flights):
+            elif not any(isinstance(flight, OpenFlight) for flight in writes.flights):
                 return OpenFlight(self._shared.session_nonce())
-        if self._reads and (reads < window or self._may_widen(is_read=True)):
-            return self._build_read(window - reads)
+        if self._reads and ((free := size - len(reads.flights)) > 0 or self._may_widen(reads)):
+            return self._build_read(free)
         return None
 
-    def _may_widen(self, *, is_read: bool) -> bool:
-        flights = [x for x in self._flights if x.is_read is is_read]
-        at = self._paces[is_read].further_at(self._shared, flights)
+    def _may_widen(self, window: Window) -> bool:
+        at = window.pace.further_at(self._shared, window.flights)
         if self._polled_at < at < self._further_at:
             self._further_at = at
         return at <= self._polled_at
@@ -229,14 +241,14 @@ class Lane:
             room -= waiting.count
         return ReadFlight(operations, self._mode)
 
-    def _next_write(self, free: int, under_way: int) -> WriteFlight | None:
+    def _next_write(self, window: Window, free: int) -> WriteFlight | None:
         """Build a request with all waiting writes, with a part of them, or with a probe (see `pace`)."""
-        pace, queue = self._paces[False], self._writes
-        if pace.probe in self._flights:
+        pace, queue = window.pace, self._writes
+        if pace.probe in window.flights:
             return None
         are_singles = len(queue) > 1 and type(queue[0]) is not BulkPart
         part_bytes = pace.part_bytes(self._shared) if are_singles else 0
-        if not part_bytes or under_way or pace.is_probed:
+        if not part_bytes or window.flights or pace.is_probed:
             return self._build_write(free, part_bytes)
         pace.probe = probe = self._build_write(free, 1)
         return probe
@@ -251,7 +263,7 @@ class Lane:
         session = self._session
         first_seq = seq = self._next_seq
         acked_below = first_seq
-        for flight in self._flights:
+        for flight in self._windows[False].flights:
             if isinstance(flight, WriteFlight) and flight.session == session:
                 acked_below = flight.first_seq  # the oldest request has the lowest numbers
                 break
@@ -304,18 +316,15 @@ class Lane:
         shared = self._shared
         node = self.route.target
         request_id = shared.take_request_id()
-        flight.current, flight.sent_at = request_id, now
-        flight.attempts[request_id] = Attempt(node, now)
-        flight.timeout_at = now + self._timeout(flight)
+        self._windows[flight.is_read].sent(flight, request_id, Attempt(node, now))
         shared.requests[request_id] = (self, flight)
         parts = flight.parts(request_id, shared.cluster_id, self.group)
         shared.outgoing.append(Outgoing(node, request_id, parts))
 
     def _timeout(self, flight: Flight) -> int:
         config = self._shared.config
-        usual = max(
-            config.request_timeout_ns, _SERVICE_TIMES * self._paces[flight.is_read].service_ns
-        )
+        service_ns = self._windows[flight.is_read].pace.service_ns
+        usual = max(config.request_timeout_ns, _SERVICE_TIMES * service_ns)
         timeout = min(usual << min(flight.silences, 32), config.request_timeout_ns_max)
         if (allowance_ns := self._shared.allowance_ns) is not None:
             window = config.requests_in_flight * config.request_bytes
@@ -333,7 +342,7 @@ class Lane:
         node = flight.attempts.pop(request_id).node
         self._shared.requests.pop(request_id, None)
         if flight.current == request_id:
-            flight.current = 0
+            self._windows[flight.is_read].stop_waiting(flight)
         self.route.not_connected(node, now)
 
     def peer_lost(self, node: NodeId, now: int) -> None:
@@ -346,10 +355,11 @@ class Lane:
 
         A node answers in order. So if one request times out, all requests after it do as well.
         """
-        for flight in self._flights:
-            if flight.current and flight.attempts[flight.current].node == node:
-                flight.current = 0
-                flight.silences += 1
+        for window in self._windows:
+            for request_id, flight in list(window.awaited.items()):
+                if flight.attempts[request_id].node == node:
+                    window.stop_waiting(flight)
+                    flight.silences += 1
 
     def answered(self, flight: Flight, request_id: int, reply: Reply, now: int) -> None:
         """Process the answer to an attempt, even if that attempt has timed out."""
@@ -357,6 +367,7 @@ class Lane:
         node = attempt.node
         self._shared.requests.pop(request_id, None)
         if isinstance(reply, Refusal):
+            self._windows[flight.is_read].pass_clock(request_id, attempt.since)
             self._refused(flight, (request_id, node), reply, now)
             return
         self._learn_service(flight, request_id, attempt, now)
@@ -369,27 +380,20 @@ class Lane:
             self._read(flight, reply)
 
     def _learn_service(self, answered: Flight, request_id: int, attempt: Attempt, now: int) -> None:
-        """Update the average answer time. The clocks of the requests sent after this one start now.
+        """Update the average answer time. The clock of the next request starts now.
 
         Reads can overtake writes, so each kind has its own average.
         """
-        is_read = answered.is_read
+        window = self._windows[answered.is_read]
         service_ns, latency_ns = now - attempt.since, now - answered.sent_at
         if self._shared.round_trips:
             is_repeated = answered.current != request_id
             self.route.note_latency(attempt.node, service_ns if is_repeated else latency_ns, now)
-        flights, window = self._flights, self._usual_window
-        if len(flights) > window and [*map(_is_read, flights)].count(is_read) > window:
+        if len(window.flights) > self._usual_window:
             # A wider window brings answers closer together, which must not shorten the timeout.
-            service_ns = max(service_ns, latency_ns // window)
-        self._paces[is_read].learn(answered, service_ns, latency_ns)
-        silences = timeout = -1
-        for flight in self._flights:
-            if flight.current > request_id and flight.is_read is is_read:
-                if flight.silences != silences:
-                    silences, timeout = flight.silences, self._timeout(flight)
-                flight.attempts[flight.current].since = now
-                flight.timeout_at = now + timeout
+            service_ns = max(service_ns, latency_ns // self._usual_window)
+        window.pace.learn(answered, service_ns, latency_ns)
+        window.pass_clock(request_id, now)
 
     def _refused(
         self, flight: Flight, attempt: tuple[int, NodeId], reply: Refusal, now: int
@@ -405,7 +409,7 @@ class Lane:
             self.route.succeeded(node, reply.origin, now)
         if flight.current != request_id:
             return  # a later attempt is in flight, and its answer decides
-        flight.current = 0
+        self._windows[flight.is_read].stop_waiting(flight)
         if (status not in _TRY_ELSEWHERE or self.is_aimed(flight)) and status is not Status.BUSY:
             hint = _IF_OLDER if reply.text.startswith("a malformed query") else ""
             self._fail(flight, f"node {node}: {status.name} {reply.text}{hint}".rstrip(), status)
@@ -520,7 +524,7 @@ class Lane:
                 else:
                     queue.append(pending)
                     earliest = min(earliest, pending.deadline)
-        for flight in list(self._flights):
+        for flight in self._flights():
             live = 0
             for position, late in enumerate(flight.operations):
                 if late is None:
@@ -552,7 +556,7 @@ class Lane:
 
     def abandon(self, reason: str) -> None:
         """Fail everything, because the client closes."""
-        for flight in list(self._flights):
+        for flight in self._flights():
             self._fail(flight, reason)
         self._fail_writes(reason)
         while self._reads:
@@ -574,7 +578,9 @@ class Lane:
 
     def _drop(self, flight: Flight) -> None:
         """Forget a request. Later answers to it are ignored."""
-        self._flights.remove(flight)
+        window = self._windows[flight.is_read]
+        window.stop_waiting(flight)
+        del window.flights[flight]
         for request_id in flight.attempts:
             self._shared.requests.pop(request_id, None)
 

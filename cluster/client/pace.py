@@ -10,7 +10,6 @@ On a disk with slow syncs, that would only add syncs. A *probe* tells the two ap
 
 from __future__ import annotations
 
-from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.client.request import Flight, WriteFlight
@@ -66,7 +65,7 @@ class Pace:
             return 0
         return max(_PART_BYTES_MIN, shared.pending_bytes // REQUESTS_IN_FLIGHT)
 
-    def further_at(self, shared: Shared[Any], flights: Sequence[Flight]) -> int:
+    def further_at(self, shared: Shared[Any], flights: dict[Flight, None]) -> int:
         """Return when another request may join these, which fill the usual window."""
         config, most = shared.config, REQUESTS_IN_FLIGHT_MAX
         if self.latency_ns < _work_ns(shared) or type(config.requests_in_flight) is not UsualWindow:
@@ -74,7 +73,7 @@ class Pace:
         size = sum(len(x.body) for x in flights if type(x) is WriteFlight)
         if len(flights) >= most or size >= config.requests_in_flight * config.request_bytes:
             return NEVER
-        return flights[-1].sent_at + max(_INTERVAL_NS_MIN, self.latency_ns // most)
+        return next(reversed(flights)).sent_at + max(_INTERVAL_NS_MIN, self.latency_ns // most)
 
 
 def _work_ns(shared: Shared[Any]) -> int:

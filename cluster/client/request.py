@@ -38,25 +38,18 @@ from node.limits import RANGE_ITEMS_MAX
 from node.raft.types import Buffer, GroupId, NodeId
 
 
-class Pending:
+class Pending(msgspec.Struct, eq=False):
     """A submitted operation until it is completed. `gather` is set for a part of a range over all groups."""
-
-    __slots__ = ("deadline", "gather", "is_read", "size", "subject", "submitted", "ticket")
 
     count: ClassVar[int] = 1
 
-    def __init__(
-        self, ticket: Ticket, subject: Operation | Query, submitted: int, deadline: int
-    ) -> None:
-        self.ticket = ticket
-        self.subject = subject
-        self.submitted = submitted
-        self.deadline = deadline
-        self.gather: Gather | None = None
-        if isinstance(subject, Operation):
-            self.is_read, self.size = False, subject.size
-        else:
-            self.is_read, self.size = True, QUERY_BYTES
+    ticket: Ticket
+    subject: Operation | Query
+    submitted: int
+    deadline: int
+    is_read: bool = True
+    size: int = QUERY_BYTES
+    gather: Gather | None = None
 
 
 Waiting = Pending | BulkPart
@@ -77,6 +70,7 @@ class Flight(ABC):
         "attempts",
         "current",
         "lost",
+        "number",
         "operations",
         "sent_at",
         "silences",
@@ -95,6 +89,8 @@ class Flight(ABC):
         """Unanswered attempts by request id."""
         self.current = 0
         """The attempt whose answer is awaited; 0: none, the request waits to be sent."""
+        self.number = 0
+        """Orders the requests of a lane by their age."""
         self.sent_at = self.timeout_at = 0
         self.silences = 0
         self.lost = False

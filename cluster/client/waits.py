@@ -43,6 +43,9 @@ class WaitLane(Lane):
         event = super().next_event()
         return event if self._room else min(event, self._refill_at)
 
+    def _timed(self) -> list[Flight]:
+        return list(self._windows[True].awaited.values())
+
     def _may_send(self) -> bool:
         return self._room > 0
 
@@ -51,7 +54,7 @@ class WaitLane(Lane):
         super()._send(flight, now)
 
     def _next_flight(self) -> Flight | None:
-        if not self._reads or len(self._flights) >= WAITS_MAX:
+        if not self._reads or len(self._windows[True].flights) >= WAITS_MAX:
             return None
         return ReadFlight([self._reads.popleft()], self._mode)
 

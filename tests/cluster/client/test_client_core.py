@@ -289,7 +289,7 @@ def test_a_leader_that_is_slow_but_steady_is_sent_no_copies_once_its_pace_is_kno
 def test_a_request_is_due_only_when_the_one_before_it_is_answered():
     # Four requests wait at once: the last is answered after 800 ms, 200 ms after the one before.
     s = opened(requests_in_flight=4, request_operations=1, request_timeout_ns=250 * MS)
-    s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE]._paces[False].service_ns = MS
+    s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE]._windows[False].pace.service_ns = MS
     assert copies_sent_to_a_steady_leader(s, service_ns=200 * MS, writes=4) == 0
 
 
@@ -306,8 +306,8 @@ def test_reads_do_not_teach_how_long_writes_take():
         assert s.poll() == []
         assert len(s.ok(write)) == 1
     lane = s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE]
-    assert lane._paces[False].service_ns > 90 * MS
-    assert lane._paces[True].service_ns < 10 * MS
+    assert lane._windows[False].pace.service_ns > 90 * MS
+    assert lane._windows[True].pace.service_ns < 10 * MS
 
 
 def test_after_a_lost_connection_the_next_node_is_asked_at_once():
