@@ -10,7 +10,7 @@ from __future__ import annotations
 from bisect import insort
 from collections import deque
 from collections.abc import Callable, Iterator, Sequence
-from operator import attrgetter, itemgetter
+from operator import itemgetter
 
 import msgspec
 
@@ -42,7 +42,7 @@ from node.lanes.read_meter import is_of_user
 from node.lanes.retries import LARGE_BYTES, SLOW_NS, Retries
 from node.lanes.waits import TooManyWaitsError, Waits
 from node.lanes.write_meter import WriteMeter, writes_of
-from node.lanes.write_trace import Applied, Asker
+from node.lanes.write_trace import Applied
 from node.limits import (
     QUEUED_BYTES_MAX,
     READS_PENDING_MAX,
@@ -82,7 +82,7 @@ _RENEWAL_BEATS = 3
 """Held writes leave so many heartbeats before a lease ends. Each heartbeat causes a turn."""
 _RENEWAL_MS = 10_000
 """While a lease ends within this time, renewals pass the held writes: a pause takes up to 4 s, and the answer as long."""
-_part_of = attrgetter("part")
+_part_of = itemgetter(1)
 
 
 class _Waiting(msgspec.Struct, frozen=True):
@@ -290,7 +290,7 @@ class GroupRuntime:
         now, is_slow = self.meter.clock(), self.writes_max > 0
         if self._waiting and not is_slow:
             oldest = next(iter(self._waiting.values()))
-            is_slow = now - oldest.pieces[0].whole.arrived_ns >= SLOW_NS
+            is_slow = now - oldest.pieces[0][0].arrived_ns >= SLOW_NS
         key = self._retries.expect(request, bytes_min=0 if is_slow else LARGE_BYTES)
         self._backlog.add(Queued(request, key, now))
 
@@ -490,7 +490,7 @@ class GroupRuntime:
 
     def _trace(self, base: Index, waiting: _Waiting | None, outcomes: Outcomes) -> None:
         pieces, was_held = (waiting.pieces, waiting.was_held) if waiting else ((), False)
-        askers = [Asker(w.request.client, x.request_id, x.count, w.arrived_ns) for w, x in pieces]
+        askers = [(w.request.client, x.request_id, x.count, w.arrived_ns) for w, x in pieces]
         quorum = quorum_size(len(self.core.membership.voters))
         self.meter.tracer.applied(
             Applied(self._group, base, askers, outcomes, was_held, quorum, self.machine_on_disk)
@@ -543,8 +543,8 @@ class GroupRuntime:
             held = core.log.batch_of(base)
             ours = held is not None and (held.term, held.base_index) == (waiting.term, base)
             if not ours or base > core.commit:
-                for piece in self._waiting.pop(base).pieces:
-                    self._refuse_queued(piece.whole)
+                for whole, _ in self._waiting.pop(base).pieces:
+                    self._refuse_queued(whole)
 
     def _refuse_queued(self, queued: Queued) -> None:
         if queued.is_refused:
@@ -555,16 +555,18 @@ class GroupRuntime:
             self._refuse(client, request_id, queued.refusal)
 
     def _answer_batch(self, pieces: Sequence[Piece], outcomes: Outcomes) -> None:
-        self.meter.acknowledge(writes_of(map(_part_of, pieces), pieces[0].whole.arrived_ns))
-        self.meter.batches += 1
-        for (client, request_id, count, key), part in completed(pieces, outcomes):
-            self.meter.requests += 1
-            self.entries_acked += count
-            if self.meter.tracer.open:
-                self.meter.tracer.replied(client, request_id)
-            self._replies.reply(client, encode_write_reply(self._origin(request_id), part))
-            for again, its_id in self._retries.take(key) if key else ():
-                self._replies.reply(again, encode_write_reply(self._origin(its_id), part))
+        meter, reply = self.meter, self._replies.reply
+        meter.acknowledge(writes_of(map(_part_of, pieces), pieces[0][0].arrived_ns))
+        meter.batches += 1
+        for queued, own in completed(pieces, outcomes):
+            request = queued.request
+            meter.requests += 1
+            self.entries_acked += request.count
+            if meter.tracer.open:
+                meter.tracer.replied(request.client, request.request_id)
+            reply(request.client, encode_write_reply(self._origin(request.request_id), own))
+            for again, its_id in self._retries.take(queued.key) if queued.key else ():
+                reply(again, encode_write_reply(self._origin(its_id), own))
 
     def _serve_granted(self) -> None:
         if self.waits.ended:

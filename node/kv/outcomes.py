@@ -52,6 +52,13 @@ class Outcomes(Sequence[Outcome]):
         for outcome in outcomes:
             self.add(outcome)
 
+    @classmethod
+    def of_run(cls, revision: int, count: int) -> Outcomes:
+        """Return `count` > 0 outcomes that are OK and have consecutive revisions."""
+        made = cls.__new__(cls)
+        made._parts, made._starts, made._length = [OkRun(revision, count)], [0], count
+        return made
+
     def add(self, outcome: Outcome) -> None:
         """Append one outcome."""
         if outcome.code == 0 and not outcome.detail:
@@ -94,7 +101,11 @@ class Outcomes(Sequence[Outcome]):
 
     def cut(self, start: int, stop: int) -> Outcomes:
         """Return the outcomes from `start` to `stop`. All of them are returned without a copy."""
-        return self if stop - start == self._length else self._cut(start, stop)
+        if stop - start == self._length:
+            return self
+        if (run := self.run) and start < stop:
+            return Outcomes.of_run(run.revision + start, stop - start)
+        return self._cut(start, stop)
 
     def _cut(self, start: int, stop: int) -> Outcomes:
         cut = Outcomes()

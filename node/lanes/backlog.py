@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from struct import unpack_from
-from typing import Final, NamedTuple
+from typing import Final
 
 import msgspec
 
@@ -65,29 +65,23 @@ class Queued(msgspec.Struct):
         return WriteRequest(whole.request_id, whole.cluster_id, whole.group, count, part)
 
 
-class Piece(NamedTuple):
-    """The part of a request that is in one batch."""
-
-    whole: Queued
-    part: WriteRequest
+Piece = tuple[Queued, WriteRequest]
+"""A request, and the part of it that is in one batch."""
 
 
-def completed(
-    pieces: Sequence[Piece], outcomes: Outcomes
-) -> Iterator[tuple[tuple[bytes, int, int, WriteKey | None], Outcomes]]:
-    """Share out a batch's outcomes. Yield (client, id, entries, key) and the outcomes of each complete request."""
+def completed(pieces: Sequence[Piece], outcomes: Outcomes) -> Iterator[tuple[Queued, Outcomes]]:
+    """Share out a batch's outcomes. Yield each request that is complete now, with all its outcomes."""
     start = 0
     for whole, part in pieces:
-        share = outcomes.cut(start, start + part.count)
-        start += part.count
-        if whole.outcomes is None:
-            whole.outcomes = share if part is whole.request else Outcomes(share)
-        else:
+        share = outcomes.cut(start, start := start + part.count)
+        if part is not whole.request:
+            whole.outcomes = whole.outcomes or Outcomes()
             for outcome in share:
                 whole.outcomes.add(outcome)
-        request = whole.request
-        if (part is request or len(whole.outcomes) == request.count) and not whole.is_refused:
-            yield (request.client, request.request_id, request.count, whole.key), whole.outcomes
+            if len(share := whole.outcomes) < whole.request.count:
+                continue
+        if not whole.is_refused:
+            yield whole, share
 
 
 class Backlog:
@@ -155,7 +149,7 @@ class Backlog:
                 break
             if not first.is_refused:
                 part = first.cut(room)
-                pieces.append(Piece(first, part))
+                pieces.append((first, part))
                 room = 0 if is_alone else room - part.count
                 size += len(part.body)
             if first.is_refused or first.taken == first.request.count:

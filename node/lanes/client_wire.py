@@ -407,22 +407,22 @@ def _reply_header(origin: ReplyOrigin, status: Status, text: str) -> bytes:
 
 def decode_reply(parts: Sequence[Buffer]) -> Reply:
     """Decode a reply. WireError if it is malformed or over a limit."""
-    if not 1 <= len(parts) <= 4 or len(parts[0]) > _REPLY_HEADER_BYTES_MAX:
+    if not 1 <= (count := len(parts)) <= 4 or len(parts[0]) > _REPLY_HEADER_BYTES_MAX:
         raise WireError("a reply must have 1 to 4 parts and a short header")
     try:
         _, request_id, status, group, leader, term, text = _REPLY_HEADER.decode(parts[0])
     except (msgspec.DecodeError, UnicodeError):
         raise WireError("a malformed reply header") from None
     origin = ReplyOrigin(request_id, GroupId(group), NodeId(leader), Term(term))
-    if status == Status.OK and len(parts) == 4:
-        return _decode_write_reply(origin, parts)
-    if status == Status.OK and len(parts) == 3:
+    if (status is Status.OK) == (count == 1):
+        raise WireError(f"invalid reply: status {status} with {count} parts")
+    if count == 3:
         return _decode_run(origin, parts)
-    if status == Status.OK and len(parts) == 2:
+    if count == 4:
+        return _decode_write_reply(origin, parts)
+    if count == 2:
         return ReadReply(origin, _decode_results(parts[1]))
-    if status != Status.OK and len(parts) == 1:
-        return Refusal(origin, status, text)
-    raise WireError(f"invalid reply: status {status} with {len(parts)} parts")
+    return Refusal(origin, status, text)
 
 
 def _decode_write_reply(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteReply:
@@ -455,9 +455,7 @@ def _decode_run(origin: ReplyOrigin, parts: Sequence[Buffer]) -> WriteReply:
     (revision,), (count,) = _FIRST_REVISION.unpack(first), _COUNT.unpack(length)
     if not 0 < count <= ENTRIES_PER_REQUEST_MAX or revision + count - 1 > _U64_MAX:
         raise WireError(f"invalid run of revisions: {count} from revision {revision}")
-    outcomes = Outcomes()
-    outcomes.add_run(revision, count)
-    return WriteReply(origin, outcomes)
+    return WriteReply(origin, Outcomes.of_run(revision, count))
 
 
 def _decode_results(packed: Buffer) -> tuple[list[object], ...]:

@@ -157,11 +157,12 @@ def build_batch(
     if len(parts) == 1:
         count, body = parts[0][0], _kept(parts[0][1])
     else:
-        count = sum(part[0] for part in parts)
-        views = [(4 * part[0], memoryview(part[1])) for part in parts]
-        body = b"".join(
-            [*(view[:cut] for cut, view in views), *(view[cut:] for cut, view in views)]
-        )
+        count, lengths, entries = 0, [], []
+        for its_count, its_body in parts:
+            view, count = memoryview(its_body), count + its_count
+            lengths.append(view[: 4 * its_count])
+            entries.append(view[4 * its_count :])
+        body = b"".join(lengths + entries)
     flags = 0
     if compression is not None:
         flags, body = compression.shrink(body)

@@ -79,13 +79,8 @@ class Trace(msgspec.Struct, array_like=True):
     replied: int = 0
 
 
-class Asker(NamedTuple):
-    """A client's request, or the part of it that is in one batch."""
-
-    client: bytes
-    request_id: int
-    entries: int
-    arrived_ns: int
+Asker = tuple[bytes, int, int, int]
+"""A client's request, or the part of it that is in one batch: client, request id, entries and time of arrival."""
 
 
 class Applied(NamedTuple):
@@ -208,11 +203,11 @@ class WriteTracer:
             trace.applied, trace.revision = self._clock(), batch.outcomes[place].revision
             trace.was_held, trace.quorum = batch.was_held, batch.quorum
             trace.needs_own_copy = batch.needs_own_copy
-            for asker in batch.askers:
-                if place < asker.entries:
-                    one.client, trace.request_id, _, trace.arrived = asker
+            for client, request_id, entries, arrived_ns in batch.askers:
+                if place < entries:
+                    one.client, trace.request_id, trace.arrived = client, request_id, arrived_ns
                     break
-                place -= asker.entries
+                place -= entries
             else:
                 self.open = tuple(x for x in self.open if x is not one)
 
