@@ -61,7 +61,7 @@ from node.raft.messages import Message
 from node.raft.types import FOREVER, NEVER, GroupId, Index, NodeId
 from node.relief import Relief
 from node.runtime import GroupRuntime
-from node.sockets import Socket, bind_router
+from node.sockets import Socket, bind_router, new_context
 from node.status.return_meter import ReturnMeter
 from node.status.status import StatusSource
 from node.storage.guard import LogGuard
@@ -126,7 +126,7 @@ class NodeProcess:
         self._monitors: dict[Socket, NodeId] = {}
         """The monitors of connections that the waiter knows."""
         self._retry_at = self._release_at = 0
-        self._context: zmq.Context[Any] = zmq.Context()
+        self._context: zmq.Context[Any] = new_context()
         self._lanes: dict[Lane, Socket] = {}
         with contextlib.ExitStack() as opening:  # if something fails, close what is open
             opening.callback(self._context.term)

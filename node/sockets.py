@@ -13,6 +13,7 @@ import msgspec
 import zmq
 
 from node.limits import DRAIN_FRAMES_MAX, PEER_HIGH_WATER_MARK
+from node.system.machine import as_batch_work
 from node.system.waiting import readable
 from wal.common.system.clock import monotonic
 
@@ -28,8 +29,20 @@ _NOW: Final = int(zmq.NOBLOCK)
 _NOW_AND_MORE: Final = int(zmq.NOBLOCK | zmq.SNDMORE)
 
 
+def new_context() -> zmq.Context[Socket]:
+    """Return a context whose I/O thread does not interrupt other threads when it wakes up.
+
+    Otherwise the first message of a burst takes the core from its sender, and the receiver begins a turn for a few
+    requests. The thread inherits its policy, because libzmq aborts the process if the system refuses its own option.
+    """
+    context: zmq.Context[Socket] = zmq.Context()
+    with as_batch_work():
+        context.socket(zmq.PAIR).close()  # the first socket starts the threads
+    return context
+
+
 def has_message(socket: Socket) -> bool:
-    """Tell whether a receive would succeed now. This takes half as long as a receive that fails."""
+    """Tell whether a receive would succeed now. It costs a system call, which a receive that succeeds does not."""
     events: Any = socket.get(_EVENTS)
     return bool(events & _POLLIN)
 
@@ -56,12 +69,14 @@ def wait_for_event(socket: Socket, timeout_ms: int, event: int = _POLLIN) -> boo
 
 def receive_parts(socket: Socket) -> list[memoryview]:
     """Return the parts of the next message, without a copy; none if no message waits."""
-    parts = []
-    more = has_message(socket)
-    while more:
+    try:
+        frame = socket.recv(_NOW, copy=False)
+    except zmq.Again:
+        return []
+    parts = [frame.buffer]
+    while frame.more:
         frame = socket.recv(_NOW, copy=False)
         parts.append(frame.buffer)
-        more = frame.more
     return parts
 
 
@@ -79,22 +94,17 @@ class Inbox(msgspec.Struct):
 def drain(router: Socket, bytes_max: int) -> Inbox:
     """Read a ROUTER that probably has a message, up to `bytes_max` and `DRAIN_FRAMES_MAX`."""
     inbox = Inbox([])
-    while True:
+    while not inbox.has_more:
         try:
             sender = router.recv(_NOW)
         except zmq.Again:
-            return inbox
-        frame = router.recv(_NOW, copy=False)
-        parts = [frame.buffer]
-        while frame.more:
-            frame = router.recv(_NOW, copy=False)
-            parts.append(frame.buffer)
+            break
+        parts = receive_parts(router)
         inbox.messages.append((sender, parts))
         inbox.size += sum(map(len, parts), len(sender))
         inbox.frames += 1
         inbox.has_more = inbox.size >= bytes_max or inbox.frames >= DRAIN_FRAMES_MAX
-        if inbox.has_more or not has_message(router):
-            return inbox
+    return inbox
 
 
 def send_parts(socket: Socket, parts: Sequence[Any]) -> None:

@@ -22,7 +22,7 @@ from node.lanes.client_wire import REGION_MARK, TARGET
 from node.lanes.tcp import connect
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
-from node.sockets import Socket, receive_parts, send_parts, wait_for_event
+from node.sockets import Socket, new_context, receive_parts, send_parts, wait_for_event
 from node.system.descriptors import shortage
 from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
@@ -108,7 +108,7 @@ class Connections:
         self._run_dir, self._messages_max = endpoints.run_dir, messages_max
         self._via = None if endpoints.via is None else endpoints.nodes[NodeId(endpoints.via)]
         """The address to which all sockets connect. A reply still arrives on the socket of its node."""
-        self._context = zmq.Context()
+        self._context = new_context()
         self._waiter = Waiter[int]()
         """Names the socket of a node by its number, and the monitor of that by the negative number."""
         self._monitors: dict[NodeId, Socket] = {}

@@ -7,6 +7,7 @@ import errno
 import os
 import resource
 import sys
+from collections.abc import Iterator
 from typing import Final
 
 DESCRIPTORS_MAX: Final = 8_192
@@ -127,3 +128,19 @@ def thread_name(pid: int, thread: int) -> str | None:
             return file.read().removesuffix("\n")
     except OSError:
         return None
+
+
+@contextlib.contextmanager
+def as_batch_work() -> Iterator[None]:
+    """Give the threads that start in this block Linux's `SCHED_BATCH`, if the system allows it and the user chose no policy."""
+    is_changed = False
+    if sys.platform == "linux":
+        with contextlib.suppress(OSError):
+            if os.sched_getscheduler(0) == os.SCHED_OTHER:
+                os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
+                is_changed = True
+    try:
+        yield
+    finally:
+        if sys.platform == "linux" and is_changed:
+            os.sched_setscheduler(0, os.SCHED_OTHER, os.sched_param(0))
