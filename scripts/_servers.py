@@ -26,10 +26,13 @@ ETCD_VERSION = "3.6.17"
 KAFKA_VERSION = "4.3.2"
 DIRECTORY = Path(os.environ.get("TEST_SERVERS_DIR") or ROOT / "build" / "servers").absolute()
 ETCD_HOME = DIRECTORY / f"etcd-{ETCD_VERSION}"
+BENCHMARK_VERSION = "3.7.3"
+BENCHMARK_HOME = DIRECTORY / f"etcd-benchmark-{BENCHMARK_VERSION}"
 KAFKA_HOME = DIRECTORY / f"kafka-{KAFKA_VERSION}"
 CLIENT_JARS = DIRECTORY / f"kafka-clients-{KAFKA_VERSION}"
 
 _ETCD_MODULE = "go.etcd.io/etcd/server/v3"
+_BENCHMARK = "go.etcd.io/etcd/v3/tools/benchmark"
 _COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
 _POM = """\
 <project>
@@ -56,12 +59,12 @@ _USERS_SETTINGS = {"XDG_CONFIG_HOME": os.environ.get("XDG_CONFIG_HOME", "")}
 _TOOLS = {"go": "Go 1.26 or newer", "mvn": "Maven, and Java 17 or newer"}
 
 
-def _build_etcd(work: Path, home: Path) -> None:
+def _build_go(package: str, version: str, name: str, work: Path, home: Path) -> None:
     # `go install` refuses a module with `replace` lines, so a module of our own requires it.
     run(work, "go", "mod", "init", "servers")
-    run(work, "go", "get", f"{_ETCD_MODULE}@v{ETCD_VERSION}")
+    run(work, "go", "get", f"{package}@v{version}")
     no_debug_data = ("-gcflags=all=-dwarf=false", "-ldflags=-s -w")
-    run(work, "go", "build", "-buildvcs=false", *no_debug_data, f"-o={home}/etcd", _ETCD_MODULE)
+    run(work, "go", "build", "-buildvcs=false", *no_debug_data, f"-o={home}/{name}", package)
 
 
 def copy_jars(artifacts: Sequence[tuple[str, str, str]], work: Path, home: Path) -> None:
@@ -72,8 +75,13 @@ def copy_jars(artifacts: Sequence[tuple[str, str, str]], work: Path, home: Path)
 
 
 def _etcd() -> None:
-    _provide(ETCD_HOME, _build_etcd)
+    _provide(ETCD_HOME, partial(_build_go, _ETCD_MODULE, ETCD_VERSION, "etcd"))
     print(f'export PATH={shlex.quote(str(ETCD_HOME))}:"$PATH"', flush=True)
+
+
+def _benchmark() -> None:
+    _provide(BENCHMARK_HOME, partial(_build_go, _BENCHMARK, BENCHMARK_VERSION, "etcd-benchmark"))
+    print(f'export PATH={shlex.quote(str(BENCHMARK_HOME))}:"$PATH"', flush=True)
 
 
 def _kafka() -> None:
@@ -91,7 +99,7 @@ def _java_libraries() -> None:
 
 
 SERVERS = {"etcd": _etcd, "kafka": _kafka}
-PARTS = SERVERS | {"go": _go_libraries, "java": _java_libraries}
+PARTS = SERVERS | {"go": _go_libraries, "java": _java_libraries, "benchmark": _benchmark}
 
 
 def main(names: Sequence[str]) -> int:

@@ -31,7 +31,7 @@ from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
 from dashboard.cli.measure.execution import scratch
 from dashboard.cli.measure.options import data_option
 from scripts import documents
-from scripts._servers import ETCD_HOME, ETCD_VERSION
+from scripts._servers import BENCHMARK_HOME, ETCD_HOME, ETCD_VERSION
 from scripts.reference import table as markdown_table
 
 ROOT = Path(__file__).resolve().parents[1]
@@ -286,6 +286,7 @@ def main(names: tuple[str, ...], data: Path | None, *, quick: bool) -> None:
         }
         left += wanted
         os.environ["PATH"] += f"{os.pathsep}{ETCD_HOME}"  # the benches take the newest etcd
+        os.environ["PATH"] += f"{os.pathsep}{BENCHMARK_HOME}"
         os.environ.pop("PYTHONDONTWRITEBYTECODE", None)  # or each start would compile all modules
         if wanted.keys() & page().with_etcd:
             _require_pinned_etcd()

@@ -1,10 +1,13 @@
-"""etcd and PySyncObj in `bench replication --peers`: three members each, with their default settings."""
+"""etcd and PySyncObj in `bench replication --peers`: with their default settings."""
 
 from __future__ import annotations
 
+import shlex
+import shutil
 import subprocess
 import time
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -16,6 +19,7 @@ from cluster.spec import require_extra
 from cluster.system.exits import MissingExtraError
 from wal.common.extras import install_hint
 
+BENCHMARK: Final = "etcd-benchmark"
 DRAIN_S: Final = 0.3
 """A server that has applied no put for so long has no more requests."""
 ETCD_PUT_BYTES: Final = 256 + 1_024
@@ -53,10 +57,24 @@ def check_perf(endpoint: str, puts: Callable[[], int], seconds: float) -> float:
         str(require_etcd().with_name("etcdctl")), f"--endpoints={endpoint}", "check", "perf",
         "--load=xl", f"--prefix=/turn-{puts()}/",
     ]  # fmt: skip
-    warm = puts() + 3 * ETCD_CLIENTS
+    return _rate_under(command, puts, ETCD_CLIENTS, seconds)
+
+
+def require_benchmark() -> str:
+    """Return the path of etcd's own `benchmark`, which uses its Go client. Raises `CommandError`."""
+    if (program := shutil.which(BENCHMARK)) is None:
+        raise MissingExtraError(
+            f"{BENCHMARK} is not on PATH; build go.etcd.io/etcd/v3/tools/benchmark under that name, or run"
+            ' in a checkout: eval "$(scripts/servers etcd benchmark)"'
+        )
+    return program
+
+
+def _rate_under(command: list[str], puts: Callable[[], int], clients: int, seconds: float) -> float:
+    warm = puts() + 3 * clients
     with subprocess.Popen(command, stdout=subprocess.DEVNULL, stderr=subprocess.DEVNULL) as tool:
         try:
-            wait_until(lambda: puts() >= warm, f"`etcdctl check perf` writes nothing to {endpoint}")
+            wait_until(lambda: puts() >= warm, f"`{shlex.join(command)}` writes nothing")
             first, began = puts(), time.monotonic()
             time.sleep(seconds)
             rate = (puts() - first) / (time.monotonic() - began)
@@ -74,6 +92,7 @@ class EtcdSide(PeerSide):
     def __init__(
         self,
         directory: Path,
+        nodes: int = 3,
         *,
         proxies: bool = False,
         power_loss: bool = False,
@@ -82,6 +101,7 @@ class EtcdSide(PeerSide):
         super().__init__(
             Product(compared_etcd()),
             directory,
+            nodes,
             proxies=proxies,
             power_loss=power_loss,
             network=network,
@@ -90,12 +110,22 @@ class EtcdSide(PeerSide):
     def measure(self, seconds: float) -> Sample:
         """Count puts by the revision."""
         leader = self.leader()
-
-        def revision() -> int:
-            return int(self.ask(leader, STATUS)["header"]["revision"])
-
-        rate = check_perf(self.endpoints[leader], revision, seconds)
+        rate = check_perf(self.endpoints[leader], partial(self._revision, leader), seconds)
         return Sample(rate, rate * ETCD_PUT_BYTES / 1e6)
+
+    def measure_writers(self, case: Case, seconds: float) -> Sample:
+        """Measure independent writers that share one connection to the leader."""
+        leader = self.leader()
+        command = [
+            require_benchmark(), "put", f"--endpoints={self.endpoints[leader]}", f"--total={10**9}",
+            f"--clients={case.outstanding}", f"--val-size={case.value_bytes}",
+            f"--key-space-size={case.keys}", "--sequential-keys",
+        ]  # fmt: skip
+        rate = _rate_under(command, partial(self._revision, leader), case.outstanding, seconds)
+        return Sample(rate, rate * case.value_bytes / 1e6)
+
+    def _revision(self, node: int) -> int:
+        return int(self.ask(node, STATUS)["header"]["revision"])
 
 
 class SyncObjSide(PeerSide):

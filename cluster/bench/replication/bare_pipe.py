@@ -10,7 +10,7 @@ that nothing of this project can slow it down.
   `fdatasync`, and wakes its main thread. Natural batching, no timer. The file is 64 MiB of zeros,
   overwritten in a ring.
 - Whatever has arrived in one turn of the leader is one batch. It is sent to every follower while
-  the leader's own disk writes.
+  the leader's own disk writes. Many small puts in requests of their own become one block.
 - A batch is committed once a majority of durable copies exists, the leader's counted like any
   other. The leader then applies it to a dict and answers each request with one frame; followers
   learn of the commit with the next batch (or 5 ms later) and apply it too.
@@ -87,6 +87,7 @@ KEY_BYTES: Final = 12
 PUT_BYTES: Final = 48
 """What a put takes in a request besides its value, at most."""
 REQUEST_BYTES_MAX: Final = 1 << 20
+USUAL_REQUESTS: Final = 4
 STOP_TIMEOUT_S: Final = 5.0
 
 _REQUEST: Final = struct.Struct("<QII")
@@ -99,6 +100,7 @@ _PR_SET_PDEATHSIG: Final = 1
 
 Buffers = list[Any]
 """bytes, and the memory of received frames."""
+Block = tuple[int, zmq.Frame, zmq.Frame]
 
 
 @dataclass(frozen=True, slots=True)
@@ -109,7 +111,7 @@ class Plan:
     outstanding: int = 1_000
     value_bytes: int = 1_024
     keys: int = 10_000
-    requests: int = 4
+    requests: int = USUAL_REQUESTS
 
     @property
     def bulk(self) -> int:
@@ -191,6 +193,14 @@ def apply_block(state: dict[bytes, Any], puts: int, head: zmq.Frame, values: zmq
         key_at, value_at = key_end, value_end
 
 
+def joined(blocks: Sequence[Block]) -> Block:
+    """Return one block for blocks of one put each."""
+    heads = [head.bytes for _, head, _ in blocks]
+    fields = [x[:4] for x in heads] + [x[4:8] for x in heads] + [x[8:] for x in heads]
+    values = b"".join([values.buffer for _, _, values in blocks])
+    return len(blocks), zmq.Frame(b"".join(fields), copy=True), zmq.Frame(values, copy=True)
+
+
 def block_crc(head: Any, values: Any) -> int:
     """Return the CRC-32C over both parts."""
     crc: int = crc32c(values, crc32c(head))
@@ -215,11 +225,12 @@ def unsealed(message: bytes) -> bytes:
 
 @dataclass(slots=True)
 class Batch:
-    """A batch until it is applied: per block (puts, head, values), and the client that sent it."""
+    """A batch until it is applied: per block (puts, head, values)."""
 
     number: int
-    blocks: list[tuple[int, zmq.Frame, zmq.Frame]]
+    blocks: list[Block]
     askers: list[tuple[bytes, bytes]]
+    """The client and the reply of each request."""
 
 
 class Node(ABC):
@@ -326,7 +337,7 @@ class Leader(Node):
                 self._tell_counters()
 
     def _take_requests(self) -> None:
-        blocks: list[tuple[int, zmq.Frame, zmq.Frame]] = []
+        blocks: list[Block] = []
         askers: list[tuple[bytes, bytes]] = []
         index: list[bytes] = []
         for client, request, head, values in drain(self._clients, copy=False):
@@ -334,13 +345,18 @@ class Leader(Node):
             if block_crc(head.buffer, values.buffer) != crc:
                 raise ValueError("a request with a wrong CRC")
             blocks.append((puts, head, values))
-            askers.append((client.bytes, _NUMBER.pack(number)))
+            askers.append((client.bytes, _NUMBER.pack(number) + bytes(puts)))
             index.append(_BLOCK.pack(puts, crc))
+        if len(blocks) > USUAL_REQUESTS and all(
+            puts == 1 and len(values) < VIEW_BYTES_MIN for puts, _, values in blocks
+        ):
+            puts, head, values = block = joined(blocks)
+            blocks, index = [block], [_BLOCK.pack(puts, block_crc(head.buffer, values.buffer))]
         self._number += 1
         self.waiting.append(Batch(self._number, blocks, askers))
         self._send(index, blocks)
 
-    def _send(self, index: list[bytes], blocks: list[tuple[int, zmq.Frame, zmq.Frame]]) -> None:
+    def _send(self, index: list[bytes], blocks: list[Block]) -> None:
         """Send a batch, or (without blocks) the new commit index, and write the batch."""
         places = b"".join(index)
         number = self._number if blocks else 0
@@ -357,12 +373,11 @@ class Leader(Node):
     def _apply(self) -> None:
         while self.waiting and self.waiting[0].number <= self._commit:
             batch = self.waiting.popleft()
-            for (puts, head, values), (client, request) in zip(
-                batch.blocks, batch.askers, strict=True
-            ):
+            for puts, head, values in batch.blocks:
                 apply_block(self.state, puts, head, values)
                 self.applied += puts
-                self._clients.send_multipart([client, sealed(request + bytes(puts))])
+            for client, reply in batch.askers:
+                self._clients.send_multipart([client, sealed(reply)])
 
 
 class Follower(Node):

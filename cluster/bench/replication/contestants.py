@@ -121,7 +121,7 @@ def medians(samples: Sequence[Sample]) -> Row:
     return values | {"ops_per_s_rounds": [round(sample.ops_per_s, 1) for sample in samples]}
 
 
-def _usage(nodes: Sequence[int], client: int) -> Counter[str]:
+def usage_of(nodes: Sequence[int], client: int) -> Counter[str]:
     """Return CPU time (ns) and written bytes so far. `nodes` are process ids, the leader's first."""
     return Counter(
         leader=_cpu_ns(nodes[0]),
@@ -135,7 +135,7 @@ def _cpu_ns(pid: int) -> int:
     return round(cpu_seconds(pid) * 1e9)
 
 
-def _sample(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:
+def sample_of(seen: Mapping[str, Any], used: Counter[str], nodes: int) -> Sample:
     """Return a sample from what the client has `seen`, and from how the counters grew."""
     seconds = max(1e-9, seen["seconds"])
     percent = 1e-7 / seconds
@@ -217,15 +217,15 @@ class OurSide(LoadedCluster):
         parts = sorted(frame.nodes, key=lambda part: part.node != frame.leader())
         pids = [part.process.pid for part in parts if part.process.pid is not None]
         if self.cluster.spec.on:  # the kernels that count for these processes are elsewhere
-            counted = _counters(frame)
+            counted = counters_of(frame)
             seen = self._drive(case, seconds, **options)
-            sample = _sample(seen, _counters(self._wait_idle()) - counted, len(pids))
+            sample = sample_of(seen, counters_of(self._wait_idle()) - counted, len(pids))
             unknown = ("written_per_user_byte", "cpu_leader", "cpu_follower", "cpu_client")
             return replace(sample, **dict.fromkeys(unknown))  # type: ignore[arg-type]  # each may be None
-        before = _counters(frame) + _usage(pids, self._driver.pid)
+        before = counters_of(frame) + usage_of(pids, self._driver.pid)
         seen = self._drive(case, seconds, **options)
-        after = _counters(self._wait_idle()) + _usage(pids, self._driver.pid)
-        return _sample(seen, after - before, len(pids))
+        after = counters_of(self._wait_idle()) + usage_of(pids, self._driver.pid)
+        return sample_of(seen, after - before, len(pids))
 
     def _drive(self, case: Case, seconds: float, **options: Any) -> dict[str, Any]:
         plan = PacedPlan.of(case.plan(seconds), **options)
@@ -241,7 +241,7 @@ class OurSide(LoadedCluster):
         return self.cluster.wait_for(is_idle, READY_TIMEOUT_S, "nodes lag behind")
 
 
-def _counters(frame: ClusterFrame) -> Counter[str]:
+def counters_of(frame: ClusterFrame) -> Counter[str]:
     """Return sums over all nodes."""
     sums: Counter[str] = Counter()
     for node in (part.snapshot for part in frame.nodes if part.snapshot is not None):
@@ -281,11 +281,12 @@ class BareSide(Resources):
             self._leader.hear()
             self._stack = stack.pop_all()
 
-    def measure(self, case: Case, seconds: float) -> Sample:
-        """Drive a case for about `seconds`."""
-        before = self._counters()
-        seen = self._client.ask(encode_plan(case.plan(seconds)), seconds + ANSWER_TIMEOUT_S)
-        return _sample(seen, self._counters() - before, len(self._pids))
+    def measure(self, case: Case, seconds: float, requests: int = 0) -> Sample:
+        """Drive a case for about `seconds`, with so many `requests` in flight; 0: as the case plans."""
+        before, plan = self._counters(), case.plan(seconds)
+        plan = replace(plan, requests=requests or plan.requests)
+        seen = self._client.ask(encode_plan(plan), seconds + ANSWER_TIMEOUT_S)
+        return sample_of(seen, self._counters() - before, len(self._pids))
 
     def _counters(self) -> Counter[str]:
         """Return the sums over all nodes, when all have applied the same."""
@@ -293,7 +294,7 @@ class BareSide(Resources):
         while True:
             found = [Counter[str](node) for node in self._leader.ask("counters")["nodes"]]
             if len({(each["applied"], each["keys"], each["entries"]) for each in found}) == 1:
-                return sum(found, _usage(self._pids, self._client.pid))
+                return sum(found, usage_of(self._pids, self._client.pid))
             if time.monotonic() > deadline:
                 raise ChildError(f"bare pipe: the nodes differ: {found}")
             time.sleep(bare_pipe.ANNOUNCE_MS / 1e3)

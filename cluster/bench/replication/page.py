@@ -16,6 +16,7 @@ from cluster.bench.report import BenchReport, quotient, spread_percent
 _TITLES: Final = {
     "goals": "Beside the bare pipe: the same work without Raft",
     "peers": "Beside other products: raftdeck's own client, with one future per put",
+    "writers": "Independent writers: one request for each write",
     "written": "What a new cluster with 400 keys writes",
     "state": "A state of 1 GiB, and one of 64 MiB",
 }

@@ -20,8 +20,8 @@ from typing import Any, Final
 
 from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
 from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, temporary
-from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_peers
-from cluster.bench.replication import full_card
+from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_benchmark, require_peers
+from cluster.bench.replication import full_card, writers
 from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
 from cluster.bench.replication.hardware import SETTINGS, hardware_ratios, measure_setting
 from cluster.bench.replication.snapshot import measure_snapshot, snapshot_ratios
@@ -54,6 +54,8 @@ AT_LEAST: Final = {
     "reads_vs_writes_3": 2.0,
     "vs_etcd_ops_3": 10.0,
     "vs_pysyncobj_ops_3": 10.0,
+    "writers_64_vs_bare_pipe_3": 0.4,
+    "writers_64_vs_etcd_3": 1.7,
     "state_1GiB_vs_64MiB_ops": 0.7,
 }
 AT_MOST: Final = {"written_per_user_byte": 1.5, "first_put_s_11": 4.0}
@@ -81,6 +83,8 @@ class ReplicationBench(Bench):
     """The rows of the part `hardware`; default: all."""
     duration: float = field(default=0, kw_only=True)
     """The seconds for which each of them is measured; default: its own."""
+    writer_nodes: tuple[int, ...] = field(default=writers.NODES, kw_only=True)
+    writer_counts: tuple[int, ...] = field(default=writers.WRITERS, kw_only=True)
 
     def cases(self, nodes: int) -> list[tuple[Case, str]]:
         """Return what is compared with the bare pipe, each case with its part. Small values come first."""
@@ -93,6 +97,8 @@ class ReplicationBench(Bench):
         """See `Bench`."""
         if "peers" in self.parts:
             require_peers()
+            if "writers" in self.parts:
+                require_benchmark()
         if self.on and not set(self.parts) <= set(PARTS_ON_RAY):
             raise UsageError("with --on, there are only the parts goals and matrix")
         for name in self.rows:
@@ -101,6 +107,7 @@ class ReplicationBench(Bench):
         states = {"written": WRITTEN.keys * MIB, "state": self.state_bytes}
         state = max(states.get(part, 0) for part in self.parts)
         nodes = max(filter(self.cases, self.nodes), default=0)
+        nodes = max(nodes, 2 * max(self.writer_nodes) * ("writers" in self.parts))
         largest = max(nodes * NODE_BYTES, 3 * (NODE_BYTES + (LOG_STATES + 4) * state))
         return Needs(largest, linux=True)
 
@@ -110,6 +117,11 @@ class ReplicationBench(Bench):
         for nodes in filter(self.cases, self.nodes):
             rows += _beside_bare_pipe(self, nodes, say)
         rows += [run(self, say) for part, run in _OTHER_PARTS.items() if part in self.parts]
+        for nodes in self.writer_nodes if "writers" in self.parts else ():
+            turns, with_etcd = (self.rounds, self.seconds), "peers" in self.parts
+            rows += writers.rows(
+                self.directory, nodes, self.writer_counts, turns, say, with_etcd=with_etcd
+            )
         if "hardware" in self.parts:
             for name in dict.fromkeys(self.rows or HARDWARE_ROWS):
                 rows.append(HARDWARE_ROWS[name](self.directory, self.duration, say))
@@ -271,6 +283,9 @@ def _figures(row: Mapping[str, Any]) -> dict[str, float | None]:
             found[f"bare_pipe_ops_per_s_{nodes}"] = row[BARE]["ops_per_s"]
         case "peers":
             found = {f"vs_{peer}_ops_{nodes}": over(OURS, peer) for peer in row["versions"]}
+        case "writers":
+            name, others = f"writers_{row['outstanding']}", (BARE, *row["versions"])
+            found = {f"{name}_vs_{other}_{nodes}": over(OURS, other) for other in others}
         case "written":
             found["written_per_user_byte"] = row[OURS]["written_per_user_byte"]
         case "state":

@@ -53,6 +53,7 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
     "Compare the speed of a cluster with plain Python processes without Raft.",
     "--quick",
     "--only matrix --nodes 3,5 --value-bytes 4096",
+    "--only writers",
     "--only hardware",
     "--row disk-large --duration 600",
     "--peers --html speed.html --json > speed.json",
@@ -60,7 +61,7 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
 @flag("--quick", "Only `goals`, 3 nodes, short rounds: a minute.")
 @click.option(
     "--only", "parts", multiple=True, metavar="PART",
-    type=click.Choice(("goals", "matrix", "written", "state", "start", "peers", "hardware")),
+    type=click.Choice(("goals", "matrix", "written", "state", "start", "peers", "writers", "hardware")),
     help="Run only this part; may be given more than once.",
 )  # fmt: skip
 @flag("--peers", "Add the part `peers` (needs the extra `peers`).")
@@ -71,9 +72,17 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
 @amount_option(
     "--duration", 1, 3_600, "Seconds for each row of `hardware`. [the row's own]", metavar="S"
 )
-@numbers_option("--nodes", NODES_MAX, "Cluster sizes in `goals` and `matrix`. [1,3,5,7,9,11]")
+@numbers_option(
+    "--nodes",
+    NODES_MAX,
+    "Cluster sizes in `goals` and `matrix` [1,3,5,7,9,11], or in `writers` [3,5].",
+)
 @numbers_option("--value-bytes", MIB, "Value sizes in `matrix`. [100,1024,16384,1048576]")
-@numbers_option("--outstanding", 10_000, "Outstanding operations in `matrix`. [1,64,1000]")
+@numbers_option(
+    "--outstanding",
+    10_000,
+    "Outstanding operations in `matrix` [1,64,1000], or in `writers` [8,64,1024].",
+)
 @rounds_option()
 @amount_option(
     "--seconds", 0.1, 60, "Length of each measurement; in `matrix` an eighth of it. [2; --quick: 1]"
@@ -93,6 +102,7 @@ def replication_command(*, peers: bool, **options: Any) -> int:
     state    a state of 1 GiB beside one of 64 MiB
     start    the time until 11 new nodes acknowledge a put
     peers    etcd and PySyncObj
+    writers  the dashboard's load; with --peers, beside etcd (only on request)
     hardware emulated machines beside their limits and etcd (only on request)
     """  # noqa: D301 - click needs the character
     from cluster.bench.replication.page import sections
@@ -106,9 +116,12 @@ def replication_command(*, peers: bool, **options: Any) -> int:
     of_others = ("nodes", "rounds", "seconds", "quick")
     if set(options["parts"]) == {"hardware"} and (name := next(filter(options.get, of_others), "")):
         raise UsageError(f"--{name} does not apply to `hardware`; use --row and --duration")
-    if "matrix" not in options["parts"] and (options["value_bytes"] or options["outstanding"]):
+    if "writers" in chosen:
+        options |= {"writer_nodes": options["nodes"], "writer_counts": options["outstanding"]}
+    is_for_matrix = options["value_bytes"] or (options["outstanding"] and "writers" not in chosen)
+    if "matrix" not in options["parts"] and is_for_matrix:
         raise UsageError("--value-bytes and --outstanding need --only matrix")
-    quick = {"nodes": (3,), "rounds": 3, "seconds": 1.0}
+    quick = {"nodes": (3,), "writer_nodes": (3,), "rounds": 3, "seconds": 1.0}
     return execute(ReplicationBench, sections, options, quick=quick)
 
 

@@ -4,7 +4,9 @@ import math
 
 import pytest
 
+from cluster.bench.replication import writers
 from cluster.bench.replication.batching import BatchingBench
+from cluster.bench.replication.run import ratios_of
 from cluster.load.arrivals import QUEUE_MAX
 from cluster.load.live import KEYS
 from cluster.local import LocalCluster
@@ -82,3 +84,11 @@ def test_a_turn_of_a_sweep_does_not_measure_the_overload_before_it(cluster):
 def test_poisson_arrivals_do_not_wait_for_answers_that_take_over_a_second(cluster):
     cluster.tune(disk="900ms", load=True, arrivals="poisson", rate=100)
     cluster.wait_for(lambda x: x.load and x.load.acked > 600 and not x.load.queued, 60)
+
+
+def test_the_bench_compares_independent_writers_with_the_bare_pipe(tmp_path):
+    (row,) = writers.rows(tmp_path, 3, [64], (1, 1.0), lambda _: None, with_etcd=False)
+    for side in (row["ours"], row["bare_pipe"]):
+        assert side["ops_per_s"] > 0 < side["cpu_client"]
+        assert 1 < side["entries_per_fsync"] <= 64
+    assert [ratio.name for ratio in ratios_of(row)] == ["writers_64_vs_bare_pipe_3"]
