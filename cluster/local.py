@@ -343,12 +343,12 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         check_seconds("timeout_s", timeout_s)
         deadline = (began := monotonic()) + timeout_s
         while not (is_met := condition(frame := self.frame())):
-            rows = len(frame.nodes) * frame.groups
             if monotonic() > deadline:
                 missing = getattr(condition, "missing", None)
                 why = missing(frame) if missing else what or "the condition does not hold"
                 raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
             waited_s = monotonic() - began  # a short wait looks more often
+            rows = len(frame.nodes) * frame.groups
             time.sleep(max(min(LOOK_S, max(LOOK_S / 5, waited_s / 10)), rows * LOOK_S_PER_ROW))
         check_finished("condition", is_met)
         return frame

@@ -41,7 +41,7 @@ def measure_own_load(cluster: LocalCluster, writers: int, seconds: float) -> Sam
         frame = cluster.frame()
         parts = sorted(frame.nodes, key=lambda part: part.node != frame.leader())
         pids = [part.process.pid for part in parts if part.process.pid is not None]
-        acked = sum(part.snapshot.writes.acked for part in parts if part.snapshot)
+        acked = sum(x.snapshot.writes.acked for x in parts if x.snapshot and x.snapshot.writes)
         return counters_of(frame) + usage_of(pids, load) + Counter(acked=acked), time.monotonic()
 
     cluster.tune(load=True, writers=writers, value_bytes=KIB)

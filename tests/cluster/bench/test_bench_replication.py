@@ -75,6 +75,8 @@ def test_every_limit_is_judged_from_its_row():
         row_of("matrix", LARGE, ours=1, bare_pipe=100),
         row_of("peers", SMALL, ours=90, etcd=3, pysyncobj=10)
         | {"versions": {"etcd": "", "pysyncobj": ""}},
+        row_of("writers", Case(1024, 64, 1), ours=30, bare_pipe=100, etcd=10)
+        | {"versions": {"etcd": ""}},
         row_of("written", LARGE, ours=1),
         row_of("state", SMALL, large_state=60, small_state=100),
         {"section": "start", "nodes": 11, "seconds_rounds": [9, 3, 2], "note": None},
@@ -85,6 +87,7 @@ def test_every_limit_is_judged_from_its_row():
         "reads_vs_writes_3": 1.5,
         "vs_bare_pipe_latency_3": 0.5,
         "vs_pysyncobj_ops_3": 9,
+        "writers_64_vs_bare_pipe_3": 0.3,
         "written_per_user_byte": 1.6,
         "state_1GiB_vs_64MiB_ops": 0.6,
     }
