@@ -289,8 +289,8 @@ class GroupRuntime:
         self.attention[self._group] = self
         now, is_slow = self.meter.clock(), self.writes_max > 0
         if self._waiting and not is_slow:
-            oldest = next(iter(self._waiting.values()))
-            is_slow = now - oldest.pieces[0][0].arrived_ns >= SLOW_NS
+            oldest, _ = next(iter(self._waiting.values())).pieces[0]
+            is_slow = now - oldest.arrived_ns >= SLOW_NS
         key = self._retries.expect(request, bytes_min=0 if is_slow else LARGE_BYTES)
         self._backlog.add(Queued(request, key, now))
 
@@ -555,8 +555,8 @@ class GroupRuntime:
             self._refuse(client, request_id, queued.refusal)
 
     def _answer_batch(self, pieces: Sequence[Piece], outcomes: Outcomes) -> None:
-        meter, reply = self.meter, self._replies.reply
-        meter.acknowledge(writes_of(map(_part_of, pieces), pieces[0][0].arrived_ns))
+        meter, reply, (first, _) = self.meter, self._replies.reply, pieces[0]
+        meter.acknowledge(writes_of(map(_part_of, pieces), first.arrived_ns))
         meter.batches += 1
         for queued, own in completed(pieces, outcomes):
             request = queued.request

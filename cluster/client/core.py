@@ -20,7 +20,9 @@ import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, cast
 
-from cluster.client.bulk import Bulk, BulkPart, Listed
+from msgspec.structs import replace
+
+from cluster.client.bulk import QUERY_BYTES, Bulk, BulkPart, Listed
 from cluster.client.gather import Gather
 from cluster.client.lane import Lane
 from cluster.client.pace import NEVER
@@ -184,7 +186,7 @@ class ClientCore:
         waits_ns = wait_ns(query)
         deadline += waits_ns
         self._admit(1, deadline)
-        pending = Pending(self._take_ticket(), query, now, deadline)
+        pending = Pending(self._take_ticket(), query, now, deadline, is_read=True, size=QUERY_BYTES)
         if isinstance(query, Get):
             group = group_of(query.key, self._groups)
             self._submit(self._lane(group, *reader), pending)
@@ -196,7 +198,7 @@ class ClientCore:
         else:
             gather = Gather(pending.ticket, query, self._groups)
             for number in range(self._groups):
-                part = Pending(pending.ticket, query, now, deadline, gather=gather)
+                part = replace(pending, gather=gather)
                 self._submit(self._lane(GroupId(number), *reader), part)
         return pending.ticket
 

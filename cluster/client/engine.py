@@ -160,7 +160,8 @@ class Engine:
 
     def _wake(self) -> None:
         """A callback needs no wake-up, because the thread looks at the inbox before it waits."""
-        if not self._connections.awake and threading.get_ident() != self._thread.ident:
+        is_callback = self._delivering and threading.get_ident() == self._thread.ident
+        if not (is_callback or self._connections.awake):
             self._connections.wake()
 
     def stop(self) -> None:

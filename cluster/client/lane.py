@@ -12,7 +12,7 @@ again, so completed operations are removed before each attempt. A request in dou
 unchanged, because a late answer to an earlier attempt refers to the old positions.
 
 *When does a request time out?* A node answers in order. So the clock of a request starts when the
-request before it is answered. The timeout is four times the average answer time, measured in the
+request before it is answered, and only the oldest one can time out. The timeout is four times the average answer time, measured in the
 same way. Late answers count for this average too.
 
 *How far may sequence numbers run ahead?* Replicas keep REPLIES_PER_SESSION_MAX replies from
@@ -339,10 +339,10 @@ class Lane:
 
     def not_sent(self, flight: Flight, request_id: int, now: int) -> None:
         """An attempt could not be sent, so the node never saw it."""
-        node = flight.attempts.pop(request_id).node
-        self._shared.requests.pop(request_id, None)
         if flight.current == request_id:
             self._windows[flight.is_read].stop_waiting(flight)
+        node = flight.attempts.pop(request_id).node
+        self._shared.requests.pop(request_id, None)
         self.route.not_connected(node, now)
 
     def peer_lost(self, node: NodeId, now: int) -> None:

@@ -14,7 +14,7 @@ from typing import Any, ClassVar, cast
 
 import msgspec
 
-from cluster.client.bulk import QUERY_BYTES, BulkPart, GetResults
+from cluster.client.bulk import BulkPart, GetResults
 from cluster.client.gather import Gather
 from cluster.client.types import (
     Get,
@@ -47,8 +47,8 @@ class Pending(msgspec.Struct, eq=False):
     subject: Operation | Query
     submitted: int
     deadline: int
-    is_read: bool = True
-    size: int = QUERY_BYTES
+    is_read: bool
+    size: int
     gather: Gather | None = None
 
 

@@ -72,7 +72,7 @@ def rows(
         etcd = stack.enter_context(EtcdSide(directory / "etcd", nodes)) if with_etcd else None
         ours.warm()
         for count in writers:
-            case = Case(KIB, count, KEYS)
+            case = Case(KIB, count, max(KEYS, count))
             sides = {
                 "ours": partial(measure_own_load, ours.cluster, count, seconds),
                 "bare_pipe": partial(bare.measure, case, seconds, requests=count),

@@ -64,7 +64,10 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
     type=click.Choice(("goals", "matrix", "written", "state", "start", "peers", "writers", "hardware")),
     help="Run only this part; may be given more than once.",
 )  # fmt: skip
-@flag("--peers", "Add the part `peers` (needs the extra `peers`).")
+@flag(
+    "--peers",
+    "Add the part `peers` (needs the extra `peers`), and etcd in `writers` (needs etcd-benchmark).",
+)
 @click.option(
     "--row", "rows", multiple=True, metavar="NAME",
     help="Run only this row of `hardware`, such as far-puts; may be given more than once.",
@@ -102,7 +105,7 @@ def replication_command(*, peers: bool, **options: Any) -> int:
     state    a state of 1 GiB beside one of 64 MiB
     start    the time until 11 new nodes acknowledge a put
     peers    etcd and PySyncObj
-    writers  the dashboard's load; with --peers, beside etcd (only on request)
+    writers  the dashboard's load (only on request); --peers adds etcd
     hardware emulated machines beside their limits and etcd (only on request)
     """  # noqa: D301 - click needs the character
     from cluster.bench.replication.page import sections
@@ -118,9 +121,10 @@ def replication_command(*, peers: bool, **options: Any) -> int:
         raise UsageError(f"--{name} does not apply to `hardware`; use --row and --duration")
     if "writers" in chosen:
         options |= {"writer_nodes": options["nodes"], "writer_counts": options["outstanding"]}
-    is_for_matrix = options["value_bytes"] or (options["outstanding"] and "writers" not in chosen)
-    if "matrix" not in options["parts"] and is_for_matrix:
-        raise UsageError("--value-bytes and --outstanding need --only matrix")
+    if options["value_bytes"] and "matrix" not in options["parts"]:
+        raise UsageError("--value-bytes needs --only matrix")
+    if options["outstanding"] and {"matrix", "writers"}.isdisjoint(options["parts"]):
+        raise UsageError("--outstanding needs --only matrix or --only writers")
     quick = {"nodes": (3,), "writer_nodes": (3,), "rounds": 3, "seconds": 1.0}
     return execute(ReplicationBench, sections, options, quick=quick)
 

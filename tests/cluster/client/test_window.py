@@ -39,12 +39,12 @@ def test_a_reply_costs_the_same_however_many_requests_are_in_flight():
     assert lines_of_a_reply(512) == lines_of_a_reply(8) > 0
 
 
-@pytest.mark.parametrize("fate", ["answered", "refused", "expired"])
+@pytest.mark.parametrize("fate", ["answered", "refused", "unreachable", "expired"])
 def test_the_clock_of_a_request_starts_with_the_last_answer_before_it(fate):
     s = opened(request_operations=1, request_timeout_ns=250 * MS)
     for timeout in (5 * SECOND, 300 * MS if fate == "expired" else 5 * SECOND, 5 * SECOND):
         s.put(timeout_ns=timeout)
-    first, second, _ = s.poll()
+    first, second, third = s.poll()
     s.now += 200 * MS
     s.ok(first)
     s.now += 110 * MS
@@ -52,9 +52,10 @@ def test_the_clock_of_a_request_starts_with_the_last_answer_before_it(fate):
         s.ok(second)
     elif fate == "refused":
         s.refuse(second, Status.BAD_REQUEST)
-    assert not s.poll()
+    elif fate == "unreachable":
+        s.refuse(second, Status.UNREACHABLE)
+    s.poll()
     s.now += 100 * MS
-    assert not s.poll(), (
-        "it was sent 410 ms ago, but has been the next one due for less than 250 ms"
-    )
-    assert s.core.next_deadline() < s.now + SECOND
+    s.poll()
+    _, flight = s.core._shared.requests[third.request.request_id]
+    assert not flight.silences, "it has been the next one due for less than 250 of its 410 ms"
