@@ -51,6 +51,15 @@ class PageTabs(Tabs, can_focus=False):
     """Tabs that leave the arrow keys to the page."""
 
 
+class KeyFooter(Footer):
+    """A footer that lets go of the keys that it has replaced."""
+
+    async def recompose(self) -> None:
+        """Each key watches `compact`, and Textual forgets removed watchers only when that changes."""
+        await super().recompose()
+        self.mutate_reactive(Footer.compact)
+
+
 class DeckScreen(Screen[None], inherit_bindings=False):
     """Shows a controller. Widgets other than canvases change only if the page, the mode or the size does."""
 
@@ -88,7 +97,7 @@ class DeckScreen(Screen[None], inherit_bindings=False):
     def compose(self) -> ComposeResult:
         """Make the parts, which have the names of `Layout` as their ids."""
         yield from (self._header, self._tabs, self.page, self._caption, self._timeline)
-        yield Footer(id="footer", compact=True)
+        yield KeyFooter(id="footer", compact=True)
 
     def on_mount(self) -> None:
         """Follow the tabs and the scroll bar."""

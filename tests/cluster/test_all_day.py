@@ -25,6 +25,8 @@ WRITES_PER_S = 50
 WAIT_S = 90
 OLD = 3
 """This node is never killed, so that its process ages."""
+RESTART = "nodes", "restart s"
+"""Other work on the machine can double the CPU time of a single restart, so a part has their median."""
 SLACK = {
     "MB": sized(12, 3),  # in the short run, the histories still fill
     "descriptors": 4,
@@ -102,10 +104,11 @@ def test_an_old_cluster_costs_no_more_than_a_young_one(home, groups, capsys):
             for part in range(1, 11):
                 seen = []
                 while not seen or time.monotonic() < began + part * RUN_S / 10:
-                    restart = {("nodes", "restart s"): disturb(cluster, screen, next(turns))}
+                    restart = {RESTART: disturb(cluster, screen, next(turns))}
                     pump([screen], FAULT_EVERY_S * 0.9)
                     seen.append(costs(cluster, screen) | restart)
                 peaks.append({name: max(x[name] for x in seen) for name in seen[0]})
+                peaks[-1][RESTART] = meters.median([x[RESTART] for x in seen if x[RESTART]] or [0])
                 with capsys.disabled():
                     print(part, {" ".join(name): round(x, 2) for name, x in peaks[-1].items()})
         with cluster.client() as client:

@@ -1,6 +1,10 @@
 """The footer names the node that the fault menu's keys would hit."""
 
+import gc
+import weakref
+
 import pytest
+from textual.widgets import Footer
 
 from tests.dashboard.pilot import run, send, until
 from tests.dashboard.rig import Rig
@@ -37,3 +41,19 @@ def test_selecting_another_node_does_not_rebuild_the_footer():
         await until(app, "xk kill n1  xr restart n1")
 
     run(story, Rig("minority", 3), size=(120, 36))
+
+
+def test_replaced_keys_of_the_footer_are_freed(rig):
+    async def story(app, pilot):
+        footer = app.screen.query_one(Footer)
+        replaced = [*map(weakref.ref, footer.children)]
+        for _ in range(2):
+            first = id(footer.children[0])
+            app.screen.refresh_bindings()
+            await until(app, lambda old=first: footer.children and id(footer.children[0]) != old)
+            await pilot.pause()
+        gc.collect()
+        assert replaced
+        assert not any(key() for key in replaced)
+
+    run(story, rig)
