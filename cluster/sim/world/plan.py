@@ -630,7 +630,7 @@ def _draw_disk(stream: Stream) -> DiskTimes:
 def _draw_compaction(seed: int) -> CompactionPolicy:
     """Draw how often the nodes compact, and how much log a group may keep.
 
-    Two seeds in five take no snapshots. Then only copied entries release old segments.
+    Two seeds in five take no snapshots. Then only copied entries release old segments. One in ten has a budget for replays.
     """
     stream = Stream(seed, "compaction", 0)
     pinned = stream.pick((0, 0, 1, 4))
@@ -638,6 +638,6 @@ def _draw_compaction(seed: int) -> CompactionPolicy:
         return CompactionPolicy(1 << 40, 1 << 40, pinned)
     log_bytes_min, trailing_bytes = 1_000 + stream.below(4_000), stream.below(4_000)
     policy = CompactionPolicy(log_bytes_min, trailing_bytes, pinned)
-    if stream.below(3):
+    if seed % 2 or stream.below(3):
         return policy
     return replace(policy, work_min=1 + stream.below(1_000), shares_trailing=stream.chance(700))
