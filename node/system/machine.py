@@ -134,7 +134,7 @@ def thread_name(pid: int, thread: int) -> str | None:
 def as_batch_work() -> Iterator[None]:
     """Give the threads that start in this block Linux's `SCHED_BATCH`, if the system allows it and the user chose no policy."""
     is_changed = False
-    if sys.platform == "linux":
+    if sys.platform == "linux" and hasattr(os, "sched_getscheduler"):
         with contextlib.suppress(OSError):
             if os.sched_getscheduler(0) == os.SCHED_OTHER:
                 os.sched_setscheduler(0, os.SCHED_BATCH, os.sched_param(0))
