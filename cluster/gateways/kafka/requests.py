@@ -25,6 +25,7 @@ These responses differ from Kafka's, besides those in docs/reference/kafka-api.m
 from __future__ import annotations
 
 import struct
+import sys
 from collections.abc import Callable
 from dataclasses import replace
 from typing import Any, NamedTuple
@@ -196,7 +197,7 @@ class Connection:
         api = self._apis.get(key)
         if api is not None and api.oldest <= version <= api.newest:
             request = api.request.decode(frame, version=version, header=True)
-            kind = request.header.get_response_class()[None]
+            kind = response_of(api.request)
             if error_code:
                 fields = failed(kind_of(api.request), request, error_code, api.answer)
             else:
@@ -210,3 +211,11 @@ class Connection:
         else:
             raise ValueError(f"version {version} of request {key} is not supported")
         return fields, framed(kind, version, correlation_id, fields)
+
+
+def response_of(request_type: Any) -> Any:
+    """Return the class of a request's response.
+
+    kafka-python's own registry holds classes weakly, and loses one for good if two threads first ask for it at once.
+    """
+    return getattr(sys.modules[request_type.__module__], f"{kind_of(request_type)}Response")
