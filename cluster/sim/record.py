@@ -175,6 +175,7 @@ class RecordedWorld(NotingWorld):
             ),
             events=tuple(tale.events[-64:]),
             knobs=knobs_of(self) if self.plan.machines else None,
+            started_unix_ms=0,
         )
         messages, tale.messages_to = self.messages.since(tale.messages_to, None)
         write_frame(tale.recorder, frame, tale.events[tale.recorded :], messages)

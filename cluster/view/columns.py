@@ -7,6 +7,7 @@ docs/reference/figures.md show the definitions.
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
+from dataclasses import replace
 from typing import Final, NamedTuple
 
 from cluster.view.figures import megabytes, short_number
@@ -15,6 +16,7 @@ from cluster.view.nodes import NodeFrame, NodeRates
 from cluster.view.obstacles import Obstacle
 from cluster.view.signs import OBSTACLES, ROLES, UNKNOWN, Standing, votes_needed
 from cluster.view.traffic import Operations, PacketRates
+from node.status.metrics import GroupSnapshot
 
 _UNEXPLAINED: Final = (
     ROLES["leader"], ROLES["follower"], ROLES["pre_candidate"], OBSTACLES[Obstacle.FAR_BEHIND],
@@ -92,6 +94,31 @@ def votes_note(reading: Reading, room: int = 80) -> str:
     return votes_needed(len(set(state.votes).intersection(voters)), own.quorum(group), room)
 
 
+def proven_state(frame: ClusterFrame, part: NodeFrame, group: int) -> GroupSnapshot | None:
+    """Return a node's newest known state, with what the newer statuses of its followers prove about a leader.
+
+    It has every entry that they have of its term, with all before it (Raft, §5.3), and it has told them their commit index.
+    """
+    state = part.last_group(group)
+    if state is None or state.role != "leader" or part.snapshot is None:
+        return state
+    for other in frame.around(part.node).nodes:
+        if (led := other.last_group(group)) and (led.leader, led.term) == (part.node, state.term):
+            if led.last > state.last and led.log and led.log[-1] == state.term:
+                state = replace(state, last=led.last, log=led.log, contents=led.contents)
+            if state.commit < led.commit <= state.last:
+                state = replace(state, commit=led.commit)
+    return state
+
+
+def is_outdated(part: NodeFrame, state: GroupSnapshot, leading: GroupSnapshot | None) -> bool:
+    """Tell whether the leader's status proves that a node has more of the log than its own status says."""
+    if leading is None:
+        return False
+    match = next((peer.match for peer in leading.peers if peer.node == part.node), 0)
+    return match > state.last or (match > 0 and state.term < leading.term)
+
+
 def _index(name: str) -> Callable[[Reading], int | None]:
     return lambda x: x.part.figure(name, x.group)
 
@@ -128,6 +155,8 @@ def _behind(reading: Reading) -> int | None:
     lag, state = frame.lag(part.node, group), part.group(group)
     if lag and state and not lag.can_lead:
         own = min(own, state.durable, state.applied)
+    elif state and part.returning:  # it may have its whole log, and need long to replay it
+        own = min(own, state.applied)
     return (commit_index(frame.around(part.node), group) or 0) - int(own)
 
 

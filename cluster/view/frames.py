@@ -104,6 +104,8 @@ class ClusterFrame:
     """Only while a test runs a workload through a user's client."""
     emulation: Emulation | None = field(default=None, kw_only=True)
     """Only a cluster on emulated hardware has it."""
+    started_unix_ms: int | None = field(default=None, kw_only=True)
+    """When this run of the cluster began. Recordings of earlier releases do not tell."""
 
     @property
     def kind(self) -> NodeKind:

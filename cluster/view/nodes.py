@@ -37,6 +37,7 @@ class ProcessTruth:
     last_log: tuple[str, ...] = ()
     host: str | None = None
     """The address of its host, on which `pid` counts; None: the supervisor's machine."""
+    planned: str = ""
 
 
 @dataclass(frozen=True, slots=True)

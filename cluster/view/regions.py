@@ -27,6 +27,8 @@ def dangers(frame: ClusterFrame, group: int = 0) -> dict[str, str]:
         left = frame._connected(group, rest, rest)
         if connected.isdisjoint(nodes):
             found[name] = OUT
+        elif set(frame.learners(group)).issuperset(nodes):
+            found[name] = _danger_to_logs(frame, healthy.difference(nodes))
         elif spare_nodes(frame, group, left) < 0:
             found[name] = "the quorum needs"
         elif frame.as_last_reported().leader(group) is None:

@@ -66,6 +66,7 @@ class Observer:
         run_dir: Path | None = None,
     ) -> None:
         self.malformed = 0
+        self._started_unix_ms = cluster_time.unix_ms()
         self._spec = spec
         self._processes = processes
         self._pool = pool
@@ -402,6 +403,7 @@ class Observer:
             parts=self._spec.parts,
             declared=self._spec.declared,
             kind_name=self._spec.kind_name,
+            started_unix_ms=self._started_unix_ms,
             clients=self._clients[1] if now < self._clients[0] + REPORT_S else None,
         )
         frame = self.with_knobs(frame)

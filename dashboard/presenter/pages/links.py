@@ -59,7 +59,8 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
         return "ok", "text"
     ms = link.rtt_ns / 1e6
     text = f"{ms:.1f}" if ms < 99.95 else scaled(ms, 3)
-    return (f"~{text}", "warn") if ms > SLOW_MS else (text, "text")
+    distance_ms = 2 * frame.hardware.one_way_ns(node, peer) / 1e6
+    return (f"~{text}", "warn") if ms > SLOW_MS + distance_ms else (text, "text")
 
 
 def _silent_ms(frame: ClusterFrame) -> float:
@@ -100,9 +101,10 @@ def _notes(frame: ClusterFrame) -> list[str]:
     foreign = sum(snapshot.traffic.foreign for snapshot in fresh)
     if not has_roles(frame):
         return ["– no fault", f"dropped {scaled(dropped, 7)}"]
+    beyond = " beyond its distance" * bool(frame.hardware.regions)
     return [
         f"╳ silent >{_silent_ms(frame) / 1000:.3g} s",
-        *([f"~ slow >{SLOW_MS:.0f} ms"] if frame.kind.reports_latency else []),
+        *([f"~ slow >{SLOW_MS:.0f} ms{beyond}"] if frame.kind.reports_latency else []),
         "? never heard",
         "· none expected",
         f"dropped {scaled(dropped, 7)}",

@@ -116,7 +116,7 @@ def seen_by_node(picture: Picture, frame: ClusterFrame, view: View) -> dict[int,
     late = frame.late(view.group)
     charted = {part.node for part in frame.serving().nodes}  # the history has only their commits
     for part in frame.nodes:
-        state, late_ms = part.last_group(view.group), frame.late_ms(part)
+        state, late_ms = columns.proven_state(frame, part, view.group), frame.late_ms(part)
         index = part.figure("commit", view.group) if part.node in charted else None
         index = None if part.node in late else index
         committed = commits[part.node]

@@ -2,7 +2,7 @@
 
 ┃ is the commit index; entries to the right of it are not committed. What the leader knows about a follower: •
 is its match index, if that is behind the log shown, and ▸ its next index. ░ is a part that is only in the
-snapshot. · marks entries whose term the node did not report. Each line ends with the index at which that log begins.
+snapshot. · marks entries whose term the node did not report. Once a log has been cut, each line ends with its first index.
 """
 
 from __future__ import annotations
@@ -10,6 +10,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final, NamedTuple
 
+from cluster.view.columns import is_outdated, proven_state
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import has_roles, standings
@@ -70,7 +71,7 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     leading = None if leader is None else frame.node(leader).group(view.group)
     for part in nodes:
         sign, _, style = standing[part.node]
-        state = part.last_group(view.group) if part.knows("commit") else None
+        state = proven_state(frame, part, view.group) if part.knows("commit") else None
         name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
         log = fit(_log(part, state, leading, scale), wide + (not begins))
         rows.append((*name, *log, (begins.get(part.node, ""), "dim")))
@@ -80,11 +81,10 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 
 def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
     """Name the first index of each log. A node whose log ends before the leader's begins needs a snapshot."""
-    return {
-        part.node: f" first index {scaled(state.start + 1, 7)} "
-        for part in frame.nodes
-        if frame.kind.reports_log and (state := part.last_group(group))
-    }
+    starts = {x.node: state.start for x in frame.nodes if (state := x.last_group(group))}
+    if not (frame.kind.reports_log and any(starts.values())):
+        return {}
+    return {node: f" first index {scaled(start + 1, 7)} " for node, start in starts.items()}
 
 
 def _term_at(state: GroupSnapshot, index: int) -> int | None:
@@ -135,7 +135,7 @@ def _log(
         return [("– no report", "dim")]
     if state.last < scale.first:
         return [(f"← ends at {count(state.last)}" if state.last else "empty", "dim")]
-    if not part.fresh:
+    if not part.fresh or is_outdated(part, state, leading):
         return [("".join(text for text, _ in _cells(state, None, scale)), "dim")]
     return merged(_cells(state, _peer(leading, part.node), scale))
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from cluster.view.columns import votes_note
+from cluster.view.columns import is_outdated, votes_note
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import UNKNOWN
@@ -82,7 +82,10 @@ def _log(seen: cells.Seen) -> Log | None:
     if seen.state is None or not seen.part.knows("commit"):
         return None
     state = replace(seen.state, contents=()) if view.hides_contents else seen.state
+    leader = seen.frame.leader(view.group)
+    leading = None if leader is None else seen.frame.node(leader).group(view.group)
     is_old = not (seen.part.fresh and seen.part.group(view.group))
+    is_old = is_old or is_outdated(seen.part, state, leading)
     return Log(state, is_old, not view.hides("term"), not view.hides("commit"))
 
 
