@@ -22,8 +22,8 @@ from node.hardware.machines import REGION
 from node.raft.quorum import quorum_size
 
 PARTITION: Final = "net-partition"
-FIRST: Final = ("kill", PARTITION, "net-isolate", "pause", "resume", "start", "restart", "heal")
-"""The verbs at the top of the menu, where even the smallest screen shows them."""
+FIRST: Final = ("kill", "start", "restart", "pause", "resume", "net-isolate", PARTITION, "disk-slow", "region", "heal", "stop")  # fmt: skip
+"""The verbs at the top of the menu. Six of those before `region` apply to a node that runs."""
 REGION_KEY: Final = "R"
 _FOR_ONE_NODE: Final = ("lead", "replace")
 
@@ -130,9 +130,9 @@ def chord_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Act
         else choice
         for action, choice in zip(actions, choices_for(actions, part, frame), strict=True)
     ]
-    choices.sort(key=lambda choice: (*FIRST, choice.name).index(choice.name))
     if region := frame.hardware.region(node):
-        choices.insert(1, Choice(REGION_KEY, "region", f"choose a fault for all nodes in {region}"))
+        choices.append(Choice(REGION_KEY, "region", f"choose a fault for all nodes in {region}"))
+    choices.sort(key=lambda choice: (*FIRST, choice.name).index(choice.name))
     return ChordView(target, _outlook(frame.around(node), node, group), tuple(choices))
 
 

@@ -32,6 +32,7 @@ class Menu:
     node: int
     has_region: bool = field(default=False, kw_only=True)
     """Whether the verbs apply to the node's whole region."""
+    page: int = field(default=0, kw_only=True)
 
 
 @dataclass(frozen=True, slots=True)

@@ -12,7 +12,7 @@ from cluster.faults.guests import effect_of
 from cluster.knobs.joining import parse_add
 from cluster.system.declared import DECLARED
 from cluster.system.exits import UsageError
-from dashboard.presenter.chrome.fault_menu import ChordView
+from dashboard.presenter.chrome.fault_menu import MORE_KEY, ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import (
     REGION_KEY,
@@ -64,7 +64,8 @@ class Faults:
         if deck.frame is None or not isinstance(deck.dialog, Menu):
             return None
         view = region_view if deck.dialog.has_region else chord_view
-        return view(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
+        whole = view(deck.frame, deck.dialog.node, deck.view.group, self.keyed)
+        return replace(whole, page=deck.dialog.page)
 
     @property
     def shortcuts(self) -> tuple[tuple[str, str], ...]:
@@ -95,9 +96,12 @@ class Faults:
             move_node(deck, -1 if key == "up" else 1)
             menu.node = deck.view.selected
             return
+        if key in (MORE_KEY, " "):
+            menu.page += 1
+            return
         region = deck.frame.hardware.region(menu.node) if deck.frame else ""
         if key == REGION_KEY and region:
-            menu.has_region = not menu.has_region
+            menu.has_region, menu.page = not menu.has_region, 0
             return
         deck.dialog, node = None, menu.node
         if (

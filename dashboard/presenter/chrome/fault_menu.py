@@ -3,13 +3,16 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 from dataclasses import dataclass
+from typing import Final
 
-from dashboard.presenter.text import Row, Span, cells, fit, padded, spread, width_of
+from dashboard.presenter.text import Row, cells, fit, padded, spread, width_of
 from dashboard.presenter.view import (
     Size,
 )
+
+PAGE_CHOICES: Final = 6
+MORE_KEY: Final = "space"
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,13 +35,22 @@ class ChordView:
     outlook: str
     """What would be left of the quorum without these nodes."""
     choices: tuple[Choice, ...]
+    page: int = 0
+    """How often the user has asked for more."""
 
 
 def menu_rows(menu: ChordView, size: Size) -> tuple[Row, ...]:
-    """Return at most `size.height` rows: the verbs, and below them the outlook."""
+    """Return at most `size.height` rows: a page of verbs, the key for more, and the outlook.
+
+    The verbs that do not apply now come last. The keys of all pages work.
+    """
+    choices = sorted(menu.choices, key=lambda choice: bool(choice.refused))
+    each = max(1, min(PAGE_CHOICES, size.height - 2))
+    pages = [choices[at : at + each] for at in range(0, len(choices), each)] or [[]]
+    number = menu.page % len(pages)
     named = max([8, *(cells(choice.name) for choice in menu.choices)]) + 1
     rows: list[Row] = []
-    for choice in menu.choices:
+    for choice in pages[number]:
         style = "dim" if choice.refused else "text"
         words = f"not now: {choice.refused}" if choice.refused else choice.effect
         note = "" if choice.refused else "asks first" if choice.asks else choice.lasts
@@ -50,8 +62,9 @@ def menu_rows(menu: ChordView, size: Size) -> tuple[Row, ...]:
             (words, style),
         ]
         rows.append(spread(spans, [(f" {note} ", "dim")] if note else [], size.width))
-    if len(rows) >= size.height:
-        rows = _squeezed(menu.choices, rows, Size(size.width, size.height - 1))
+    if pages[1:]:
+        more = (f" {MORE_KEY} ", "key2"), (f"more (page {number + 1} of {len(pages)})", "text")
+        rows += [*[()] * (each - len(rows)), more]
     return tuple(fit(row, size.width) for row in (*rows, ((f" {menu.outlook}", "warn"),)))
 
 
@@ -63,31 +76,3 @@ def key_at(row: Row, x: int) -> str:
         if has_whole_row or width_of(row[:at]) <= x < width_of(row[: at + 2]):
             return row[at][0].strip()
     return ""
-
-
-def _squeezed(choices: Sequence[Choice], rows: Sequence[Row], size: Size) -> list[Row]:
-    """Keep the effects of as many verbs as fit, and only name the others. Leave out those that do not apply."""
-    usable = [choice for choice in choices if not choice.refused]
-    full = [row for choice, row in zip(choices, rows, strict=True) if not choice.refused]
-    for whole in range(min(len(usable), size.height), -1, -1):
-        names = [
-            row
-            for lasts in sorted({choice.lasts for choice in usable[whole:]})
-            for row in _names(
-                [one for one in usable[whole:] if one.lasts == lasts], lasts, size.width
-            )
-        ]
-        if whole + len(names) <= size.height:
-            return [*full[:whole], *names]
-    return [*_names(usable, "", size.width)[: size.height - 1], ((" … more: use :", "dim"),)]
-
-
-def _names(choices: Sequence[Choice], lasts: str, width: int) -> list[Row]:
-    note = [(f"{lasts} ", "dim")] if lasts else []
-    lines: list[list[Span]] = []
-    for choice in choices:
-        spans = [(f" {choice.key}", "key2"), (f" {choice.name} ", "text")]
-        if not lines or width_of([*lines[-1], *spans, *note]) > width:
-            lines.append([])
-        lines[-1] += spans
-    return [spread(line, note, width) for line in lines]

@@ -175,7 +175,10 @@ def test_the_menus_offer_only_the_verbs_that_work(guest_rig):
 def test_the_menu_offers_faults_of_the_disk_only_for_a_node_with_a_log(guest_rig, uses_wal):
     rig = guest_rig(with_status=uses_wal)
     rig.press("x")
-    text = screen_text(menu_rows(rig.controller.faults.menu, Size(120, 25)))
+    text = ""
+    for _ in range(5):
+        text += screen_text(menu_rows(rig.controller.faults.menu, Size(120, 25)))
+        rig.press(" ")
     assert ("has not used the service wal" in text) != uses_wal
     rig.press("s")
     assert bool(rig.runner.did) == uses_wal

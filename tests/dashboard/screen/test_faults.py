@@ -76,7 +76,8 @@ def test_the_menu_says_how_long_a_fault_lasts(rig, timeout_ms, lasts, options):
     rig.run()
     rig.press("x")
     for height in (10, 30):
-        lines = screen_text(menu_rows(rig.controller.faults.menu, Size(78, height))).splitlines()
+        pages = (replace(rig.controller.faults.menu, page=page) for page in range(5))
+        lines = [x for y in pages for x in screen_text(menu_rows(y, Size(78, height))).splitlines()]
         for verb in ("net-isolate", "net-delay", "disk-stall"):
             line = next(line for line in lines if verb in line)
             assert re.findall("for 10 s|until undone", line) == [lasts]

@@ -5,6 +5,9 @@ from __future__ import annotations
 from dataclasses import replace
 
 from cluster.faults.actions import ACTIONS
+from dashboard.presenter.chrome.fault_menu import key_at, menu_rows
+from dashboard.presenter.text import plain
+from dashboard.presenter.view import Size
 from dashboard.screen.chord import chord_view
 from tests.dashboard.scenes import frame_of as make_frame
 from tests.dashboard.scenes import (
@@ -45,3 +48,15 @@ def test_verbs_that_do_not_apply_say_why():
     assert "crashed" in choices["kill"].refused
     assert not choices["start"].refused
     assert choices["restart"].refused, "its key means start on a dead node"
+
+
+def test_the_menu_begins_with_six_faults_and_explains_all_others_on_further_pages():
+    keyed = [action for action in ACTIONS if action.key]
+    view = chord_view(frames_of("healthy", 3, end_ms=0)[0], 2, 0, keyed)
+    pages = [menu_rows(replace(view, page=page), Size(78, 10)) for page in range(len(keyed))]
+    verbs = [[plain(row).split() for row in rows[:-2] if plain(row).strip()] for rows in pages]
+    first = ["kill", "restart", "pause", "net-isolate", "net-partition", "disk-slow"]
+    assert [words[1] for words in verbs[0]] == first
+    assert {words[1] for page in verbs for words in page if words[2:]} == {x.name for x in keyed}
+    assert {len(rows) for rows in pages} == {8}
+    assert key_at(pages[0][-2], 10) == "space"
