@@ -91,6 +91,8 @@ class Sample(NamedTuple):
     """Packets per second that each node sent; NaN if unknown. Empty without the packet switch."""
     unknown: tuple[int, ...] = ()
     """The groups of which late statuses hide whether they have a leader."""
+    planned: tuple[int, ...] = ()
+    """The nodes that were away for planned work."""
 
     @property
     def told_ms(self) -> int:
@@ -158,6 +160,7 @@ def sample_of(frame: ClusterFrame) -> Sample:
         per_fsync=per_fsync,
         written=array("f", [nan if rate is None else rate.shown_bytes_per_s for rate in rates]),
         halted=tuple(p.node for p in frame.nodes if p.process.state is not ProcessState.RUNNING),
+        planned=tuple(part.node for part in frame.nodes if part.process.planned),
         figures=figures_of(frame),
         batching=leading.shown_entries_per_fsync if leading else None,
         syncs=syncs_of(frame),

@@ -20,6 +20,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import listed
 from dashboard.presenter.chrome.keys import ELSEWHERE, ON_SCREEN, Help, searched
 from dashboard.presenter.chrome.terms import all_terms, terms_on
+from dashboard.presenter.pages.cluster.page import essence
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.screen import Beside, compose, layout, screen_text
 from dashboard.presenter.view import MessageView, Page, Picture, Size, View
@@ -85,6 +86,7 @@ class Controller:
         self._leave_question = leave_question
         self._notice_until_ms = 0
         self._first_seen = False
+        self._essence: object = None
         self._home: Page = "main"
         self._with_content: set[Page] = set()
         self._readers: dict[Page, Reader] = {}
@@ -236,9 +238,17 @@ class Controller:
             changed = True
         if self.view.mode == "replay":
             return self.travel.play() or changed
-        changed = self.time.collect() or changed
+        changed = (self.time.collect() and not self._is_at_rest()) or changed
         self.keep_selection()
         return self._show_slide() or changed
+
+    def _is_at_rest(self) -> bool:
+        """Tell whether the first page would look as before, except for what moves once a second."""
+        before, self._essence = self._essence, None
+        is_plain = self.view.page == "main" and self.view.mode == "live" and not self.view.large
+        if self.frame and is_plain and not self.source.problem and self.dialog is None:
+            self._essence = essence(self.frame, self.view.group)
+        return before is not None and before == self._essence
 
     def read(self, data_dir: Path) -> bool:
         """Let the open page read the cluster's files. Tell whether there is something new."""

@@ -26,6 +26,9 @@ from dashboard.presenter.view import Picture, View, tally
 from node.status.returns import FETCHING_SNAPSHOT, LOADING_SNAPSHOT
 
 GAP: Final[Span] = ("  ", "head")
+HANDING_OVER: Final = "handing over"
+TILES_FROM: Final = 80
+"""From this width on, the first page names the leader in a tile. Its header then adds only an alarm."""
 NAME_CELLS_MIN: Final = 5
 SILENT_MS: Final = 1_500
 """After this time without a frame, the header says that the picture is old. Frames come ten times a
@@ -82,9 +85,10 @@ def mode_span(picture: Picture, view: View) -> Span:
 def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> list[Span]:
     states, late = tally(frame), len(frame.late(view.group))
     counts = f"{states.up} up" if states.up or not late else ""
+    stopped = sum(bool(x.process.planned) and not x.process.state.alive for x in frame.nodes)
     for number, word in (
-        (states.frozen, "frozen"), (states.down, "down"), (states.silent - late, "silent"),
-        (late, "late"), (states.starting, "starting"),
+        (states.frozen, "frozen"), (states.down - stopped, "down"), (states.silent - late, "silent"),
+        (late, "late"), (states.starting, "starting"), (stopped, "stopped"),
     ):  # fmt: skip
         counts += f" {number} {word}" if number else ""
     left: list[Span] = []
@@ -108,7 +112,11 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
         left += [GAP, (f"voters {change}", "headwarn")]
     if frame.groups > 1:
         left += [GAP, (f"group {view.group} of {frame.groups}", "head")]
-    left += [GAP, *_leader(frame, picture, view.group)]
+    leader = _leader(frame, picture, view.group)
+    has_tile = view.page == "main" and not view.large and width >= TILES_FROM
+    if has_tile and all(style != "bad" for _, style in leader):
+        return left
+    left += [GAP, *leader]
     return [*left, (f" ({INFERRED})", "headdim")] if are_roles_inferred(frame) else left
 
 
@@ -172,10 +180,18 @@ def leaderless(picture: Picture, group: int) -> str:
     return f" for {'' if before else '>'}{duration(picture.now_ms - since)}"
 
 
+def is_handing_over(picture: Picture, group: int) -> bool:
+    """Tell whether a node that is away for planned work was the leader a moment ago."""
+    samples = picture.history.between(picture.now_ms - SILENT_MS, picture.now_ms)
+    return any(sample.leader(group) in samples[-1].planned for sample in samples)
+
+
 def _leader(frame: ClusterFrame, picture: Picture, group: int) -> list[Span]:
     leader = frame.leader(group)
     if frame.is_leader_unknown(group):
         return [("leader unknown", "headwarn")]
+    if leader is None and is_handing_over(picture, group):
+        return [(HANDING_OVER, "head")]
     if leader is None:
         return [(f"NO LEADER{leaderless(picture, group)}", "bad")]
     state = frame.node(leader).group(group)
@@ -189,7 +205,9 @@ def _leader(frame: ClusterFrame, picture: Picture, group: int) -> list[Span]:
 
 
 def _uptime(frame: ClusterFrame) -> str:
-    """Return the age of the oldest process. `since_unix_ms` would be its last pause or resume."""
+    """Return the age of the cluster. In an old recording, that of its oldest process is the best guess."""
+    if frame.started_unix_ms is not None:
+        return duration(frame.unix_ms - frame.started_unix_ms)
     lives = [
         part.snapshot.uptime_ns / 1e6 + (part.snapshot_age_ms or 0)
         for part in frame.nodes

@@ -10,7 +10,7 @@ from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
 from cluster.knobs.table import KNOBS
-from cluster.view.columns import COLUMNS, DISK_RATE, PID, WAL_RATE
+from cluster.view.columns import CARD_USE, COLUMNS, DISK_RATE, DISK_USE, PER_FSYNC, PID, WAL_RATE
 from cluster.view.signs import MEANINGS
 from dashboard.presenter.view import Page
 
@@ -34,6 +34,9 @@ class Term(NamedTuple):
         return re.compile("|".join(forms), re.MULTILINE)
 
 
+SHORT_TITLES: Final = {PER_FSYNC: "ent/fsync", DISK_USE: "disk%", CARD_USE: "NIC%"}
+"""For the columns of a narrow table."""
+
 # fmt: off
 _HEADER: Final = (
     Term("LIVE", "the screen shows the present; space pauses it"),
@@ -52,6 +55,7 @@ _HEADER: Final = (
     Term("may fail", "how many more nodes can fail before writes stop"),
     Term("QUORUM AT RISK", "if one more node fails, writes may stop"),
     Term("NO QUORUM", "no majority works together: nothing can be committed", r"NO QUORUM \d+/\d+"),
+    Term("handing over", "the leader passes its role on, because it is to stop"),
     Term("inferred", "guessed from the program's messages"),
 )
 _RAFT: Final = (
@@ -92,7 +96,6 @@ _DISK: Final = (
     Term("group commit", "writes that wait at the same time share one fsync"),
     Term("naive", "each write has an fsync of its own"),
     Term("amplification", "bytes written to files for each byte of payload", r"(?<=\d)×"),
-    Term("prepared", "zeros that make a segment ready; not in the amplification"),
     Term("payload", "the keys and values that clients wrote, counted once"),
     Term("median", "half of the times are shorter", r"\bp50\b"),
     Term("p99", "99 of 100 times are shorter"),
@@ -335,5 +338,5 @@ def _columns_on(page: Page, text: str, *, has_watched_disks: bool) -> Iterator[t
 def all_terms() -> list[Term]:
     """Return the terms of all pages, for a search."""
     of_pages = (term for terms in _OF_PAGES.values() for term in terms)
-    of_columns = (Term(column.title, column.definition) for column in COLUMNS)
+    of_columns = (Term(x.title, x.definition, SHORT_TITLES.get(x, "")) for x in COLUMNS)
     return list({term[:2]: term for term in (*_COMMON, *of_columns, *of_pages)}.values())

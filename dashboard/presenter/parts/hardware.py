@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from typing import Final
+
 from cluster.view.device_watch import FULL
 from cluster.view.frames import ClusterFrame
 from cluster.view.hardware import HOSTS_FIGURES, limit_phrases
 from cluster.view.signs import UNKNOWN
 from dashboard.presenter.parts.bars import meter
 from dashboard.presenter.text import Row, Span, fit, width_of
+
+BAR_FROM: Final = 10
 
 
 def limit_rows(frame: ClusterFrame, width: int) -> tuple[Row, ...]:
@@ -29,5 +33,7 @@ def device_spans(percent: float | None, width: int) -> list[Span]:
     if percent is None:
         return [(UNKNOWN.rjust(width), "dim")]
     is_full = percent >= 100 * FULL
+    if width < BAR_FROM:
+        return [(f"{percent:{width}.0f}", "warn" if is_full else "text")]
     bar = meter(percent / 100, width - 6, "warn" if is_full else "bar")
     return [("  ", "text"), *bar, (f"{percent:4.0f}", "warn" if is_full else "text")]

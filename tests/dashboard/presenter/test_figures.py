@@ -7,6 +7,7 @@ import pytest
 
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth
+from cluster.view.figures import figures_of
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED, Knobs, LoadFigures
 from dashboard.presenter.screen import Beside, compose, screen_text
@@ -56,16 +57,16 @@ def test_the_latency_is_that_of_the_load_only_while_it_runs():
     assert "median" not in shown([with_rates(last, writes_per_s=0)])
 
 
-def test_the_amplification_is_the_ratio_of_the_two_figures_beside_it():
-    *earlier, last = frames()
-    assert "45.0 MB/s = 5.0× payload" in shown([*earlier, last], MIDDLE)
-    text = shown([*earlier, with_rates(last, file_bytes_per_s=60e6)], MIDDLE)
-    assert "180.0 MB/s = 20.0× payload" in text
-    assert "payload 9.0, " in text
+@pytest.mark.parametrize("size", [Size(80, 24), MIDDLE, Size(200, 50)], ids=str)
+@pytest.mark.parametrize(("bytes_per_s", "value"), [(9.6e6, "28.8"), (2_000, "0.006"), (0, "0")])
+def test_the_last_tile_keeps_its_title_and_its_unit(size, bytes_per_s, value):
+    last = with_rates(frames()[-1], wal_bytes_per_s=bytes_per_s, prepared_bytes_per_s=4e6)
+    text = shown([last], size)
+    assert re.search(rf"Written to logs ─*╮\n.*│ {value} MB/s +│\n.*│ all nodes together", text)
 
 
 def test_all_bytes_are_at_least_those_of_the_logs():
-    assert "│ 28.8 MB/s" in shown([with_rates(frames()[-1], file_bytes_per_s=9.5e6)], MIDDLE)
+    assert figures_of(with_rates(frames()[-1], file_bytes_per_s=9.5e6)).all_bytes_per_s == 28.8e6
 
 
 def test_an_old_recording_claims_only_the_bytes_of_the_logs():
@@ -75,13 +76,13 @@ def test_an_old_recording_claims_only_the_bytes_of_the_logs():
         for name in ("writes", "user_bytes", "file_bytes", "dlog_bytes"):
             del part["rates"][f"{name}_per_s"]
     text = shown([ClusterFrame.decode(document)], MIDDLE)
-    assert all(words in text for words in ("Written to WALs", "28.8 MB/s", "payload – MB/s"))
+    assert all(words in text for words in ("Written to logs", "28.8 MB/s"))
 
 
 def test_a_mark_is_in_the_row_that_names_its_node():
     film = frames("minority")
     kill = Event(1, START_MS + 10_000, "user", "killed", 3, "n3 killed")
-    assert re.search("│ n3 +█+✖", shown([*film[:-1], replace(film[-1], events=(kill,))], MIDDLE))
+    assert re.search(r"n3 .* █+✖", shown([*film[:-1], replace(film[-1], events=(kill,))], MIDDLE))
 
 
 def test_the_histograms_cover_the_last_seconds():

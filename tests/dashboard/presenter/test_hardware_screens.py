@@ -1,11 +1,16 @@
 """The pages of a cluster on emulated hardware."""
 
+from dataclasses import replace
+
 import pytest
 
 from cluster.knobs.table import KNOBS
+from cluster.view.regions import dangers
 from dashboard.presenter.chrome.terms import terms_on
+from dashboard.presenter.pages.links import link_cell
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
+from node.status.metrics import LinkSnapshot
 from tests.dashboard.presenter.page_data import TIME
 from tests.dashboard.scenes import picture_of
 from tests.support.emulated import emulated
@@ -18,8 +23,9 @@ def test_bars_limit_and_distances_fit_the_screen(nodes, size):
         emulated([{"sent": 1}] * 3, nodes=nodes, regions="us,eu,asia", nic=f"{(nodes - 1) / 2}MB/s")
     )
     limit = f"n1's NIC is saturated: {nodes - 1} copies", "this hardware allows"
+    devices = ("disk %", "NIC %", "━━━━ 100") if size.width > 80 else ("disk% NIC%", " 100")
     for page, expected in {
-        "main": (*limit, "disk %", "NIC %", "━━━━ 100", "n3  asia"),
+        "main": (*limit, *devices, "/fsync", "MB/s", "n3  asia"),
         "lab": (*limit, " NIC  "),
         "ring": ("86 ms", "162 ms", "223 ms", "asia"),
     }.items():
@@ -55,7 +61,7 @@ def test_slow_timers_displace_no_name_and_no_column(monkeypatch):
 def test_long_region_names_stay_distinct_and_displace_no_device():
     regions = "australia-southeast1,australia-southeast2,northamerica-northeast1"
     picture = picture_of(emulated(regions=regions, round_trips="50ms"))
-    for page, expected in {"main": ("disk %", "NIC %"), "ring": ("50 ms",)}.items():
+    for page, expected in {"main": ("disk%", "NIC%", "/fsync"), "ring": ("50 ms",)}.items():
         text = screen_text(compose(picture, View(page=page), Size(80, 24), Beside()))
         titles = text.partition(" node ")[2].partition("\n")[0] if page == "main" else text
         assert all(x in titles for x in expected), text
@@ -67,3 +73,26 @@ def test_a_saturated_device_is_the_only_diagnosis():
     text = screen_text(compose(picture_of(frames), View(page="lab"), Size(120, 36), Beside()))
     assert ("NIC is saturated" in text, "bottleneck" in text) == (True, False)
     assert (TIME.bottleneck, frames[-1].write_time.bottleneck) == ("fsync", "network")
+
+
+def test_a_link_is_slow_only_beyond_its_distance():
+    frame = emulated(regions="us,eu")[-1]
+
+    def cell(ms):
+        links = (LinkSnapshot(2, 1_000_000, ms * 1_000_000),)
+        first = replace(frame.node(1), snapshot=replace(frame.node(1).snapshot, links=links))
+        return link_cell(replace(frame, nodes=(first, *frame.nodes[1:])), 1, 2)[1]
+
+    assert (cell(90), cell(140)) == ("text", "warn")
+
+
+def test_the_quorum_never_needs_a_region_of_learners():
+    def with_learner(part):
+        if part.snapshot is None:
+            return part
+        state = replace(part.snapshot.groups[0], voters=(1, 2), learners=(3,))
+        return replace(part, snapshot=replace(part.snapshot, groups=(state,)))
+
+    frame = emulated(regions="us,eu,asia", nodes=3, dead=(2,))[-1]
+    found = dangers(replace(frame, nodes=tuple(map(with_learner, frame.nodes))))
+    assert (found["us"], found["asia"]) == ("the quorum needs", "")

@@ -150,7 +150,7 @@ def test_the_first_screen_drops_the_warnings_of_a_return_when_it_has_ended(phase
 
 
 def test_a_narrow_map_of_the_logs_names_both_ends_of_its_axis():
-    text = screen_text(log_rows(picture_of([cluster()]), View(), Size(40, 6)))
+    text = screen_text(log_rows(picture_of([cluster(start=5)]), View(), Size(40, 6)))
     assert re.search(r"index [\d,]+ … [\d,]+", text)
 
 
@@ -195,7 +195,7 @@ def test_status_and_the_node_page_have_the_figures_of_a_finished_return():
     assert "250 ms fetching snapshot at 48 MB/s" in return_lines(frame)[1]
     assert "250 ms at 48 MB/s" in words(frame, (200, 50), page="node", selected=3)
     assert "fetching" not in words(frame)
-    assert words(frame).count("first index 1,201") == 3
+    assert words(with_third(frame, snapshot_age_ms=5_000)).count("first index 1,201") == 3
 
 
 @pytest.mark.parametrize(
@@ -221,12 +221,11 @@ def test_a_malformed_expectation_of_a_return_is_refused(text):
         parse_return(f"caught up{text}")
 
 
-def test_prepared_segments_are_shown_apart_from_the_amplification():
+def test_prepared_segments_do_not_count_for_the_amplification():
     usual = cluster()
     rates = replace(usual.node(3).rates, file_bytes_per_s=19.2e6, prepared_bytes_per_s=4.2e6)
     frame = with_third(usual, rates=rates)
     assert amplification([figures_of(frame)]) == amplification([figures_of(usual)]) == 5
-    assert all(text in words(frame) for text in ("+4.2 prepared", "45.0 MB/s = 5.0×"))
 
 
 @pytest.mark.parametrize("set_ms", [10, 150])

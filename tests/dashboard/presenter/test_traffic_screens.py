@@ -84,8 +84,8 @@ def test_the_clients_fill_the_tiles_and_the_chart(size):
 @pytest.mark.parametrize("size", SIZES, ids=str)
 def test_each_node_shows_its_packets(size):
     text = screen(servers(PacketRates(120, 80, 7)), size)
-    assert row(text, "n1")[-3:] == ["120", "80", "7"]
-    assert all(words in text for words in ("240/s", "14/s dropped", "Packets from each node"))
+    assert " running 120 80 7" in " ".join(row(text, "n1"))
+    assert all(words in text for words in ("240/s", "14/s dropped", "0 to 200/s"))
     assert "Operations" not in text
 
 

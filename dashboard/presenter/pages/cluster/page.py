@@ -1,12 +1,11 @@
 """The first screen: who leads, the commit index, entries per fsync and MB/s, and what just happened.
 
 tiles           the four values for the whole cluster
-table           the same for each node
+table           the same for each node, and its last minute
 limit           only on emulated hardware
 faults          one row, so that nothing jumps when a fault begins
 writes          writes per second over the last minute, and their latency; in a test with a client, its operations
-lanes           each node's MB/s in that minute; without room, a column of the table
-logs   events   the logs only if there is room
+events   logs   the logs only while they have something to tell
 """
 
 from __future__ import annotations
@@ -19,7 +18,7 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.servers import has_traffic
 from cluster.view.signs import MEANINGS, has_roles
 from dashboard.presenter.pages.cluster.operations_chart import operations_rows
-from dashboard.presenter.pages.cluster.table import table_rows, width_min
+from dashboard.presenter.pages.cluster.table import has_wide_past, table_rows, width_min
 from dashboard.presenter.pages.cluster.tiles import tile_rows
 from dashboard.presenter.pages.cluster.writes_chart import ROWS_MIN, counts_writes, writes_rows
 from dashboard.presenter.pages.dlog.kafka import partitions_box
@@ -27,20 +26,21 @@ from dashboard.presenter.pages.lab.knobs import takes_load
 from dashboard.presenter.pages.lab.page import summary_spans
 from dashboard.presenter.pages.overview.page import table_height, table_of_nodes
 from dashboard.presenter.parts.bars import side_by_side
-from dashboard.presenter.parts.cells import Seen, commit_index, note, seen_by_node
+from dashboard.presenter.parts.cells import Seen, commit_index, is_slow, note, seen_by_node
 from dashboard.presenter.parts.events import news_rows
 from dashboard.presenter.parts.hardware import limit_rows
-from dashboard.presenter.parts.logmap import log_rows
+from dashboard.presenter.parts.logmap import SPAN_MS, log_rows
 from dashboard.presenter.parts.nodes import brief_rows, fault_spans, is_tiny
-from dashboard.presenter.parts.throughput import throughput_rows
-from dashboard.presenter.text import Row, cut, fit, spread, width_of
+from dashboard.presenter.text import Row, fit, spread, width_of
 from dashboard.presenter.view import Picture, Size, View, nodes_shown
 
 WIDE: Final = 110
 """From this width on, the logs fit beside the events."""
 EVENTS_MIN: Final = 3
 EVENTS_BELOW_CHART: Final = 5
-LANE_ROWS_MAX: Final = 6
+LANE_ROWS_MAX: Final = 3
+CHART_ROWS: Final = 8
+"""The chart of writes gets so many rows before the nodes get more than one."""
 IDLE_MS: Final = 2_000
 
 
@@ -61,46 +61,61 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     events_min = max(EVENTS_MIN, height // 3) if view.chosen is not None else EVENTS_MIN
     shown = nodes_shown(frame, view, height - tiles - 1 - notes - events_min)
     rest = height - tiles - 1 - notes - len(shown)
-    has_logs = width >= WIDE and has_roles(frame) and rest >= nodes + 2
-    has_logs &= not has_traffic(frame) or commit_index(frame, view.group) is not None
-    bottom = max(EVENTS_BELOW_CHART, rest // 3, nodes + 2 if has_logs else 0)
-    bottom_min = nodes + 2 if has_logs else EVENTS_MIN
-    writes, lane = 0, 0
-    if view.chosen is None:
-        writes, lane = _chart_heights(frame, rest - bottom, rest - bottom_min)
+    has_room = width >= WIDE and has_roles(frame) and rest >= nodes + 2
+    has_room &= not has_traffic(frame) or commit_index(frame, view.group) is not None
+    bottom = max(EVENTS_BELOW_CHART, rest // 3, nodes + 2 if has_room else 0)
+    has_chart = view.chosen is None and (frame.clients is not None or counts_writes(frame))
+    has_partitions = view.chosen is None and kafka.is_real(frame) and frame.clients is None
+    lane = 1
+    if view.chosen is None and not has_partitions and has_wide_past(frame, view.group, width):
+        lane = max(1, min(LANE_ROWS_MAX, 1 + (rest - bottom - CHART_ROWS * has_chart) // nodes))
+    rest -= (lane - 1) * len(shown)
 
     rows = tile_rows(picture, view, seen, Size(width, tiles))
-    rows += table_rows([seen[part.node] for part in shown], width, with_past=lane <= 0)
+    rows += table_rows([seen[part.node] for part in shown], width, height=lane)
     rows += _fault_rows(picture, view, seen.values(), nodes - len(shown), width)[:notes]
     if kafka.is_real(frame) and frame.clients is None:  # its partitions take the place of rates
-        if view.chosen is None and rest - bottom > 3:
+        if has_partitions and rest - bottom > 3:
             rows += partitions_box(frame, Size(width, rest - bottom))
         return rows + news_rows(picture, view, Size(width, height - len(rows)))
-    if writes and frame.clients is not None:
-        rows += operations_rows(picture, frame.clients, Size(width, writes))
-    elif writes:
-        rows += writes_rows(picture, Size(width, writes))
-    if lane > 0:
-        edge, *lanes = throughput_rows(picture, view, Size(width, lane * nodes + 2))
-        if writes:  # both charts share an edge and the time axis
-            rows, edge = rows[:-1], (("├", "frame"), *cut(edge, 1, width - 1), ("┤", "frame"))
-        rows += (edge, *lanes)
+    room_max = rest - (nodes + 2 if has_room else EVENTS_MIN)
+    chart = Size(width, max(ROWS_MIN, rest - bottom) if room_max >= ROWS_MIN else int(room_max > 0))
+    if has_chart and chart.height:
+        clients = frame.clients
+        rows += operations_rows(picture, clients, chart) if clients else writes_rows(picture, chart)
     bottom = height - len(rows)
-    if not has_logs:
+    if not (has_room and _have_logs_news(picture, view, seen.values())):
         return rows + news_rows(picture, view, Size(width, bottom))
     logs = log_rows(picture, view, Size(width // 3, bottom))
-    return rows + side_by_side(logs, news_rows(picture, view, Size(width - width // 3, bottom)))
+    return rows + side_by_side(news_rows(picture, view, Size(width - width // 3, bottom)), logs)
 
 
-def _chart_heights(frame: ClusterFrame, room: int, room_max: int) -> tuple[int, int]:
-    """Return the rows of the chart of writes, and of each node's lane. Only the former may exceed `room`."""
-    nodes = len(frame.nodes)
-    if frame.clients is None and not counts_writes(frame):
-        return 0, min(LANE_ROWS_MAX, (room - 2) // nodes)
-    lane = min(LANE_ROWS_MAX, (room - 1 - max(ROWS_MIN + 2, room // 3)) // nodes)
-    if lane > 0:
-        return room - 1 - lane * nodes, lane
-    return max(ROWS_MIN, room) if room_max >= ROWS_MIN else int(room_max > 0), 0
+def essence(frame: ClusterFrame, group: int) -> object:
+    """Return what must appear at once when it changes. All else on this page can wait for the next second."""
+    nodes = [
+        (x.process.state, x.fresh, x.returning, x.rates and x.rates.shown_bytes_per_s, x.packets)
+        for x in frame.nodes
+    ]
+    states = [(x.role, x.term, x.leader, x.commit) for y in frame.nodes if (x := y.group(group))]
+    timers = frame.unix_ms if is_slow(frame) else None
+    return (
+        nodes,
+        states,
+        timers,
+        frame.events[-1:],
+        frame.faults,
+        frame.knobs,
+        frame.load,
+        frame.clients,
+    )
+
+
+def _have_logs_news(picture: Picture, view: View, nodes: Iterable[Seen]) -> bool:
+    """Tell whether a node lags, or the part of the logs that is drawn has seen an election or an absence."""
+    samples = picture.history.series(picture.now_ms, 1_000, SPAN_MS // 1_000)
+    terms = {x.groups[view.group][1] for x in samples if view.group < len(x.groups)} - {0}
+    is_unusual = any(seen.lags or seen.note or not seen.part.fresh for seen in nodes)
+    return is_unusual or len(terms) > 1 or any(sample.halted for sample in samples)
 
 
 def _fault_rows(

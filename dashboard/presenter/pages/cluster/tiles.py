@@ -10,11 +10,8 @@ from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
 from cluster.view.figures import (
-    SLOW_RATE,
-    amplification,
     figures_of,
     megabytes,
-    rate_text,
     short_number,
 )
 from cluster.view.frames import ClusterFrame
@@ -23,7 +20,7 @@ from cluster.view.parts import missing_leaders, rivals
 from cluster.view.servers import has_packets, has_traffic, reports_wal
 from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles
 from cluster.view.traffic import ClientFigures
-from dashboard.presenter.chrome.header import leaderless
+from dashboard.presenter.chrome.header import HANDING_OVER, is_handing_over, leaderless
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import column, nice_ceiling, side_by_side
@@ -37,7 +34,6 @@ from dashboard.presenter.text import (
     duration,
     fit,
     scaled,
-    short_byte_rate,
 )
 from dashboard.presenter.view import Picture, Size, View
 
@@ -47,8 +43,6 @@ TILE_CELLS: Final = 24
 """With this room for each, real servers get more than four tiles."""
 FRAME_CELLS: Final = 5
 """What a box draws around its title."""
-DETAILED_CELLS_MIN: Final = 22
-"""With this room, as on a screen of 100 columns, the last tile tells all files, the logs and the user's bytes."""
 
 
 class _Tile(NamedTuple):
@@ -77,7 +71,7 @@ def tile_rows(
         _leader(picture, frame, view.group),
         _commit(picture, frame, view.group),
         _batching(seen.get(leader or view.selected) or next(iter(seen.values()))),
-        _written(frame, widths[-1] - 3),
+        _written(frame),
     )
     if frame.has_watched_disks:
         tiles = _with_watched_disks(
@@ -110,7 +104,9 @@ def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ..
         )
     written = _Tile(
         ("Written to disk", "Written"),
-        (rate_text(figures_of(frame).all_bytes_per_s), "strong") if disks else (UNKNOWN, "dim"),
+        (f"{megabytes(figures_of(frame).all_bytes_per_s)} MB/s", "strong")
+        if disks
+        else (UNKNOWN, "dim"),
         f"{at_risk} unsynced" if disks else "",
         lambda sample: sample.figures.all_bytes_per_s,
     )
@@ -175,7 +171,7 @@ def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
     (text, style), inner, lines = tile.value, size.width - 2, max(0, size.height - 4)
     title = next((t for t in tile.titles if len(t) + FRAME_CELLS <= size.width), tile.titles[-1])
     rows: list[Row] = [((f" {text}", style),), ((f" {tile.detail}", "dim"),)]
-    if style in ("crown", "alarm"):
+    if style == "alarm":
         margin = [""] * (lines // 2)
         texts = (*margin, text, tile.detail, *margin)
         rows = [fit([(words.center(inner), style)], inner) for words in texts]
@@ -202,15 +198,17 @@ def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
         return _Tile(titles, ("unknown", "stale"), "status is late")
     leader, has_quorum = frame.leader(group), not frame.lacks_quorum(group)
     if leader is None or (state := frame.node(leader).group(group)) is None:
+        if has_quorum and is_handing_over(picture, group):
+            return _Tile(titles, (HANDING_OVER, "starting"), "")
         detail = leaderless(picture, group).strip() if has_quorum else "NO QUORUM"
         return _Tile(titles, ("NO LEADER", "alarm"), detail)
-    text = f"{ROLES['leader'].sign} {frame.names(leader)}  term {state.term or UNKNOWN}"
+    text = f"{ROLES['leader'].sign} {frame.names(leader)} term {state.term or UNKNOWN}"
     if not has_quorum or frame.is_leader_cut_off(group):
         return _Tile(titles, (text, "alarm"), "NO QUORUM")
     if not frame.node(leader).fresh:
-        return _Tile(titles, (text, "crown"), "status is late")
+        return _Tile(titles, (text, "leader"), "status is late")
     reached = sum(_gets_entries(frame, group, leader, node) for node in frame.present(group))
-    style = "crown" if reached >= frame.quorum(group) else "alarm"
+    style = "leader" if reached >= frame.quorum(group) else "alarm"
     voters = len(frame.deciding(group))
     return _Tile(
         titles, (text, style), f"reaches {reached} of {voters}" if reached < voters else ""
@@ -226,7 +224,7 @@ def _without_quorum(own: ClusterFrame, titles: tuple[str, ...]) -> _Tile:
         return _Tile(titles, (text, "alarm"), f"{len(too_many)} LEADERS")
     if missing := missing_leaders(own):
         return _Tile(titles, (text, "alarm"), f"{missing} MISSING")
-    return _Tile(titles, (text, "crown"), f"{len(own.healthy())} of {len(own.nodes)} healthy")
+    return _Tile(titles, (text, "leader"), f"{len(own.healthy())} of {len(own.nodes)} healthy")
 
 
 def _gets_entries(frame: ClusterFrame, group: int, leader: int, node: int) -> bool:
@@ -258,47 +256,13 @@ def _batching(seen: Seen) -> _Tile:
     )
 
 
-def _written(frame: ClusterFrame, room: int) -> _Tile:
-    """Show all data and its ratio to the user's, in the same second. Where only the logs' bytes are known, the title says so."""
-    titles, now = ("Written to disk", "Written"), figures_of(frame)
+def _written(frame: ClusterFrame) -> _Tile:
+    """Show the sum of the table's column."""
+    titles, wal = ("Written to logs", "Logs"), figures_of(frame).wal_bytes_per_s
     reporting = [part for part in frame.nodes if part.snapshot]
     if reporting and all(lacks_wal(part, frame.kind) for part in reporting):
         return _Tile(titles, (UNKNOWN, "dim"), "no node uses wal")
-    user, wal = now.user_bytes_per_s, now.wal_bytes_per_s
     if wal is None:
         return _Tile(titles, (UNKNOWN, "dim"), "")
-    if room < DETAILED_CELLS_MIN:  # the sum of the table's column needs no explanation
-        return _Tile(
-            ("Written to logs", "Logs"),
-            (rate_text(wal), "strong"),
-            "all nodes together",
-            lambda sample: sample.figures.wal_bytes_per_s,
-        )
-    if now.all_bytes_per_s is None:
-        return _Tile(
-            ("Written to WALs", "WALs"),
-            (rate_text(wal), "strong"),
-            f"payload {rate_text(user)}",
-            lambda sample: sample.figures.wal_bytes_per_s,
-        )
-    value = rate_text(now.data_bytes_per_s)
-    if now.prepared_bytes_per_s:
-        zeros = f"+{megabytes(now.prepared_bytes_per_s)} prepared"
-        titles = f"Written, {zeros}", zeros
-    if user:
-        times = amplification([now])
-        both = f"{value} {short_number(times)}×"
-        value = _fitting(
-            room, f"{value} = {short_number(times)}× payload", f"{both} payload", both, value
-        )
-    payload = f"payload {rate_text(user)}"
-    short = f"payload {short_byte_rate(user or 0)} WALs {short_byte_rate(wal)}"
-    parts = f"payload {megabytes(user)}, WALs {megabytes(wal)}"
-    whole = f"{payload}, WALs {rate_text(wal)}"
-    forms = (whole, f"{short}B/s") if 0 < wal < SLOW_RATE else (f"{parts} MB/s", parts)
-    detail = _fitting(room, *forms, short, payload)
-    return _Tile(titles, (value, "strong"), detail, lambda sample: sample.figures.data_bytes_per_s)
-
-
-def _fitting(room: int, *texts: str) -> str:
-    return next((text for text in texts if len(text) <= room), texts[-1])
+    value = f"{megabytes(wal)} MB/s", "strong"
+    return _Tile(titles, value, "all nodes together", lambda sample: sample.figures.wal_bytes_per_s)

@@ -7,9 +7,11 @@ import pytest
 
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth
+from cluster.view.frames import ProcessState
 from cluster.view.nodes import NodeRates
+from cluster.view.returns import WayBack
 from dashboard.presenter.chrome.fault_menu import Choice, ChordView, menu_rows
-from dashboard.presenter.pages.cluster.page import cluster_rows
+from dashboard.presenter.pages.cluster.page import cluster_rows, essence
 from dashboard.presenter.pages.overview.page import overview_rows
 from dashboard.presenter.parts.cells import megabytes
 from dashboard.presenter.screen import Beside, compose, screen_text
@@ -52,15 +54,52 @@ def test_it_shows_leader_commit_batching_throughput_and_the_last_event(nodes, si
     rows = screen(changed(frames, nodes=(first, second, *others)), size)
     text, total = screen_text(rows), 10.3 + 9.6 * (nodes - 1)
     assert re.search("Leader .* Commit index .* Entries per fsync.* Written to", text)
-    assert re.search(
-        rf"│ 235,680 +││ 156 +││ {total if size == SMALL else 15 * nodes:.1f} MB/s", text
-    )
-    assert size == SMALL or f"payload 9.0, WALs {total:.1f}" in text
-    assert "▲ n2  term 7" in text
-    assert re.search("commit  behind +entries/fsync +(WAL )?MB/s", text)
+    assert re.search(rf"│ 235,680 +││ 156 +││ {total:.1f} MB/s", text)
+    assert text.count("▲ n2 term 7") == 1
+    assert re.search("commit  behind +entries/fsync +MB/s", text)
     assert re.search(r"LEADER +235,680 +0 \D+156 \D+10.3", plain(row_of(rows, "n2")))
     assert re.search(r"follower +235,638 +42 \D+85.0 \D+9.6", plain(row_of(rows, f"n{nodes}")))
     assert "5 s ago ‖ n3 frozen by you" in text
+
+
+def test_the_logs_appear_beside_the_events_only_while_they_differ_or_change_terms():
+    calm, troubled = (screen_text(screen(frames_of(x, 5), MIDDLE)) for x in ("healthy", "minority"))
+    assert ("Logs" in calm, "Logs" in troubled, "first index" in troubled) == (False, True, False)
+    assert len({text[: text.index("\n╭─ Events")].count("\n") for text in (calm, troubled)}) == 1
+
+
+def test_planned_work_is_not_red():
+    frames = frames_of("minority", 5)
+    fourth = frames[-1].node(4)
+    process = replace(fourth.process, state=ProcessState.STOPPED, planned="restarts (2 of 5)")
+    nodes = tuple(replace(x, process=process) if x is fourth else x for x in frames[-1].nodes)
+    rows = screen(changed(frames, nodes=nodes))
+    assert "restarts (2 of 5)" in plain(row_of(rows, "n4"))
+    assert "3 up 1 down 1 stopped" in plain(rows[0])
+    red = [
+        {style for _, style in row_of(rows, name)[:8]} & {"alarm", "down"} for name in ("n4", "n5")
+    ]
+    assert red == [set(), {"alarm", "down"}]
+
+
+def test_the_running_time_is_that_of_the_cluster():
+    frames = frames_of("healthy", 3)
+    started = changed(frames, started_unix_ms=frames[-1].unix_ms - 600_000)
+    assert "running for 10:00" in plain(screen(started, MIDDLE)[0])
+
+
+def test_a_node_that_replays_its_log_is_behind_by_what_it_has_not_applied():
+    way = WayBack(2, START_MS, (), "replaying", 0.5, 0)
+    nodes = [node_of(1, 2, 0, role="leader"), node_of(2, 2, 0, behind=0, applied=50_000)]
+    frame = frame_of(0, [nodes[0], replace(nodes[1], way_back=way)])
+    assert re.search(r"150,000 +100,000", plain(row_of(screen([frame]), "n2")))
+
+
+def test_an_idle_first_page_is_painted_once_a_second_and_a_change_at_once():
+    (frame,) = frames_of("healthy", 3, end_ms=0)
+    assert essence(replace(frame, unix_ms=frame.unix_ms + 100), 0) == essence(frame, 0)
+    for node in (node_of(3, 3, 0, "killed"), node_of(3, 3, 0, term=8), node_of(3, 3, 100)):
+        assert essence(replace(frame, nodes=(*frame.nodes[:2], node)), 0) != essence(frame, 0)
 
 
 def test_only_the_leader_and_broken_nodes_are_inverse():
