@@ -1,4 +1,4 @@
-"""Reads a prediction as people type it: "5 s", "4,5", "about 20k", or the beginning of a choice. Pure."""
+"""Reads a prediction as people type it: "5 s", "4,5", "about 20k", "two", or words of a choice. Pure."""
 
 from __future__ import annotations
 
@@ -18,17 +18,23 @@ _SCALES: Final = (
     {"kb/s": 1e3, "mb/s": 1e6, "gb/s": 1e9},
 )  # fmt: skip
 """Units that can be converted into each other."""
+_COUNTS: Final = "zero one two three four five six seven eight nine ten eleven twelve"
+_WORDS: Final = {word: str(count) for count, word in enumerate(_COUNTS.split())} | {
+    "none": "0", "never": "0", "half": "0.5", "once": "1", "twice": "2",
+}  # fmt: skip
 
 
 def prediction_of(typed: str, step: Step) -> str | None:
     """Return the choice that a learner means, or the number in the step's unit; None if that is not clear."""
     if step.number:
-        return _number(" ".join(typed.split()), step.unit)
+        return _number(" ".join(_WORDS.get(x.lower(), x) for x in typed.split()), step.unit)
     numbered = {str(number): choice for number, choice in enumerate(step.answers, 1)}
     begun = [choice for choice in step.answers if choice.lower().startswith(typed.lower())]
+    words = set(typed.lower().split())
+    meant = begun or [choice for choice in step.answers if words <= set(choice.lower().split())]
     if typed in step.answers:
         return typed
-    return numbered.get(typed) or (begun[0] if len(begun) == 1 else None)
+    return numbered.get(typed) or (meant[0] if len(meant) == 1 else None)
 
 
 def _number(typed: str, unit: str) -> str | None:

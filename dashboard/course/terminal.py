@@ -169,7 +169,7 @@ class Learner:
             wanted = (
                 f"a number such as 1500, 0.5 or 20k {step.unit}".rstrip()
                 if step.number
-                else "the number of a choice"
+                else "the number of a choice, or a word that only this choice has"
             )
             click.echo(f"Type {wanted}. Empty line: no prediction. q: quit.")
         click.echo()

@@ -192,6 +192,18 @@ def test_a_prediction_is_a_number_or_a_choice() -> None:
     ]  # fmt: skip
 
 
+def test_a_prediction_can_be_a_word() -> None:
+    step = Step(answers={"the leader stays": "", "a new leader": "", "writes stop": ""})
+    typed = ("stays", "New leader", "stop", "leader", "never stays")
+    assert [prediction_of(text, step) for text in typed] == [
+        "the leader stays", "a new leader", "writes stop", None, None,
+    ]  # fmt: skip
+    typed = ("none", "Two seconds", "half", "two hundred", "one two", "many")
+    assert [prediction_of(text, Step(number="(.)", unit="s")) for text in typed] == [
+        "0", "2", "0.5", None, None, None,
+    ]  # fmt: skip
+
+
 @pytest.mark.parametrize(
     ("typed", "unit", "number"),
     [
