@@ -9,8 +9,9 @@ if find_spec("_environment"):  # a copy of this script does not need it
 from raftdeck import Stage
 
 with Stage.open(__doc__, nodes=5) as stage:
-    stage.say("A follower goes deaf, and asks for votes. The others refuse: they have a leader.")
     stage.step(expect="healthy=all")
+
+    stage.say("A follower goes deaf, and asks for votes. The others refuse: they have a leader.")
     stage.step(do="net deaf follower", expect=f"healthy={len(stage.cluster.frame().nodes) - 1}")
     stage.step(expect="writes")
 
@@ -18,8 +19,9 @@ with Stage.open(__doc__, nodes=5) as stage:
     stage.step(do="net heal all", expect="healthy=all")
 
     stage.say(
-        "Now the leader goes deaf. Its heartbeats still arrive, so it must give up by itself."
+        "Now the leader goes deaf. Its heartbeats still arrive, so it must step down by itself."
     )
-    stage.step(do="net deaf leader", expect="writes")
-    stage.step(expect="leader=1")
-    stage.show(stage.cluster.faults()[-1])
+    stage.step(do="net deaf leader", name="old", expect="writes")
+    stage.step(expect="leader not old")
+    stage.show("$ raftdeck faults")
+    stage.show(stage.cluster.faults()[-1].proof)

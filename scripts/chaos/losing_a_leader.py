@@ -18,5 +18,6 @@ with Stage.open(__doc__, nodes=5) as stage:
     stage.step(do="node start down", expect="caughtup=all")
 
     stage.say("Now the leader is cut off instead. Only a timeout tells the others: that is slower.")
-    stage.step(do="net isolate leader", expect="writes")
+    stage.step(do="net isolate leader", name="old", expect="writes")
+    stage.step(expect="leader not old")
     stage.explain()

@@ -1,5 +1,5 @@
 #!/usr/bin/env python3
-"""The lying disk: it reports that data is safe, and a power cut shows that it was not."""
+"""The lying disk: it reports data as safe, and a power cut shows that it was not."""
 
 import time
 from importlib.util import find_spec
@@ -12,17 +12,20 @@ from raftdeck import Stage
 with Stage.open(__doc__, nodes=5, power_loss=True) as stage:
     stage.say("A follower's disk answers every fsync at once, and stores nothing. All looks well.")
     stage.step(do="disk lie follower", name="liar")
+    (liar,) = stage.result.nodes
     for _ in range(3):
         stage.step(expect="writes")
     stage.step(expect="caughtup=all")
     time.sleep(1.5)  # an idle node notes within a second where its log ends
-    stage.show(stage.cluster.faults()[-1])
+    stage.show("$ raftdeck faults")
+    stage.show(stage.cluster.faults()[-1].proof)
 
     stage.say("Its power fails. Entries that it has acknowledged are gone.")
     stage.step(do="disk powercut liar")
     stage.show(*stage.result.notes)
 
     stage.say("The node has noted elsewhere how long its log was. So it refuses to start.")
+    stage.show(f"$ raftdeck node start n{liar}")
     with stage.refused():
         stage.cluster.node.start(stage.result.nodes)  # not a step, which would be retried
 
@@ -30,3 +33,4 @@ with Stage.open(__doc__, nodes=5, power_loss=True) as stage:
     stage.step(do="node replace liar")
     stage.show(*stage.result.notes)
     stage.step(expect="writes")
+    stage.step(expect="caughtup=all")

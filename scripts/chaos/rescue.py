@@ -9,14 +9,14 @@ if find_spec("_environment"):  # a copy of this script does not need it
 from raftdeck import Stage
 
 with Stage.open(__doc__, nodes=5) as stage:
-    stage.say("A bad night: one node loses all its files. It refuses to vote without its past.")
+    stage.say("One node loses all its files. It refuses to start without its votes and its log.")
     stage.step(do="file wipe follower", name="wiped")
     stage.show(stage.result.notes[-1])
 
     stage.say("Then all other nodes are killed.")
     stage.step(do="node kill up", name="others", expect="down=all")
 
-    stage.say("First, look. raftdeck says what is missing.")
+    stage.say("First, ask raftdeck what is missing.")
     stage.explain()
 
     stage.say("Second, get a quorum: start the nodes that have their data.")

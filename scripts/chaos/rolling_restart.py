@@ -11,8 +11,10 @@ from raftdeck import Stage
 with Stage.open(__doc__, nodes=5) as stage:
     for part in stage.cluster.frame().nodes:
         leads = stage.cluster.frame().leader() == part.node
-        stage.say(f"n{part.node} stops." + (" It leads, so it hands over first." if leads else ""))
+        how = "It leads, so it hands over first." if leads else "The others are still a majority."
+        stage.say(f"n{part.node} restarts. {how}")
         stage.step(do=f"node stop n{part.node}", expect="writes")
-        stage.step(do=f"node start n{part.node}")
-        stage.show(f"n{part.node} has started again")
-        stage.step(expect="caughtup=all")  # without this, the next stop could take the quorum away
+        # Without this wait, the next stop could take the quorum away.
+        stage.step(do=f"node start n{part.node}", expect="caughtup=all")
+
+    stage.say("One command does all of this: raftdeck node restart all --rolling")

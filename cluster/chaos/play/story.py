@@ -13,6 +13,7 @@ import argparse
 import contextlib
 import re
 import secrets
+import shlex
 import sys
 import tempfile
 import textwrap
@@ -21,15 +22,17 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Final, Self
 
-from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.evidence.record import Evidence, PlayedStep
 from cluster.chaos.play.player import Player
 from cluster.chaos.scenario.checks import check_step
-from cluster.chaos.scenario.commands import Command
-from cluster.chaos.scenario.script import Scenario, Step
+from cluster.chaos.scenario.commands import Command, is_fault, parse_command
+from cluster.chaos.scenario.script import LEADER_NOT, Scenario, Step
 from cluster.client.api import Client
 from cluster.client.types import ClientError
 from cluster.faults.actions import ActionResult
-from cluster.faults.options import Options
+from cluster.faults.options import SELECTING, Options
+from cluster.faults.outcome import outcome
+from cluster.knobs.joining import is_add
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system import widths
@@ -55,6 +58,8 @@ FAULT_S: Final = 600
 _NODES_MIN: Final = 3
 """A smaller cluster survives no failure."""
 _POLL_S: Final = 0.05
+_WIDTH: Final = 78
+"""80 columns, less the indentation."""
 
 
 class Stage(Player):
@@ -72,6 +77,7 @@ class Stage(Player):
         self._waits = waits
         self._fault_s = fault_s
         self._steps = 0
+        self._shown_step = 0
         self._acked: list[bytes] = []
 
     @classmethod
@@ -79,6 +85,7 @@ class Stage(Player):
     def open(cls, story: str | None, *, nodes: int = 5, power_loss: bool = False) -> Iterator[Self]:
         """Read the script's arguments, and yield its `Stage`. An error ends the process with a message.
 
+        This stage prints the command of each step as a person would type it, and the nodes that it affected.
         A new cluster has `nodes` nodes. With the script's option `--nodes` or `--cluster` it can have another
         number, but not fewer than three, unless `nodes` is that small too.
         """
@@ -100,12 +107,16 @@ class Stage(Player):
                 cluster.client() as client,
             ):
                 stage = cls(cluster, client, waits=sys.stdin.isatty() and not options.auto)
+                stage.tell = stage.show
                 stage.show(
-                    f"{story}\nWatch it in another terminal: raftdeck dash -c {cluster.spec.name}"
+                    f"{story}\nWatch it in another terminal: raftdeck dash -c {cluster.spec.name}\n"
+                    f"To type a command yourself, add: -c {cluster.spec.name}\n"
                 )
                 try:
                     stage.write()
                     yield stage
+                    sys.stdout.write("\nThe script ends all faults, and reads its writes back.\n")
+                    stage._show_command("node heal all")
                 finally:
                     cluster.node.heal("all")
                 stage.read_back()
@@ -131,7 +142,9 @@ class Stage(Player):
             if end.value is not None:
                 error = WaitTimeoutError if "=" in expect else OperationFailedError
                 raise error(end.value[1]) from None
-        if "=" in expect or expect.startswith(RETURN_OF):
+        if "=" in expect or expect.startswith((RETURN_OF, LEADER_NOT)):
+            if "=" not in expect:
+                self._show_command("status")
             frame = self.cluster.frame()
             for way in filter(None, (part.way_back for part in frame.nodes)):
                 if way.is_over and way.began_unix_ms >= began_ms:
@@ -148,25 +161,35 @@ class Stage(Player):
         self.cluster.mark(text)
 
     def show(self, text: object) -> None:
-        """Print something that was seen, without long paths."""
-        sys.stdout.write(textwrap.indent(re.sub(r"/\S+/(n\d+)", r"\1", str(text)), "  ") + "\n")
+        """Print something that was seen, without long paths. A single line is wrapped, unless it is a command."""
+        shown = str(text)
+        if not shown.startswith("$ "):
+            shown = re.sub(r"(?<!\w)/\S+/(n\d+)", r".../\1", shown)
+            if "\n" not in shown and widths.cells(shown) > _WIDTH:
+                shown = "\n  ".join(widths.wrap(shown, _WIDTH - 2))
+        sys.stdout.write(textwrap.indent(shown, "  ") + "\n")
         sys.stdout.flush()
 
     def explain(self) -> None:
         """Show why the leader was elected. Without a quorum, show which nodes are missing and what to do."""
         frame = self.cluster.frame()
         why = elections.explain(frame).why
+        self._show_command("leader why")
         self.show(lost_quorum(frame) or (f"why: {why}" if why else headline(frame)))
 
     def wait(self, condition: str) -> None:
         """Wait for a condition of `status --wait`, and show the cluster."""
         self.step(expect=condition)
 
-    def write(self, *, timeout_s: float = TIMEOUT_S) -> None:
-        """Write a key, and show how long that took."""
-        key, began = f"story/{secrets.token_hex(8)}".encode(), monotonic()
-        self.client.put(key, key, timeout_s)
-        self._acked.append(key)
+    def write(self, *, key: str = "", value: str = "hello", timeout_s: float = TIMEOUT_S) -> None:
+        """Write a key, by default a new one, and show how long that took."""
+        for keyword, text in {"key": key, "value": value}.items():
+            check_type(keyword, text, str, "a str")
+        key = key or f"story/{secrets.token_hex(4)}"
+        self._show_command(shlex.join(["kv", "put", key, value]))
+        began = monotonic()
+        self.client.put(key.encode(), value.encode(), timeout_s)
+        self._acked.append(key.encode())
         self.show(f"a write was acknowledged after {(monotonic() - began) * 1000:.0f} ms")
 
     @contextlib.contextmanager
@@ -175,7 +198,8 @@ class Stage(Player):
         try:
             yield
         except (ClientError, CommandError) as error:
-            self.show(f"refused: {error}")
+            timed_out = isinstance(error, ClientError) and error.timed_out
+            self.show(f"{'timeout' if timed_out else 'refused'}: {error}")
         else:
             raise OperationFailedError("this should have been refused, but it succeeded")
 
@@ -187,6 +211,36 @@ class Stage(Player):
                 raise OperationFailedError(f"the acknowledged write {key.decode()} is lost")
         sys.stdout.write(f"\nThe end. All {len(self._acked)} acknowledged writes are there.\n")
 
+    def _show_command(self, line: str) -> None:
+        # Only `open` sets `tell`. A lesson draws its own screen, and must not get these lines.
+        self.tell(f"$ raftdeck {line}")
+
+    def _typed(self, step: Step) -> str:
+        """Return a command with the same effect in a shell, which does not know the names of steps."""
+        if not is_fault(step.do):
+            return step.do.removeprefix("raftdeck ")
+        verb, selector, options = parse_command(step.do)
+        if verb.options.get("for_ms") and "for_ms" not in options:  # its default would end sooner
+            options = {**options, **self._default_duration(step)}
+        peers = {name: self._named(str(options[name])) for name in SELECTING if name in options}
+        return verb.line(self._named(selector), {**options, **peers})
+
+    def _do(self, step: Step, number: int, played: PlayedStep) -> None:
+        if self._shown_step != number:  # a retry does not print the command again
+            self._show_command(self._typed(step))
+            self._shown_step = number
+        super()._do(step, number, played)
+        if is_add(step.do):
+            self.tell(f"added {self._names[step.name]}")
+
+    def _expect(self, what: str) -> Generator[None, None, str]:
+        if "=" in what and not what.startswith("logs "):
+            self._show_command(f"status --wait {shlex.quote(what)}")
+        return super()._expect(what)
+
+    def _announce(self, text: str) -> None:
+        """Print nothing, because `_do` has shown the command."""
+
     def _default_duration(self, step: Step) -> Options:
         return {} if self._fault_s is None else {"for_ms": self._fault_s * 1000}
 
@@ -195,13 +249,14 @@ class Stage(Player):
 
     def _report(self, command: Command, result: ActionResult) -> None:
         self.result = result
+        self.tell(outcome(result, self.evidence.names))
 
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
         yield
         try:
             self.write(timeout_s=seconds)
         except ClientError as error:
-            self.show(f"refused: {error}")
+            self.show(f"the write was not acknowledged: {error}")
             return False
         return True
 

@@ -103,6 +103,10 @@ def test_a_script_tells_its_story_to_the_end(script, home):
     )
     assert done.returncode == 0, done.stdout + done.stderr
     assert "The end. All " in done.stdout
+    fault = r"\$ raftdeck (node|net|disk|clock|file) .*\n  [\w-]+: (set on )?n\d"
+    assert re.search(fault, done.stdout), "a command, and then its victim"
+    assert "$ raftdeck status --wait " in done.stdout
+    assert ("$ raftdeck leader why" in done.stdout) == ("stage.explain()" in script.read_text())
     assert ("answers: red" in done.stdout) == (script.stem == "jumping_clock")
     assert not list((home / "raftdeck").iterdir())
 
