@@ -445,7 +445,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         `seed` decides random choices. `options` are named as in `cluster.faults.options`. Returns when the verb
         has taken effect. Raises `CommandError`.
         """
-        args: dict[str, Any] = {"action": verb, "selector": selector}
+        args: dict[str, Any] = {"action": verb, "selector": selector, "caller": os.getpid()}
         if options:
             args["options"] = dict(options)
         if self._step:
@@ -498,7 +498,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
             # The supervisor has another working directory.
             changes["hardware"] = locate(changes["hardware"])
         args = {"options": changes, "unsafe": unsafe, "restart": restart, "step": self._step}
-        done = self._control.request("tune", args, ACT_TIMEOUT_S)
+        done = self._control.request("tune", {**args, "caller": os.getpid()}, ACT_TIMEOUT_S)
         knobs = msgspec.convert(done, view.knobs.Knobs)
         if "engine" in changes:
             self._spec = dataclasses.replace(self.spec, engine=knobs.engine)

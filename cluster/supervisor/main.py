@@ -14,8 +14,8 @@ launcher in the foreground dies. A detached supervisor keeps running after its l
 
 Control (ROUTER, the layouts of `node/lanes/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
 `faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a companion),
-`tune {options, unsafe, restart, step}`, `load {figures, audits, stop}` (from the cluster's own load),
-`clients {figures}` (from a test), `guests`, `add {count, logs, step}`, `act {action, selector, seed, step, options}`, `mark {text, effect, step}`. The answer to a refused
+`tune {options, unsafe, restart, step, caller}`, `roll {caller, stop}`, `load {figures, audits, stop}` (from the cluster's own load),
+`clients {figures}` (from a test), `guests`, `add {count, logs, step}`, `act {action, selector, seed, step, options, caller}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. Any request may name the pid of its `supervisor`, and another one refuses it. The supervisor counts the requests that it serves, refuses, or
 cannot decode (`malformed`); `hello` returns these numbers. It publishes frames on an XPUB socket, see
 `cluster.supervisor.observe.publisher`.
@@ -487,8 +487,9 @@ class Supervisor:
             case "clients":
                 self._observer.note_clients(args.get("figures"))
                 payload = {}
-            case "sweep":
-                payload = self._tuning.sweeper.serve(args)
+            case "sweep" | "roll" as verb:
+                serve = self._tuning.serve_roll if verb == "roll" else self._tuning.sweeper.serve
+                payload = serve(args)
             case "guests":
                 payload = self._supervision.report()
             case "frame" if not args.get("fresh"):
@@ -515,8 +516,10 @@ class Supervisor:
                 return self._encoded_frame()
             case "act":
                 action, selector = text(args, "action"), text(args, "selector")
-                seed = integer(args, "seed", None)
-                wanted = ActionRequest(action, selector, seed, step(args), options(args))
+                seed, caller = integer(args, "seed", None), integer(args, "caller", 0) or 0
+                wanted = ActionRequest(
+                    action, selector, seed, step(args), options(args), caller=caller
+                )
                 return self._act(wanted)
             case other:
                 raise UsageError(f"unknown control verb {other!r}")

@@ -39,6 +39,7 @@ from cluster.knobs.hardware import unfitted_spec
 from cluster.knobs.joining import Joining
 from cluster.knobs.placement import check_region, pinned, places_of_new, seated
 from cluster.spec import ClusterSpec
+from cluster.supervisor.children.processes import Plan
 from cluster.supervisor.log_guard import check_logs
 from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.supervisor.startup import check_descriptors
@@ -399,7 +400,7 @@ class Members:
             yield
         step = self._removed_by.get(node, "")
         with self._operations.events.credited([node], step):
-            yield from self._operations.stop(node)
+            yield from self._operations.stop(node, Plan("leaves the cluster"))
         members = tuple(each for each in self.spec.node_ids if each != node)
         leaving = tuple(each for each in self.spec.leaving if each != node)
         learners = tuple(each for each in self.spec.learners if each != node)

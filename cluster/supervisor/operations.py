@@ -13,7 +13,7 @@ from __future__ import annotations
 import contextlib
 import os
 import time
-from collections.abc import Callable, Generator, Iterable, Mapping
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any, Final
@@ -24,7 +24,7 @@ from cluster.faults.guests import check_fits, states_for
 from cluster.faults.options import SELECTING, Options
 from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
-from cluster.supervisor.children.processes import NodeProcess, NodeProgram
+from cluster.supervisor.children.processes import NO_PLAN, NodeProcess, NodeProgram, Plan
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.lead import LEAD_TIMEOUT_S as LEAD_TIMEOUT_S  # noqa: PLC0414 - its earlier home
 from cluster.supervisor.lead import lead
@@ -44,6 +44,7 @@ from cluster.system.kinds.names import load_code
 from cluster.system.names import NUMBERED
 from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.system.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
+from cluster.view.elections import TRANSFERS
 from cluster.view.events import EXITED, Cause
 from cluster.view.frames import ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
@@ -70,6 +71,8 @@ RELEASE_S: Final = 0.2
 """Time between two signals to a node that may wait in a stalled disk operation."""
 ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
+SUCCESSOR_S: Final = 1.0
+"""How long a rolling restart waits to learn who took over from a stopped leader. That takes one round trip."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -81,6 +84,10 @@ class ActionRequest:
     seed: int | None = None
     step: str = ""
     options: Mapping[str, Any] = field(default_factory=dict)
+    caller: int = field(default=0, kw_only=True)
+    """The pid of the process that asked. It may follow and stop its rolling restart."""
+    turn: str = field(default="", kw_only=True)
+    """The place of this restart in a rolling restart: "2 of 5"."""
 
 
 @dataclass(slots=True)
@@ -99,8 +106,8 @@ class Operations:
     """For some verbs, a check of all selected nodes together, before anything is done."""
     faults: Callable[[Action, tuple[int, ...], ActionRequest], Operation] = field(init=False)
     """Begins or heals a fault (`cluster.supervisor.inject.faults`)."""
-    roll: Callable[[tuple[int, ...], str], Operation] = field(init=False)
-    """Restarts nodes one by one for a step (`cluster.supervisor.rolling`)."""
+    roll: Callable[[tuple[int, ...], ActionRequest], Operation] = field(init=False)
+    """Restarts nodes one by one (`cluster.supervisor.rolling`)."""
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files a fault has damaged, or is cutting. Only that fault may start or stop them."""
     program: NodeProgram | None = field(default=None, kw_only=True)
@@ -110,6 +117,10 @@ class Operations:
     _busy: set[int] = field(default_factory=set)
     _leaving: set[int] = field(default_factory=set)
     """Nodes that wait for their removal. That may need their vote, so other verbs still work on them."""
+    _plans: dict[int, Plan] = field(default_factory=dict)
+    """The nodes that a command stops or restarts at this moment."""
+    _held_ends: dict[int, bool] = field(default_factory=dict)
+    """Leaders whose stop `_hand_over` reports, and whether each has stopped."""
 
     def __post_init__(self) -> None:
         supervision = load_code(self.spec.kind.code.supervision)
@@ -228,7 +239,7 @@ class Operations:
             self.checks[action](tuple(chosen), options)
         busy.update(chosen)
         try:
-            with self.events.credited(chosen, request.step):
+            with self.events.credited(chosen, request.step), self._planned(verb, chosen, request):
                 told, fault = yield from self._run(verb, tuple(chosen), request)
         except CommandError as error:
             if len(chosen) == 1 or verb.group == "net" or isinstance(error, UsageError):
@@ -245,10 +256,26 @@ class Operations:
         outcome["notes"] += [text for text in told if text]
         return outcome | {"fault": fault}
 
+    @contextlib.contextmanager
+    def _planned(self, verb: Action, nodes: list[int], request: ActionRequest) -> Iterator[None]:
+        """While the block runs, a stop or restart of the nodes is planned work. A fault ends their plans."""
+        plan = _plan_of(request)
+        plans = {} if plan is NO_PLAN else dict.fromkeys(nodes, plan)
+        if verb.counts and not plans:
+            for process in (self.processes[node] for node in nodes):
+                if process.alive or verb.group == "file":
+                    process.plan = NO_PLAN
+        self._plans |= plans
+        try:
+            yield
+        finally:
+            for node in plans:
+                self._plans.pop(node, None)
+
     def _roll(self, verb: Action, request: ActionRequest) -> Operation:
         """Each restart is a request of its own, so other verbs work on the nodes meanwhile."""
         _, selection = yield from self._select(request, verb)
-        notes = yield from self.roll(selection.nodes, request.step)
+        notes = yield from self.roll(selection.nodes, request)
         outcome = self._outcome(verb.name, selection, list(selection.nodes), [])
         return outcome | {"notes": [*outcome["notes"], *notes], "fault": 0}
 
@@ -317,10 +344,13 @@ class Operations:
             lambda: not process.lives(life), KILL_TIMEOUT_S, f"{self.spec.names(node)} did not exit"
         )
 
-    def stop(self, node: int) -> Operation:
+    def stop(self, node: int, plan: Plan = NO_PLAN) -> Operation:
         """Stop a node cleanly, or with SIGKILL after the stop timeout of the spec."""
         process = self.processes[node]
         life = process.starts
+        if self.events.is_shutting_down:
+            plan = Plan("stops with the cluster")
+        process.plan = self._plans.get(node, plan)
         process.ask_to_stop()
         timeout_ms = self.spec.stop_timeout_ms + writing_allowance_ms(self.spec.hardware.disk(node))
         # If the whole cluster ends, no node waits for a handover.
@@ -377,6 +407,7 @@ class Operations:
                 f"{self.spec.names(node)} cannot be started: {error.filename}: {error.strerror}; check the disk, its"
                 " free space, and the owner and mode of this path",
             ) from None
+        process.plan = self._plans.get(node, process.plan)
         self.observer.forget(node)
         again = f", start {process.starts}" if process.starts > 1 else ""
         where = f"on {process.home.host}" if process.home.host else f"pid {process.pid}"
@@ -407,7 +438,23 @@ class Operations:
         text += f"; {remark}" if remark else ""
         process.log.note(f"raftdeck: {text}")
         effect = f"exit {exited.number}" + (f" · {lost}" if lost else "")
-        self.events.add(state.value, text, cause=cause, node=process.node, effect=effect)
+        if not process.plan.is_rolling:
+            self.events.add(state.value, text, cause=cause, node=process.node, effect=effect)
+        elif process.node in self._held_ends:
+            self._held_ends[process.node] = True
+        else:
+            self._report_turn(process, process.plan)
+
+    def _report_turn(
+        self, process: NodeProcess, plan: Plan, successors: Iterable[int] = ()
+    ) -> None:
+        """Record the clean stop of a node in a rolling restart."""
+        names = self.spec.names
+        heirs = names.join(sorted(successors), ", ")
+        handover = f"hands over to {heirs}, and " if heirs else ""
+        text = f"{names(process.node)} {handover}{plan.down}"
+        effect = f"exit {process.exited.number}" if process.exited else ""
+        self.events.add(process.state.value, text, cause="user", node=process.node, effect=effect)
 
     def revive(self, process: NodeProcess) -> None:
         """Record that a server has just exited on purpose, and start its node again."""
@@ -420,9 +467,36 @@ class Operations:
 
     def restart(self, node: int) -> Operation:
         """Stop the node if it runs, then start it."""
-        if self.processes[node].alive:
+        if self._plans.get(node, NO_PLAN).is_rolling and (groups := self._groups_to_pass_on(node)):
+            yield from self._hand_over(node, groups)
+        elif self.processes[node].alive:
             yield from self.stop(node)
         return (yield from self.start(node))
+
+    def _groups_to_pass_on(self, node: int) -> set[int]:
+        """Return the groups that a node leads, and hands over when it stops."""
+        rows = self.observer.groups_of(node) if self.spec.kind.runs_raft else ()
+        return {x.group for x in rows if x.role == "leader" and len(x.voters) > 1}
+
+    def _hand_over(self, node: int, groups: set[int]) -> Operation:
+        """Stop a leader, and report that when its successors are known. They may win only after its exit."""
+        process, plan, successors = self.processes[node], self._plans[node], set[int]()
+        self._held_ends[node] = False
+        try:
+            yield from self.stop(node)
+            deadline = time.monotonic() + SUCCESSOR_S
+            while self._held_ends[node] and groups and time.monotonic() < deadline:
+                yield
+                self.observer.poll(deadline - SUCCESSOR_S)
+                for other in self.processes:
+                    for row in self.observer.groups_of(other):
+                        if row.role == "leader" and row.group in groups:
+                            groups.remove(row.group)
+                            if row.lost_reason in TRANSFERS:
+                                successors.add(other)
+        finally:
+            if self._held_ends.pop(node):
+                self._report_turn(process, plan, successors)
 
     def pause(self, node: int) -> Operation:
         """Send SIGSTOP, and wait until the kernel shows the process as stopped."""
@@ -520,6 +594,16 @@ class Operations:
         alive = [node for node, process in self.processes.items() if process.alive]
         yield from self.on_each("stop", alive)
         return {"stopped": alive}
+
+
+def _plan_of(request: ActionRequest) -> Plan:
+    """Return the planned work that a request is; `NO_PLAN` for all other verbs."""
+    if request.action == "stop":
+        return Plan("stopped by a script" if request.step else "stopped by you", "starts again")
+    if request.action == "restart":
+        words = f"restarts ({request.turn})" if request.turn else "restarts"
+        return Plan(words, words, is_rolling=bool(request.turn))
+    return NO_PLAN
 
 
 def _checked(spec: ClusterSpec, request: ActionRequest) -> tuple[Action, Options]:

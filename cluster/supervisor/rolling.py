@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import time
 from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.knobs.table import (
@@ -14,6 +15,7 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.operations import ActionRequest, Operation, Operations, sleep
 from cluster.system.exits import (
     CommandError,
+    OperationFailedError,
     UnavailableError,
     UsageError,
 )
@@ -32,6 +34,22 @@ _CATCH_UP_S_MAX: Final = 120.0
 _NEW_NS: Final = 15_000_000_000
 """Later the lag decides alone, because a node that trails steadily never ends its return."""
 LOOK_S: Final = 0.05
+
+
+@dataclass(slots=True)
+class Roll:
+    """The progress of a command that may restart nodes one by one. The control verb `roll` returns it."""
+
+    step: str = ""
+    share: float = 0.0
+    """The share of the nodes that have restarted and caught up."""
+    shall_stop: bool = False
+
+
+class RollStoppedError(OperationFailedError):
+    """The caller has stopped a rolling restart. `left` has the nodes that it has not restarted."""
+
+    left: tuple[int, ...] = ()
 
 
 def restart_again(operations: Operations, nodes: Collection[int], by: str) -> Operation:
@@ -60,9 +78,10 @@ def _may_restart(operations: Operations, node: int) -> Operation:
     return True
 
 
-def restart(operations: Operations, node: int, by: str) -> Operation:
+def restart(operations: Operations, node: int, by: str, turn: str = "") -> Operation:
     """Restart one node for the step `by`."""
-    yield from operations.act(ActionRequest("restart", operations.spec.names(node), step=by))
+    name = operations.spec.names(node)
+    yield from operations.act(ActionRequest("restart", name, step=by, turn=turn))
 
 
 def roll(
@@ -70,31 +89,52 @@ def roll(
     nodes: Collection[int],
     by: str,
     before: Callable[[int], object] = lambda _: None,
+    progress: Roll | None = None,
 ) -> Operation:
     """Restart nodes one by one: those that are down first, and the leader last. Return lines for the user.
 
-    `before` is told of each node before it stops. Raises `CommandError`.
+    `before` is told of each node before it stops. Raises `CommandError`. After `progress.shall_stop`,
+    no further node stops, and the error is a `RollStoppedError`.
     """
-    left, done = set(nodes), list[int]()
+    left, done, progress = set(nodes), list[int](), progress or Roll()
     names, processes = operations.spec.names, operations.processes
     spared = set((yield from operations.fresh_frame()).learners()) - left
     try:
-        while left := left & processes.keys():
+        while (left := left & processes.keys()) and not progress.shall_stop:
             leaders = (yield from operations.fresh_frame()).leaders()
             down = {
                 x for x in left if x in processes and processes[x].state is not ProcessState.RUNNING
             }
             node = min(left, key=lambda x: (x not in down, x in leaders, x))
+            total = len(done) + len(left)
+            turn = f"{len(done) + 1} of {total}"
             if node not in down:
-                yield from until_healthy(operations, but=node, spared=spared)
+                progress.step = f"{names(node)} is next ({turn}), when the others have caught up"
+                for _ in until_healthy(operations, but=node, spared=spared):
+                    if progress.shall_stop:
+                        break
+                    yield
+            if progress.shall_stop:
+                break
+            progress.step, progress.share = f"{names(node)} restarts ({turn})", len(done) / total
             before(node)
-            yield from restart(operations, node, by)
+            yield from restart(operations, node, by, turn)
             left.remove(node)
             done.append(node)
-        yield from until_healthy(operations, spared=spared)
+        if not left:
+            progress.step = "waiting until all nodes have caught up"
+            yield from until_healthy(operations, spared=spared)
     except CommandError as error:
         rest = f"; not restarted: {names.join(sorted(left), ', ')}" if left else ""
         raise CommandError(error.exit_code, f"{error}{rest}") from None
+    if left:
+        when = f"after {', '.join(map(names, done))}" if done else "before the first node"
+        stopped = RollStoppedError(
+            f"the rolling restart has stopped {when}; to complete it:"
+            f" raftdeck node restart {names.join(sorted(left))} --rolling"
+        )
+        stopped.left = tuple(sorted(left))
+        raise stopped
     return [f"restarted one by one: {', '.join(map(names, done))}"]
 
 

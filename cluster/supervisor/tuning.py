@@ -12,9 +12,10 @@ Only the members, the engine and the hardware are stored. So a cluster never com
 
 from __future__ import annotations
 
+import contextlib
 import os
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, Final
@@ -44,16 +45,18 @@ from cluster.knobs.table import (
 )
 from cluster.knobs.timers import timers_of
 from cluster.spec import ClusterSpec, require_extra
-from cluster.supervisor.arguments import options, step
+from cluster.supervisor.arguments import integer, options, step
 from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.engine_change import LEDGER, EngineChange
 from cluster.supervisor.members import Members
 from cluster.supervisor.observe.machine import MachineMeter
-from cluster.supervisor.operations import Operation, Operations, sleep
+from cluster.supervisor.operations import ActionRequest, Operation, Operations, sleep
 from cluster.supervisor.own_load import OwnLoad
 from cluster.supervisor.rolling import (
     HEALTHY_TIMEOUT_S,
     LOOK_S,
+    Roll,
+    RollStoppedError,
     check_restart,
     check_roll,
     is_recovering,
@@ -126,6 +129,8 @@ class Tuning:
         self._securing: Operation | None = None
         self._machine = MachineMeter()
         self._changes_under_way = 0
+        self._rolls: dict[int, Roll] = {}
+        """By the pid of the caller, while its request lasts. So nobody stops another's rolling restart."""
         self._stretch_told_ms = 0
         self.sweeper = Sweeper(operations, self)
         self._unmetered = ""
@@ -220,7 +225,8 @@ class Tuning:
         is_change = bool(options(args))
         self._changes_under_way += is_change
         try:
-            return (yield from self.apply(args))
+            with self._followed(integer(args, "caller", 0) or 0) as progress:
+                return (yield from self.apply(args, progress))
         finally:
             self._changes_under_way -= is_change
 
@@ -290,16 +296,20 @@ class Tuning:
             raise UnsupportedFaultError("value size: your client decides what a write stores")
         return changes
 
-    def apply(self, args: Mapping[str, Any]) -> Operation:
+    def apply(self, args: Mapping[str, Any], progress: Roll | None = None) -> Operation:
         """Make a change for a user or for a sweep."""
-        changes = self._read(options(args))
+        changes, progress = self._read(options(args)), progress or Roll()
         if "nodes" in changes:
             yield from self._operations.replayed()
         if is_new_engine := self._engines.needs_restart(changes.get("engine")):
             args = {**args, "restart": True}
+            progress.step = "the nodes write snapshots for the new engine"
             yield from self._prepare_engine(changes, args)
         if args.get("restart") is True and self._needs_restart(changes):
+            progress.step = "waiting until all nodes are healthy"
             yield from self._let_nodes_recover()
+        if progress.shall_stop:
+            raise OperationFailedError("nothing was changed")
         if self._is_restarting and any(KNOBS[name].part != "load" for name in changes):
             raise OperationFailedError("a rolling restart is in progress; try again after it")
         before, by = self.knobs, step(args)
@@ -320,7 +330,7 @@ class Tuning:
         self._engines.begin(after.engine)
         self._adopt(before, after, by)
         if fixed:
-            yield from self._restart_or_undo(before, by)
+            yield from self._restart_or_undo(before, by, progress)
         elif self.settings != told or _changes_pace(before, after) or is_repeated:
             is_limited = before.load and spec.wal.writes_per_sync > 0
             yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
@@ -561,15 +571,35 @@ class Tuning:
 
     # --- rolling restart --------------------------------------------------------------
 
-    def _roll(self, nodes: tuple[int, ...], by: str) -> Operation:
+    def serve_roll(self, args: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the progress of a caller's rolling restart. With `stop`, it ends after the present node."""
+        progress = self._rolls.get(integer(args, "caller", 0) or 0) or Roll()
+        progress.shall_stop |= args.get("stop") is True
+        return asdict(progress)
+
+    @contextlib.contextmanager
+    def _followed(self, caller: int) -> Iterator[Roll]:
+        """Yield the progress that `serve_roll` gives to a caller. 0: an earlier release, which never asks."""
+        progress = Roll()
+        if caller:
+            self._rolls.setdefault(caller, progress)
+        try:
+            yield progress
+        finally:
+            if self._rolls.get(caller) is progress:
+                del self._rolls[caller]
+
+    def _roll(self, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
         """Carry out `node restart --rolling`. Two at once would stop two nodes."""
         if self._is_restarting:
             raise OperationFailedError("a rolling restart is in progress; try again after it")
         self._is_restarting = True
         try:
-            yield from self._members.until_settled("the membership is changing")
-            warnings = check_roll((yield from self._operations.fresh_frame()), nodes)
-            return (yield from roll(self._operations, nodes, by)) + warnings
+            with self._followed(request.caller) as progress:
+                yield from self._members.until_settled("the membership is changing")
+                warnings = check_roll((yield from self._operations.fresh_frame()), nodes)
+                lines = yield from roll(self._operations, nodes, request.step, progress=progress)
+            return lines + warnings
         finally:
             self._is_restarting = False
 
@@ -595,7 +625,7 @@ class Tuning:
                 return
             yield from sleep(LOOK_S)
 
-    def _restart_or_undo(self, before: Knobs, by: str) -> Operation:
+    def _restart_or_undo(self, before: Knobs, by: str, progress: Roll) -> Operation:
         """Restart the nodes one by one, the leader last. If that fails, return to the earlier settings."""
         operations = self._operations
         lives = {node: process.starts for node, process in operations.processes.items()}
@@ -607,8 +637,16 @@ class Tuning:
             )
             nodes = (*learners, *self._members.wanted)
             # A node needs the undo even if it only stops.
-            yield from roll(operations, nodes, by, lambda node: lives.pop(node, 0))
+            yield from roll(operations, nodes, by, lambda node: lives.pop(node, 0), progress)
+        except RollStoppedError as stopped:
+            # An undo would restart more nodes. While a delivery lasts, frames do not count the node as durable.
+            self._deliveries |= {node: self._deliver(node, 0) for node in stopped.left}
+            names = self._first.names.join(stopped.left, ", ")
+            raise OperationFailedError(
+                f"the earlier settings stay on {names} until a restart; {stopped}"
+            ) from None
         except CommandError as error:
+            progress.step, progress.share = "a node has failed; restoring the earlier settings", 0.0
             old: dict[str, Any] = {
                 name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
             }

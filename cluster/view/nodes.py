@@ -38,6 +38,7 @@ class ProcessTruth:
     host: str | None = None
     """The address of its host, on which `pid` counts; None: the supervisor's machine."""
     planned: str = ""
+    """While planned work stops the node, or the node returns from it: words such as "restarts (2 of 5)". Empty for a fault."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -40,7 +40,7 @@ def _slope(bits: int) -> str:
 
 def _table() -> dict[int, str]:
     pairs = {
-        "▲": "^", "○": "o", "◐": "v", "◌": ",", "‖": "=", "✖": "x", "↻": "r", "⇣": "s", "■": "#",
+        "▲": "^", "○": "o", "◐": "v", "◌": ",", "‖": "=", "✖": "x", "↻": "r", "⇣": "s", "■": "#", "□": "_",
         "–": "-", "┃": "|", "│": "|", "─": "-", "┌": "+", "┐": "+", "└": "+", "┘": "+", "├": "|",
         "┤": "|", "╳": "X", "┄": ".", "▸": ">", "▏": ".",
         "▎": ".", "▍": ":", "▌": ":", "▋": "=", "▊": "=", "▉": "#", "█": "#", "▇": "%", "▆": "*",
@@ -114,7 +114,7 @@ ROLES: Final[Mapping[str, Standing]] = {
 PROCESSES: Final[Mapping[ProcessState, Standing]] = {
     ProcessState.FROZEN: Standing("‖", "FROZEN", "frozen"),
     ProcessState.KILLED: Standing("✖", "KILLED", "down"),
-    ProcessState.STOPPED: Standing("✖", "STOPPED", "down"),
+    ProcessState.STOPPED: Standing("□", "STOPPED", "down"),
     ProcessState.CRASHED: Standing("✖", "CRASHED", "down"),
 }
 """A running process has the sign of its role."""
@@ -129,7 +129,7 @@ _SIGNALS: Final = {int(number): number.name for number in Signals}
 
 EVENTS: Final[Mapping[str, tuple[str, str]]] = {
     "started": ("↻", "starting"), "recovered": ("↻", "starting"), "leader": ("▲", "leader"),
-    "killed": ("✖", "down"), "stopped": ("✖", "down"), "crashed": ("✖", "bad"), "down": ("✖", "bad"),
+    "killed": ("✖", "down"), "stopped": ("□", "dim"), "crashed": ("✖", "bad"), "down": ("✖", "bad"),
     "frozen": ("‖", "frozen"), "thawed": ("▸", "text"), "forced": ("!", "bad"), "fault": ("!", "bad"),
     "fault bites": ("!", "bad"), "power cut": ("!", "bad"), "healed": ("✓", "text"), "hindered": ("!", "warn"),
     "removed": ("✖", "text"), "voter": ("•", "text"), "refused": ("•", "candidate"), "repaired": ("•", "warn"),

@@ -65,6 +65,19 @@ class Exited:
 
 
 @dataclass(frozen=True, slots=True)
+class Plan:
+    """Planned work on a node, as the words for `ProcessTruth.planned`. A fault has `NO_PLAN`."""
+
+    down: str
+    returning: str = ""
+    is_rolling: bool = False
+    """Whether it is a step of a rolling restart. Then the event of the stop has these words too."""
+
+
+NO_PLAN: Final = Plan("")
+
+
+@dataclass(frozen=True, slots=True)
 class NodeProgram:
     """The program that runs as a node. raftdeck's own, the wrapper of a user's program or of a server, or one with a planted bug.
 
@@ -166,6 +179,8 @@ class NodeProcess:
         self.log = home.log
         self.spawned_ns = self.thawed_ns = 0
         """When the newest start and the newest `thaw` began, on the monotonic clock."""
+        self.plan = NO_PLAN
+        """It lasts from a planned stop until the node has returned, or a fault has hit it."""
         self._intent: Intent = "none"
         self._freeze_asked = self._thaw_asked = self._held_back = False
         self._exited: Exited | None = None
@@ -213,6 +228,11 @@ class NodeProcess:
     def is_suspended(self) -> bool:
         """Whether the process is frozen, or held back."""
         return self._state is ProcessState.FROZEN or self._held_back
+
+    @property
+    def is_returning_as_planned(self) -> bool:
+        """Whether this process was started after a planned stop, and its plan still lasts."""
+        return self.plan is not NO_PLAN and self.alive and self._intent == "none"
 
     def soft_limit(self, kind: int) -> int | None:
         """Return the limit that faults have set with `limit`."""
@@ -319,6 +339,8 @@ class NodeProcess:
 
     def _become(self, state: ProcessState, cause: Cause) -> None:
         self._state, self._cause, self._since_unix_ms = state, cause, cluster_time.unix_ms()
+        if cause != "user" or state not in (ProcessState.RUNNING, ProcessState.STOPPED):
+            self.plan = NO_PLAN
 
     def truth(self) -> ProcessTruth:
         """Return what the supervisor knows about the process, for a frame."""
@@ -335,6 +357,7 @@ class NodeProcess:
             rss_bytes=self._rss_bytes,
             last_log=self._last_log,
             host=self.home.host,
+            planned=self.plan.returning if self.is_returning_as_planned else self.plan.down,
         )
 
 

@@ -20,7 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProcess
+from cluster.supervisor.children.processes import NO_PLAN, NodeProcess
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.controller import HEARTBEAT_MS, Controller
 from cluster.supervisor.observe.returns import ReturnWatch
@@ -35,7 +35,7 @@ from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.progress import ProgressWatch
 from cluster.view.rates import HISTORY_MAX, Seen, packet_rates, parting_rates, rates_of, remember
-from cluster.view.signs import INFERRED, in_term
+from cluster.view.signs import INFERRED, has_started, in_term
 from cluster.view.traffic import REPORT_S, ClientFigures
 from node.lanes.admin import REPORT_NUMBER, AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
@@ -52,6 +52,8 @@ UNANSWERED_S: Final = 1.0
 REPEAT_S: Final = 0.025
 STATUSES_PER_TURN: Final = 3
 """Of a node's backlog, only the newest statuses are decoded. None of them builds on another one."""
+PLANNED_RETURN_NS_MAX: Final = 120_000_000_000
+"""After this time a return is no planned work, because a node that trails steadily never ends its return."""
 
 
 class Observer:
@@ -226,12 +228,14 @@ class Observer:
                 )
 
     def lost(self, node: int) -> str:
-        """A node ended or froze. Return the effect on the leaders, as text."""
+        """A node ended or froze. Return the effect on the leaders, as text. A clean stop has none."""
         history = self._history[node]
         self._parting[node] = tuple(history)
         self._vacancies.lost(node, time.monotonic())
         if not (state := self._processes[node].state).alive:
             self.controller.ended(node, state, time.monotonic())
+        if state is ProcessState.STOPPED and self._processes[node].cause == "user":
+            return ""
         groups = history[-1].snapshot.groups if history else ()
         leads = sum(group.role == "leader" for group in groups)
         if self._spec.groups > 1 and leads:
@@ -303,6 +307,15 @@ class Observer:
         if process.state is ProcessState.RUNNING:
             self._note_elections(snapshot, at_s)
         self.returns.take(snapshot, process.home.clock_ahead_ns, process.thawed_ns)
+        if process.is_returning_as_planned and self._has_returned(process, snapshot):
+            process.plan = NO_PLAN
+
+    def _has_returned(self, process: NodeProcess, snapshot: NodeSnapshot) -> bool:
+        if snapshot.uptime_ns > PLANNED_RETURN_NS_MAX:
+            return True
+        if snapshot.server is not None:
+            return has_started(snapshot.server)
+        return (way := self.returns.of(process)) is None or way.is_over
 
     def _note_recovery(self, snapshot: NodeSnapshot) -> None:
         """Report the recovery of a new process, if it read a log."""

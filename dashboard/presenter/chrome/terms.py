@@ -105,7 +105,8 @@ _DISK: Final = (
 )
 _SIGNS: Final = (
     Term("▸", "the selected node or row; the arrow keys move it"),
-    Term("✖", "the process has ended: killed, stopped or crashed", "✖|KILLED|STOPPED|CRASHED"),
+    Term("✖", "the process has ended: killed or crashed", "✖|KILLED|CRASHED"),
+    Term("□", "the process has stopped cleanly", "□|STOPPED"),
     Term("‖", "a frozen process (SIGSTOP), or a message that is held", "‖|SIGSTOP"),
     Term(PID.title, PID.definition),
     Term("SIGKILL", "the signal that ends a process without warning"),

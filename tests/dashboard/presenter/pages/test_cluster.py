@@ -179,7 +179,7 @@ def test_an_older_event_never_looks_younger_and_an_exit_is_told_once():
         for number, age in enumerate((7_200, 7_199, 120, 119, 80), 1)
     )
     shown = screen_text(screen(changed(frames, events=events), Size(80, 40)))
-    ages = re.findall(r"(\d+ \w+) ago ✖ n1 stopped by you +│", shown)
+    ages = re.findall(r"(\d+ \w+) ago □ n1 stopped by you +│", shown)
     assert ages == ["2 h", "119 min", "2 min", "119 s", "80 s"]
 
 
