@@ -16,7 +16,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import encoding
+from dashboard.cli.common import encoding, progress
 from dashboard.cli.common.manual import reading_commands
 from dashboard.cli.common.running import State
 
@@ -261,10 +261,19 @@ class Verb(_Documented):
         is_json = ctx.params.get("as_json") or ctx.params.get("jsonl")
         if is_json or path_of(ctx).startswith(_PRINT_DATA):
             encoding.fall_back(sys.stdout, encoding.ESCAPES)
-        return super().invoke(ctx)
+        command = "" if _uses_terminal(ctx.params) else path_of(ctx)
+        with progress.showing(*progress.steps_of(command)):
+            return super().invoke(ctx)
 
 
 _PRINT_DATA: Final = ("kv ", "sql", "dlog consume", "export")
+
+
+def _uses_terminal(given: Mapping[str, Any]) -> bool:
+    """Tell whether the options let a verb draw on the terminal, or read from it."""
+    if given.get("watch") or given.get("debugger") or given.get("attach") is not None:
+        return True
+    return any(getattr(x, "name", x) in ("-", "<stdin>") for x in given.values())
 
 
 def _check_number(context: click.Context, option: click.Parameter) -> None:

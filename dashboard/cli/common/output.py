@@ -53,6 +53,17 @@ def note(text: str) -> None:
         click.echo(printable(text, keep="\n\t"), err=True)
 
 
+@contextlib.contextmanager
+def noting_interrupt(text: str) -> Iterator[None]:
+    """Tell a person something if Ctrl-C ends the block, such as what continues."""
+    try:
+        yield
+    except KeyboardInterrupt:
+        if text:
+            note(text)
+        raise
+
+
 def fitted(verdict: str) -> str:
     """Return a verdict whose long lines break between words, if all output goes to a terminal."""
     import shutil

@@ -16,6 +16,7 @@ import click
 from click.core import ParameterSource
 
 from cluster.system.exits import CommandError, Exit, is_interrupt
+from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, json_option, large_option, light_option
 from dashboard.cli.common.output import note, print_json
@@ -33,7 +34,6 @@ SIGNALLED: Final = 128
 
 SECONDS_SLOW: Final = 120.0
 SECONDS_MIN: Final = 5.0
-BAR_WIDTH: Final = 30
 LOOK_S: Final = 0.05
 
 
@@ -88,35 +88,15 @@ class DemoData:
 
 
 class Screen:
-    """The live event log and, on a terminal, a progress bar below it. All on stderr."""
+    """The live event log, on stderr."""
 
     def __init__(self) -> None:
         """Start the clock of the log."""
         self._started = time.monotonic()
-        self._bar = sys.stderr.isatty()
-        self._shown = ""
 
     def say(self, text: str) -> None:
         """Print one line of the log."""
-        self.clear()
         note(f"{time.monotonic() - self._started:6.2f}  {text}")
-
-    def progress(self, done: int, total: int) -> None:
-        """Redraw the bar."""
-        if not self._bar:
-            return
-        share = min(1.0, done / max(1, total))
-        filled = round(share * BAR_WIDTH)
-        line = f"  [{'#' * filled}{'.' * (BAR_WIDTH - filled)}] {done:,} of {total:,} acked"
-        if line != self._shown:
-            click.echo(f"\r{line}", nl=False, err=True)
-            self._shown = line
-
-    def clear(self) -> None:
-        """Remove the bar."""
-        if self._shown:
-            click.echo("\r" + " " * len(self._shown) + "\r", nl=False, err=True)
-            self._shown = ""
 
 
 @verb(
@@ -227,7 +207,7 @@ def _run(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
     screen.say(f"data: {spec.data_dir}")
     started = time.monotonic()
     try:
-        with LocalCluster.launch(spec) as cluster:
+        with progress.showing("starting the nodes"), LocalCluster.launch(spec) as cluster:
             frame = cluster.wait_ready()
             took = time.monotonic() - started
             screen.say(f"{spec.nodes} nodes are up after {took:.2f} s, n{frame.leader()} leads")
@@ -248,11 +228,12 @@ def _work(cluster: LocalCluster, plan: DemoPlan, seconds: float, screen: Screen)
         for _ in run.play(seconds):
             if writer.done:  # its input has failed, which `finish` reports
                 break
-            screen.progress(writer.acked, writer.plan.items)
+            done, total = writer.acked, writer.plan.items
+            progress.step(f"{done:,} of {total:,} acked", done / max(1, total))
             time.sleep(LOOK_S)
+        progress.step("reading everything back")
         return run.finish()
     finally:
-        screen.clear()
         run.close()
 
 

@@ -22,6 +22,7 @@ from cluster.client.store import Store, with_prefix
 from cluster.client.types import NoQuorumError
 from cluster.system.exits import CommandError, Exit
 from cluster.system.scripts import check_scripts
+from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import all_of, cluster_option, json_option
@@ -309,7 +310,8 @@ def lock(name: str, command: Sequence[str], ttl: int, wait: float | None, **opti
         store.lease(ttl, lost.set) as own,
     ):
         try:
-            held = store.acquire(key_of(name), own, math.inf if wait is None else wait)
+            with progress.showing("waiting for the lock"):
+                held = store.acquire(key_of(name), own, math.inf if wait is None else wait)
         except TimeoutError as error:
             raise CommandError(Exit.FAILED, f"{name}: {error}") from None
         if command:

@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster import view
+from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.encoding import needs_ascii
@@ -81,6 +82,7 @@ def status(
     conditions = view.conditions.parse_conditions(wait) if wait else None
     found = attach(cluster)
     problem = None
+    progress.step(f"waiting up to {timeout:g} s for {wait}" if wait else "waiting for the nodes")
     try:
         frame = found.frame() if conditions is None else found.wait_for(conditions, timeout)
     except CommandError as error:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import sys
 import threading
 import time
 from dataclasses import replace
@@ -16,7 +15,7 @@ from cluster.system.endpoints import SERVICES
 from cluster.system.exits import CommandError, Exit, is_interrupt
 from cluster.system.names import NUMBERED
 from cluster.system.set_aside import undo_interrupted_recovery
-from dashboard.cli.common import guests, own_client, servers
+from dashboard.cli.common import guests, own_client, progress, servers
 from dashboard.cli.common.clusters import attach, note_release_of
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option, on_option
@@ -158,16 +157,16 @@ def up(
         note("buffered logs: acknowledged writes survive a killed process, but not a power cut")
     for warning in () if server else spec.idle_settings():
         note(f"warning: {warning}")
-    if sys.stderr.isatty():
-        count = len(spec.node_ids)
-        click.echo(f"starting {count} node{'s' * (count != 1)} …\r", err=True, nl=False)
     note_release_of(spec.name)
     began = time.monotonic()
     launch = LocalCluster.launch_detached if detach else LocalCluster.launch
-    with contextlib.closing(launch(spec, program)) as cluster:
+    with progress.showing("starting the supervisor"):
+        cluster = launch(spec, program)
+    with contextlib.closing(cluster):
         try:
             _warn_of_settings(cluster.spec)
-            frame = cluster.wait_ready(timeout, most=most)
+            with progress.showing("waiting until the nodes are ready"):
+                frame = cluster.wait_ready(timeout, most=most)
             if not detach:
                 _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
                 _watch(cluster)
@@ -321,7 +320,8 @@ def _give_up(cluster: LocalCluster, error: BaseException) -> None:
     interrupted = is_interrupt(error)
     if interrupted:
         note("stopping …")
-    with contextlib.suppress(CommandError):  # the first error is the one that matters
+    # The first error is the one that matters.
+    with contextlib.suppress(CommandError), progress.showing(*progress.steps_of("down")):
         cluster.down()
     if interrupted:
         note(f"data: {cluster.spec.data_dir}")

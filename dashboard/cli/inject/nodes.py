@@ -3,10 +3,8 @@
 from __future__ import annotations
 
 import os
-import queue
 import shlex
 import sys
-import threading
 from collections.abc import Callable
 from random import Random
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -22,11 +20,11 @@ from cluster.system.exits import Exit
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.hosts import crowded_hosts
 from cluster.view.selectors import describe_selectors
-from dashboard.cli.common import completers
+from dashboard.cli.common import completers, progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import Verb, verb, verb_group
 from dashboard.cli.common.options import Decorator, all_of, cluster_option, json_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import note, noting_interrupt, print_json
 from dashboard.cli.inject.inside import execute
 from node.config import NODES_MAX
 
@@ -35,7 +33,8 @@ if TYPE_CHECKING:
 
 T = TypeVar("T")
 NEWS_S: Final = 3.0
-"""A change of the members tells so often how far it is."""
+"""Without a terminal, a change of the members tells so often how far it is."""
+_TO_CANCEL: Final = "To cancel adding a node: raftdeck node remove NODE"
 _BY_API: Final = {
     "requests": {
         "for etcd, where a get is a Range": REQUESTS["etcd"],
@@ -77,12 +76,9 @@ def _command(action: Action) -> Verb:
         options = action.checked({name: text for name, text in given.items() if text is not None})
         found = attach(cluster)
         seed = _seed_of_run(found) if seed is None else seed
-        if action.name in ("remove", "replace", "promote"):
-            result = with_news(
-                found, lambda own: own.act(action.name, selector, seed=seed, **options)
-            )
-        else:
-            result = found.act(action.name, selector, seed=seed, **options)
+        result = _carried_out(
+            found, action, options, lambda own: own.act(action.name, selector, seed=seed, **options)
+        )
         print_result(result, found.spec.names, as_json=as_json)
         if action.name == "heal" and found.spec.declared and _has_failed_end(found, result):
             sys.exit(int(Exit.UNKNOWN))
@@ -99,6 +95,22 @@ def _command(action: Action) -> Verb:
 
     act.__doc__ = explain(action)
     return verb(action.word, example=action.example)(act)
+
+
+def _carried_out(
+    cluster: LocalCluster, action: Action, options: Options, act: Callable[[LocalCluster], T]
+) -> T:
+    """Run a verb with its progress, and say what happens after Ctrl-C."""
+    if action.name in ("remove", "replace", "promote"):
+        return with_news(cluster, act)
+    if options.get("rolling"):
+        from cluster.supervisor.following import follow_roll
+
+        return follow_roll(cluster, act, progress.step, note)
+    undoing = ACTIONS_BY_NAME.get(action.undone_by or "")
+    undo = f"; to undo it: raftdeck {undoing.command} NODE" if undoing else ""
+    with noting_interrupt(f"the supervisor completes {action.command}; see: raftdeck status{undo}"):
+        return act(cluster)
 
 
 def _has_failed_end(cluster: LocalCluster, healed: ActionResult) -> bool:
@@ -156,42 +168,22 @@ def _parameter(action: Action, name: str) -> Decorator:
 
 
 def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
-    """Run a change of the members, and tell every few seconds how far it is.
-
-    The change goes on if this is interrupted.
-    """
-    from cluster.local import STEP_VARIABLE
+    """Run a change of the members, and tell how far it is. The change goes on if this is interrupted."""
+    from cluster.supervisor.following import follow
     from cluster.view.tables import headline, obstacles
 
-    done: queue.Queue[T | BaseException] = queue.Queue()
+    hint = f"\nThe change continues if you press Ctrl-C. {_TO_CANCEL}"
 
-    def run() -> None:
-        try:
-            with (
-                type(cluster).attach(str(cluster.spec.data_dir)) as own,
-                own.as_step(os.environ.get(STEP_VARIABLE, "")),
-            ):
-                done.put(change(own))
-        except BaseException as error:
-            done.put(error)
-
-    threading.Thread(target=run, daemon=True).start()
-    hint = (
-        "\n"
-        "The change continues if you press Ctrl-C. To cancel adding a node: raftdeck node remove"
-        " NODE"
-    )
-    while True:
-        try:
-            result = done.get(timeout=NEWS_S)
-        except queue.Empty:
-            frame = cluster.frame()
+    def look() -> None:
+        nonlocal hint
+        frame = cluster.frame()
+        progress.step("; ".join(obstacles(frame)) or headline(frame))
+        if not progress.is_shown():
             note("; ".join([headline(frame), *obstacles(frame)]) + hint)
             hint = ""
-            continue
-        if isinstance(result, BaseException):
-            raise result
-        return result
+
+    with noting_interrupt(f"The change continues. {_TO_CANCEL}"):
+        return follow(cluster, change, look, progress.SILENT_S if progress.is_shown() else NEWS_S)
 
 
 def explain(action: Action) -> str:

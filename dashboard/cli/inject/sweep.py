@@ -14,7 +14,8 @@ from cluster.local import LocalCluster
 from cluster.system.exits import OperationFailedError
 from cluster.view.limits import exceeds
 from cluster.view.sweeps import FIGURE_NAMES, Sweep, SweepTurn
-from dashboard.cli.common.output import file_errors, note, print_json
+from dashboard.cli.common import progress
+from dashboard.cli.common.output import file_errors, note, noting_interrupt, print_json
 
 _COLUMNS: Final = {
     "leaderless_ms": "NO LEADER MS", "elections_per_min": "NEEDLESS ELECTIONS/MIN", "reads_per_s": "READS/S",
@@ -53,15 +54,17 @@ def run_sweep(
             value = f"{plan.knob.label} {plan.knob.show(turn.value)}"
             note(f"run {number} of {sweep.turns_planned}, {value}: {turn_text(turn)}")
         seen.append(sweep)
+        done, total = len(sweep.turns), sweep.turns_planned
+        text = f"measuring run {done + 1} of {total}" if done < total else "restoring the knobs"
+        progress.step(text, done / total)
 
+    progress.step("measuring the first run", 0)
     hang_up = signal.getsignal(signal.SIGHUP)
     if hang_up is not signal.SIG_IGN:  # under nohup, the sweep goes on
         signal.signal(signal.SIGHUP, signal.default_int_handler)
     try:
-        cluster.sweep(plan.knob.name, plan.values, rounds=plan.rounds, watch=watch, **consent)
-    except KeyboardInterrupt:
-        note("the sweep is stopped, and the supervisor restores the knobs")
-        raise
+        with noting_interrupt("the sweep is stopped, and the supervisor restores the knobs"):
+            cluster.sweep(plan.knob.name, plan.values, rounds=plan.rounds, watch=watch, **consent)
     finally:
         signal.signal(signal.SIGHUP, hang_up)
         if seen and seen[-1].state == "ended" and seen[-1].turns:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import asdict
 from pathlib import Path
-from typing import Any
+from typing import Any, Final
 
 import click
 
@@ -14,22 +14,27 @@ from cluster.knobs.sweeps import parse_plan
 from cluster.knobs.table import KNOBS, read_changes
 from cluster.knobs.timers import timer_warning, timers_of
 from cluster.local import LocalCluster
+from cluster.supervisor.following import follow_roll
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
 from cluster.view.sweeps import ROUNDS
+from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import all_of, cluster_option, json_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import note, noting_interrupt, print_json
 from dashboard.cli.inject.sweep import confirmed, run_sweep, stop_sweep
 from dashboard.cli.measure.options import file_option
 from node.config import Timers
 from node.hardware.notation import SETTINGS
 from node.system import cluster_time
 
+_CONTINUES: Final = (
+    "an interrupt does not cancel the change; see raftdeck status, or undo it with raftdeck tune"
+)
 # The prefix keeps the settings file, which has defaults for `up`, from turning knobs of the same name.
 _knob_options = all_of(
     *(
@@ -107,12 +112,17 @@ def _turn(
     for name, value in changes.items():
         unsafe = unsafe or confirmed(KNOBS[name].warning(value))
     began_ms = cluster_time.unix_ms()
-    try:
-        knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
-    except KeyboardInterrupt:
-        if changes:
-            note("an interrupt does not cancel the change; follow it with: raftdeck status")
-        raise
+    progress.step("waiting until the change is in force")
+    if restart or "engine" in changes:
+        knobs = follow_roll(
+            found,
+            lambda own: own.tune(unsafe=unsafe, restart=restart, **changes),
+            progress.step,
+            note,
+        )
+    else:
+        with noting_interrupt(_CONTINUES if changes else ""):
+            knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
     frame = found.last_frame()
     if as_json:
         load = None if frame.load is None else asdict(frame.load)

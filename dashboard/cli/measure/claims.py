@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import encoding
+from dashboard.cli.common import encoding, progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
@@ -83,7 +83,7 @@ def claims_command(
     if run:
         stored = claims.read_results(out) if out and out.exists() else {}
         wanted = {claim.run: claims.table().run[claim.run] for claim in chosen if claim.run}
-        with scratch(given["data"]) as directory:
+        with progress.showing("measuring"), scratch(given["data"]) as directory:
             runner = Runner(directory, commit(), given["quick"], note)
             runs, failures = measure_all(runner, wanted, stored, out)
     else:

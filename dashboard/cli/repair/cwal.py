@@ -75,7 +75,8 @@ def convert(
         raise click.UsageError("--group is for a DIR, and the source is a CWal FILE")
     target = target.rstrip("/")
     directory = log_directory(source) if ours else ""
-    with told(source), WatchedFilesystem("converting") as fs:
+    fs = WatchedFilesystem("converting")
+    with told(source):
         try:
             if ours:
                 done = to_cwal(fs, directory, target, group)
@@ -140,7 +141,8 @@ def cwal_verify(paths: tuple[str, ...], *, as_json: bool) -> int:
     _check_readable(*paths)
     stop = CwalStop()
     count = size = 0
-    with told(paths[0]), WatchedFilesystem("verifying") as fs:
+    fs = WatchedFilesystem("verifying")
+    with told(paths[0]):
         if len(paths) == 1:
             damages: list[dict[str, Any]] = []
             for entry in read_file(fs, paths[0], stop):

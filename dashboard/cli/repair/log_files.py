@@ -4,17 +4,17 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from typing import Any, Final
+from typing import Any
 
 import click
 from click.core import ParameterSource
 
 from cluster.system.exits import CommandError, Exit, is_of_output
 from cluster.system.paths import LAYOUT_FILE, SPEC_FILE
+from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import only_cluster
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.settings import setting_option
@@ -22,10 +22,6 @@ from wal.errors import OtherFormatError, WalError
 from wal.filesystem import OsFilesystem, ReadFile
 from wal.segment import LOCK_NAME, SEALED_NAME, segment_number, spare_number
 from wal.tools.show import Document
-
-_SILENT_S: Final = 1.0
-"""Work that is done by then shows no progress."""
-_EVERY_S: Final = 0.2
 
 
 def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -105,34 +101,14 @@ def told(where: str) -> Iterator[None]:
 
 
 class WatchedFilesystem(OsFilesystem):
-    """The real file system; says on standard error how much was read of it. Use `with`.
-
-    Only long work says anything, and only to a terminal.
-    """
+    """The real file system. The progress line says how much was read of it."""
 
     def __init__(self, what: str) -> None:
         """`what` is being done."""
         super().__init__()
-        self._what = what
-        self._began = time.monotonic()
-        self._next = self._began + _SILENT_S
-        self._bytes = 0
-        self._phase = ""
-        self._shown = False
-
-    def __enter__(self) -> WatchedFilesystem:
-        """Return it."""
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """See `clear`."""
-        self.clear()
-
-    def clear(self) -> None:
-        """Take the line away."""
-        if self._shown:
-            sys.stderr.write("\r\x1b[K")
-            sys.stderr.flush()
+        self._what, self._began, self._bytes = what, time.monotonic(), 0
+        self._has_phases = False
+        progress.step(what)
 
     def open_read(self, path: str) -> ReadFile:
         """See `ReadFilesystem.open_read`."""
@@ -140,30 +116,15 @@ class WatchedFilesystem(OsFilesystem):
 
     def phase(self, text: str) -> None:
         """Show this from now on instead of the bytes, which mislead if files are read repeatedly."""
-        self._phase = text
-        self.advance(0)
+        self._has_phases = True
+        progress.step(f"{self._what}: {text}")
 
     def advance(self, count: int) -> None:
         """Count bytes."""
         self._bytes += count
-        now = time.monotonic()
-        if now < self._next:
-            return
-        if self._phase:
-            self.show(f"{self._phase} ({now - self._began:.0f} s)")
-        else:
+        if not self._has_phases and (seconds := time.monotonic() - self._began):
             megabytes = self._bytes / 1e6
-            self.show(f"{megabytes:,.0f} MB, {megabytes / (now - self._began):,.0f} MB/s")
-
-    def show(self, text: str) -> None:
-        """Replace the line, unless that was done a moment ago."""
-        now = time.monotonic()
-        if now >= self._next:
-            self._next = now + _EVERY_S
-            if sys.stderr.isatty():
-                self._shown = True
-                sys.stderr.write(f"\r\x1b[K{self._what}: {text}")
-                sys.stderr.flush()
+            progress.step(f"{self._what}: {megabytes:,.0f} MB, {megabytes / seconds:,.0f} MB/s")
 
 
 class _WatchedFile:

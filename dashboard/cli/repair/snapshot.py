@@ -58,8 +58,8 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
     from cluster.operate.backup.save import save as save_cluster
 
     running = attach(cluster)
-    with WatchedFilesystem("saving") as fs:
-        totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.phase)
+    fs = WatchedFilesystem("saving")
+    totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.phase)
     _print_backup(Backup(file), totals, as_json=as_json)
 
 
@@ -73,9 +73,9 @@ def status(file: Path, as_json: bool) -> None:
     """
     from cluster.operate.backup.archive import Backup
 
-    with WatchedFilesystem("checking") as fs:
-        backup = Backup(file, fs)
-        totals = backup.check(show=fs.phase)
+    fs = WatchedFilesystem("checking")
+    backup = Backup(file, fs)
+    totals = backup.check(show=fs.phase)
     _print_backup(backup, totals, as_json=as_json)
 
 
@@ -157,13 +157,13 @@ def restore(
     from cluster.operate.backup.restore import losses_of, new_cluster, restore_cluster
     from cluster.system.paths import default_data_dir
 
-    with WatchedFilesystem("restoring") as fs:
-        backup = Backup(file, fs)
-        name = name or backup.spec.name
-        place = data.expanduser().absolute() if data else default_data_dir(name)
-        count = len(backup.spec.wanted_voters) if nodes is None else nodes
-        spec = new_cluster(backup.spec, name, place, count)
-        restore_cluster(backup, spec, show=fs.phase)
+    fs = WatchedFilesystem("restoring")
+    backup = Backup(file, fs)
+    name = name or backup.spec.name
+    place = data.expanduser().absolute() if data else default_data_dir(name)
+    count = len(backup.spec.wanted_voters) if nodes is None else nodes
+    spec = new_cluster(backup.spec, name, place, count)
+    restore_cluster(backup, spec, show=fs.phase)
     _print_made(spec, "restored", backup.logs.manifest, losses_of(backup, spec), as_json=as_json)
 
 
@@ -230,7 +230,8 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     from cluster.spec import load_spec
 
     place = find_stored(cluster).data_dir
-    with WatchedFilesystem("recovering") as fs, ExitStack() as opened:
+    fs = WatchedFilesystem("recovering")
+    with ExitStack() as opened:
         fs.phase("reading what is left")
         lost = opened.enter_context(LostCluster(place, fs))
         members = lost.spec.node_ids
@@ -243,7 +244,6 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
         count = len(lost.spec.wanted_voters) if nodes is None else nodes
         losses = losses_of(lost, new_cluster(lost.spec, lost.spec.name, place, count))
         keys = lost.keys
-        fs.clear()
         _warn(lost)
         if not yes:
             for loss in losses:

@@ -92,11 +92,8 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     A torn tail, which was never synced, is reported and does not count as damage.
     """
     directory = log_directory(directory)
-    with (
-        told(directory),
-        checksum.only_reference() if reference else nullcontext(),
-        WatchedFilesystem("verifying") as fs,
-    ):
+    fs = WatchedFilesystem("verifying")
+    with told(directory), checksum.only_reference() if reference else nullcontext():
         implementation = {"checksum": checksum.active()}
         try:
             found = recovered(fs, directory)
@@ -218,7 +215,8 @@ def _intact_lines(document: Document) -> Iterator[str]:
 def stat(directory: str, *, as_json: bool) -> None:
     """Show the owner, the size and the groups of a log."""
     directory = log_directory(directory)
-    with told(directory), WatchedFilesystem("reading") as fs:
+    fs = WatchedFilesystem("reading")
+    with told(directory):
         found = recovered(fs, directory)
         segments, spares = [], []
         for name in fs.listdir(directory):
@@ -449,7 +447,8 @@ def repair_command(
     A log of open_wal keeps its live records up to the first damaged one, and never reuses an index.
     """
     directory = log_directory(directory)
-    with told(directory), WatchedFilesystem("reading") as fs:
+    fs = WatchedFilesystem("reading")
+    with told(directory):
         try:
             done = (_rehearsed if dry_run else repair)(fs, directory, keep_later=keep_later)
         except (RepairError, LockedError) as error:

@@ -34,6 +34,7 @@ from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
 from cluster.system.text import Decoder, printable
 from cluster.view.tables import aligned
+from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, confirm_removal, yes_option
@@ -110,7 +111,8 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
             signal.signal(number, signal.SIG_DFL)
     if query is not None:
         _go_on_in_new_session(output)
-    with _warehouse(options) as warehouse:
+    step = "" if query is None else "running the query"
+    with progress.showing(step), _warehouse(options) as warehouse:
         if query is None:
             _prompt(warehouse, form)
         elif output is None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import shutil
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -14,6 +13,7 @@ import click
 
 from cluster.chaos.scenario.kinds import SECONDS_MAX
 from cluster.crash.plan import TIME_LIMIT_S, Plan, faults_of
+from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note
@@ -24,8 +24,6 @@ if TYPE_CHECKING:
     from cluster.crash.context import Progress
 
 _BAR_CELLS: Final = 20
-_SILENT_S: Final = 1.0
-_TERMINAL_EVERY_S: Final = 0.1
 _LOG_EVERY_S: Final = 15.0
 
 
@@ -76,32 +74,21 @@ crash_test.allow_interspersed_args = False  # the options after the program's na
 
 @contextlib.contextmanager
 def _progress_bar() -> Iterator[Callable[[Progress], None]]:
-    """On a terminal one line is redrawn. A log gets a line now and then. Ctrl-C leaves the last one."""
-    is_terminal = sys.stderr is not None and sys.stderr.isatty()
-    every_s = _TERMINAL_EVERY_S if is_terminal else _LOG_EVERY_S
-    due = time.monotonic() + max(_SILENT_S, every_s)
+    """A terminal has the progress line. A log gets a line now and then. Ctrl-C leaves the last one."""
+    due = time.monotonic() + _LOG_EVERY_S
     last = "the program had not started"
 
-    def draw(line: str) -> None:
-        with contextlib.suppress(OSError):  # the terminal has hung up
-            click.echo(
-                f"\r{line[: shutil.get_terminal_size().columns - 1]}\x1b[K", nl=False, err=True
-            )
-
-    def show(progress: Progress) -> None:
+    def show(done: Progress) -> None:
         nonlocal due, last
-        last = progress.text
-        if time.monotonic() >= due:
-            due = time.monotonic() + every_s
-            bar = ("#" * int(_BAR_CELLS * min(1, progress.share))).ljust(_BAR_CELLS, "-")
-            (draw if is_terminal else note)(f"[{bar}] {progress.text}")
+        last = done.text
+        progress.step(last, done.share)
+        if not progress.is_shown() and time.monotonic() >= due:
+            due = time.monotonic() + _LOG_EVERY_S
+            bar = ("#" * int(_BAR_CELLS * min(1, done.share))).ljust(_BAR_CELLS, "-")
+            note(f"[{bar}] {last}")
 
     try:
-        try:
-            yield show
-        finally:
-            if is_terminal:
-                draw("")
+        yield show
     except KeyboardInterrupt:
         with contextlib.suppress(OSError):  # the terminal has hung up
             note(f"The test was stopped without a verdict ({last}).")

@@ -2,15 +2,17 @@
 
 from __future__ import annotations
 
-import sys
-from collections.abc import Callable, Iterator
+import math
+from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
 import click
 
 from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option, mode_option
@@ -19,7 +21,7 @@ from dashboard.cli.common.output import note, print_json
 if TYPE_CHECKING:
     from cluster.client.types import ReadMode
     from cluster.load.history import LoadHistory
-    from cluster.load.run import Load, LoadReport
+    from cluster.load.run import Load, LoadPlan, LoadReport
     from cluster.load.workload import Workload
     from cluster.local import LocalCluster
 
@@ -139,8 +141,7 @@ def load(
         )
         run = Load(client, plan, record)
         try:
-            with _progress(run, record) as tick:
-                report = run.run(tick)
+            report = run.run(partial(_tick, run, plan, record))
         except Interrupted as end:
             _print(end.report, found, as_json=as_json)
             raise click.exceptions.Exit(int(Exit.INTERRUPTED)) from None
@@ -190,31 +191,15 @@ def _workload(source: Path | None, keys: int, value_bytes: int) -> Workload:
         raise CommandError(Exit.USAGE, str(error)) from None
 
 
-@contextmanager
-def _progress(run: Load, record: LoadHistory | None) -> Iterator[Callable[[float], object]]:
-    """Give what a load calls ten times a second: it saves the history and draws the progress line.
-
-    The line is drawn on a terminal only, and removed at the end. A history that cannot be written
-    ends the load.
-    """
-    drawn = sys.stderr.isatty()
-
-    def tick(seconds: float) -> None:
-        if record is not None:
-            record.flush()
-            if record.failure is not None:
-                run.stop()
-        if drawn:
-            rate = run.acked / seconds if seconds > 0 else 0
-            sys.stderr.write(f"\r{seconds:5.1f} s  {run.acked:,} acked  {rate:,.0f} ops/s \x1b[K")
-            sys.stderr.flush()
-
-    try:
-        yield tick
-    finally:
-        if drawn:
-            sys.stderr.write("\r\x1b[K")
-            sys.stderr.flush()
+def _tick(run: Load, plan: LoadPlan, record: LoadHistory | None, seconds: float) -> None:
+    """Save the history and show the progress, ten times a second. A history that cannot be written ends the load."""
+    if record is not None:
+        record.flush()
+        if record.failure is not None:
+            run.stop()
+    rate = run.acked / seconds if seconds > 0 else 0
+    share = max(seconds / (plan.seconds or math.inf), run.acked / (plan.operations or math.inf))
+    progress.step(f"{run.acked:,} acked, {rate:,.0f} ops/s", share)
 
 
 def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:

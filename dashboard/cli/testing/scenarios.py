@@ -26,7 +26,7 @@ from cluster.system.exits import (
     is_interrupt,
     is_of_output,
 )
-from dashboard.cli.common import completers, guests, own_client, servers
+from dashboard.cli.common import completers, guests, own_client, progress, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
@@ -359,6 +359,7 @@ def _run_all(
     write_junit()
     for seed, plan in ((seed, plan) for seed in series.seeds for plan in plans):
         scenario = plan.scenario
+        progress.step(f"running {scenario.name} ({len(runs) + 1} of {total})", len(runs) / total)
         if total == 1 or not request.is_simulated:
             note(f"[{len(runs) + 1}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
         directory = new_directory(series.out, scenario.name, seed)
@@ -380,6 +381,7 @@ def _run_all(
         show(fitted(str(result)))
         runs.append(result.document())
         write_junit()
+    progress.step("running")  # the simulator or the shrinker may follow
     if series.is_graded:
         note(f"[{total}/{total}] {grading.NAME}: {grading.SEEDS} seeds on virtual time")
         runs.append(grading.simulate(request.bin, series.seeds[0], series.out, show))

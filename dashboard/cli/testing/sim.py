@@ -23,6 +23,7 @@ from dashboard.cli.common.commands import Verb, verb, verb_group
 from dashboard.cli.common.guests import logged
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import file_errors, note, print_json
+from dashboard.cli.common.progress import showing
 from dashboard.cli.common.screens import look_of, require_terminal, show_recording
 from dashboard.cli.testing import sim_guests
 from dashboard.compat import run_sim, sim_options
@@ -296,6 +297,7 @@ def watch_command(story: str, profile: Profile, *, record: Path | None, **option
         write = partial(sim_guests.record, guest, _guest_plan(story, guest))
     else:
         write = partial(_record, plan_of(story, profile), story=story)
+    write = showing("simulating")(write)
     if record is not None:
         _require_new(record)
         code = write(record)

@@ -1,6 +1,7 @@
 """Transfers, clean stops, rolling restarts and the leader's region, on real processes."""
 
 import json
+from contextlib import closing
 
 import pytest
 
@@ -11,10 +12,12 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError, UsageError
 from cluster.view.readiness import lag_text, spare_nodes
+from cluster.view.signs import event_sign, standings
 from cluster.view.tables import status_table
 from dashboard.presenter.chrome.header import quorum_spans
-from tests.support.commands import call_raftdeck
+from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.hand import PATIENT
+from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.process
 
@@ -49,6 +52,60 @@ def test_a_rolling_restart_takes_one_node_at_a_time_and_the_leader_last(home):
             ("started", 1),
         ]
         assert frame.healthy() == (1, 2, 3)
+        follower, leader = [x for x in frame.events if x.kind == "stopped"]
+        assert follower.text == "n2 restarts (2 of 3)"
+        assert leader.text == f"n1 hands over to n{frame.leader()}, and restarts (3 of 3)"
+        assert follower.effect == leader.effect == "exit 0"
+
+
+@pytest.mark.long(3, core=True)
+def test_a_clean_stop_is_planned_until_the_node_has_returned_and_a_kill_never_is(home):
+    with launched(home) as cluster:
+        cluster.wait_ready()
+        cluster.node.lead(1)
+        cluster.node.stop(1)
+        frame = cluster.frame()
+        assert [x.process.planned for x in frame.nodes] == ["stopped by you", "", ""]
+        assert (event_sign("stopped")[0], str(standings(frame, 0)[1])) == ("□", "□ STOPPED")
+        assert [x.effect for x in frame.events if x.kind == "stopped"] == ["exit 0"]
+        cluster.wait_for("leader=1")
+        cluster.node.pause("n2,n3")  # so n1 cannot catch up
+        cluster.node.start(1)
+        assert [x.process.planned for x in cluster.frame().nodes] == ["starts again", "", ""]
+        cluster.node.resume("n2,n3")
+        cluster.wait_for(lambda x: len(x.healthy()) == 3 and not x.node(1).process.planned)
+        cluster.node.restart(1)
+        cluster.node.kill(1)
+        assert cluster.frame().node(1).process.planned == ""
+        cluster.node.start(1)
+        assert cluster.frame().node(1).process.planned == ""
+
+
+@pytest.mark.long(10, core=True)
+@pytest.mark.parametrize("line", ["node restart all --rolling", "tune --power-loss on --restart"])
+def test_ctrl_c_stops_a_rolling_restart_and_names_the_command_that_completes_it(home, line):
+    def starts():
+        return [x.process.starts for x in cluster.frame().nodes]
+
+    with launched(home) as cluster:
+        cluster.wait_ready()
+        cluster.node.lead(3)
+        with closing(Terminal([*RAFTDECK, *line.split()])) as terminal:
+            # While n1 is cut off, the restart cannot get past it.
+            cluster.wait_for(lambda x: x.node(1).process.planned == "restarts (1 of 3)", 60)
+            cluster.net.isolate(1)
+            terminal.await_text(r"n2 is next \(2 of 3\), when the others have caught up · \d+ s")
+            terminal.press("\x03")
+            assert terminal.ends() == 130
+            said = " ".join(terminal.said.split())
+        cluster.act("heal", "all")
+        cluster.wait_for("caughtup=all", 60)
+        assert starts() == [2, 1, 1]
+        assert "stopped after n1; to complete it: raftdeck node restart n2,n3 --rolling" in said
+        done = call_raftdeck("node", "restart", "n2,n3", "--rolling")
+        assert (done.returncode, starts()) == (0, [2, 2, 2])
+        assert "\r" not in done.stderr
+        assert cluster.tune(sync_ms=1).power_loss is line.startswith("tune")
 
 
 @pytest.mark.long(3, core=True)

@@ -2,15 +2,14 @@
 
 from __future__ import annotations
 
-import io
 import json
-import sys
 import threading
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from dashboard.cli.common import progress
 from dashboard.cli.repair.log_files import WatchedFilesystem
 from tests.wal.cwal.sample import bytes_of
 from tests.wal.support import fill_segments, open_log
@@ -308,11 +307,6 @@ def test_cwal_dump_prints_entries(tmp_path: Path) -> None:
 # ---- progress ----------------------------------------------------------------------------
 
 
-class Terminal(io.StringIO):
-    def isatty(self) -> bool:
-        return True
-
-
 @pytest.fixture
 def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     now = [0.0]
@@ -322,19 +316,17 @@ def clock(monkeypatch: pytest.MonkeyPatch) -> list[float]:
     return now
 
 
-def test_long_work_tells_how_far_it_is_and_takes_the_line_away(
+def test_long_work_tells_how_far_it_is(
     node: Path, clock: list[float], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    terminal = Terminal()
-    monkeypatch.setattr(sys, "stderr", terminal)
-    with WatchedFilesystem("verifying") as fs:
-        fs.advance(1_000_000)
-        assert terminal.getvalue() == "", "short work says nothing"
-        clock[0] = 2.0
-        file = fs.open_read(f"{node}/wal/00000001.wal")
-        assert len(file.pread(100, 0)) == 100
-        file.close()
-        assert terminal.getvalue().endswith("verifying: 1 MB, 1 MB/s")
-        fs.advance(5_000_000)
-        assert "6 MB" not in terminal.getvalue(), "not more often than five times a second"
-    assert terminal.getvalue().endswith("\r\x1b[K")
+    steps: list[str] = []
+    monkeypatch.setattr(progress, "step", steps.append)
+    fs = WatchedFilesystem("verifying")
+    fs.advance(1_000_000)
+    clock[0] = 2.0
+    file = fs.open_read(f"{node}/wal/00000001.wal")
+    assert len(file.pread(100, 0)) == 100
+    file.close()
+    fs.phase("comparing")
+    fs.advance(5_000_000)
+    assert steps == ["verifying", "verifying: 1 MB, 1 MB/s", "verifying: comparing"]
