@@ -112,17 +112,13 @@ def _turn(
     for name, value in changes.items():
         unsafe = unsafe or confirmed(KNOBS[name].warning(value))
     began_ms = cluster_time.unix_ms()
+    request: dict[str, Any] = {"unsafe": unsafe, "restart": restart, **changes}
     progress.step("waiting until the change is in force")
     if restart or "engine" in changes:
-        knobs = follow_roll(
-            found,
-            lambda own: own.tune(unsafe=unsafe, restart=restart, **changes),
-            progress.step,
-            note,
-        )
+        knobs = follow_roll(found, lambda own: own.tune(**request), progress.step, note)
     else:
         with noting_interrupt(_CONTINUES if changes else ""):
-            knobs = found.tune(unsafe=unsafe, restart=restart, **changes)
+            knobs = found.tune(**request)
     frame = found.last_frame()
     if as_json:
         load = None if frame.load is None else asdict(frame.load)
