@@ -114,7 +114,7 @@ ROLES: Final[Mapping[str, Standing]] = {
 PROCESSES: Final[Mapping[ProcessState, Standing]] = {
     ProcessState.FROZEN: Standing("‖", "FROZEN", "frozen"),
     ProcessState.KILLED: Standing("✖", "KILLED", "down"),
-    ProcessState.STOPPED: Standing("□", "STOPPED", "down"),
+    ProcessState.STOPPED: Standing("□", "STOPPED", "starting"),
     ProcessState.CRASHED: Standing("✖", "CRASHED", "down"),
 }
 """A running process has the sign of its role."""

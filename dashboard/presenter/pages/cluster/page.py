@@ -93,7 +93,14 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
 def essence(frame: ClusterFrame, group: int) -> object:
     """Return what must appear at once when it changes. All else on this page can wait for the next second."""
     nodes = [
-        (x.process.state, x.fresh, x.returning, x.rates and x.rates.shown_bytes_per_s, x.packets)
+        (
+            x.process.state,
+            x.process.planned,
+            x.fresh,
+            x.returning,
+            x.rates and x.rates.shown_bytes_per_s,
+            x.packets,
+        )
         for x in frame.nodes
     ]
     states = [(x.role, x.term, x.leader, x.commit) for y in frame.nodes if (x := y.group(group))]
@@ -125,6 +132,11 @@ def _fault_rows(
     assert picture.frame is not None
     left = [(f"  ↑↓ {hidden} more", "dim")] if hidden else []
     left += fault_spans(picture.frame.faults, width - width_of(left))
+    for part in picture.frame.nodes:
+        if part.process.planned and part.process.state.alive:  # otherwise its row has these words
+            left.append(
+                (f"  planned: {picture.names(part.node)} {part.process.planned}", "starting")
+            )
     notes = [(f" {picture.verdict.text} ", picture.verdict.style)] if picture.verdict else []
     states = dict.fromkeys(
         seen.standing

@@ -80,6 +80,10 @@ def test_planned_work_is_not_red():
         {style for _, style in row_of(rows, name)[:8]} & {"alarm", "down"} for name in ("n4", "n5")
     ]
     assert red == [set(), {"alarm", "down"}]
+    back = replace(
+        frames[-1].node(1), process=replace(frames[-1].node(1).process, planned="restarts")
+    )
+    assert "planned: n1 restarts" in screen_text(screen(changed(frames, nodes=(back, *nodes[1:]))))
 
 
 def test_the_running_time_is_that_of_the_cluster():
