@@ -37,7 +37,7 @@ class ProcessTruth:
     last_log: tuple[str, ...] = ()
     host: str | None = None
     """The address of its host, on which `pid` counts; None: the supervisor's machine."""
-    planned: str = ""
+    planned: str = field(default="", kw_only=True)
     """While planned work stops the node, or the node returns from it: words such as "restarts (2 of 5)". Empty for a fault."""
 
 

@@ -162,7 +162,8 @@ def table_rows(
     for seen in nodes:
         node = seen.part.node
         lane = lanes.rows(node, height) if past >= MARKED_CELLS_MIN else [lanes.bars(node)]
-        rows += [((" " * (len(titles) + 2), "text"), *line) for line in lane[:-1]]
+        upper = [[] if seen.part.returning else line for line in lane[:-1]]
+        rows += [((" " * (len(titles) + 2), "text"), *line) for line in upper]
         rows.append((*_identity(seen), *_figures_and_past(seen, plan, lane[-1])))
     return tuple(fit(row, width) for row in rows)
 
