@@ -105,16 +105,8 @@ def essence(frame: ClusterFrame, group: int) -> object:
     ]
     states = [(x.role, x.term, x.leader, x.commit) for y in frame.nodes if (x := y.group(group))]
     timers = frame.unix_ms if is_slow(frame) else None
-    return (
-        nodes,
-        states,
-        timers,
-        frame.events[-1:],
-        frame.faults,
-        frame.knobs,
-        frame.load,
-        frame.clients,
-    )
+    own = frame.name, frame.events[-1:], frame.faults, frame.knobs, frame.load, frame.clients
+    return nodes, states, timers, own
 
 
 def _have_logs_news(picture: Picture, view: View, nodes: Iterable[Seen]) -> bool:

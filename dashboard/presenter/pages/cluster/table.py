@@ -201,6 +201,9 @@ def _identity(seen: Seen) -> Row:
         seen.view.group
     ):
         style = "alarm"
+    has_fault = any(x.nodes == (seen.part.node,) for x in seen.frame.faults)
+    if has_fault and style in ("follower", "crown") and not note:  # such as a slow disk
+        words, style = f"{words} !", "warn" if style == "follower" else style
     is_chosen = seen.part.node == seen.view.selected
     wide = _part_cells(seen.frame)
     place = _place(seen.frame, cells.part_name(seen)[0], cells.region(seen)[0]) if wide else ""

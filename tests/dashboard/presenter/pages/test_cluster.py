@@ -86,6 +86,12 @@ def test_planned_work_is_not_red():
     assert "planned: n1 restarts" in screen_text(screen(changed(frames, nodes=(back, *nodes[1:]))))
 
 
+def test_a_node_with_a_fault_is_marked_although_it_keeps_up():
+    slow = FaultTruth(1, "disk-slow", (3,), "slow", 0, None, 4_000, 1, "")
+    rows = screen(changed(frames_of("healthy", 3), faults=(slow,)))
+    assert ["follower !" in plain(row_of(rows, name)) for name in ("n1", "n3")] == [False, True]
+
+
 def test_the_running_time_is_that_of_the_cluster():
     frames = frames_of("healthy", 3)
     started = changed(frames, started_unix_ms=frames[-1].unix_ms - 600_000)
