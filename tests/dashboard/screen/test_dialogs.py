@@ -109,12 +109,14 @@ def test_ctrl_z_suspends_also_from_a_prompt(rig):
 def test_dialogs_fit_and_the_fault_menu_has_partitions_at_every_size(rig, size):
     async def story(app, pilot):
         await send(app, "x")
-        text, menu = await until(app, "P net-partition"), rig.controller.faults.menu
-        assert "i net-isolate" in text
+        text, menu = await until(app, "page 1 of"), rig.controller.faults.menu
         if size >= (80, 24):
             assert menu.outlook in text
-            assert all(f"{one.key} {one.name}" in text for one in menu.choices if not one.refused)
             assert "splits n2,n3 from the other nodes" in text
+        for page in range(2, 1 + int(text.split("page 1 of ")[1].split(")")[0])):
+            await send(app, " ")
+            text += await until(app, f"page {page} of")
+        assert all(f"{one.key} {one.name}" in text for one in menu.choices if not one.refused)
         await send(app, "Pxm")
         assert "remove n2?" in await until(app, "any other key: cancel")
         await send(app, "n:ki")
