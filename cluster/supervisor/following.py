@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import os
+import signal
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
@@ -15,6 +16,9 @@ from cluster.system.exits import CommandError, UsageError
 
 T = TypeVar("T")
 LOOK_S: Final = 0.25
+_CONTINUES: Final = (
+    "the supervisor completes the restarts; only stopping the cluster ends them: raftdeck down"
+)
 
 
 def follow(
@@ -35,8 +39,10 @@ def follow_roll(
     change: Callable[[LocalCluster], T],
     show: Callable[[str, float | None], object],
     say: Callable[[str], object],
+    *,
+    may_stop: bool = True,
 ) -> T:
-    """Run a change that may restart the nodes one by one. Ctrl-C stops it after the present node.
+    """Run a change that may restart the nodes one by one. If it `may_stop`, Ctrl-C stops it after the present node.
 
     `show` gets each step and the share that is done, and `say` the lines for the user after Ctrl-C.
     """
@@ -56,12 +62,13 @@ def follow_roll(
         try:
             until_ended(stop=False)
         except KeyboardInterrupt as interrupt:
+            if not may_stop or interrupt.args == (signal.SIGTERM,):  # a script does not wait
+                say(_CONTINUES)
+                raise
             try:
                 ask(stop=True)
-            except UsageError:
-                say(
-                    "the restarts continue, because an earlier release runs this cluster; to stop it: raftdeck down"
-                )
+            except UsageError:  # an earlier release runs this cluster
+                say(_CONTINUES)
                 raise interrupt from None
             say(
                 "stopping after the present step; if you press Ctrl-C again, the supervisor completes it alone"

@@ -46,12 +46,6 @@ class Roll:
     shall_stop: bool = False
 
 
-class RollStoppedError(OperationFailedError):
-    """The caller has stopped a rolling restart. `left` has the nodes that it has not restarted."""
-
-    left: tuple[int, ...] = ()
-
-
 def restart_again(operations: Operations, nodes: Collection[int], by: str) -> Operation:
     """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
     processes = operations.processes
@@ -94,7 +88,7 @@ def roll(
     """Restart nodes one by one: those that are down first, and the leader last. Return lines for the user.
 
     `before` is told of each node before it stops. Raises `CommandError`. After `progress.shall_stop`,
-    no further node stops, and the error is a `RollStoppedError`.
+    no further node stops, and the error names the rest.
     """
     left, done, progress = set(nodes), list[int](), progress or Roll()
     names, processes = operations.spec.names, operations.processes
@@ -129,12 +123,10 @@ def roll(
         raise CommandError(error.exit_code, f"{error}{rest}") from None
     if left:
         when = f"after {', '.join(map(names, done))}" if done else "before the first node"
-        stopped = RollStoppedError(
-            f"the rolling restart has stopped {when}; to complete it:"
-            f" raftdeck node restart {names.join(sorted(left))} --rolling"
+        raise OperationFailedError(
+            f"the rolling restart has stopped {when}; to complete it: raftdeck node restart"
+            f" {names.join(sorted(left))} --rolling -c {operations.spec.name}"
         )
-        stopped.left = tuple(sorted(left))
-        raise stopped
     return [f"restarted one by one: {', '.join(map(names, done))}"]
 
 

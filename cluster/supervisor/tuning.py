@@ -56,7 +56,6 @@ from cluster.supervisor.rolling import (
     HEALTHY_TIMEOUT_S,
     LOOK_S,
     Roll,
-    RollStoppedError,
     check_restart,
     check_roll,
     is_recovering,
@@ -308,8 +307,6 @@ class Tuning:
         if args.get("restart") is True and self._needs_restart(changes):
             progress.step = "waiting until all nodes are healthy"
             yield from self._let_nodes_recover()
-        if progress.shall_stop:
-            raise OperationFailedError("nothing was changed")
         if self._is_restarting and any(KNOBS[name].part != "load" for name in changes):
             raise OperationFailedError("a rolling restart is in progress; try again after it")
         before, by = self.knobs, step(args)
@@ -638,13 +635,6 @@ class Tuning:
             nodes = (*learners, *self._members.wanted)
             # A node needs the undo even if it only stops.
             yield from roll(operations, nodes, by, lambda node: lives.pop(node, 0), progress)
-        except RollStoppedError as stopped:
-            # An undo would restart more nodes. While a delivery lasts, frames do not count the node as durable.
-            self._deliveries |= {node: self._deliver(node, 0) for node in stopped.left}
-            names = self._first.names.join(stopped.left, ", ")
-            raise OperationFailedError(
-                f"the earlier settings stay on {names} until a restart; {stopped}"
-            ) from None
         except CommandError as error:
             progress.step, progress.share = "a node has failed; restoring the earlier settings", 0.0
             old: dict[str, Any] = {

@@ -114,7 +114,7 @@ ROLES: Final[Mapping[str, Standing]] = {
 PROCESSES: Final[Mapping[ProcessState, Standing]] = {
     ProcessState.FROZEN: Standing("‖", "FROZEN", "frozen"),
     ProcessState.KILLED: Standing("✖", "KILLED", "down"),
-    ProcessState.STOPPED: Standing("□", "STOPPED", "starting"),
+    ProcessState.STOPPED: Standing("□", "STOPPED", "down"),
     ProcessState.CRASHED: Standing("✖", "CRASHED", "down"),
 }
 """A running process has the sign of its role."""
@@ -179,6 +179,12 @@ FAULTS: Final = frozenset(
 def event_sign(kind: str) -> tuple[str, str]:
     """Return the sign of a kind of event, and the name of its colour."""
     return EVENTS.get(kind, ("•", "text"))
+
+
+def process_standing(process: ProcessTruth) -> Standing:
+    """Return the standing of a process that does not run. Red is for faults."""
+    standing = PROCESSES[process.state]
+    return standing._replace(style="starting") if process.planned else standing
 
 
 def ending(process: ProcessTruth) -> str:
@@ -298,7 +304,7 @@ def _standing(
     part: NodeFrame, group: int, leader: int | None, obstacle: Obstacle | None
 ) -> Standing:
     if part.process.state in PROCESSES:
-        return PROCESSES[part.process.state]
+        return process_standing(part.process)
     if part.snapshot is None:
         return STARTING
     if not part.fresh:

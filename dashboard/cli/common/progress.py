@@ -64,7 +64,7 @@ def is_shown() -> bool:
 @contextlib.contextmanager
 def showing(text: str, after_interrupt: str = "") -> Iterator[None]:
     """Show the line while the block runs, with `text` as its first step. Without a text, show none."""
-    if not (text and sys.stderr and sys.stderr.isatty()) or _lines:
+    if not (text and sys.stderr and sys.stderr.isatty()) or _lines or os.getenv("TERM") == "dumb":
         yield
         return
     line, ended, streams = _Line(sys.stderr, text), threading.Event(), (sys.stdout, sys.stderr)

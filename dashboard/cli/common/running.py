@@ -121,5 +121,5 @@ def _report(error: Exception, state: State) -> int:
     return int(Exit.UNFIT)
 
 
-def _interrupt(*_: object) -> None:
-    raise KeyboardInterrupt
+def _interrupt(number: int, _frame: object) -> None:
+    raise KeyboardInterrupt(number)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 from dataclasses import asdict
+from operator import methodcaller
 from pathlib import Path
 from typing import Any, Final
 
@@ -115,7 +116,9 @@ def _turn(
     request: dict[str, Any] = {"unsafe": unsafe, "restart": restart, **changes}
     progress.step("waiting until the change is in force")
     if restart or "engine" in changes:
-        knobs = follow_roll(found, lambda own: own.tune(**request), progress.step, note)
+        # It does not stop halfway, because the nodes would then have different settings.
+        change = methodcaller("tune", **request)
+        knobs: Knobs = follow_roll(found, change, progress.step, note, may_stop=False)
     else:
         with noting_interrupt(_CONTINUES if changes else ""):
             knobs = found.tune(**request)

@@ -7,7 +7,7 @@ from typing import Final
 from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import listed
 from cluster.view.nodes import SILENT_MS, NodeFrame
-from cluster.view.signs import PROCESSES, has_roles, standings
+from cluster.view.signs import PROCESSES, has_roles, process_standing, standings
 from dashboard.presenter.parts.bars import side_by_side
 from dashboard.presenter.parts.panels import advice, labelled, paragraph
 from dashboard.presenter.text import Row, Span, box, duration, highlighted, scaled
@@ -47,8 +47,8 @@ def link_cell(frame: ClusterFrame, node: int, peer: int) -> Span:
     link = link_of(frame, node, peer)
     if link is None:
         return "–", "dim"
-    other = PROCESSES.get(frame.node(peer).process.state)
-    if other is not None:
+    if (process := frame.node(peer).process).state in PROCESSES:
+        other = process_standing(process)
         return other.sign, other.style
     due = _talks(frame, node) or _talks(frame, peer)
     if link.heard_ago_ns < 0:

@@ -22,7 +22,7 @@ from cluster.view.parts import part_of
 from cluster.view.progress import answer_ms
 from cluster.view.readiness import lag_text
 from cluster.view.returns import progress_text
-from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, standings
+from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, process_standing, standings
 from dashboard.presenter.history import Lag
 from dashboard.presenter.parts.panels import byte_size
 from dashboard.presenter.text import Span, decimal, scaled, short_byte_rate
@@ -373,7 +373,7 @@ def process(seen: Seen) -> Span:
     if late_ms := seen.frame.late_ms(part):
         return f"{late_ms / 1000:.1f}s old", "stale"
     if process.state in PROCESSES:
-        return ending(process) or UNKNOWN, PROCESSES[process.state].style
+        return ending(process) or UNKNOWN, process_standing(process).style
     pid = UNKNOWN if process.pid is None else str(process.pid)  # a simulated node has none
     return pid, "dim" if part.fresh else "stale"
 

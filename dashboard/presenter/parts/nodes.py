@@ -15,7 +15,7 @@ from cluster.view.faults import FaultTruth, without_duration
 from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
-from cluster.view.signs import has_roles
+from cluster.view.signs import event_sign, has_roles
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import BLOCKS, nice_ceiling, sparkline
@@ -101,13 +101,14 @@ def fault_spans(faults: Sequence[FaultTruth], room: int) -> list[Span]:
     """
     spans: list[Span] = []
     for shown, fault in enumerate(reversed(faults)):
-        text = "  ! " + without_duration(fault.text)
+        sign, style = event_sign("stopped") if fault.action == "stop" else ("!", "warn")
+        text = f"  {sign} {without_duration(fault.text)}"
         left = "" if fault.left_ms is None else f" ({-(-fault.left_ms // 1_000)} s left)"
         more = f"  +{len(faults) - shown} more"
         free = room - width_of(spans) - len(left) - (len(more) if shown + 1 < len(faults) else 0)
         if spans and len(text) > free:
             return [*spans, (more, "warn")]
-        spans.append((clip(text, max(1, free)) + left, "warn"))
+        spans.append((clip(text, max(1, free)) + left, style))
     return spans
 
 

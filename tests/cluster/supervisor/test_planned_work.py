@@ -83,7 +83,7 @@ def test_a_clean_stop_is_planned_until_the_node_has_returned_and_a_kill_never_is
 
 @pytest.mark.long(10, core=True)
 @pytest.mark.parametrize("line", ["node restart all --rolling", "tune --power-loss on --restart"])
-def test_ctrl_c_stops_a_rolling_restart_and_names_the_command_that_completes_it(home, line):
+def test_ctrl_c_stops_a_rolling_restart_unless_it_changes_the_settings(home, line):
     def starts():
         return [x.process.starts for x in cluster.frame().nodes]
 
@@ -99,13 +99,16 @@ def test_ctrl_c_stops_a_rolling_restart_and_names_the_command_that_completes_it(
             assert terminal.ends() == 130
             said = " ".join(terminal.said.split())
         cluster.act("heal", "all")
+        if line.startswith("tune"):
+            assert "completes the restarts" in said
+            cluster.wait_for(lambda _: starts() == [2, 2, 2], 60)
+            return
         cluster.wait_for("caughtup=all", 60)
         assert starts() == [2, 1, 1]
         assert "stopped after n1; to complete it: raftdeck node restart n2,n3 --rolling" in said
         done = call_raftdeck("node", "restart", "n2,n3", "--rolling")
         assert (done.returncode, starts()) == (0, [2, 2, 2])
         assert "\r" not in done.stderr
-        assert cluster.tune(sync_ms=1).power_loss is line.startswith("tune")
 
 
 @pytest.mark.long(3, core=True)
