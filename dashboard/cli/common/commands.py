@@ -16,7 +16,7 @@ import click
 from click.shell_completion import CompletionItem
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import encoding, progress
+from dashboard.cli.common import encoding
 from dashboard.cli.common.manual import reading_commands
 from dashboard.cli.common.running import State
 
@@ -262,6 +262,8 @@ class Verb(_Documented):
         if is_json or path_of(ctx).startswith(_PRINT_DATA):
             encoding.fall_back(sys.stdout, encoding.ESCAPES)
         command = "" if _uses_terminal(ctx.params) else path_of(ctx)
+        from dashboard.cli.common import progress  # --help does not need it
+
         with progress.showing(*progress.steps_of(command)):
             return super().invoke(ctx)
 
