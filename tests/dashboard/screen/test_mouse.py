@@ -145,6 +145,10 @@ def test_a_click_in_the_fault_menu_runs_that_verb(rig):
         for words, verb in (("ends at once", "kill"), ("disk-full", "disk-full")):
             rig.runner.did.clear()
             await send(app, "x")
+            page = 1
+            while words not in await until(app, f"page {page} of"):
+                await click(app, "more (page")
+                page += 1
             await click(app, words)
             await until(app, lambda: rig.runner.did and "Fault on" not in shown(app))
             assert [name for name, _ in rig.runner.did] == [verb]
