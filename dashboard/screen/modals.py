@@ -22,7 +22,7 @@ from textual.content import Content
 from textual.screen import ModalScreen, Screen
 from textual.widgets import Button, Input, Label
 
-from dashboard.presenter.chrome.fault_menu import key_at, menu_rows
+from dashboard.presenter.chrome.fault_menu import MORE_KEY, key_at, menu_rows
 from dashboard.presenter.text import Row
 from dashboard.presenter.view import Size
 from dashboard.screen import palette
@@ -211,8 +211,10 @@ class MenuScreen(ModalScreen[None], inherit_bindings=False):
         rows, (x, y) = self.canvas.rows, event.screen_offset - self.canvas.region.offset
         if event.widget is self:
             clicked(self, partial(self._deck.faults.choose, "escape"))
+            return
+        key = key_at(rows[y], x) if 0 <= y < len(rows) else ""
         # The first half of a double click may have opened the menu.
-        elif event.chain == 1 and 0 <= y < len(rows) and (key := key_at(rows[y], x)):
+        if key == MORE_KEY or (key and event.chain == 1):
             clicked(self, partial(self._deck.faults.choose, key))
 
     async def take(self, event: events.Key) -> None:
