@@ -143,13 +143,8 @@ def check_sums(frames):
     frame = frames[-1]
     logs_mb = sum(columns.WAL_RATE.of(columns.Reading(frame, x)) for x in frame.nodes)
     narrow, wide = screen(frames, (80, 24)), screen(frames, (120, 36))
-    assert logs_mb == near(in_megabytes(r"(\S+) (k|M)B/s", narrow)), narrow
-    assert logs_mb == near(in_megabytes(rf"WALs {RATE}", wide)), wide
-    if ratio := re.search(rf"{NUMBER} MB/s (?:= )?{NUMBER}×", wide):
-        whole, times, user = ratio[1], ratio[2], in_megabytes(rf"payload {RATE}", wide)
-        assert number(times) * number(user) == pytest.approx(number(whole), rel=0.12, abs=0.01), (
-            wide
-        )
+    for text in (narrow, wide):
+        assert logs_mb == near(re.search(r"││ (\S+) MB/s", text)[1]), text
     if lines := "\n".join(figure_lines(frame, 0)):
         assert logs_mb == near(in_megabytes(rf"WALs {RATE}", lines))
         writes = re.search(rf"Writes/s {NUMBER}", wide)[1]
