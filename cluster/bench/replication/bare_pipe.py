@@ -250,6 +250,7 @@ class Node(ABC):
         """Return a socket that the loop waits for."""
         socket: Socket = self.context.socket(kind)
         socket.linger = 0
+        socket.sndhwm = 0  # at its limit, a ROUTER drops replies in silence
         if identity:
             socket.identity = identity
         self.poller.register(socket, zmq.POLLIN)
