@@ -104,7 +104,7 @@ def _carried_out(
     if action.name in ("remove", "replace", "promote"):
         return with_news(cluster, act)
     if options.get("rolling"):
-        from cluster.supervisor.following import follow_roll
+        from dashboard.cli.inject.following import follow_roll
 
         return follow_roll(cluster, act, progress.step, note)
     undoing = ACTIONS_BY_NAME.get(action.undone_by or "")
@@ -169,8 +169,8 @@ def _parameter(action: Action, name: str) -> Decorator:
 
 def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
     """Run a change of the members, and tell how far it is. The change goes on if this is interrupted."""
-    from cluster.supervisor.following import follow
     from cluster.view.tables import headline, obstacles
+    from dashboard.cli.inject.following import follow
 
     hint = f"\nThe change continues if you press Ctrl-C. {_TO_CANCEL}"
 

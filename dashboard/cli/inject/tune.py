@@ -15,7 +15,6 @@ from cluster.knobs.sweeps import parse_plan
 from cluster.knobs.table import KNOBS, read_changes
 from cluster.knobs.timers import timer_warning, timers_of
 from cluster.local import LocalCluster
-from cluster.supervisor.following import follow_roll
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.events import Event
@@ -27,6 +26,7 @@ from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import all_of, cluster_option, json_option
 from dashboard.cli.common.output import note, noting_interrupt, print_json
+from dashboard.cli.inject.following import follow_roll
 from dashboard.cli.inject.sweep import confirmed, run_sweep, stop_sweep
 from dashboard.cli.measure.options import file_option
 from node.config import Timers

@@ -36,7 +36,7 @@ def test_both_sides_count_what_they_write_and_reads_write_nothing(home: Path) ->
     assert (reads.ops_per_s > 0, reads.wal_mb_per_s, reads.trouble) == (True, 0, "")
 
 
-@pytest.mark.long(5)
+@pytest.mark.long(3)
 def test_the_bare_pipe_answers_more_writers_than_a_socket_queues_by_default(home):
     with BareSide(3, home / "bare") as bare:
         assert bare.measure(Case(100, 8_000, 8_000), 0.5, requests=8_000).ops_per_s > 0

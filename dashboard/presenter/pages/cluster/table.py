@@ -178,7 +178,7 @@ def _figures_and_past(seen: Seen, plan: _Plan, lane: list[Span]) -> list[Span]:
     way = way and with_awaited(seen.frame, way)
     past = [("  ", "text"), *lane] if plan.past else []
     if way and plan.past >= RETURN_CELLS:
-        way, past = None, _way_back(way, plan.past + 2)
+        past, way = _way_back(way, plan.past + 2), None
     if way and not plan.timer:
         return [*spans, *_way_back(way, wide + plan.past + 2 * bool(plan.past))]
     own = _way_back(way, wide) if way else _rates(seen, rates)
