@@ -20,9 +20,7 @@ import itertools
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final, cast
 
-from msgspec.structs import replace
-
-from cluster.client.bulk import QUERY_BYTES, Bulk, BulkPart, Listed
+from cluster.client.bulk import Bulk, BulkPart, Listed
 from cluster.client.gather import Gather
 from cluster.client.lane import Lane
 from cluster.client.pace import NEVER
@@ -138,7 +136,7 @@ class ClientCore:
         group = _ONLY_GROUP if self._groups == 1 else self._group_of_all(operation.keys)
         self._admit(1, deadline)
         ticket = self._take_ticket()
-        pending = Pending(ticket, operation, now, deadline, is_read=False, size=operation.size)
+        pending = Pending(ticket, operation, now, deadline)
         self._submit(self._lane(group, leader or NO_NODE), pending)
         return ticket
 
@@ -186,7 +184,7 @@ class ClientCore:
         waits_ns = wait_ns(query)
         deadline += waits_ns
         self._admit(1, deadline)
-        pending = Pending(self._take_ticket(), query, now, deadline, is_read=True, size=QUERY_BYTES)
+        pending = Pending(self._take_ticket(), query, now, deadline)
         if isinstance(query, Get):
             group = group_of(query.key, self._groups)
             self._submit(self._lane(group, *reader), pending)
@@ -198,7 +196,8 @@ class ClientCore:
         else:
             gather = Gather(pending.ticket, query, self._groups)
             for number in range(self._groups):
-                part = replace(pending, gather=gather)
+                part = Pending(pending.ticket, query, now, deadline)
+                part.gather = gather
                 self._submit(self._lane(GroupId(number), *reader), part)
         return pending.ticket
 

@@ -14,7 +14,7 @@ from typing import Any, ClassVar, cast
 
 import msgspec
 
-from cluster.client.bulk import BulkPart, GetResults
+from cluster.client.bulk import QUERY_BYTES, BulkPart, GetResults
 from cluster.client.gather import Gather
 from cluster.client.types import (
     Get,
@@ -38,18 +38,25 @@ from node.limits import RANGE_ITEMS_MAX
 from node.raft.types import Buffer, GroupId, NodeId
 
 
-class Pending(msgspec.Struct, eq=False):
+class Pending:
     """A submitted operation until it is completed. `gather` is set for a part of a range over all groups."""
+
+    __slots__ = ("deadline", "gather", "is_read", "size", "subject", "submitted", "ticket")
 
     count: ClassVar[int] = 1
 
-    ticket: Ticket
-    subject: Operation | Query
-    submitted: int
-    deadline: int
-    is_read: bool
-    size: int
-    gather: Gather | None = None
+    def __init__(
+        self, ticket: Ticket, subject: Operation | Query, submitted: int, deadline: int
+    ) -> None:
+        self.ticket = ticket
+        self.subject = subject
+        self.submitted = submitted
+        self.deadline = deadline
+        self.gather: Gather | None = None
+        if isinstance(subject, Operation):
+            self.is_read, self.size = False, subject.size
+        else:
+            self.is_read, self.size = True, QUERY_BYTES
 
 
 Waiting = Pending | BulkPart

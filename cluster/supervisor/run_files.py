@@ -13,10 +13,11 @@ from typing import Final
 import psutil
 
 from cluster.system.exits import UnfitEnvironmentError
+from cluster.system.names import NUMBERED
 from cluster.system.paths import control_path, frames_path
 from node.lanes.admission import has_socket
 from node.system import cluster_time
-from node.system.processes import Process
+from node.system.processes import Process, sees_another
 
 MODULE: Final = "cluster.supervisor.main"
 PREDECESSOR_S: Final = 15.0
@@ -43,7 +44,7 @@ class RunFiles:
             with contextlib.suppress(OSError):  # the next look tries again
                 cluster_time.publish(run_dir)
         lost = [x for x in (control_path(run_dir), frames_path(run_dir)) if not has_socket(x)]
-        wanted = {*self._gateways, *(run_dir / f"n{node}.json" for node in nodes)}
+        wanted = {*self._gateways, *(run_dir / f"{NUMBERED(node)}.json" for node in nodes)}
         before, self._seen = self._seen, {path for path in wanted if path.exists()}
         lost += (before & wanted) - self._seen
         return f"{lost[0]} was removed" if lost else ""
@@ -60,9 +61,8 @@ def await_predecessor(run_dir: Path) -> None:
             options = dict(pairwise(words))
             if options.get("-m") != MODULE or options.get("--run-dir") != str(run_dir):
                 continue
-            with contextlib.suppress(OSError):  # only Linux has it
-                if not run_dir.samefile(f"/proc/{pid}/root{run_dir}"):
-                    continue  # it runs in a container
+            if sees_another(pid, run_dir):
+                continue  # it runs in a container
             is_related = os.getpid() in (pid, other.ppid()) or pid == os.getppid()
             if not is_related and not Process(pid).wait(PREDECESSOR_S):
                 raise UnfitEnvironmentError(

@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections import OrderedDict, deque
 from collections.abc import Iterator, Sequence
 from struct import unpack_from
-from typing import Final
+from typing import Final, NamedTuple
 
 import msgspec
 
@@ -65,8 +65,11 @@ class Queued(msgspec.Struct):
         return WriteRequest(whole.request_id, whole.cluster_id, whole.group, count, part)
 
 
-Piece = tuple[Queued, WriteRequest]
-"""A request, and the part of it that is in one batch."""
+class Piece(NamedTuple):
+    """The part of a request that is in one batch."""
+
+    whole: Queued
+    part: WriteRequest
 
 
 def completed(pieces: Sequence[Piece], outcomes: Outcomes) -> Iterator[tuple[Queued, Outcomes]]:
@@ -149,7 +152,7 @@ class Backlog:
                 break
             if not first.is_refused:
                 part = first.cut(room)
-                pieces.append((first, part))
+                pieces.append(Piece(first, part))
                 room = 0 if is_alone else room - part.count
                 size += len(part.body)
             if first.is_refused or first.taken == first.request.count:

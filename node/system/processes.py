@@ -9,6 +9,7 @@ import os
 import resource
 import sys
 from collections.abc import Sequence
+from pathlib import Path
 from typing import Final
 
 import psutil
@@ -131,3 +132,11 @@ def show_command(words: Sequence[str], name: str = "") -> None:
         setproctitle.setproctitle(" ".join(words))
         setproctitle.setthreadtitle(name)
     del os.environ["SPT_NOENV"]
+
+
+def sees_another(pid: int, path: Path) -> bool:
+    """Tell whether a process has another file at an absolute path than we have. Only Linux can tell."""
+    try:
+        return not path.samefile(f"/proc/{pid}/root{path}")
+    except OSError:
+        return False

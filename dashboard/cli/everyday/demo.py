@@ -34,6 +34,8 @@ SIGNALLED: Final = 128
 
 SECONDS_SLOW: Final = 120.0
 SECONDS_MIN: Final = 5.0
+BAR_WIDTH: Final = 30
+"""Only for programs of earlier releases."""
 LOOK_S: Final = 0.05
 
 
@@ -97,6 +99,14 @@ class Screen:
     def say(self, text: str) -> None:
         """Print one line of the log."""
         note(f"{time.monotonic() - self._started:6.2f}  {text}")
+
+    def progress(self, done: int, total: int) -> None:
+        """Show the acknowledged writes in the progress line."""
+        progress.step(f"{done:,} of {total:,} acked", min(1.0, done / max(1, total)))
+
+    def clear(self) -> None:
+        """Take them away."""
+        progress.step("")
 
 
 @verb(

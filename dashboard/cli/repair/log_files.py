@@ -110,6 +110,22 @@ class WatchedFilesystem(OsFilesystem):
         self._has_phases = False
         progress.step(what)
 
+    def __enter__(self) -> WatchedFilesystem:
+        """Return it."""
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """See `clear`."""
+        self.clear()
+
+    def clear(self) -> None:
+        """Take the details away from the line."""
+        progress.step(self._what)
+
+    def show(self, text: str) -> None:
+        """Replace the details in the line."""
+        progress.step(f"{self._what}: {text}")
+
     def open_read(self, path: str) -> ReadFile:
         """See `ReadFilesystem.open_read`."""
         return _WatchedFile(super().open_read(path), self.advance)
@@ -117,14 +133,14 @@ class WatchedFilesystem(OsFilesystem):
     def phase(self, text: str) -> None:
         """Show this from now on instead of the bytes, which mislead if files are read repeatedly."""
         self._has_phases = True
-        progress.step(f"{self._what}: {text}")
+        self.show(text)
 
     def advance(self, count: int) -> None:
         """Count bytes."""
         self._bytes += count
         if not self._has_phases and (seconds := time.monotonic() - self._began):
             megabytes = self._bytes / 1e6
-            progress.step(f"{self._what}: {megabytes:,.0f} MB, {megabytes / seconds:,.0f} MB/s")
+            self.show(f"{megabytes:,.0f} MB, {megabytes / seconds:,.0f} MB/s")
 
 
 class _WatchedFile:

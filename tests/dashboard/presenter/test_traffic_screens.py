@@ -56,7 +56,9 @@ def servers(packets=None, **fields):
 
 
 def screen(frame, size):
-    return screen_text(compose(picture_of([frame]), view_of("healthy"), size, Beside()))
+    """A chart moves by whole cells, so the frame has lasted for one."""
+    picture = picture_of([frame, replace(frame, unix_ms=frame.unix_ms + 1_000)])
+    return screen_text(compose(picture, view_of("healthy"), size, Beside()))
 
 
 def row(text, node):
