@@ -42,6 +42,17 @@ def remember(history: deque[Seen], seen: Seen) -> None:
     history.append(seen)
 
 
+def outdate(history: deque[Seen], oldest_shown_s: float) -> None:
+    """Reduce the snapshots that no frame will show to what the rates need: one group, with the sum of all.
+
+    The row of a group grows with its elections, and the history would hold it many times.
+    """
+    for place, (seen, later) in enumerate(pairwise([*history])):
+        if later.at_s <= oldest_shown_s and len(groups := seen.snapshot.groups) > 1:
+            total = replace(groups[0], applied=_applied(seen.snapshot))
+            history[place] = Seen(seen.at_s, replace(seen.snapshot, groups=(total,)))
+
+
 def rates_of(history: Sequence[Seen]) -> NodeRates | None:
     """Return the rates in the window that ends with the newest snapshot; None if unknown.
 

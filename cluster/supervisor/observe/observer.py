@@ -34,7 +34,15 @@ from cluster.view.frames import ClusterFrame, ProcessState
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.progress import ProgressWatch
-from cluster.view.rates import HISTORY_MAX, Seen, packet_rates, parting_rates, rates_of, remember
+from cluster.view.rates import (
+    HISTORY_MAX,
+    Seen,
+    outdate,
+    packet_rates,
+    parting_rates,
+    rates_of,
+    remember,
+)
 from cluster.view.signs import INFERRED, has_started, in_term
 from cluster.view.traffic import REPORT_S, ClientFigures
 from node.lanes.admin import REPORT_NUMBER, AdminPool, Reply
@@ -304,6 +312,7 @@ class Observer:
             self._note_faults(history[-1].snapshot.wal, snapshot)
         self._last[node] = replace(snapshot, return_report=None)
         remember(history, Seen(at_s, self._last[node]))
+        outdate(history, self._instant_ns / 1e9 - HELD_S)
         if process.state is ProcessState.RUNNING:
             self._note_elections(snapshot, at_s)
         self.returns.take(snapshot, process.home.clock_ahead_ns, process.thawed_ns)

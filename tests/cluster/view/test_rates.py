@@ -6,8 +6,14 @@ from collections import deque
 
 import pytest
 
-from cluster.view.rates import HISTORY_MAX, Seen, parting_rates, rates_of, remember
-from node.status.metrics import LaneSnapshot, NodeSnapshot, TrafficSnapshot, WalSnapshot
+from cluster.view.rates import HISTORY_MAX, Seen, outdate, parting_rates, rates_of, remember
+from node.status.metrics import (
+    GroupSnapshot,
+    LaneSnapshot,
+    NodeSnapshot,
+    TrafficSnapshot,
+    WalSnapshot,
+)
 
 
 def seen_at(at_s: float) -> Seen:
@@ -26,6 +32,18 @@ def test_rates_are_known_however_often_a_node_is_asked(interval_s: float) -> Non
             rates = rates_of(history)
             assert rates is not None
             assert rates.fsyncs_per_s == pytest.approx(100, rel=0.05)
+
+
+def test_snapshots_that_no_frame_will_show_keep_only_what_the_rates_need():
+    def seen(step):
+        groups = (GroupSnapshot(n, "leader", 1, 1, 1, 0, 0, n * step, 0, 0) for n in range(100))
+        return Seen(step / 10, NodeSnapshot(1, 1, 4711, 0, tuple(groups)))
+
+    whole = [*map(seen, range(HISTORY_MAX))]
+    outdate(history := deque(whole), whole[-4].at_s + 0.05)
+    assert [len(x.snapshot.groups) for x in history] == [1] * (HISTORY_MAX - 4) + [100] * 4
+    assert rates_of(history) == rates_of(whole)
+    assert rates_of(whole).applied_per_s == 49_500
 
 
 def test_a_restarted_node_has_rates_from_its_first_report_on() -> None:
