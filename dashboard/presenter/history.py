@@ -207,6 +207,9 @@ class History:
             pairs = zip(sample.per_fsync, samples[-1].per_fsync, strict=False)
             kept = [old if new == _IDLE and old >= 0 else new for new, old in pairs]
             sample = sample._replace(per_fsync=array("f", kept))
+        if samples and len(known := samples[-1].groups) == len(sample.groups):  # few of them change
+            shared = (x if x == new else new for x, new in zip(known, sample.groups, strict=True))
+            sample = sample._replace(groups=tuple(shared))
         high = tuple(
             max(commit or 0, before[group] if group < len(before) else 0)
             for group, (_, _, commit) in enumerate(sample.groups)

@@ -32,3 +32,12 @@ def test_history_is_bounded():
 def test_a_commit_index_never_falls_in_the_history_even_if_its_node_dies():
     history = History(Sample(n, ((1, 1, c),)) for n, c in enumerate((5, 9, 7, None, 8), 1))
     assert [sample.high[0] for sample in history.between(0, 10)] == [5, 9, 9, 9, 9]
+
+
+def test_samples_share_the_groups_that_have_not_changed():
+    def sample(at_ms):
+        return Sample(at_ms, ((1, 300, int("1000")), (2, 300, 1_000 + at_ms)))
+
+    first, second = History(map(sample, (1, 2))).between(0, 2)
+    assert [x is y for x, y in zip(first.groups, second.groups, strict=True)] == [True, False]
+    assert second.groups == sample(2).groups
