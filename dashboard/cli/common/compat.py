@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
-from typing import Any
+from typing import Any, Final
 
 from cluster.chaos.plan.overrides import overridden, resized
 from cluster.chaos.plan.planning import plan_test
@@ -13,6 +13,9 @@ from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.script import Scenario
 from dashboard.cli.common.guests import overrides_of
 from dashboard.cli.common.output import note
+
+BAR_WIDTH: Final = 30
+"""Of the demo's progress bar."""
 
 
 def scenario_of_flags(given: Mapping[str, Any]) -> Scenario:

@@ -34,8 +34,6 @@ SIGNALLED: Final = 128
 
 SECONDS_SLOW: Final = 120.0
 SECONDS_MIN: Final = 5.0
-BAR_WIDTH: Final = 30
-"""Only for programs of earlier releases."""
 LOOK_S: Final = 0.05
 
 

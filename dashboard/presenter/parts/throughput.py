@@ -12,13 +12,12 @@ from typing import Final, NamedTuple
 
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
 from cluster.view.servers import has_packets, reports_wal
 from cluster.view.signs import event_sign
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts.bars import column, median_ceiling, merged, nice_ceiling
-from dashboard.presenter.text import Row, Span, box, fit, plain
-from dashboard.presenter.view import Picture, Size, View
+from dashboard.presenter.text import Row, Span, fit, plain
+from dashboard.presenter.view import Picture
 
 WINDOW_MS: Final = 60_000
 TICK_MS: Final = 10_000
@@ -125,28 +124,6 @@ def _mark(line: list[Span], kinds: Mapping[int, str], words: Mapping[str, str]) 
             if 0 <= start <= len(line) - len(text) and not plain(tuple(line[place])).strip(" ╌▁"):
                 line[place] = [(letter, line[cell][1]) for letter in text]
                 break
-
-
-def throughput_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
-    """Return the last minute in a box of exactly `size`, whose lower edge is the time axis.
-
-    Only programs of earlier releases call this.
-    """
-    assert picture.frame is not None
-    parts, cells = listed(picture.frame), size.width - NAME_CELLS - 3
-    step_ms, height = WINDOW_MS // cells, (size.height - 2) // len(parts)
-    lanes = ThroughputLanes(picture, view.group, cells, step_ms)
-    rows: list[Row] = []
-    for part in parts:
-        labels = [""] * (height - 1) + [picture.names(part.node)]
-        for label, lane in zip(labels, lanes.rows(part.node, height), strict=True):
-            rows.append(((f" {label}".ljust(NAME_CELLS), "text"), *lane))
-    unit = lanes.measure.unit
-    top = f"{lanes.top:,.0f}{unit}" if unit else f"{lanes.top / 1e6:g} MB/s"
-    title = [(lanes.measure.title, "title"), (f"  0 to {top}", "dim")]
-    legend = (f"{event_sign(kind)[0]} {_MARKS[kind]}" for kind in ("killed", "started", "leader"))
-    *upper, edge = box(title, rows, size.width, size.height, "  ".join(legend))
-    return (*upper, time_axis(edge, step_ms))
 
 
 def time_axis(edge: Row, step_ms: int) -> Row:

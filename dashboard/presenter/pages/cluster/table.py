@@ -69,9 +69,6 @@ BAR_CELLS_MIN: Final = 5
 RETURN_CELLS: Final = 34
 """The longest phase with its share and rate. Its bar follows."""
 STEP_MS: Final = 1_000
-SCALE_STEPS: Final = 10
-LAG_FULL_MS: Final = 10_000
-"""These two are only for programs of earlier releases."""
 
 
 class _Plan(NamedTuple):
