@@ -69,9 +69,21 @@ def listening_ports() -> set[int]:
     ports: set[int] = set()
     for child in psutil.Process().children(recursive=True):
         with contextlib.suppress(psutil.Error):  # it has ended
-            sockets = child.net_connections("tcp")
-            ports |= {one.laddr.port for one in sockets if one.status == psutil.CONN_LISTEN}
+            ports |= {port for _, port in listeners(child.pid)}
     return ports
+
+
+def listeners(pid: int) -> list[tuple[str, int]]:
+    """Return the address and the port of each TCP listener of a process. Raises `psutil.Error`."""
+    with contextlib.suppress(OSError):
+        os.stat("/proc/self/fd")
+        own, rows = {*_inodes(pid)}, _rows(socket.IPPROTO_TCP, _LISTEN)
+        found = [(family, _connection(family, row)) for family, row in rows if _inode(row) in own]
+        return [(socket.inet_ntop(family, x.local_address), x.local_port) for family, x in found]
+    import psutil
+
+    sockets = psutil.Process(pid).net_connections("tcp")
+    return [(x.laddr.ip, x.laddr.port) for x in sockets if x.status == psutil.CONN_LISTEN]
 
 
 def socket_owners(pids: Collection[int], transport: Transport) -> SocketOwners:
@@ -97,10 +109,13 @@ def tcp_connections(state: Literal["listening", "established"]) -> list[Connecti
 
 
 def _tcp(states: int) -> Iterator[Connection]:
-    for family, row in _rows(socket.IPPROTO_TCP, states):
-        size = 4 if family == socket.AF_INET else 16
-        local, remote = struct.unpack_from("!HH", row, 4)
-        yield Connection(row[8 : 8 + size], local, row[24 : 24 + size], remote)
+    return (_connection(*one) for one in _rows(socket.IPPROTO_TCP, states))
+
+
+def _connection(family: int, row: bytes) -> Connection:
+    size = 4 if family == socket.AF_INET else 16
+    local, remote = struct.unpack_from("!HH", row, 4)
+    return Connection(row[8 : 8 + size], local, row[24 : 24 + size], remote)
 
 
 def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:

@@ -18,7 +18,7 @@ from cluster.kinds.server.recipe import Command, Words
 from node.exits import NodeExit
 from node.guest.program import Start
 from node.identity import write_atomically
-from node.system.connections import OpenSocket, socket_owners
+from node.system.connections import OpenSocket, listeners, socket_owners
 from node.system.family import Family
 from node.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
 
@@ -146,17 +146,16 @@ class Programs:
         )
 
     def check_loopback(self) -> None:
-        """Raise `ServerError` if other machines can connect to a process. This can take 50 ms."""
+        """Raise `ServerError` if other machines can connect to a process."""
         with self._lock:
             members = self._family.attached()
             self._guard.guard(self._family.groups())  # a fault may follow the readiness at once
         for pid in members:
             with contextlib.suppress(psutil.Error):  # it has ended
-                process = psutil.Process(pid)
-                for one in process.net_connections("tcp"):
-                    if one.status == psutil.CONN_LISTEN and not is_loopback(one.laddr.ip):
+                for address, port in listeners(pid):
+                    if not is_loopback(address):
                         raise ServerError(
-                            f"{process.name()} listens on {one.laddr.ip} port {one.laddr.port},"
+                            f"{psutil.Process(pid).name()} listens on {address} port {port},"
                             " which other machines can reach; make it listen on {host}"
                         )
 

@@ -17,6 +17,7 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import OperationFailedError, WaitTimeoutError
 from cluster.view.servers import why_not_ready
+from node.system.connections import listeners
 from node.system.orphans import adopt_orphans, leave_orphans
 from tests.support.commands import call_raftdeck
 from tests.support.servers import TOY, ask, servers, toy_recipe
@@ -166,6 +167,15 @@ def test_a_server_that_never_becomes_ready_times_out_with_its_answer(home):
         cluster.wait_for(lambda frame: "boss" in str(frame.node(1).server), 60)
         with pytest.raises(WaitTimeoutError, match=r"(?s)n1 is not ready: ready.*the toy listens"):
             cluster.wait_ready(0)
+
+
+def test_the_listeners_of_a_process_are_its_own_and_have_their_addresses():
+    with socket.create_server(("127.0.0.1", 0)) as server:
+        address = server.getsockname()
+        with socket.create_connection(address) as client:
+            assert address in listeners(os.getpid())
+            assert client.getsockname() not in listeners(os.getpid())
+            assert address not in listeners(os.getppid())
 
 
 def test_only_addresses_of_this_machine_count_as_loopback():
