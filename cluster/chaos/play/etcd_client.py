@@ -8,7 +8,7 @@ import json
 import threading
 from base64 import b64decode, b64encode
 from collections.abc import Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
 from cluster.client.types import (
@@ -24,10 +24,13 @@ from cluster.client.types import (
 from cluster.system.endpoints import HOST
 from node.kv.commands import Opcode, Operation, OutcomeCode
 from node.kv.outcomes import Outcome
+from node.system.waiting import readable
 from wal.common.system import clock
 
 TIMEOUT_S: Final = 1.0
 """After this time a client gives up, and asks another member next."""
+KEPT_S: Final = 1.0
+"""How long a connection is used. Some faults only strike a new one."""
 _OPERATIONS_MAX: Final = 128
 """etcd's default limit for the comparisons of a transaction, and for its writes."""
 _BALLAST: Final = b"raftdeck-ballast/"
@@ -51,6 +54,56 @@ def post(
     return document
 
 
+class Connections:
+    """Keeps connections between requests. Under a fault, each new one makes a proxy list the machine's sockets."""
+
+    def __init__(self, kept_s: float = 0) -> None:
+        self._kept_s = kept_s
+        self._idle: dict[int, list[tuple[float, http.client.HTTPConnection]]] = {}
+        """By port, with the time until which each may be used."""
+
+    def post(
+        self, port: int, path: str, body: dict[str, Any], timeout_s: float
+    ) -> dict[str, Any] | None:
+        """As the function `post`, from any thread. Raises OSError if nothing was sent."""
+        until_s, link = self._take(port, timeout_s)
+        with contextlib.ExitStack() as closing:
+            closing.callback(link.close)
+            answer = post(link, path, body)
+            if answer is not None and link.sock and clock.monotonic() < until_s:
+                self._idle[port].append((until_s, link))
+                closing.pop_all()
+        return answer
+
+    def _take(self, port: int, timeout_s: float) -> tuple[float, http.client.HTTPConnection]:
+        idle = self._idle.setdefault(port, [])
+        with contextlib.suppress(IndexError):
+            while True:
+                until_s, link = idle.pop()
+                if clock.monotonic() < until_s and not readable([link.sock], 0):  # not closed
+                    link.sock.settimeout(timeout_s)
+                    return until_s, link
+                link.close()
+        link = http.client.HTTPConnection(HOST, port, timeout_s)
+        link.connect()
+        return clock.monotonic() + self._kept_s, link
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        for idle in self._idle.values():
+            while idle:
+                idle.pop()[1].close()
+
+
+@dataclass(slots=True)
+class _Expense:
+    """What the clients of one cluster share about expensive writes."""
+
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    cheap_until_s: float = 0
+    has_ballast: bool = False
+
+
 @dataclass(slots=True)
 class Gateway:
     """A `Store` of the members at `ports`. It never repeats a write, because they have no sessions."""
@@ -62,13 +115,16 @@ class Gateway:
     timeout_s: float = field(default=TIMEOUT_S, kw_only=True)
     expensive_percent: int = field(default=0, kw_only=True)
     """For at most this share of the time, one write is under way with true comparisons that are slow to apply."""
-    _expensive: threading.Lock = field(default_factory=threading.Lock, init=False)
-    _cheap_until_s: float = field(default=0, init=False)
-    _has_ballast: bool = field(default=False, init=False)
+    connections: Connections = field(default_factory=Connections, kw_only=True)
+    _expense: _Expense = field(default_factory=_Expense, kw_only=True)
 
     def member(self) -> Gateway:
         """Return a client of only the member that is asked next."""
-        return Gateway([self.ports[self._target]], timeout_s=self.timeout_s)
+        return self.only(self._target)
+
+    def only(self, place: int) -> Gateway:
+        """Return a client of one of the members."""
+        return replace(self, ports=[self.ports[place % len(self.ports)]], _target=0)
 
     def ask(self, path: str, **fields: bytes) -> dict[str, Any]:
         """Send a request. Raises `ClientError`."""
@@ -79,15 +135,11 @@ class Gateway:
         target = self._target
         if self.takes_turns:
             self._target = (target + 1) % len(self.ports)
-        with contextlib.closing(
-            http.client.HTTPConnection(HOST, self.ports[target], self.timeout_s)
-        ) as link:
-            try:
-                link.connect()
-            except OSError as error:
-                self._target = (target + 1) % len(self.ports)
-                raise DefiniteError(f"not connected: {error}") from None
-            answer = post(link, f"/v3/{path}", body)
+        try:
+            answer = self.connections.post(self.ports[target], f"/v3/{path}", body, self.timeout_s)
+        except OSError as error:
+            self._target = (target + 1) % len(self.ports)
+            raise DefiniteError(f"not connected: {error}") from None
         if answer is None:
             self._target = (target + 1) % len(self.ports)
             raise IndefiniteError("no answer")
@@ -143,20 +195,20 @@ class Gateway:
 
         etcd also applies a write whose client has given up. Without the pauses, its backlog would grow without end.
         """
-        began_s, percent = clock.monotonic(), self.expensive_percent
+        began_s, percent, shared = clock.monotonic(), self.expensive_percent, self._expense
         if not (
-            percent and began_s >= self._cheap_until_s and self._expensive.acquire(blocking=False)
+            percent and began_s >= shared.cheap_until_s and shared.lock.acquire(blocking=False)
         ):
             yield []
             return
         try:
             yield self._slow_comparisons()
         finally:
-            self._cheap_until_s = began_s + (clock.monotonic() - began_s) * 100 / percent
-            self._expensive.release()
+            shared.cheap_until_s = began_s + (clock.monotonic() - began_s) * 100 / percent
+            shared.lock.release()
 
     def _slow_comparisons(self) -> list[object]:
-        if not self._has_ballast:
+        if not self._expense.has_ballast:
             puts = [
                 {"request_put": encoded(key=b"%s%d" % (_BALLAST, n))} for n in range(_BALLAST_KEYS)
             ]
@@ -165,7 +217,7 @@ class Gateway:
                     self._commit([], puts[first : first + _OPERATIONS_MAX])
             except ClientError as error:
                 raise DefiniteError(f"not sent, because the ballast is missing: {error}") from None
-            self._has_ballast = True
+            self._expense.has_ballast = True
         span = encoded(key=_BALLAST, range_end=prefix_end(_BALLAST))
         return [
             {"target": "VERSION", "result": "LESS", "version": 1 << 50, **span}

@@ -3,11 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from functools import partial
 from typing import Any, Final
 
 from cluster.chaos.play.clients import Transport
-from cluster.chaos.play.etcd_client import TIMEOUT_S, Gateway
+from cluster.chaos.play.etcd_client import KEPT_S, TIMEOUT_S, Connections, Gateway
 from cluster.chaos.play.etcd_watches import call_watched
 from cluster.chaos.workloads.base import Client, Workload
 from cluster.chaos.workloads.requests import Batch, Get, Put
@@ -15,6 +14,7 @@ from cluster.client import api
 from cluster.client.types import Range
 from cluster.system.names import NUMBERED
 from node.kv import model
+from wal.common.system import clock
 
 FINAL_TIMEOUT_S: Final = 10.0
 """A read of all keys or events can have tens of megabytes. With the usual timeout, no retry could succeed."""
@@ -40,21 +40,35 @@ class GatewayTransport(Transport):
     """For another product, whose members n1, n2, … have etcd's gateway at `ports`."""
 
     def __init__(
-        self, ports: Sequence[int], *, answer_s: float = 0, expensive_percent: int = 0
+        self,
+        ports: Sequence[int],
+        *,
+        answer_s: float = 0,
+        expensive_percent: int = 0,
+        roaming: bool = False,
     ) -> None:
-        """`answer_s` is what emulated hardware adds to a request."""
-        gateway = partial(Gateway, timeout_s=TIMEOUT_S + 3 * answer_s)
-        self._gateways = {NUMBERED(node): gateway([port]) for node, port in enumerate(ports, 1)}
-        self._gateways[""] = gateway(ports, expensive_percent=expensive_percent)
+        """`answer_s` is what emulated hardware adds to a request. See `Traffic` for the others."""
+        self._any = Gateway(
+            ports,
+            timeout_s=TIMEOUT_S + 3 * answer_s,
+            expensive_percent=expensive_percent,
+            connections=Connections(KEPT_S),
+        )
+        self._places = {NUMBERED(place + 1): place for place in range(len(ports))}
+        self._roaming = roaming
 
     def call(self, workload: Workload, client: Client, request: Any) -> Any:
         """See `Transport`."""
-        return call_store(self._gateways[client.node], request)
+        if client.node:
+            return call_store(self._any.only(self._places[client.node]), request)
+        if self._roaming:
+            return call_store(self._any.only(client.number + int(clock.monotonic())), request)
+        return call_store(self._any, request)
 
     def begin_final(self) -> None:
         """See `Transport`."""
-        for gateway in self._gateways.values():
-            gateway.timeout_s = max(gateway.timeout_s, FINAL_TIMEOUT_S)
+        self._any.timeout_s = max(self._any.timeout_s, FINAL_TIMEOUT_S)
 
     def close(self) -> None:
-        """Do nothing: each request has its own connection."""
+        """Disconnect."""
+        self._any.connections.close()

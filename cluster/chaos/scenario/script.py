@@ -209,6 +209,8 @@ class Traffic(_Table, frozen=True):
     """Within this time, a queue promises to deliver a value again whose consumer has ended."""
     expensive_percent: Annotated[int, Meta(ge=0, le=100)] = 0
     """On etcd's API, a write that is slow to apply is under way for at most this share of the time."""
+    roaming: bool = False
+    """The clients of a real etcd ask all members, and each moves to the next one every second."""
 
 
 class Invariants(_Table, frozen=True):

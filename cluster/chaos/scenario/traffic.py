@@ -24,7 +24,7 @@ _IGNORED_BY: Final = {"value_bytes": ("bank", "percolator", "list-append", "file
 def unused_keys(scenario: Scenario) -> list[str]:
     """Return the settings of `[workload]` that its kind has no use for."""
     kind = scenario.workload.kind
-    of_api = () if scenario.workload.api == "etcd" else ("expensive_percent",)
+    of_api = () if scenario.workload.api == "etcd" else ("expensive_percent", "roaming")
     return [
         text
         for key, text in scenario.chosen("workload").items()

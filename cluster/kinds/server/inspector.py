@@ -104,6 +104,7 @@ class ServerInspector(Inspector):
             [int(x.rpartition(":")[2]) for x in addresses],
             answer_s=self.evidence.scenario.answer_s,
             expensive_percent=self.evidence.scenario.workload.expensive_percent,
+            roaming=self.evidence.scenario.workload.roaming,
         )
 
     def player(self) -> Player:

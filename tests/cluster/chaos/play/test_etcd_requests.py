@@ -1,12 +1,19 @@
 """Expensive writes and watches on etcd's JSON gateway."""
 
+import contextlib
+import socket
+import threading
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from types import SimpleNamespace
 
 import pytest
 
 from cluster.chaos.play import etcd_watches
 from cluster.chaos.play.etcd_client import Gateway
+from cluster.chaos.play.etcd_transport import GatewayTransport
+from cluster.chaos.workloads.requests import Put
 from cluster.client.types import IndefiniteError
+from cluster.system.endpoints import HOST
 from node.kv import model
 from tests.support.commands import call_raftdeck
 
@@ -72,3 +79,59 @@ def test_final_reads_that_take_longer_than_a_usual_request_pass(home, monkeypatc
     (scenario := home / "t.toml").write_text('title = "T"\nseconds = 2\ncluster = { nodes = 1 }\n')
     done = call_raftdeck("test", scenario, "--server", "etcd", "-w", "set", "--out", home / "runs")
     assert done.returncode == 0, done.stdout
+
+
+@pytest.fixture
+def members():
+    """Two servers that note the connection of each request, and can close it after their answer."""
+    seen = []
+
+    class Handler(BaseHTTPRequestHandler):
+        protocol_version = "HTTP/1.1"
+
+        def do_POST(self):
+            self.rfile.read(int(self.headers["Content-Length"]))
+            seen.append((self.server.server_port, self.connection))
+            answer = b'{"header": {"revision": 1}}'
+            self.wfile.write(
+                b"HTTP/1.1 200 OK\r\nContent-Length: %d\r\n\r\n" % len(answer) + answer
+            )
+
+    with contextlib.ExitStack() as stack:
+        servers = [stack.enter_context(ThreadingHTTPServer((HOST, 0), Handler)) for _ in "ab"]
+        for server in servers:
+            threading.Thread(target=server.serve_forever, args=(0.01,)).start()
+            stack.callback(server.shutdown)
+        yield [x.server_port for x in servers], seen
+
+
+@pytest.fixture
+def time_s(monkeypatch):
+    clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
+    for module in ("etcd_client", "etcd_transport"):
+        monkeypatch.setattr(f"cluster.chaos.play.{module}.clock", clock)
+    return clock
+
+
+def put(transport, number=0):
+    transport.call(None, SimpleNamespace(node="", number=number), Put(b"key", b""))
+
+
+def test_a_connection_serves_for_a_second_unless_its_server_has_closed_it(members, time_s):
+    ports, seen = members
+    with GatewayTransport(ports, answer_s=20) as transport:
+        for time_s.now in (0, 0.9, 1.1):
+            put(transport)
+        seen[-1][1].shutdown(socket.SHUT_RDWR)
+        put(transport)
+    links = [link for _, link in seen]
+    assert [*map(links.index, links)] == [0, 0, 2, 3]
+
+
+@pytest.mark.parametrize(("roaming", "asked"), [(False, [0, 0, 0, 0]), (True, [0, 1, 1, 0])])
+def test_roaming_clients_ask_all_members_and_move_on_every_second(members, time_s, roaming, asked):
+    ports, seen = members
+    with GatewayTransport(ports, answer_s=20, roaming=roaming) as transport:
+        for time_s.now, number in ((0, 0), (0, 1), (1, 0), (1, 1)):
+            put(transport, number)
+    assert [ports.index(port) for port, _ in seen] == asked
