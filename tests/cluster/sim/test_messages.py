@@ -98,12 +98,12 @@ def test_the_command_prints_the_same_for_a_seed_and_for_its_recording(tmp_path, 
         ("--seed 1 --profile x", "is unknown"),
     ],
 )
-def test_the_command_refuses_what_it_cannot_do(words, error, capsys):
+def test_the_command_refuses_what_it_cannot_do(words, error, capsys, home):
     assert main(["messages", *words.split()]) == 2
     assert error in capsys.readouterr().err
 
 
-def test_a_gap_is_no_match_for_a_filter(monkeypatch, capsys):
+def test_a_gap_is_no_match_for_a_filter(monkeypatch, capsys, home):
     monkeypatch.setattr(messages, "_batches", lambda _: [[gap_at(1, "n3 was killed")]])
     assert main(["messages", "--node", "n9"]) == 0
     assert "no such message is recorded" in capsys.readouterr().err

@@ -4,6 +4,7 @@ import os
 import signal
 import subprocess
 import sys
+from functools import partial
 from pathlib import Path
 
 import psutil
@@ -165,6 +166,10 @@ def test_a_special_node_is_never_forked():
     assert NodeProgram(paths=("/patches",)).shared_module is None
 
 
+def has_only_files_in(process, own):
+    return all(own.name in Path(file.path).parts for file in process.open_files())
+
+
 def test_forked_nodes_are_children_that_hold_nothing_of_the_supervisor_and_die_with_it(
     home, tmp_path
 ):
@@ -183,7 +188,7 @@ def test_forked_nodes_are_children_that_hold_nothing_of_the_supervisor_and_die_w
             assert str(cluster.run_dir / f"n{part.node}.json") in node.cmdline()[0], "it is a fork"
             assert node.environ() == supervisor.environ()
             own = spec.node_dir(part.node)
-            assert all(own.name in Path(file.path).parts for file in node.open_files())
+            assert wait_until(partial(has_only_files_in, node, own))  # an import may be under way
             assert f"pid {node.pid}" in (own / "node.log").read_text()
         os.kill(cluster.frame().node(2).process.pid, signal.SIGUSR1)
         frame = cluster.wait_for(lambda x: x.node(2).process.state is ProcessState.CRASHED)
