@@ -297,6 +297,8 @@ class Player:
         frame, seed = self.system.frame(), self.evidence.seed
         without = set(select(self._named(unwanted), frame, seed=seed).nodes)
         pool = {one.node for one in frame.nodes if one.process.state is ProcessState.RUNNING}
+        if wanted == "follower":
+            wanted, pool = "random", set(select("followers", frame).nodes)
         chosen = select(wanted, frame, candidates=tuple(pool - without), seed=seed).nodes
         if without.issuperset(chosen):
             raise OperationFailedError(f"selector {selector!r}: there is no such node now")
