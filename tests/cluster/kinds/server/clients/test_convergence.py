@@ -67,7 +67,7 @@ def test_a_replica_may_lag_while_it_makes_progress(kind):
 def test_nodes_that_agree_are_read_at_once():
     judgement, notes, seconds = judged("g-set")
     assert (judgement.verdict, notes) == (Verdict.PASS, [])
-    assert seconds <= 2 * SETTLE_S
+    assert seconds < 1
 
 
 def test_a_replica_that_stands_still_fails_with_a_hint():
@@ -83,7 +83,7 @@ def test_a_replica_that_serves_no_reads_is_left_out_and_named():
 
 
 def test_a_replica_that_comes_back_late_is_judged():
-    judgement, _, _ = judged("g-set", math.inf, lambda node, at: node == "n1" or not 99 < at < 130)
+    judgement, _, _ = judged("g-set", math.inf, lambda node, at: node == "n1" or not 99 < at < 128)
     assert judgement.verdict is Verdict.FAIL
 
 
