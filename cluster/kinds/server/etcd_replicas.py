@@ -78,7 +78,7 @@ def _compare(members: Mapping[str, Member]) -> Finding:
                 with contextlib.suppress(ClientError):
                     lines = lines or differences(revision)
             return diverged(f"{one} had revision {before}, and then {two} had only {after}", lines)
-    hashes = {x: found for x in members if (found := _hash(members[x], statuses[x], lowest))}
+    hashes = _hashes(members, statuses, lowest)
     is_proved = len(hashes) == len(members) and len(set(hashes.values())) == 1
     if not is_proved and (lines := differences(lowest)):
         return diverged(f"their keys differ at revision {lowest}", lines)
@@ -94,6 +94,20 @@ def _compare(members: Mapping[str, Member]) -> Finding:
     if is_large:
         note += ", without their values and leases"
     return Finding(NAME, Verdict.PASS, reason, notes=[] if is_proved else [note])
+
+
+def _hashes(
+    members: Mapping[str, Member], statuses: Mapping[str, Mapping[str, Any]], revision: int
+) -> dict[str, _Hash]:
+    """A version without a comparable hash is asked only once, because it reads its whole file in vain."""
+    hashes, in_vain = {}, []
+    for name, ask in members.items():
+        if (version := statuses[name].get("version")) not in in_vain:
+            if found := _hash(ask, statuses[name], revision):
+                hashes[name] = found
+            else:
+                in_vain.append(version)
+    return hashes
 
 
 def _hash(ask: Member, status: Mapping[str, Any], revision: int) -> _Hash | None:
