@@ -7,12 +7,13 @@ no fault masks another. Every run is an ordinary scenario, and the search only r
     space        what can be drawn for these nodes, and the plan of a drawn run
     episodes     the steps of one fault, with the history of its victim
     points       the crash points that runs have seen
-    draw         the next run
+    goals        what a search wants to reach, and how often it has
+    draw         the next run: what has been reached least
     state        what the search knows; it is stored after each run
     failures     groups failures by symptom, and finds the ingredient to leave out
     last_words   the error with which a node has crashed
-    runs         plays a run, and keeps the time
-    triage       repeats and shrinks a run that has failed
+    runs         plays several runs at once, and keeps the time
+    triage       repeats a run that has failed, and shrinks it at the end
     campaign     the loop, within its time limit
     report       text, JSON and JUnit
 """

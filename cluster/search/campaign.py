@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Final
 
@@ -12,11 +12,13 @@ from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Verdict
 from cluster.check.history import Status
 from cluster.search.draw import Drawn, draw_run
-from cluster.search.failures import played_episodes
-from cluster.search.ingredients import AT_POINTS, EXPENSIVE, SETTING
+from cluster.search.failures import played_episodes, reached_episodes
+from cluster.search.goals import goals_of, note_goals
+from cluster.search.ingredients import AT_POINTS, SETTING, SNAPSHOT
 from cluster.search.points import learn_points
 from cluster.search.report import clock_text
 from cluster.search.runs import Runs
+from cluster.search.space import NO_START
 from cluster.search.state import count
 from cluster.search.triage import Triage
 from cluster.system.exits import CommandError
@@ -25,6 +27,7 @@ FAILURES_MAX: Final = 20
 ERRORS_MAX: Final = 3
 """A search ends after so many runs in a row that could not start."""
 UNCHECKED_MAX: Final = 20
+SNAPSHOTS_SENT: Final = "snapshots sent"
 _START_S_MAX: Final = 15
 _WORKING: Final = ("leader", "follower")
 
@@ -33,7 +36,7 @@ class Campaign:
     """One search."""
 
     def __init__(self, runs: Runs, tell: Callable[[str], None], shrink_s: float) -> None:
-        """`tell` gets lines of progress. Each new failure is shrunk for `shrink_s`."""
+        """`tell` gets lines of progress. Each new failure is shrunk for up to `shrink_s`."""
         self._runs, self._space, self._state, self._tell = runs, runs.space, runs.state, tell
         self._triage = Triage(runs, tell, shrink_s)
         self._errors = 0
@@ -41,38 +44,49 @@ class Campaign:
 
     def run(self) -> None:
         """Search until no run fits into the limit. Any exception leaves a state from which it can continue."""
-        state = self._state
+        state, runs = self._state, self._runs
         try:
-            while self._runs.spare_s > 0 and len(state.failures) < FAILURES_MAX:
-                self._runs.save()
-                if (drawn := draw_run(self._space, state)) is None:
-                    self._tell("no ingredient is left")
+            while True:
+                why = self._start_runs()
+                state.running = "; ".join(x.title for x in runs.running)
+                runs.save()
+                if runs.running:
+                    self._take_run()
+                elif state.unshrunk:
+                    self._triage.shrink_next()
+                else:
                     break
-                self._take_turn(drawn)
-            if self._runs.left_s > 0 and self._runs.spare_s <= 0:
-                self._tell(f"[{clock_text(self._runs.left_s)} left] too little for another run")
+            self._tell(f"[{clock_text(runs.left_s)} left] {why}")
             state.is_over = True
         finally:
-            self._runs.save()
+            runs.close()
 
-    def _take_turn(self, drawn: Drawn) -> None:
-        state, setup = self._state, drawn.setup
-        nodes = f"{setup.nodes} node{'s' * (setup.nodes > 1)}"
-        words = [" + ".join(drawn.kinds), nodes, setup.workload, *setup.settings]
-        words += [EXPENSIVE] if setup.is_expensive else []
-        state.running = f"run {state.runs + 1}: {', '.join(words)}"
-        self._tell(f"[{clock_text(self._runs.left_s)} left] {state.running}")
-        try:
-            scenario = self._space.scenario(setup, drawn.steps, drawn.seconds)
-            result = self._runs.play(drawn, scenario)
-        except CommandError as error:
-            self._runs.require_space()
-            state.running = ""
-            self._not_started(drawn, error)
+    def _start_runs(self) -> str:
+        """Start as many as may run at once. Return why no further one begins."""
+        runs = self._runs
+        while runs.has_room and runs.spare_s > self._triage.reserve_s:
+            if len(self._state.failures) >= FAILURES_MAX:
+                return f"the search ends after {FAILURES_MAX} failures"
+            if (drawn := draw_run(self._space, self._state, runs.running)) is None:
+                return "no ingredient is left"
+            self._tell(f"[{clock_text(runs.left_s)} left] {drawn.title}")
+            try:
+                runs.start(drawn)
+            except CommandError as error:
+                self._not_started(drawn, error)
+        return "too little for another run"
+
+    def _take_run(self) -> None:
+        state = self._state
+        drawn, result = self._runs.take()
+        state.running = "; ".join(x.title for x in self._runs.running)
+        if isinstance(result, CommandError):
+            self._not_started(drawn, result)
             return
-        state.running, self._errors = "", 0
+        self._errors = 0
         self._learn(drawn, result)
-        self._count_reached(result)
+        self._count_reached(result, signs := self._signs(result))
+        self._count_goals(drawn, result.evidence, signs)
         if result.problems:
             self._triage.take(drawn, result)
             return
@@ -80,16 +94,19 @@ class Campaign:
         for note in (x for x in result.notes if x.startswith("not checked")):
             if note in state.unchecked or len(state.unchecked) < UNCHECKED_MAX:
                 count(state.unchecked, note)
-        self._tell(f"  pass, {result.history.count(Status.OK):,} operations")
+        self._tell(f"  run {drawn.number}: pass, {result.history.count(Status.OK):,} operations")
 
     def _not_started(self, drawn: Drawn, error: CommandError) -> None:
         state, why = self._state, str(error).splitlines()[0]
+        self._runs.require_space()
         if new := [x for x in drawn.setup.settings if x not in state.working_settings]:
-            if new[0] not in self._refused:  # once may be an accident, so the same run follows
+            if new[0] not in self._refused:  # once may be an accident
                 self._refused.add(new[0])
                 self._tell(f"  the nodes did not start: {why}")
                 return
-            state.excluded[SETTING + new[0]] = f"the nodes did not start with it: {why}"
+            if SETTING + new[0] in state.excluded:  # another run was quicker
+                return
+            state.excluded[SETTING + new[0]] = f"{NO_START}: {why}"
             self._tell(f"  going on without the {SETTING}{new[0]}: {why}")
             return
         self._errors += 1
@@ -114,18 +131,34 @@ class Campaign:
                 count(episode.point.hits, AT_POINTS[episode.kind], is_hit)
         learn_points(state, drawn.setup, evidence, result.directory)
 
-    def _count_reached(self, result: RunResult) -> None:
+    def _count_goals(self, drawn: Drawn, evidence: Evidence, signs: Mapping[str, int]) -> None:
+        lacks_snapshot = signs.get(SNAPSHOTS_SENT) == 0
+        reached = reached_episodes(evidence, drawn.episodes)
+        episodes = [x for x in reached if not (x.aim == SNAPSHOT and lacks_snapshot)]
+        tried = goals_of(drawn.setup, drawn.episodes, drawn.kinds)
+        note_goals(self._space, self._state, tried, goals_of(drawn.setup, episodes))
+
+    def _count_reached(self, result: RunResult, signs: Mapping[str, int]) -> None:
         reached, evidence = self._state.reached, result.evidence
         count(reached, "successful operations", result.history.count(Status.OK))
         count(reached, "faults", sum(bool(x.strikes) for x in evidence.faults.values()))
         if self._state.has_roles:
             count(reached, "leader changes", max(0, len(evidence.leaders) - 1))
+        for name, number in signs.items():
+            count(reached, name, number)
+        if SNAPSHOTS_SENT in signs:
+            count(reached, "runs with a snapshot sent", bool(signs[SNAPSHOTS_SENT]))
+
+    def _signs(self, result: RunResult) -> dict[str, int]:
+        """Return what the nodes have told of themselves."""
+        signs, evidence = dict[str, int](), result.evidence
         if evidence.scenario.kind.runs_raft:
-            count(reached, "snapshots sent", sum(bool(x.snapshot_bytes) for x in evidence.returns))
+            signs[SNAPSHOTS_SENT] = sum(bool(x.snapshot_bytes) for x in evidence.returns)
         for log in result.directory.glob("logs/n[0-9]*.log") if self._space.counts else ():
             text = log.read_text("utf-8", errors="replace")
             for name, pattern in self._space.counts.items():
-                count(reached, name, len(re.findall(pattern, text)))
+                count(signs, name, len(re.findall(pattern, text)))
+        return signs
 
 
 def _start_s(evidence: Evidence) -> float:

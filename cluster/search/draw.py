@@ -1,15 +1,23 @@
-"""Draws the next run of a search, from its seed and from what earlier runs have reached. Pure."""
+"""Draws the next run of a search: what has been reached least. Pure.
+
+Each try of a goal counts once, and once more if it took effect. So untried goals come first, then those that were
+missed, and a goal that cannot be reached takes only a part of the time.
+"""
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import cycle, islice
+from statistics import fmean
 from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
 from cluster.chaos.scenario.script import EQUAL_REPLICAS, Step
 from cluster.search.episodes import Timeline
+from cluster.search.goals import FAULTS as FIRST
+from cluster.search.goals import Goal, goals_of, open_goals
 from cluster.search.ingredients import (
     ACTION,
     AT_POINTS,
@@ -17,11 +25,14 @@ from cluster.search.ingredients import (
     EXPENSIVE,
     FAULTS,
     LASTING,
+    ROLES,
     SETTING,
+    SNAPSHOT,
+    TAIL,
     WORKLOAD,
     Episode,
 )
-from cluster.search.points import by_priority, is_long_shot
+from cluster.search.points import CATCHING_UP, by_priority, is_long_shot, turns_of
 from cluster.search.space import Space
 from cluster.search.state import Point, Setup, State
 from wal.faults.draws import Stream
@@ -29,10 +40,9 @@ from wal.faults.draws import Stream
 RUN_S: Final = 14.0
 """No episode begins later. The waits for recovery come on top."""
 EPISODES_MAX: Final = 8
+KINDS_MAX: Final = 2
 LONG_SHOTS_MAX: Final = 2
 """Of the crash points of a run. Each one that does not come costs its whole wait."""
-_WEIGHTS: Final = {"kill at a point": 10, "early kill": 4, "kill": 3, "power cut at a point": 2.5}
-"""Runs for each run of another kind. Crash points are many, and most storage bugs need a crash."""
 
 
 class Drawn(NamedTuple):
@@ -42,39 +52,116 @@ class Drawn(NamedTuple):
     setup: Setup
     kinds: Sequence[str]
     episodes: Sequence[Episode]
-    steps: Sequence[Step]
-    seconds: float
+    steps: Sequence[Step] = ()
+    seconds: float = 0
+    number: int = 0
+
+    @property
+    def title(self) -> str:
+        """Its number and its ingredients."""
+        setup = self.setup
+        nodes = f"{setup.nodes} node{'s' * (setup.nodes > 1)}"
+        words = [" + ".join(self.kinds), nodes, setup.workload, *setup.settings]
+        return f"run {self.number}: {', '.join(words + [EXPENSIVE] * setup.is_expensive)}"
 
 
-def draw_run(space: Space, state: State) -> Drawn | None:
-    """Return None if nothing is left to draw."""
-    draws = Stream(state.seed, "search", state.runs)
-    workloads = [x for x in space.workloads if WORKLOAD + x not in state.excluded]
-    kinds = [x for x in space.kinds if x not in state.excluded]
-    kinds = [x for x in kinds if x not in AT_POINTS or _open_points(state, x)]
-    if not (workloads and kinds):
+def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn | None:
+    """Return None if nothing is left to draw. The goals of the `running` ones count as tried."""
+    draws = Stream(state.seed, "search", number := state.runs + len(running))
+    turns = Counter({name: x.tries + x.hits for name, x in state.goals.items()})
+    turns.update(name for x in running for name in goals_of(x.setup, x.episodes))
+    settings = space.settings_left(state.excluded)
+    # Only one setting is new in each run, so a server that does not start names the one to blame.
+    new = [x for x in settings if x not in state.working_settings][:1]
+    settings = [x for x in settings if x in state.working_settings] + new
+    goals = [
+        x
+        for x in draws.shuffled(open_goals(space, state))
+        if (x.kind or x.workload) and x.setting in ("", EXPENSIVE, *settings)
+    ]
+    goals.sort(key=lambda x: (turns[x.name], x.group != FIRST))
+    crashes = _open_crashes(space, state, [x.point for one in running for x in one.episodes])
+    if not (workloads := [x for x in space.workloads if WORKLOAD + x not in state.excluded]):
         return None
-    setup, chosen = _setup(space, state, workloads, draws), _kinds(state, kinds, draws)
-    points = _open_points(state, chosen[0]) if chosen[0] in AT_POINTS else []
-    if points:  # a point may exist only with some settings, or under a heavy load
-        seen = draws.pick(_open_setups(state, points[0]))
-        setup = replace(
-            setup, settings=seen.settings, rate_factor=max(1, seen.rate_factor), value_bytes=seen.value_bytes
-        )  # fmt: skip
-        if points[0].tries != points[0].hits:
-            setup = replace(seen, is_expensive=seen.is_expensive and setup.is_expensive)
-        points = [*islice(_worth_trying(state, points, seen), EPISODES_MAX)]
-    line = Timeline(
-        draws, setup.nodes, state.excluded, has_roles=state.has_roles, start_s=state.start_s
+    setup = Setup(
+        nodes=draws.pick(space.sizes),
+        workload=draws.pick(workloads),
+        rate_factor=draws.pick((0.1, 0.5, 1, 1, 2)),
+        value_bytes=draws.pick((0, 0, 4 << 10, 64 << 10)),
+        is_expensive=not draws.below(3) and any(x.setting == EXPENSIVE for x in goals),
+        settings=tuple(x for x in settings if x in new or draws.below(3)),
     )
-    if space.has_guests:  # a user's program need not report its health
-        line.ready = "up=all"
-    if space.compares_early and setup.nodes > 1:
-        line.checks.append(EQUAL_REPLICAS)
-    _add_episodes(line, chosen, points, state)
-    return Drawn(
-        draws.below(1_000_000), setup, chosen, line.episodes, line.steps, round(line.at_s + 1, 1)
-    )
+    if crashes and _are_behind(crashes, goals, turns):
+        setup, crashes = _for_crashes(state, setup, crashes, draws)
+        kinds = [crashes[0].kind]
+    else:
+        (setup, kinds), crashes = _for_goals(space, setup, goals, settings), []
+    if not kinds:
+        return None
+    line = _timeline(space, state, setup, draws)
+    for crash in crashes:
+        if crash.point and line.planned_s <= RUN_S:
+            line.crash(crash.kind, crash.point)
+    if not crashes:
+        _add_episodes(line, kinds, goals, turns)
+    if any(x.aim in (SNAPSHOT, TAIL) for x in line.episodes):  # the log must grow meanwhile
+        setup = replace(setup, rate_factor=max(1, setup.rate_factor))
+    seed, seconds = draws.below(1_000_000), round(line.at_s + 0.3, 1)
+    return Drawn(seed, setup, kinds, line.episodes, line.steps, seconds, number + 1)
+
+
+def _are_behind(crashes: Sequence[Episode], goals: Sequence[Goal], turns: Counter[str]) -> bool:
+    """Tell whether it is the turn of the crash points. On a tie, they alternate with the pairs, since both are many."""
+    if not goals:
+        return True
+    if goals[0].group == FIRST and not turns[goals[0].name]:
+        return False
+    of_points = [turns_of(x.point, AT_POINTS[x.kind]) for x in crashes if x.point]
+    of_goals = [turns[x.name] for x in goals]
+
+    def progress(counts: Sequence[int]) -> tuple[int, float]:
+        return min(counts), fmean(x > min(counts) for x in counts)
+
+    return progress(of_points) < progress(of_goals)
+
+
+def _for_goals(
+    space: Space, setup: Setup, goals: Sequence[Goal], settings: Sequence[str]
+) -> tuple[Setup, list[str]]:
+    """Take the first goal, and then each further one that fits. Only the first one decides on settings."""
+    kinds, workload = list[str](), ""
+    needed = [x.setting for x in goals[:1]]
+    if goals and goals[0].aim == SNAPSHOT:
+        needed += space.cutting_settings(settings) or ()
+    for goal in goals:
+        has_room = not goal.kind or goal.kind in kinds or len(kinds) < KINDS_MAX
+        if has_room and (not (workload and goal.workload) or goal.workload == workload):
+            kinds += [goal.kind] if goal.kind not in ("", *kinds) else []
+            workload = workload or goal.workload
+    return replace(
+        setup,
+        workload=workload or setup.workload,
+        is_expensive=setup.is_expensive or EXPENSIVE in needed,
+        settings=tuple(x for x in settings if x in (*setup.settings, *needed)),
+    ), kinds
+
+
+def _for_crashes(
+    state: State, setup: Setup, crashes: Sequence[Episode], draws: Stream
+) -> tuple[Setup, list[Episode]]:
+    """A point may exist only with some settings, or under a heavy load."""
+    kind, first = crashes[0].kind, crashes[0].point
+    assert first is not None
+    seen = draws.pick(_open_setups(state, first))
+    setup = replace(
+        setup, settings=seen.settings, rate_factor=max(1, seen.rate_factor), value_bytes=seen.value_bytes
+    )  # fmt: skip
+    if first.tries != first.hits:
+        setup = replace(seen, is_expensive=seen.is_expensive and setup.is_expensive)
+    points = _worth_trying(state, [x.point for x in crashes if x.kind == kind and x.point], seen)
+    chosen = [*islice(points, EPISODES_MAX)]
+    behind = [x for x in chosen if x.activity == CATCHING_UP]  # see `Timeline._keep_away`
+    return setup, [Episode(kind, x) for x in (*behind[:1], *(x for x in chosen if x not in behind))]
 
 
 def _worth_trying(state: State, points: Sequence[Point], setup: Setup) -> Iterator[Point]:
@@ -89,55 +176,38 @@ def _worth_trying(state: State, points: Sequence[Point], setup: Setup) -> Iterat
             yield x
 
 
+def _timeline(space: Space, state: State, setup: Setup, draws: Stream) -> Timeline:
+    line = Timeline(
+        draws, setup.nodes, state.excluded, has_roles=state.has_roles, start_s=state.start_s
+    )
+    if space.has_guests:  # a user's program need not report its health
+        line.ready = "up=all"
+    if space.compares_early and setup.nodes > 1:
+        line.checks.append(EQUAL_REPLICAS)
+    if space.cutting_settings(setup.settings) is not None:
+        line.log_cut = space.log_cut
+    return line
+
+
 def _add_episodes(
-    line: Timeline, kinds: Sequence[str], points: Sequence[Point], state: State
+    line: Timeline, kinds: Sequence[str], goals: Sequence[Goal], turns: Counter[str]
 ) -> None:
     for kind in sorted(EARLY.keys() & kinds):
         line.early(kind)
-    line.at_s += 1
+    line.at_s += 0.5
     if LASTING in kinds:
         line.lasting()
     repeated = [EARLY.get(x, x) for x in kinds if x != LASTING]
-    repeated = [x for x in repeated if x not in state.excluded]
-    for number in range(min(EPISODES_MAX, len(points) or EPISODES_MAX) if repeated else 0):
-        kind = repeated[number % len(repeated)]
-        if line.at_s > RUN_S:
+    repeated = [x for x in repeated if any(goal.kind == x for goal in goals)]
+    for number, kind in enumerate(islice(cycle(repeated), EPISODES_MAX)):
+        if number >= len(repeated) and line.planned_s > RUN_S:
             return
-        if kind in AT_POINTS:
-            line.crash(kind, points[number])
-        elif kind in FAULTS:
-            line.fault(kind)
-        else:
+        if kind not in FAULTS:
             line.action(kind.removeprefix(ACTION))
-
-
-def _kinds(state: State, kinds: Sequence[str], draws: Stream) -> list[str]:
-    """Take the kind that is furthest behind its share. Actions come early, because they reveal crash points."""
-    order = sorted(
-        draws.shuffled(kinds), key=lambda x: (state.kinds.get(x, 0) + 0.5) / _WEIGHTS.get(x, 1)
-    )
-    if (first := order[0]) in AT_POINTS:
-        return [first]
-    untried = [x for x in order[1:] if x.startswith(ACTION) and x not in state.kinds]
-    others = untried or [x for x in order[1:] if x in FAULTS or x.startswith(ACTION)]
-    needs_other = untried or first == LASTING or first.startswith(ACTION)
-    return [first, others[0]] if others and (needs_other or draws.below(3)) else [first]
-
-
-def _setup(space: Space, state: State, workloads: Sequence[str], draws: Stream) -> Setup:
-    """Only one setting is new in each run, so a server that does not start names the one to blame."""
-    settings = [x for x in space.settings if SETTING + x not in state.excluded]
-    new = [x for x in settings if x not in state.working_settings][:1]
-    return Setup(
-        nodes=draws.pick(space.sizes),
-        workload=draws.pick(workloads),
-        rate_factor=draws.pick((0.1, 0.5, 1, 1, 2)),
-        value_bytes=draws.pick((0, 0, 4 << 10, 64 << 10)),
-        is_expensive=not draws.below(2)
-        and space.has_transactions
-        and EXPENSIVE not in state.excluded,
-        settings=(*(x for x in settings if x in state.working_settings and draws.below(3)), *new),
-    )
+        elif aimed := [x for x in goals if x.kind == kind and line.can_aim(kind, x.aim)]:
+            goal = min(aimed, key=lambda x: (turns[x.name], x.aim not in ROLES))
+            turns[goal.name] += 2
+            line.fault(kind, goal.aim)
 
 
 def _open_setups(state: State, point: Point) -> list[Setup]:
@@ -150,10 +220,12 @@ def _open_setups(state: State, point: Point) -> list[Setup]:
     ]
 
 
-def _open_points(state: State, kind: str) -> list[Point]:
-    return [
-        x
-        for x in by_priority(state, AT_POINTS[kind])
-        if state.excluded.keys().isdisjoint((Episode(kind, x).ingredient, Episode(kind, x).action))
-        and _open_setups(state, x)
-    ]
+def _open_crashes(space: Space, state: State, busy: Sequence[Point | None]) -> list[Episode]:
+    """Return the crashes that a run can have, in their order."""
+    kinds = {AT_POINTS[x]: x for x in space.kinds if x in AT_POINTS and x not in state.excluded}
+    crashes = (
+        Episode(kinds[effect], point)
+        for point, effect in by_priority(state, kinds)
+        if point not in busy and _open_setups(state, point)
+    )
+    return [x for x in crashes if state.excluded.keys().isdisjoint((x.ingredient, x.action))]

@@ -5,17 +5,52 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final
 
+from msgspec.structs import replace
+
 from cluster.chaos.play.player import STEP_TIMEOUT_S
 from cluster.chaos.scenario.script import Step
-from cluster.search.ingredients import ACTION, AT_POINTS, EARLY, FAULTS, LASTING, Episode
-from cluster.search.points import ELECTING, LEADING, RECOVERING
+from cluster.kinds.server.recipe import LogCut
+from cluster.search.ingredients import (
+    ACTION,
+    ALL,
+    ANY_NODE,
+    AT_POINTS,
+    BEHIND,
+    DEPOSED,
+    EARLY,
+    ENDING,
+    FAULTS,
+    FOLLOWER,
+    HEIR,
+    LASTING,
+    LEADER,
+    MAJORITY,
+    RESTARTED,
+    ROLES,
+    SNAPSHOT,
+    TAIL,
+    Episode,
+    aims_of,
+)
+from cluster.search.points import CATCHING_UP, ELECTING, LEADING, RECOVERING
 from cluster.search.state import Point
 from cluster.system.names import NUMBERED
 from wal.faults.draws import Stream
 
-_ENDING: Final = ("kill", "power cut", "torn write")
-_ABSENCE_S: Final = 3.0
+AWAY: Final = "behind"
+"""The name of a step that makes a node miss writes."""
+_SELECTORS: Final = {
+    LEADER: "leader", FOLLOWER: "follower", ANY_NODE: "random", MAJORITY: "majority", ALL: "all",
+}  # fmt: skip
+_ABSENCE_S: Final = 2.0
 """A node misses the writes of this long."""
+_GIVE_UP_S: Final = 6.0
+"""TCP delivers what a shorter cut has held back. A leader must first give up on its connection."""
+_AWAY_S_MAX: Final = 12
+"""A fault that waits for an election or a cut of the log ends after this long in any case."""
+_RESTARTED_S: Final = 3.0
+_MOMENT_S: Final = 2.0
+"""A guess at the wait for a moment."""
 _POINT_S: Final = 6.0
 """How long a crash waits for its point."""
 _RESTART_S_MAX: Final = STEP_TIMEOUT_S - 4
@@ -33,17 +68,17 @@ class Timeline:
         has_roles: bool,
         start_s: float,
     ) -> None:
-        """No `excluded` kind prepares a victim, because the episode would get the blame for it."""
         self.steps: list[Step] = []
         self.episodes: list[Episode] = []
         self._may_kill, self._may_cut = "kill" not in excluded, "partition" not in excluded
-        self.at_s = 0.0
+        self.at_s = self._waits_s = 0.0
+        self._excluded = excluded
+        self.log_cut: LogCut | None = None
+        """None if the settings of the run do not allow for one, or if it has had one."""
         self._draws, self._has_roles, self._start_s = draws, has_roles, start_s
         self._nodes = nodes
         self._patience_s = max(STEP_TIMEOUT_S, round(5 * start_s))
         """A longer stall ends the steps. The final checks then wait as long as in any test."""
-        self._total_eighths = draws.pick((1, 3, 5))
-        """How many of eight crashes end a majority or all nodes."""
         self.ready = "healthy=all"
         """What the nodes must reach after each fault."""
         self.checks = ["writes"]
@@ -66,35 +101,83 @@ class Timeline:
         self._spared = ",-broken"
         self._recover()
 
-    def fault(self, kind: str) -> None:
+    @property
+    def planned_s(self) -> float:
+        """About how long the steps so far take."""
+        return self.at_s + self._waits_s
+
+    def can_aim(self, kind: str, aim: str) -> bool:
+        """Tell whether this run can have an aim. Beside a lasting fault, no other node can be spared for long."""
+        is_ready = aim != SNAPSHOT or self.log_cut is not None
+        is_safe = not self._spared or aim in (*ROLES, MAJORITY, ALL, RESTARTED)
+        aims = aims_of(kind, self._nodes, self._excluded, has_roles=self._has_roles)
+        return is_ready and is_safe and aim in aims
+
+    def fault(self, kind: str, aim: str) -> None:
         """Inject a fault of `FAULTS`."""
-        self._begin(Episode(kind))
-        draws, when = self._draws, ""
-        seconds = draws.pick((0.1, 0.1, 0.5, 2) if kind in _ENDING else (1, 2, 4))
-        history = draws.below(8) if kind != "cut link" and self._nodes > 2 else None
-        victim, has_heir = self._one(), self._has_roles and self._nodes == 3
-        if history == 0 and self._may_cut:
-            self._inject(f"net partition {victim}", _ABSENCE_S, name="behind")
-            victim, self.at_s = "behind", self.at_s + draws.between(0, 10) / 10
-        elif history == 1 and self._may_kill:
-            self._add(do=f"node kill {victim} --for 500ms", name="restarted")
-            delay_ms = draws.between(0, round(1500 * self._start_s))
-            victim, when = "it", f"{delay_ms}ms after restarted starts"
+        self._begin(Episode(kind, aim=aim))
+        draws, command = self._draws, FAULTS[kind]
+        seconds = draws.pick((0.1, 0.1, 0.5, 2) if kind in ENDING else (1, 2, 4))
+        if aim == DEPOSED:
+            self._add(do=f"{command.format('leader')} --for {_AWAY_S_MAX}s", name="old")
+            moment = f"{draws.between(300, 1_500)}ms after any becomes leader"
+            self._end_at(moment, "node resume old" if kind == "pause" else "net heal old")
+        elif kind == "cut link":
+            one, other = map(NUMBERED, draws.shuffled(range(1, self._nodes + 1))[:2])
+            victim, peer = ("leader", "follower") if aim == LEADER else (one, other)
+            self._inject(command.format(victim, peer=peer), seconds)
+        else:
+            victim, when = self._prepare(aim, seconds)
+            self._inject(command.format(victim), seconds, when=when)
+            if aim == RESTARTED:  # on a busy machine, the start may have come before this step
+                self.steps[-1] = replace(self.steps[-1], within_s=_RESTARTED_S)
+        self._recover()
+
+    def _prepare(self, aim: str, seconds: float) -> tuple[str, str]:
+        """Add the steps that lead to a state. Return the victim, and the moment of its fault."""
+        draws = self._draws
+        if aim == RESTARTED:
+            self._add(do=f"node kill {self._one()} --for 500ms", name="restarted")
             self.at_s += 0.1
-        elif history == 2 and has_heir and self._may_cut and self._may_kill:
-            # Only the other follower has the newest writes, so only it can lead next.
-            self._add(do=f"net partition follower --for {_ABSENCE_S}s", name="behind")
+            return "it", f"{draws.between(0, round(1500 * self._start_s))}ms after restarted starts"
+        if aim == BEHIND:
+            self._inject(f"net partition {self._one()}", _ABSENCE_S, name=AWAY)
+        elif aim == SNAPSHOT and self._may_kill and draws.below(3):
+            self._keep_away(f"node kill {self._one()}", 0.5, f"node start {AWAY}")
+        elif aim == SNAPSHOT:
+            self._keep_away(f"net partition {self._one()}", _GIVE_UP_S, f"net heal {AWAY}")
+        elif aim == HEIR:  # only the other follower has the newest writes
+            self._add(do=f"net partition follower --for {_ABSENCE_S}s", name=AWAY)
             self.at_s += _ABSENCE_S - 0.2
             self._add(do=f"node kill leader --for {seconds + 1}s", name="old")
-            victim = "up,-behind,-old"
-        elif history and history < 3 + self._total_eighths and kind in _ENDING:
-            victim = draws.pick(("majority", "all"))
-        if kind == "cut link":
-            victim, peer = map(NUMBERED, draws.shuffled(range(1, self._nodes + 1))[:2])
-            self._inject(FAULTS[kind].format(victim, peer=peer), seconds)
+            return f"up,-{AWAY},-old", ""
+        elif aim == TAIL:  # the followers store what the leader can no longer commit
+            self._inject("net deaf leader", 0.6, name="old")
+            self.at_s -= 0.1
+            self._add(do=f"node kill old --for {seconds + 1}s")
+            return "it", "any becomes leader"
         else:
-            self._inject(FAULTS[kind].format(victim), seconds, when=when)
-        self._recover()
+            return _SELECTORS[aim] + self._spared * (aim in ROLES), ""
+        self.at_s += draws.between(0, 15) / 10  # in the middle of its catch-up, or just after it
+        return AWAY, ""
+
+    def _keep_away(self, fault: str, seconds: float, back: str) -> None:
+        """Keep a node away for some seconds, and then until another one has cut its log."""
+        # A leader keeps its log for a while after it has sent a snapshot, so once in a run is enough.
+        cut, self.log_cut = self.log_cut or LogCut(), None
+        self._add(do=f"{fault} --for {_AWAY_S_MAX}s", name=AWAY)
+        self.at_s += seconds
+        self._expect("writes")
+        if cut.action:
+            self._add(do=f"node fault random,-{AWAY} {cut.action}")
+        sign = f"logs {cut.sign}" if cut.sign else "shrinks a file"
+        self._end_at(f"up,-{AWAY} {sign}", back)
+        self._expect("writes")  # the times of later steps count from here
+
+    def _end_at(self, moment: str, command: str) -> None:
+        """A step waits for as long as a fault stands, so the moment has until that ends by itself."""
+        self._add(do=command, when=moment)
+        self.steps[-1] = replace(self.steps[-1], within_s=0.5)
 
     def action(self, name: str) -> None:
         """Let an operator do routine work on one node."""
@@ -110,14 +193,19 @@ class Timeline:
         where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
         seconds = _POINT_S
         if point.activity == RECOVERING:
-            if self._nodes > 2 and self._draws.below(2) and self._may_cut:
-                self._inject(f"net partition {victim}", _ABSENCE_S, name="behind")
-                victim, self.at_s = "behind", self.at_s - 0.2
+            if point.tries and self._nodes > 2 and self._draws.below(2) and self._may_cut:
+                self._inject(f"net partition {victim}", _ABSENCE_S, name=AWAY)
+                victim, self.at_s = AWAY, self.at_s - 0.2
             where, seconds = (
                 f"{where} --restart",
                 round(min(_RESTART_S_MAX, 1.5 * self._start_s + 1), 1),
             )
-        self._add(do=f"disk at {victim} {where} --for {seconds:g}s", name="victim")
+        if point.activity == CATCHING_UP and self._may_cut:
+            armed = f"disk at {AWAY} {where} --restart --for {seconds + self._start_s:g}s"
+            self._keep_away(f"net partition {victim}", 0.5, armed)
+            self._add(do=f"net heal {AWAY}", name="victim")
+        else:
+            self._add(do=f"disk at {victim} {where} --for {seconds:g}s", name="victim")
         if point.action:
             self._add(do=f"node fault victim {point.action}")
         if point.activity == ELECTING:
@@ -139,6 +227,7 @@ class Timeline:
     def _add(self, *, do: str, name: str = "", when: str = "") -> None:
         """The step has its own seed, so it keeps its victim when the shrinker removes others."""
         at_s, seed = round(self.at_s, 2), self._draws.below(1 << 20)
+        self._waits_s += _MOMENT_S if when else 0
         self.steps.append(Step(at=at_s, do=do, name=name, when=when, optional=True, seed=seed))
 
     def _inject(self, command: str, seconds: float, *, name: str = "", when: str = "") -> None:
@@ -148,6 +237,7 @@ class Timeline:
     def _recover(self) -> None:
         self.at_s += 0.3
         for expect in ("writes",) if self._spared else (self.ready, *self.checks):
-            self.steps.append(
-                Step(at=round(self.at_s, 2), expect=expect, within_s=self._patience_s)
-            )
+            self._expect(expect)
+
+    def _expect(self, what: str) -> None:
+        self.steps.append(Step(at=round(self.at_s, 2), expect=what, within_s=self._patience_s))

@@ -5,12 +5,12 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.chaos.evidence.record import Evidence
+from cluster.chaos.evidence.record import Evidence, PlayedStep
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.replicas import NAME as REPLICAS
-from cluster.search.ingredients import AT_POINTS, EXPENSIVE, LOSES_POWER, SETTING, WORKLOAD, Episode
+from cluster.search.ingredients import EXPENSIVE, LOSES_POWER, SETTING, WORKLOAD, Episode
 from cluster.search.last_words import stable_words
 from cluster.search.state import Failure, Setup
 from cluster.shrink.search import anomalies_of
@@ -18,7 +18,7 @@ from cluster.shrink.search import anomalies_of
 _CRASH_CHARACTERS: Final = 120
 _POWER: Final = "power cut"
 _POINT_RUNS_MAX: Final = 4
-"""If one failure needs more of its points left out, any crash of that kind probably causes it."""
+"""If one failure needs more of its points or aims left out, any fault of that kind probably causes it."""
 
 
 def failure_in(result: RunResult) -> Finding | None:
@@ -53,6 +53,13 @@ def may_be_slowness(result: RunResult, finding: Finding) -> bool:
     return may_lag and {*anomalies_of(finding)} <= {"lost", "wrong-sum"}
 
 
+def may_be_overload(result: RunResult) -> bool:
+    """Tell whether a run has not passed, and other runs beside it could be the only cause."""
+    failed = [x for x in result.problems if x.verdict is Verdict.FAIL]
+    is_excused = all(x.topic is Topic.ELECTIONS or may_be_slowness(result, x) for x in failed)
+    return bool(result.problems) and is_excused
+
+
 def _is_outage(finding: Finding) -> bool:
     is_late = finding.topic in (Topic.SERVICE, Topic.RECOVERY, Topic.STEP)
     return is_late or finding.judge == LAST_READS
@@ -60,17 +67,30 @@ def _is_outage(finding: Finding) -> bool:
 
 def played_episodes(evidence: Evidence, drawn: Sequence[Episode]) -> Iterator[tuple[Episode, bool]]:
     """Yield each episode that began, and whether it took effect."""
-    by_title, episode, is_hit = {x.title: x for x in drawn}, None, False
+    for episode, steps in _steps_by_episode(evidence, drawn):
+        struck = (x for one in steps if (x := evidence.faults.get(one.fault)) and x.strikes)
+        yield episode, any(x.action == "disk-at" or not episode.point for x in struck)
+
+
+def reached_episodes(evidence: Evidence, drawn: Sequence[Episode]) -> Iterator[Episode]:
+    """Yield each episode in which every moment came and every fault struck."""
+    for episode, steps in _steps_by_episode(evidence, drawn):
+        faults = [evidence.faults.get(x.fault) for x in steps if x.fault]
+        is_whole = all(x.command for x in steps if x.step.do)
+        if is_whole and faults and all(x and x.strikes for x in faults):
+            yield episode
+
+
+def _steps_by_episode(
+    evidence: Evidence, drawn: Sequence[Episode]
+) -> list[tuple[Episode, list[PlayedStep]]]:
+    by_title, found = {x.title: x for x in drawn}, list[tuple[Episode, list[PlayedStep]]]()
     for played in evidence.played:
         if played.step.title:
-            if episode:
-                yield episode, is_hit
-            episode, is_hit = by_title[played.step.title], False
-        fault = evidence.faults.get(played.fault)
-        if episode and fault and fault.strikes:
-            is_hit |= fault.action == "disk-at" or not episode.point
-    if episode:
-        yield episode, is_hit
+            found.append((by_title[played.step.title], []))
+        if found:
+            found[-1][1].append(played)
+    return found
 
 
 def suspects_in(evidence: Evidence, finding: Finding, drawn: Sequence[Episode]) -> list[Episode]:
@@ -119,7 +139,8 @@ def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
 
     It begins with what is cheapest to do without, and gives up more each time that the failure returns.
     """
-    if not (failure.kinds and suspects):
+    has_workload = any(x.startswith(WORKLOAD) for x in failure.load)
+    if not suspects or (not failure.kinds and (has_workload or not failure.traits)):
         return failure.load[:1]
     if EXPENSIVE in failure.load and not failure.traits:
         return [EXPENSIVE] if failure.runs > 1 else []  # half of all runs have them
@@ -132,6 +153,6 @@ def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
         kinds = ([x for x in kinds if x in failure.kinds] or kinds)[-1:]
     if len(kinds) != 1:
         return []
-    if kinds[0] in AT_POINTS and failure.runs < _POINT_RUNS_MAX:
-        return [*dict.fromkeys(x.ingredient for x in suspects)]
+    if failure.runs < _POINT_RUNS_MAX:
+        return [*dict.fromkeys(x.ingredient for x in suspects if x.kind in kinds)]
     return kinds

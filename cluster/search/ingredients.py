@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Final, NamedTuple
 
 from cluster.search.state import Point
@@ -32,6 +32,45 @@ ACTION: Final = "action "
 WORKLOAD: Final = "workload "
 SETTING: Final = "setting "
 """A name follows each of these three."""
+ENDING: Final = ("kill", "power cut", "torn write")
+
+# The aims of a fault: a role, or a state into which the episode first brings the cluster.
+LEADER: Final = "the leader"
+FOLLOWER: Final = "a follower"
+ANY_NODE: Final = "any node"
+ROLES: Final = (LEADER, FOLLOWER, ANY_NODE)
+MAJORITY: Final = "a majority"
+ALL: Final = "all nodes"
+RESTARTED: Final = "a node that has just restarted"
+BEHIND: Final = "a node that catches up"
+SNAPSHOT: Final = "a node that needs a snapshot"
+HEIR: Final = "the only node that can lead next"
+TAIL: Final = "a new leader with an uncommitted tail"
+DEPOSED: Final = "the leader until it is deposed"
+
+
+def aims_of(kind: str, nodes: int, excluded: Container[str], *, has_roles: bool) -> list[str]:
+    """Return the aims of a kind. No `excluded` kind prepares a victim, because the episode would get the blame."""
+    if kind not in FAULTS:
+        return [""]
+    has_roles &= nodes > 1
+    if kind == "cut link":
+        return [LEADER, ANY_NODE] if has_roles else [ANY_NODE]
+    may_kill, may_cut = "kill" not in excluded, "partition" not in excluded and nodes > 2
+    is_possible = {
+        LEADER: has_roles,
+        FOLLOWER: has_roles,
+        ANY_NODE: not has_roles,
+        MAJORITY: kind in ENDING and nodes > 2,
+        ALL: kind in ENDING and nodes > 1,
+        RESTARTED: may_kill,
+        BEHIND: may_cut,
+        SNAPSHOT: may_cut,
+        HEIR: has_roles and may_kill and may_cut and nodes == 3,
+        TAIL: has_roles and may_kill and may_cut and "one-way link" not in excluded,
+        DEPOSED: has_roles and nodes > 2 and kind in ("pause", "partition"),
+    }
+    return [aim for aim in is_possible if is_possible[aim]]
 
 
 class Episode(NamedTuple):
@@ -39,16 +78,18 @@ class Episode(NamedTuple):
 
     kind: str
     point: Point | None = None
+    aim: str = ""
 
     @property
     def title(self) -> str:
         """The title of its first step."""
-        return f"{self.kind}: {self.point.name}" if self.point else self.kind
+        detail = self.point.name if self.point else self.aim
+        return f"{self.kind}: {detail}" if detail else self.kind
 
     @property
     def ingredient(self) -> str:
         """The least that a search can leave out to avoid it. That is a crash point in all activities."""
-        return f"{self.kind}: {self.point.place}" if self.point else self.kind
+        return f"{self.kind}: {self.point.place}" if self.point else self.title
 
     @property
     def action(self) -> str:

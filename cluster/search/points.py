@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import contextlib
-import math
-from collections import Counter, defaultdict
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from itertools import product
 from pathlib import Path
 from typing import Final
 
@@ -21,10 +21,12 @@ SIGHTINGS: Final = "crash-points.jsonl"
 LEADING: Final = "while leading"
 SERVING: Final = "while serving"
 RECOVERING: Final = "while recovering"
+CATCHING_UP: Final = "while catching up"
 ELECTING: Final = "in an election"
 POINTS_MAX: Final = 2_000
 _ELECTION_S: Final = 0.6
 """A probe tells of a change of the leader this much later."""
+_CATCH_UP_MS: Final = 2_000
 _SETUPS_MAX: Final = 6
 _SIGHTINGS_MIN: Final = 3
 _AFTER_ACTION_MS: Final = 100
@@ -68,12 +70,12 @@ def learn_points(state: State, setup: Setup, evidence: Evidence, directory: Path
 
 
 def _drop_masked(state: State) -> None:
-    """A crash is armed before its action or election begins. An operation that is routine then fires it too early."""
+    """A crash is armed before its action, election or catch-up begins. An operation that is routine then fires it too early."""
     routine = Counter[str]()
     for x in state.points.values():
         routine[x.place] += x.sightings if x.activity in (LEADING, SERVING) else 0
     for name, x in [*state.points.items()]:
-        if (x.action or x.activity == ELECTING) and routine[x.place] > x.sightings:
+        if (x.action or x.activity in (ELECTING, CATCHING_UP)) and routine[x.place] > x.sightings:
             del state.points[name]
 
 
@@ -89,6 +91,8 @@ def _activity(evidence: Evidence, seen: Sighting) -> str:
         is_running = seen.node in fault.nodes and fault.began_unix_ms <= seen.unix_ms <= end_ms
         if fault.action == DECLARED and is_running:
             return f"{DURING}{parse_command(fault.text).options['name']}"
+    if _has_just_returned(evidence, seen):
+        return CATCHING_UP
     at_s = evidence.at(seen.unix_ms)
     near = [x.leaders for x in evidence.samples if abs(x.at_s - at_s) <= _ELECTION_S]
     leaders = near[0] if near else []
@@ -97,6 +101,12 @@ def _activity(evidence: Evidence, seen: Sighting) -> str:
     ):
         return ELECTING
     return LEADING if any(node == seen.node for _, node in leaders) else SERVING
+
+
+def _has_just_returned(evidence: Evidence, seen: Sighting) -> bool:
+    own = (x for x in evidence.faults.values() if seen.node in x.nodes and x.action != DECLARED)
+    ends_ms = (x.ended_unix_ms for x in own if x.ended_unix_ms)
+    return any(0 <= seen.unix_ms - x <= _CATCH_UP_MS for x in ends_ms)
 
 
 def is_long_shot(state: State, point: Point) -> bool:
@@ -110,24 +120,21 @@ def is_long_shot(state: State, point: Point) -> bool:
     return 2 * hits < tries or (is_rare and not hits)
 
 
-def by_priority(state: State, effect: str) -> list[Point]:
-    """Return the points, the untried and rare ones first. A crash at the same operation in another activity counts too.
+def turns_of(point: Point, effect: str) -> int:
+    """Return how far a crash has been reached, as `draw` counts it."""
+    return point.tries.get(effect, 0) + point.hits.get(effect, 0)
 
-    A rare point soon gets its next try, because a bug may show only under another workload.
+
+def by_priority(state: State, effects: Iterable[str]) -> list[tuple[Point, str]]:
+    """Return each point with each effect, the least reached first.
+
+    On a tie, an untried point comes first, then a crash that leaves a new state, and then a rare operation, which no
+    random crash would hit.
     """
-    hits, sightings = Counter[tuple[str, str]](), Counter[tuple[str, str]]()
-    operations = defaultdict[str, set[str]](set)
-    for x in state.points.values():
-        hits[x.point, x.files] += x.hits.get(effect, 0)
-        sightings[x.point, x.files] += x.sightings
-        operations[x.files].add(x.point.split(".")[1])
 
-    def rank(x: Point) -> tuple[float, int]:
-        key, misses = (x.point, x.files), x.tries.get(effect, 0) - x.hits.get(effect, 0)
-        # A file that is only created and removed is probably scratch.
-        is_scratch = operations[x.files] == {"create", "unlink"}
-        turns = 0.5 + hits[key] + x.hits.get(effect, 0) / 2 + 2 * misses + 2 * is_scratch
-        turns += x.point.partition(".")[2] in _LESS_TELLING[effect]
-        return turns * math.log2(2 + sightings[key]), -x.sightings
+    def rank(pair: tuple[Point, str]) -> tuple[int, ...]:
+        x, effect = pair
+        is_dull = x.point.partition(".")[2] in _LESS_TELLING[effect]
+        return turns_of(x, effect), sum(x.tries.values()), is_dull, x.sightings
 
-    return sorted(state.points.values(), key=rank)
+    return sorted(product(state.points.values(), effects), key=rank)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
@@ -9,11 +10,13 @@ import msgspec
 
 from cluster.chaos.report.files import junit
 from cluster.check.finding import Verdict
+from cluster.search.goals import FAULTS, PAIRS, STATES
 from cluster.search.state import Doubt, State
 from cluster.system.text import printable
 
 SEARCH_SCHEMA: Final = "raftdeck.search/1"
 _STEPS_SHOWN: Final = 6
+_MISSING_SHOWN: Final = 2
 
 
 def clock_text(seconds: float) -> str:
@@ -29,15 +32,37 @@ def verdict_of(state: State) -> Verdict:
     return Verdict.PASS if is_shown and not _unconfirmed(state) else Verdict.UNKNOWN
 
 
-def _points_hit(state: State) -> int:
-    return sum(any(x.hits.values()) for x in state.points.values())
+def _groups(state: State) -> dict[str, dict[str, bool]]:
+    """Return whether each goal was reached, by its group."""
+    groups: dict[str, dict[str, bool]] = {FAULTS: {}, STATES: {}, PAIRS: {}}
+    for name, x in state.goals.items():
+        groups.setdefault(x.group, {})[name] = bool(x.hits)
+    groups["crash points"] = {name: any(x.hits.values()) for name, x in state.points.items()}
+    return {name: goals for name, goals in groups.items() if goals}
+
+
+def _seconds_to_cover(state: State) -> float | None:
+    """Return how long the slowest group needs at its pace so far; None if one has no pace."""
+    counts = [(sum(x.values()), len(x)) for x in _groups(state).values()]
+    if not counts or not all(hit for hit, _ in counts):
+        return None
+    return round(max((state.spent_s - state.shrunk_s) * (all_ / hit - 1) for hit, all_ in counts))
+
+
+def _table(state: State) -> Iterator[str]:
+    if groups := _groups(state):
+        yield f"{'coverage':<14}{'reached':<12}not reached"
+    for group, goals in groups.items():
+        missing = [name for name, is_hit in goals.items() if not is_hit]
+        names = missing[:_MISSING_SHOWN] + ["…"] * (len(missing) > _MISSING_SHOWN)
+        yield f"{group:<14}{f'{sum(goals.values())} of {len(goals)}':<12}{'; '.join(names)}".rstrip()
+    if seconds := _seconds_to_cover(state):
+        yield f"at this pace, full coverage would take at least {math.ceil(seconds / 60)} min more"
 
 
 def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
-    reached = [f"{number:,} {name}" for name, number in state.reached.items()]
-    if state.points:
-        reached.append(f"{_points_hit(state)} of {len(state.points)} crash points")
-    if reached:
+    yield from _table(state)
+    if reached := [f"{number:,} {name}" for name, number in state.reached.items()]:
         yield f"reached: {', '.join(reached)}"
         yield f"runs with: {', '.join(f'{kind} ({runs})' for kind, runs in state.kinds.items())}"
     by_reason: dict[str, list[str]] = {}
@@ -90,6 +115,12 @@ def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
         "runs": {x.value: state.outcomes.get(x, 0) for x in Verdict},
         "kinds": state.kinds,
         "reached": state.reached,
+        "coverage": {
+            group: {"reached": [x for x in goals if goals[x]], "not_reached": [x for x in goals if not goals[x]]}
+            for group, goals in _groups(state).items()
+        },
+        "seconds_to_cover": _seconds_to_cover(state),
+        "shrinking_seconds": round(state.shrunk_s, 1),
         "crash_points": [
             {"point": x.point, "files": x.files, "activity": x.activity, "tries": x.tries, "hits": x.hits}
             for x in state.points.values()

@@ -5,18 +5,22 @@ from __future__ import annotations
 import errno
 import shutil
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from time import monotonic
-from typing import Final
+from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.record import new_directory
+from cluster.chaos.jobs import Capacity, Jobs
+from cluster.chaos.plan.plan import Plan
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_plan
 from cluster.chaos.scenario.script import Scenario
 from cluster.search.draw import RUN_S, Drawn
-from cluster.search.ingredients import AT_POINTS
+from cluster.search.ingredients import AT_POINTS, FAULTS
 from cluster.search.space import NAME, Space
 from cluster.search.state import State
+from cluster.system.exits import CommandError
 
 SCRATCH: Final = "running"
 _RUN_S_MAX: Final = 60
@@ -24,8 +28,13 @@ _FREE_BYTES_MIN: Final = 128 << 20
 """Servers commonly preallocate log files of 64 MiB."""
 
 
+class _Job(NamedTuple):
+    drawn: Drawn
+    directory: Path
+
+
 class Runs:
-    """A run stays in a scratch directory, which the next `save` empties."""
+    """A run stays in a scratch directory until the next `save` after it was taken."""
 
     def __init__(
         self,
@@ -34,12 +43,17 @@ class Runs:
         directory: Path,
         limit_s: float,
         publish: Callable[[], None],
+        *,
+        jobs: int | None = None,
     ) -> None:
-        """`publish` is called whenever the state is stored."""
+        """`publish` is called whenever the state is stored. Without `jobs`, as many run as the machine carries."""
         self.space, self.state, self.directory = space, state, directory.absolute()
-        self._began_s, self._limit_s = monotonic() - state.spent_s, limit_s
+        self._began_s, self.limit_s = monotonic() - state.spent_s, limit_s
         self.scratch, self._publish = self.directory / SCRATCH, publish
-        self._run_s = RUN_S
+        self.run_s = RUN_S
+        """How long the last run has taken."""
+        self._jobs = Jobs[_Job, tuple[RunResult, float]](has_workers=jobs != 1)
+        self._size, self._capacity = jobs or 1, None if jobs else Capacity()
 
     @property
     def spent_s(self) -> float:
@@ -49,23 +63,61 @@ class Runs:
     @property
     def left_s(self) -> float:
         """The time until the limit."""
-        return self._limit_s - self.spent_s
+        return self.limit_s - self.spent_s
 
     @property
     def spare_s(self) -> float:
         """For this long, a run can begin that takes as long as the last one."""
-        return self.left_s - self._run_s
+        return self.left_s - self.run_s
 
-    def play(self, drawn: Drawn, scenario: Scenario, directory: Path | None = None) -> RunResult:
-        """A run in a directory of its own lists no crash points, as with `repro.sh`. Raises `CommandError`."""
+    @property
+    def running(self) -> list[Drawn]:
+        """The runs that are started and not taken."""
+        return [x.drawn for x in self._jobs.tags]
+
+    @property
+    def has_room(self) -> bool:
+        """Whether another run may start. The first one is alone, because it shows what the nodes are."""
+        return len(self.running) < (self._size if self.state.runs else 1)
+
+    def start(self, drawn: Drawn) -> None:
+        """Begin a run. Raises `CommandError`."""
+        space = self.space
+        scenario = space.scenario(drawn.setup, drawn.steps, drawn.seconds)
+        plan = space.plan(drawn.setup, scenario)
+        directory = new_directory(self.scratch, NAME, drawn.seed)
+        # Tracing is expensive, so it happens only where a fault needs it, or where new points may show.
+        wants_points = space.is_watched(scenario) or not _sources(drawn) <= self.state.listed
+        if wants_points and not AT_POINTS.keys().isdisjoint(space.kinds):
+            plan = space.listing_points(plan, directory)
+        self._jobs.start(_Job(drawn, directory), partial(_timed, plan, drawn.seed, directory))
+
+    def take(self) -> tuple[Drawn, RunResult | CommandError]:
+        """Wait for the next run that ends. Raises OSError."""
+        job, outcome = self._jobs.take()
+        try:
+            result = self._checked(*outcome())
+        except CommandError as error:
+            return job.drawn, error
+        if not result.problems:
+            self.state.listed |= _sources(job.drawn)
+        if self._capacity:
+            self._size = self._capacity.jobs(self._size)
+        return job.drawn, result
+
+    def play_alone(
+        self, drawn: Drawn, scenario: Scenario, directory: Path | None = None
+    ) -> RunResult:
+        """Play a run as its `repro.sh` does, when all others have ended. Raises `CommandError` or OSError."""
         plan = self.space.plan(drawn.setup, scenario)
-        if directory is not None:
-            return run_plan(plan, drawn.seed, directory)
-        directory, began_s = new_directory(self.scratch, NAME, drawn.seed), monotonic()
-        if not AT_POINTS.keys().isdisjoint(self.space.kinds):
-            plan = self.space.listing_points(plan, directory)
-        result = run_plan(plan, drawn.seed, directory)
-        self._run_s = min(_RUN_S_MAX, monotonic() - began_s)
+        directory = directory or new_directory(self.scratch, NAME, drawn.seed)
+        play = partial(_timed, plan, drawn.seed, directory)
+        return self._checked(*self._jobs.alone(_Job(drawn, directory), play))
+
+    def _checked(self, result: RunResult, seconds: float) -> RunResult:
+        self.run_s = min(_RUN_S_MAX, seconds)
+        if self._capacity:
+            self._capacity.played_s += seconds
         if result.problems:
             self.require_space()
         return result
@@ -78,7 +130,28 @@ class Runs:
 
     def save(self) -> None:
         """Store the state. Raises OSError."""
-        shutil.rmtree(self.scratch, ignore_errors=True)
+        in_use = {x.directory for x in self._jobs.tags}
+        for path in {*self.scratch.glob("*")} - in_use if in_use else [self.scratch]:
+            shutil.rmtree(path, ignore_errors=True)
         self.state.spent_s = round(self.spent_s, 1)
         self.state.save(self.directory)
         self._publish()
+
+    def close(self) -> None:
+        """End the runs, and store the state. Raises OSError."""
+        try:
+            self._jobs.close()
+        finally:
+            self.save()
+
+
+def _timed(plan: Plan, seed: int, directory: Path) -> tuple[RunResult, float]:
+    began_s = monotonic()
+    return run_plan(plan, seed, directory), monotonic() - began_s
+
+
+def _sources(drawn: Drawn) -> set[str]:
+    """Return what makes the nodes of a run work on their files."""
+    setup = drawn.setup
+    own = [x.aim if x.kind in FAULTS else x.kind for x in drawn.episodes]
+    return {*own, *setup.settings, f"values of {setup.value_bytes} bytes"}

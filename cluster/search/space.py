@@ -18,8 +18,8 @@ from cluster.chaos.scenario.traffic import unused_keys
 from cluster.chaos.workloads import BUILT_IN_WORKLOADS
 from cluster.kinds.server.clients.calls import CALLS, workloads_of
 from cluster.kinds.server.clients.program import client_of
-from cluster.kinds.server.recipe import Search, words_of
-from cluster.search.ingredients import ACTION, AT_POINTS, EARLY, FAULTS, LASTING
+from cluster.kinds.server.recipe import LogCut, Search, Setting, words_of
+from cluster.search.ingredients import ACTION, AT_POINTS, EARLY, FAULTS, LASTING, SETTING
 from cluster.search.points import SIGHTINGS
 from cluster.search.state import Setup
 from cluster.supervisor.children.processes import NodeProgram
@@ -37,6 +37,7 @@ _OWN_SETTINGS: Final[Mapping[str, Mapping[str, Any]]] = {
 """Keys of `[cluster]`, for raftdeck's own nodes."""
 _HISTORY_KIB: Final = 1_024
 _SHORT_LOG: Final = "short-log"
+NO_START: Final = "the nodes did not start with it"
 
 
 class Space:
@@ -53,6 +54,7 @@ class Space:
         self.workloads = self._workloads()
         own = () if request.bin or server else (*_OWN_SETTINGS, _SHORT_LOG)
         self.settings = (*own, *self._table.settings)
+        self.log_cut = LogCut(("small-segments", _SHORT_LOG)) if own else self._table.log_cut
         self.has_guests = bool(request.bin)
         self.has_transactions = self._blank(self.sizes[0], self.workloads[0]).workload.api == "etcd"
         self.compares_early = bool(server and server.recipe.api == "etcd" and not server.members)
@@ -60,6 +62,26 @@ class Space:
         self.left_out: dict[str, str] = {}
         """The kinds of fault that cannot reach these nodes, each with the reason."""
         self.kinds = self._kinds()
+
+    def settings_left(self, excluded: Mapping[str, str]) -> list[str]:
+        """Return the settings that can be drawn, each in its first spelling that the server has not refused."""
+        known = (
+            next((x for x in self._spellings(name) if not excluded.get(SETTING + x, "").startswith(NO_START)), "")
+            for name in self.settings
+        )  # fmt: skip
+        return [x for x in known if x and SETTING + x not in excluded]
+
+    def cutting_settings(self, settings: Sequence[str]) -> list[str] | None:
+        """Return those among `settings` that a cut of the log needs; None if one is missing."""
+        found = [
+            x for name in self.log_cut.settings for x in self._spellings(name) if x in settings
+        ]
+        return found if len(found) == len(self.log_cut.settings) else None
+
+    def _spellings(self, name: str) -> dict[str, Setting]:
+        first = self._table.settings.get(name, Setting())
+        others = enumerate(first.other_args, 2)
+        return {name: first} | {f"{name} ({n})": replace(first, args=args) for n, args in others}
 
     def scenario(self, setup: Setup, steps: Sequence[Step], seconds: float) -> Scenario:
         """Return a drawn run. Raises `CommandError`."""
@@ -77,6 +99,8 @@ class Space:
             shape = shape if self._server else replace(shape, history_kib=_HISTORY_KIB)
         elif setup.value_bytes and has_sizes:
             traffic = sized
+        if self._server and traffic.api == "etcd":
+            traffic = replace(traffic, roaming=True)
         if setup.is_expensive:
             traffic = replace(traffic, expensive_percent=EXPENSIVE_PERCENT)
         for name in () if self._server else setup.settings:
@@ -91,7 +115,8 @@ class Space:
         """Return the plan, whose server has the drawn settings. The user's own options win. Raises `CommandError`."""
         program = self._request.program
         if program and (server := self._server) and setup.settings:
-            chosen = [self._table.settings[name] for name in setup.settings]
+            known = {x: y for name in self.settings for x, y in self._spellings(name).items()}
+            chosen = [known[name] for name in setup.settings]
             args = [word for one in chosen for word in words_of(one.args)]
             properties = {key: x for one in chosen for key, x in one.properties.items()}
             found = NodeProgram.of_server(
@@ -107,6 +132,10 @@ class Space:
             program = program.watching(files=True)
         options = {**program.options, OPTION: str(directory.absolute() / SIGHTINGS)}
         return dataclasses.replace(plan, program=dataclasses.replace(program, options=options))
+
+    def is_watched(self, scenario: Scenario) -> bool:
+        """Tell whether a run can list its crash points at no further cost."""
+        return scenario.needs_watching or not scenario.kind.has_own_files
 
     def _blank(self, nodes: int, workload: str) -> Scenario:
         given = dataclasses.replace(self._request.overrides, nodes=nodes, kind=workload or None)
@@ -141,7 +170,7 @@ class Space:
         samples |= {kind: f"disk at n1 wal.sync.before {x}" for kind, x in AT_POINTS.items()}
         samples[LASTING] = samples["partition"]
         for one in self._server.declared if self._server else ():
-            if one.is_action:
+            if one.is_action and one.name != self.log_cut.action:
                 samples[ACTION + one.name] = f"node fault n1 {one.name}"
         for kind, line in samples.items():
             if why := self._refusal(line):

@@ -68,7 +68,7 @@ class Failure(Struct):
     """The ingredients that tell it from other failures with this symptom: a power cut, and actions."""
     found_s: float
     kinds: list[str]
-    """The kinds of fault that its smallest run needs."""
+    """The kinds of fault that all its runs have had, or that its smallest run needs."""
     reports: list[str]
     runs: int = 1
     load: list[str] = []
@@ -81,6 +81,24 @@ class Failure(Struct):
     """The bug report; empty until the failure is shrunk."""
     notes: list[str] = []
     """What the folder needs, and where it may have secrets."""
+
+
+class Unshrunk(Struct):
+    """The first run of a failure, until the search shrinks it."""
+
+    report: str
+    seed: int
+    setup: Setup
+    episodes: list[tuple[str, Point | None, str]]
+    """The fields of each `Episode`."""
+
+
+class Tally(Struct):
+    """In how many runs a goal was drawn, and in how many it took effect."""
+
+    group: str
+    tries: int = 0
+    hits: int = 0
 
 
 class Doubt(Struct):
@@ -122,7 +140,13 @@ class State(Struct):
     unchecked: dict[str, int] = {}
     """What the runs that passed did not check, and how many they are."""
     running: str = ""
-    """The run that has begun and has no verdict yet."""
+    """The runs that have begun and have no verdict yet."""
+    goals: dict[str, Tally] = {}
+    listed: set[str] = set()
+    """The ingredients with which a run has listed its crash points."""
+    unshrunk: list[Unshrunk] = []
+    shrunk_s: float = 0
+    """The time that shrinking has taken."""
 
     @property
     def runs(self) -> int:

@@ -1,27 +1,32 @@
-"""What a search does with a run that has not passed: repeat it, shrink it, and leave out its cause."""
+"""What a search does with a run that has not passed: repeat it, leave out its cause, and shrink it at the end."""
 
 from __future__ import annotations
 
 import shlex
 import shutil
 from collections.abc import Callable, Sequence
+from pathlib import Path
 from typing import Final
 
 from cluster.chaos.evidence.record import REPORT, new_directory
-from cluster.chaos.report.result import RunResult
+from cluster.chaos.report.result import RunResult, judge_directory
+from cluster.check.budget import Budget
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.search import failures
 from cluster.search.draw import Drawn
-from cluster.search.ingredients import SETTING, Episode
+from cluster.search.ingredients import WORKLOAD, Episode
 from cluster.search.last_words import last_words
+from cluster.search.report import clock_text
 from cluster.search.runs import Runs
-from cluster.search.state import Doubt, Failure, count
+from cluster.search.state import Doubt, Failure, Unshrunk, count
 from cluster.shrink.folder import write_folder
 from cluster.shrink.search import Shrinker, Smallest, other_failures, step_lines
 from cluster.system.exits import CommandError
 
 KEPT_RUNS_MAX: Final = 3
 """Of each failure, and of each check whose failure did not repeat. Only a failure's smallest run keeps the nodes' data."""
+SHRINKING_SHARE_MAX: Final = 0.2
+"""Of the time limit, for all failures together, unless one alone may take longer."""
 _LINES_MAX: Final = 2
 
 
@@ -30,6 +35,15 @@ class Triage:
 
     def __init__(self, runs: Runs, tell: Callable[[str], None], shrink_s: float) -> None:
         self._runs, self._state, self._tell, self._shrink_s = runs, runs.state, tell, shrink_s
+
+    @property
+    def _allowed_s(self) -> float:
+        return max(self._shrink_s, SHRINKING_SHARE_MAX * self._runs.limit_s) - self._state.shrunk_s
+
+    @property
+    def reserve_s(self) -> float:
+        """The time that the search must leave for shrinking."""
+        return max(0, min(self._allowed_s, len(self._state.unshrunk) * self._shrink_s))
 
     def take(self, drawn: Drawn, result: RunResult) -> None:
         """Deal with a run that has a failed or an inconclusive check."""
@@ -53,7 +67,7 @@ class Triage:
         self, drawn: Drawn, result: RunResult, finding: Finding, *, is_repeat: bool = False
     ) -> None:
         suspects = failures.suspects_in(result.evidence, finding, drawn.episodes)
-        self._tell(f"  fail: {_line(finding)}")
+        self._tell(f"  run {drawn.number}: fail: {_line(finding)}")
         if known := failures.known_failure(
             self._state.failures, _symptom(result, finding), suspects
         ):
@@ -63,7 +77,7 @@ class Triage:
             self._returned(known, drawn, suspects)
         elif is_repeat or not failures.may_be_slowness(result, finding):
             count(self._state.outcomes, Verdict.FAIL)
-            self._shrink(self._added(drawn, result, finding, suspects), drawn, result, finding)
+            self._add(drawn, result, finding, suspects)
         else:
             self._confirm(drawn, result, finding)
 
@@ -76,9 +90,9 @@ class Triage:
         )
         for _ in range(2):
             self._runs.save()
-            self._tell("  running it again, because a busy machine can cause that too")
+            self._tell("  running it again alone, because a busy machine can cause that too")
             try:
-                again = self._runs.play(drawn, result.evidence.scenario)
+                again = self._runs.play_alone(drawn, result.evidence.scenario)
             except CommandError:
                 continue
             finding = failures.failure_in(again)
@@ -95,10 +109,9 @@ class Triage:
             once[-1].runs += 1
             shutil.rmtree(result.directory)
 
-    def _added(
+    def _add(
         self, drawn: Drawn, result: RunResult, finding: Finding, suspects: Sequence[Episode]
-    ) -> Failure:
-        """Store a new failure before it is shrunk, because the time may end meanwhile."""
+    ) -> None:
         lines = [x.splitlines()[0] for x in finding.lines[:_LINES_MAX] if x and x != finding.reason]
         if said := last_words(result, finding):
             lines = [said]
@@ -107,38 +120,62 @@ class Triage:
             reason=finding.reason.splitlines()[0],
             traits=failures.traits_of(suspects),
             found_s=round(self._runs.spent_s),
-            kinds=[*drawn.kinds],
+            kinds=_kinds(suspects),
             reports=[self._moved(result)],
-            load=self._load(drawn),
+            load=self._load(drawn, suspects),
             evidence=[*lines, *other_failures(result, finding)],
         )
         failure.notes = [_shrink_note(result)]
         self._state.failures.append(failure)
-        self._runs.save()
-        return failure
+        episodes = [(x.kind, x.point, x.aim) for x in drawn.episodes]
+        self._state.unshrunk.append(Unshrunk(failure.reports[0], drawn.seed, drawn.setup, episodes))
+        self._tell(f"  this is failure {self._number(failure)}; report: {failure.reports[0]}")
+        self._exclude(failure, suspects)
 
-    def _shrink(self, failure: Failure, drawn: Drawn, result: RunResult, finding: Finding) -> None:
+    def shrink_next(self) -> None:
+        """Shrink the oldest failure that waits for it, with its share of the time that is left."""
+        runs, state, waiting = self._runs, self._state, self._state.unshrunk[0]
+        seconds = min(self._allowed_s - runs.run_s, runs.spare_s) / len(state.unshrunk)
+        began_s = runs.spent_s
+        try:
+            for failure in [x for x in state.failures if x.reports[0] == waiting.report]:
+                self._shrink(failure, waiting, max(0, min(self._shrink_s, seconds)))
+        finally:
+            state.shrunk_s += runs.spent_s - began_s
+            state.unshrunk.remove(waiting)
+
+    def _shrink(self, failure: Failure, waiting: Unshrunk, seconds: float) -> None:
         runs, state = self._runs, self._state
-        shrinker = Shrinker(
+        done = [x for x in state.failures if x.folder]
+        if known := next((x for x in done if x.symptom == failure.symptom and not x.kinds), None):
+            self._merge(failure, known)  # it needs no fault, so the faults of this run tell nothing
+            return
+        try:
+            result = judge_directory(runs.directory / Path(waiting.report).parent.name, Budget())
+        except CommandError as error:
+            failure.notes = [f"it was not shrunk: {error}"]
+            return
+        if (finding := failures.failure_in(result)) is None:
+            return
+        drawn = Drawn(waiting.seed, waiting.setup, (), [Episode(*x) for x in waiting.episodes])
+        self._tell(f"[{clock_text(runs.left_s)} left] failure {self._number(failure)}")
+        best = Shrinker(
             result,
-            lambda scenario, place: runs.play(drawn, scenario, place),
+            lambda scenario, place: runs.play_alone(drawn, scenario, place),
             runs.scratch,
             lambda line: self._tell(f"  {line}"),
             wanted=finding,
             accepts=lambda other, found: _symptom(other, found) == failure.symptom,
-        )
-        best = shrinker.shrink(max(0, min(self._shrink_s, runs.spare_s)))
+        ).shrink(seconds)
         suspects = failures.suspects_in(best.result.evidence, best.finding, drawn.episodes)
-        if best.scenario.faults and not suspects:  # it has lost the titles
+        if not best.scenario.faults:
+            suspects = []
+        elif not suspects:  # it has lost the titles
             suspects = failures.suspects_in(result.evidence, finding, drawn.episodes)
-        if known := failures.known_failure(state.failures[:-1], failure.symptom, suspects):
-            state.failures.pop()  # the shrinker has removed what told them apart
-            shutil.rmtree(result.directory)
-            self._returned(known, drawn, suspects)
+        if known := failures.known_failure(done, failure.symptom, suspects):
+            self._merge(failure, known)  # the shrinker has removed what told them apart
         else:
-            failure.traits = failures.traits_of(suspects)
-            failure.kinds = [*dict.fromkeys(x.kind for x in suspects if best.scenario.faults)]
-            self._exclude(failure, suspects)
+            failure.traits, failure.kinds = failures.traits_of(suspects), _kinds(suspects)
             self._write_folder(failure, drawn, best)
             if best.result is not result:
                 self._moved(best.result)
@@ -147,8 +184,19 @@ class Triage:
         if best.is_interrupted:
             raise KeyboardInterrupt
 
+    def _merge(self, failure: Failure, known: Failure) -> None:
+        """Later failures move up, so the reasons that name them change too."""
+        state = self._state
+        blamed = {self._suspicion(x): known if x is failure else x for x in state.failures}
+        state.failures.remove(failure)
+        for name, why in state.excluded.items():
+            state.excluded[name] = self._suspicion(blamed[why]) if why in blamed else why
+        known.runs += failure.runs
+        for report in failure.reports:
+            shutil.rmtree(self._runs.directory / Path(report).parent.name, ignore_errors=True)
+
     def _write_folder(self, failure: Failure, drawn: Drawn, best: Smallest) -> None:
-        name = f"failure-{len(self._state.failures)}"
+        name = f"failure-{self._number(failure)}"
         folder = new_directory(self._runs.scratch, name, drawn.seed)
         packed = write_folder(folder, best, self._runs.space.plan(drawn.setup, best.scenario))
         failure.folder = str(folder.rename(self._runs.directory / folder.name))
@@ -161,15 +209,20 @@ class Triage:
 
     def _returned(self, failure: Failure, drawn: Drawn, suspects: Sequence[Episode]) -> None:
         failure.runs += 1
-        excluded, load = self._state.excluded, self._load(drawn)
-        for one in (x for x in failure.load if x.startswith(SETTING) and x not in load):
+        excluded, load = self._state.excluded, self._load(drawn, suspects)
+        for one in (x for x in failure.load if x not in load):
             if excluded.get(one) == self._suspicion(failure):  # it was innocent
                 del excluded[one]
         failure.load = [x for x in failure.load if x in load]
+        if not failure.folder:
+            failure.kinds = [x for x in failure.kinds if x in _kinds(suspects)]
         self._exclude(failure, suspects)
 
-    def _load(self, drawn: Drawn) -> list[str]:
-        return failures.load_of(drawn.setup, len(self._runs.space.workloads))
+    def _load(self, drawn: Drawn, suspects: Sequence[Episode]) -> list[str]:
+        """Without its only workload a search ends, so that is blamed only if no fault can be."""
+        workloads = len(self._runs.space.workloads)
+        load = failures.load_of(drawn.setup, workloads)
+        return [x for x in load if workloads > 1 or not (suspects and x.startswith(WORKLOAD))]
 
     def _exclude(self, failure: Failure, suspects: Sequence[Episode]) -> None:
         state = self._state
@@ -181,7 +234,10 @@ class Triage:
             self._tell(f"  going on without {one}, so that this failure hides no other")
 
     def _suspicion(self, failure: Failure) -> str:
-        return f"suspected of failure {self._state.failures.index(failure) + 1}"
+        return f"suspected of failure {self._number(failure)}"
+
+    def _number(self, failure: Failure) -> int:
+        return self._state.failures.index(failure) + 1
 
     def _keep(self, result: RunResult) -> str:
         """As `_moved`, without the nodes' data."""
@@ -195,6 +251,10 @@ class Triage:
             target = target.with_name(f"{target.name}+")
         result.directory = result.directory.rename(target)
         return str(result.directory / REPORT)
+
+
+def _kinds(episodes: Sequence[Episode]) -> list[str]:
+    return [*dict.fromkeys(x.kind for x in episodes)]
 
 
 def _shrink_note(result: RunResult) -> str:

@@ -89,6 +89,18 @@ class Setting(msgspec.Struct, frozen=True, omit_defaults=True):
 
     args: Words = ""
     properties: dict[str, str | int | float | bool] = {}
+    other_args: tuple[Words, ...] = ()
+    """The spellings of other versions. If the nodes do not start with one, the search tries the next."""
+
+
+class LogCut(msgspec.Struct, frozen=True, omit_defaults=True):
+    """`[search.log_cut]`: how a node that is away comes to need a snapshot."""
+
+    settings: tuple[str, ...] = ()
+    action: str = ""
+    """It makes the log grow quickly."""
+    sign: str = ""
+    """A regular expression for the output of a node that cuts its log. Without it, a file must shrink."""
 
 
 class Search(msgspec.Struct, frozen=True, omit_defaults=True):
@@ -97,6 +109,7 @@ class Search(msgspec.Struct, frozen=True, omit_defaults=True):
     settings: dict[str, Setting] = {}
     counts: dict[str, str] = {}
     """Regular expressions for the nodes' output, by the name under which the report counts them."""
+    log_cut: LogCut = LogCut()
 
 
 class Recipe(msgspec.Struct, frozen=True):
@@ -219,7 +232,7 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
         raise ValueError(_NAME_PORTS)
     recipe = converted(document, Recipe, "")
     _check(recipe)
-    _check_counts(recipe.search)
+    _check_search(recipe)
     if recipe.cut_off:
         check_cut_off(recipe.cut_off)
         if found := PLACEHOLDER.search(recipe.cut_off.expect):
@@ -291,14 +304,24 @@ def _check_settings(table: object) -> None:
             )
         if setting.args:
             _check_command(f"search.settings.{name}.args", setting.args)
+        for args in setting.other_args:
+            _check_command(f"search.settings.{name}.other_args", args)
 
 
-def _check_counts(search: Search) -> None:
-    for name, pattern in search.counts.items():
+def _check_search(recipe: Recipe) -> None:
+    search, cut = recipe.search, recipe.search.log_cut
+    if unknown := {*cut.settings} - {*search.settings}:
+        raise ValueError(f"search.log_cut.settings: there is no [search.settings.{min(unknown)}]")
+    if cut.action and not (cut.action in recipe.faults and recipe.faults[cut.action].action):
+        raise ValueError(
+            f"search.log_cut.action: there is no [faults.{cut.action}] with action = true"
+        )
+    patterns = {f"counts.{name}": x for name, x in search.counts.items()}
+    for name, pattern in (patterns | {"log_cut.sign": cut.sign}).items():
         try:
             re.compile(pattern)
         except (re.error, OverflowError) as error:
-            raise ValueError(f"search.counts.{name}: not a regular expression: {error}") from None
+            raise ValueError(f"search.{name}: not a regular expression: {error}") from None
 
 
 def _check_command(key: str, command: Words) -> None:

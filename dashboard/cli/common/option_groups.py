@@ -58,7 +58,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         **_NODES,
     },
     "test": {
-        COMMON: "--list --nodes --seconds --workload --seed --repeat --simulated",
+        COMMON: "--list --nodes --seconds --workload --seed --repeat --jobs --simulated",
         "Random faults": f"--nemesis {_FAULTS}",
         **_SERVER,
         "Your own node": f"--bin --latency --latency-dist {_OUTPUT}",

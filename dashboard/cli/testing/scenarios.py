@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import random
 import shlex
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from itertools import pairwise
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
@@ -23,33 +22,21 @@ from cluster.system.exits import (
     CommandError,
     Exit,
     UsageError,
-    is_interrupt,
     is_of_output,
 )
-from dashboard.cli.common import completers, guests, own_client, progress, servers
+from dashboard.cli.common import completers, guests, own_client, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
-from dashboard.cli.common.output import fitted, note, print_json
+from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.settings import hardware_options
 from dashboard.cli.common.workloads import NameOrFile
 from dashboard.cli.testing import grading, searching, shrinking
+from dashboard.cli.testing.series import Series, run_all
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
     from cluster.chaos.plan.plan import Plan
-
-
-@dataclass(frozen=True, slots=True)
-class _Series:
-    """How often the plans run, and where their results go."""
-
-    seeds: range
-    out: Path
-    junit: Path | None
-    log: Sequence[str]
-    is_graded: bool
-    """The simulator's seeds follow the stages."""
 
 
 @verb(
@@ -149,6 +136,12 @@ class _Series:
     metavar="FILE",
     help="Also write the verdicts as JUnit XML.",
 )
+@click.option(
+    "--jobs",
+    type=click.IntRange(1, 256),
+    metavar="N",
+    help="Runs at once. A failure that overload could cause is repeated alone. [1; with --search: as many as the machine carries]",
+)
 @searching.option
 @shrinking.options
 @servers.server_options
@@ -201,7 +194,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
             note(f"warning: in the simulator: {text}")
     show: Callable[[str], None] = note if as_json else click.echo
     try:
-        runs = [stored] if stored else _run_all(plans, request, series, left_out, show)
+        runs = [stored] if stored else run_all(plans, request, series, left_out, show)
         shrunk = (
             shrinking.shrink_first(runs, request, series.out, shrink_s, show) if shrink_s else {}
         )
@@ -240,14 +233,20 @@ def _request_of(given: Mapping[str, Any]) -> TestRequest:
         is_simulated=given["simulated"],
     )
     _check_options(request, running)
+    if running and (given.get("jobs") or 1) > 1:
+        raise UsageError(
+            "runs on one cluster would disturb each other: leave out --jobs or --cluster"
+        )
     return replace(request, cluster=attach(running)) if running else request
 
 
-def _series_of(given: Mapping[str, Any], *, is_graded: bool) -> _Series:
+def _series_of(given: Mapping[str, Any], *, is_graded: bool) -> Series:
     if (first := given["first"]) is None:
         first = grading.FIRST_SEED if is_graded else random.SystemRandom().randrange(1_000_000)
     seeds = range(first, first + given["repeat"])
-    return _Series(seeds, given["out"], given["junit"], guests.logged(given), is_graded)
+    return Series(
+        seeds, given["out"], given["junit"], guests.logged(given), is_graded, given["jobs"] or 1
+    )
 
 
 def _check_options(request: TestRequest, running: str | None) -> None:
@@ -331,59 +330,3 @@ def _check_is_scenario(word: str, program: str) -> None:
         load(word)
     except CommandError as error:
         raise UsageError(f"{error}\n{guests.misplaced(program, word, 'a scenario')}") from None
-
-
-def _run_all(
-    plans: Sequence[Plan],
-    request: TestRequest,
-    series: _Series,
-    left_out: dict[str, str],
-    show: Callable[[str], None],
-) -> list[dict[str, Any]]:
-    """Run every plan with every seed. Return the documents of the runs. Raises OSError."""
-    from cluster.chaos.evidence.record import new_directory
-    from cluster.chaos.report.files import conclude_after, junit
-    from cluster.chaos.runner import run_plan
-    from cluster.sim.scenario import simulate_scenario
-
-    total = len(plans) * len(series.seeds) + series.is_graded
-    tell: Callable[[str], None] = note if total == 1 or series.log else lambda _: None
-    runs: list[dict[str, Any]] = []
-
-    def write_junit() -> None:
-        """The file is never green before all runs have ended."""
-        if series.junit:
-            series.junit.parent.mkdir(parents=True, exist_ok=True)
-            series.junit.write_bytes(junit(runs, missing=total - len(runs), left_out=left_out))
-
-    write_junit()
-    for seed, plan in ((seed, plan) for seed in series.seeds for plan in plans):
-        scenario = plan.scenario
-        progress.step(f"running {scenario.name} ({len(runs) + 1} of {total})", len(runs) / total)
-        if total == 1 or not request.is_simulated:
-            note(f"[{len(runs) + 1}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
-        directory = new_directory(series.out, scenario.name, seed)
-        try:
-            if request.is_simulated:
-                result = simulate_scenario(scenario, seed, directory, tell)
-            else:
-                result = run_plan(plan, seed, directory, tell, log=series.log)
-        except BaseException as error:
-            if not is_interrupt(error) and not isinstance(error, CommandError):
-                raise
-            note(f"ended early; what was recorded is in {directory}")
-            if plan.cluster is not None:
-                with contextlib.suppress(CommandError):  # its faults end by themselves too
-                    plan.cluster.act("heal", "all")
-            with contextlib.suppress(CommandError):  # it may have ended before it began
-                conclude_after(error, directory)
-            raise
-        show(fitted(str(result)))
-        runs.append(result.document())
-        write_junit()
-    progress.step("running")  # the simulator or the shrinker may follow
-    if series.is_graded:
-        note(f"[{total}/{total}] {grading.NAME}: {grading.SEEDS} seeds on virtual time")
-        runs.append(grading.simulate(request.bin, series.seeds[0], series.out, show))
-        write_junit()
-    return runs

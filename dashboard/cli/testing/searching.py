@@ -8,6 +8,7 @@ import hashlib
 import json
 import os
 import random
+import shlex
 import signal
 import sys
 from collections.abc import Iterator, Mapping, Sequence
@@ -82,7 +83,8 @@ def search(
         publish = partial(_write, state, space, directory, given["junit"])
         try:
             with _deadline(limit_s - state.spent_s, state):
-                Campaign(Runs(space, state, directory, limit_s, publish), note, shrink_s).run()
+                runs = Runs(space, state, directory, limit_s, publish, jobs=given.get("jobs"))
+                Campaign(runs, note, shrink_s).run()
         except BaseException as error:
             if not is_interrupt(error):
                 if state.runs:
@@ -144,7 +146,7 @@ def _versions(request: TestRequest) -> list[int]:
 
 @contextlib.contextmanager
 def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple[Path, State]]:
-    """Lock an interrupted search of the same nodes and options, or else a new one."""
+    """Lock an interrupted search of the same nodes and options, or else a new one. `out` can name one."""
     from cluster.chaos.evidence.record import new_directory
     from cluster.search.state import STATE, State, read_state
 
@@ -153,6 +155,9 @@ def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple
     identity = hashlib.sha256(repr(tested).encode()).hexdigest()
 
     def candidates() -> Iterator[tuple[Path, State]]:
+        if (out / STATE).exists() and not (state := read_state(out)).is_over:
+            yield out, state
+        others = []
         for path in sorted(out.glob(f"*-search-*/{STATE}"), reverse=True):
             try:
                 state = read_state(path.parent)
@@ -161,6 +166,11 @@ def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple
                 continue
             if state.identity == identity and seed in (None, state.seed) and not state.is_over:
                 yield path.parent, state
+            elif state.identity != identity and not state.is_over:
+                others.append(path.parent)
+        for other in others[:1]:
+            text = "an unfinished search has other options, programs or another recipe"
+            note(f"{text}; to continue it nevertheless, add --out {shlex.quote(str(other))}")
         state = State(
             identity, random.SystemRandom().randrange(1_000_000) if seed is None else seed
         )

@@ -3,10 +3,12 @@
 import json
 import os
 import signal
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
 
+from cluster.chaos.evidence.record import PlayedStep
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
@@ -20,24 +22,44 @@ LATE = Finding("recovery", Verdict.FAIL, "too late", topic=Topic.RECOVERY)
 
 
 @pytest.fixture
+def clock(monkeypatch):
+    """With `clock.run(outcome)`, a run takes 40 s."""
+
+    def run(outcome):
+        clock.now += 40
+        return outcome
+
+    clock = SimpleNamespace(now=0, run=lambda outcome: partial(run, outcome))
+    for module in ("search.runs", "shrink.search", "sim.campaigns.shrink"):
+        monkeypatch.setattr(f"cluster.{module}.monotonic", lambda: clock.now)
+    return clock
+
+
+@pytest.fixture
 def search(monkeypatch, tmp_path):
     """Each outcome is that of one run. Ctrl-C follows the last."""
 
-    def run(*outcomes, code=130):
+    def run(*outcomes, code=130, out=None, stderr=False, has_faults=False):
         left = iter(outcomes)
 
         def run_plan(plan, seed, directory):
             if isinstance(outcome := next(left, KeyboardInterrupt()), BaseException):
                 raise outcome
             if callable(outcome):
-                outcome()
+                outcome = outcome()
             (directory / "data").mkdir()
-            return RunResult(directory, plan.evidence(seed), judgement=Judgement([outcome]))
+            (evidence := plan.evidence(seed)).found.append(outcome)
+            evidence.played = [PlayedStep(x, 0) for x in plan.scenario.step if has_faults]
+            evidence.save(directory)
+            return RunResult(directory, evidence, judgement=Judgement([outcome]))
 
         monkeypatch.setattr("cluster.search.runs.run_plan", run_plan)
-        done = call_raftdeck("test", "--search", "1h", "-w", "set", "--out", tmp_path, "--json")
+        done = call_raftdeck(
+            "test", "--search", "1h", "-w", "set", "--jobs", 1, "--out", out or tmp_path, "--json",
+            *(("--seed", 1) if has_faults else ()),
+        )  # fmt: skip
         assert done.returncode == code, done.stderr
-        return json.loads(done.stdout) if done.stdout else done.stderr
+        return json.loads(done.stdout) if done.stdout and not stderr else done.stderr
 
     return run
 
@@ -101,9 +123,42 @@ def test_the_result_names_the_run_that_the_time_limit_has_ended(search):
     assert (found["complete"], found["unfinished_run"][:6]) == (True, "run 2:")
 
 
+def test_an_interrupted_search_is_named_and_continues_by_its_directory(search, tmp_path):
+    first = search(PASSED)
+    (path,) = tmp_path.glob("*/search.json")
+    stored = json.loads(path.read_text()) | {"identity": "of an earlier recipe"}
+    for key in ("goals", "listed", "unshrunk", "shrunk_s"):  # 0.16.0 had none of these
+        del stored[key]
+    path.write_text(json.dumps(stored))
+    assert f"add --out {path.parent}" in search(stderr=True)
+    second = search(PASSED, out=path.parent)
+    assert (second["seed"], second["runs"]["pass"]) == (first["seed"], 2)
+
+
+@pytest.mark.long(3, core=True)
+def test_a_failure_is_shrunk_once_at_the_end_also_after_ctrl_c(search, clock):
+    lost = Finding("set", Verdict.FAIL, "lost")
+    (failure,) = search(lost, PASSED, lost, has_faults=True)["failures"]
+    assert (failure["runs"], failure["folder"]) == (2, "")
+    found = search(*[clock.run(PASSED)] * 100, code=1)
+    (failure,) = found["failures"]
+    assert failure["folder"]
+    assert found["runs"]["pass"] > 50
+    assert 0 < found["shrinking_seconds"] <= 720
+
+
+@pytest.mark.long(3, core=True)
+def test_many_failures_share_a_fifth_of_the_time(search, clock):
+    lost = [clock.run(Finding(name, Verdict.FAIL, "lost")) for name in "abcde"]
+    found = search(*lost, *[clock.run(PASSED)] * 100, code=1)
+    assert [bool(x["folder"]) for x in found["failures"]] == [True] * 5
+    assert 300 < found["shrinking_seconds"] <= 720
+
+
 @pytest.mark.long(1, core=True)
-def test_a_failure_that_does_not_repeat_keeps_the_data_of_its_run(search, tmp_path):
-    (failure,) = search(Finding("set", Verdict.FAIL, "lost"), PASSED, PASSED)["failures"]
+def test_a_failure_that_does_not_repeat_keeps_the_data_of_its_run(search, tmp_path, clock):
+    lost = Finding("set", Verdict.FAIL, "lost")
+    (failure,) = search(lost, *[clock.run(PASSED)] * 100, code=1)["failures"]
     assert [str(x.with_name("report.html")) for x in tmp_path.glob("*/*/data")] == failure[
         "reports"
     ]
@@ -146,4 +201,4 @@ def test_a_change_of_a_script_that_the_recipe_names_begins_a_new_search(tmp_path
 def test_a_setting_is_drawn_again_if_its_failure_returns_without_it(search):
     lost = Finding("set", Verdict.FAIL, "lost")
     assert "setting small-segments" in search(lost)["left_out"]
-    assert "setting small-segments" not in search(lost, code=1)["left_out"]
+    assert "setting small-segments" not in search(lost, *[PASSED] * 100, code=1)["left_out"]

@@ -1,22 +1,26 @@
 """What a search draws, and what it stores."""
 
+from itertools import pairwise
+
 import msgspec
 import pytest
+from msgspec.structs import replace
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.commands import parse_command
-from cluster.chaos.scenario.script import Scenario
+from cluster.chaos.scenario.script import Scenario, Step
 from cluster.chaos.workloads.built_in.watch import KEPT_REVISIONS
 from cluster.check.finding import Verdict
 from cluster.kinds.server.clients.program import with_client
 from cluster.kinds.server.find import find_server
 from cluster.search import report
 from cluster.search.draw import draw_run
-from cluster.search.ingredients import LOSES_POWER
+from cluster.search.goals import goals_of, note_goals
+from cluster.search.ingredients import AT_POINTS, FAULTS, LOSES_POWER, SNAPSHOT
 from cluster.search.points import LEADING, RECOVERING, SERVING, SIGHTINGS, by_priority, learn_points
-from cluster.search.space import Space
+from cluster.search.space import NO_START, Space
 from cluster.search.state import STATE, Point, Setup, State, count, read_state
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.declared import DECLARED
@@ -27,6 +31,12 @@ from node.crash_points import Sighting, pattern_of
 from tests.support.commands import call_raftdeck
 from tests.support.servers import toy_recipe
 
+SET_CLIENT = """class Client:
+    def __init__(self, address): ...
+    def add(self, element): ...
+    def read(self): ...
+"""
+
 
 def knowing(*points):
     return State("", 1, has_roles=True, points={x.name: x for x in points})
@@ -36,24 +46,103 @@ def point(files, sightings=1, activity=SERVING, **fields):
     return Point("wal.create.after", files, activity, sightings, [Setup(3, "set")], **fields)
 
 
-def runs_of(space, state, number):
+def runs_of(space, state, number, takes_effect=lambda episode: True):
     for _ in range(number):
         yield (drawn := draw_run(space, state))
         count(state.outcomes, "pass")
         for kind in drawn.kinds:
             count(state.kinds, kind)
+        state.working_settings.update(drawn.setup.settings)
+        reached = [*filter(takes_effect, drawn.episodes)]
+        tried = goals_of(drawn.setup, drawn.episodes, drawn.kinds)
+        note_goals(space, state, tried, goals_of(drawn.setup, reached))
+        for one in (x for x in drawn.episodes if x.point):
+            count(one.point.tries, AT_POINTS[one.kind])
+            count(one.point.hits, AT_POINTS[one.kind], one in reached)
+
+
+def missing(state, group):
+    return report.as_document(state, {})["coverage"][group]["not_reached"]
+
+
+def test_each_fault_meets_each_role_before_the_first_crash_point():
+    space, state = Space(TestRequest()), knowing(*(point(f"f{x}", 9) for x in range(40)))
+    runs = runs_of(space, state, 100)
+    first = next(x for x in runs if x.episodes[0].point)
+    assert (missing(state, "faults"), first.number < 12) == ([], True)
+
+
+@pytest.mark.long(1, core=True)
+def test_a_search_covers_all_goals_and_points_and_then_repeats_them_evenly():
+    space, state = Space(TestRequest()), knowing(*(point(f"f{x}", 9) for x in range(40)))
+    for _ in runs_of(space, state, 30):
+        pass
+    assert missing(state, "pairs")
+    assert not missing(state, "crash points"), "the points do not wait for all pairs"
+    later = [{x.kind for x in drawn.episodes} for drawn in runs_of(space, state, 110)]
+    assert [missing(state, x) for x in ("faults", "states", "pairs", "crash points")] == [[]] * 4
+    runs = [sum(x in kinds for kinds in later) for x in FAULTS]
+    assert max(runs) < 2 * min(runs)
+
+
+def test_a_fault_that_never_takes_effect_is_not_reached_and_starves_no_other():
+    space, state = Space(TestRequest(overrides=Overrides(kind="set"))), knowing()
+    for _ in runs_of(space, state, 60, lambda x: x.kind != "pause"):
+        pass
+    assert missing(state, "faults") == ["pause: the leader", "pause: a follower"]
+    assert all(x.startswith("pause") for x in missing(state, "pairs"))
+    assert state.kinds["kill"] < state.kinds["pause"] < 30
+    assert "full coverage would take at least" in report.as_text(replace(state, spent_s=600), {})
+
+
+def test_runs_at_once_have_different_goals():
+    space, state = Space(TestRequest()), knowing()
+    first = draw_run(space, state)
+    assert {*draw_run(space, state, [first]).kinds}.isdisjoint(first.kinds)
+
+
+@pytest.mark.long(1, core=True)
+@pytest.mark.process
+def test_a_victim_stays_away_until_the_sign_of_the_recipe_with_its_settings(tmp_path):
+    table = """[search.settings]
+small = { args = "--small", other_args = ["--tiny"] }
+[search.log_cut]
+settings = ["small"]
+sign = "log cut"
+"""
+    (client := tmp_path / "client.py").write_text(SET_CLIENT)
+    program = with_client(NodeProgram.of_server(str(toy_recipe(tmp_path, more=table))), client)
+    space, state = Space(TestRequest(program=program, overrides=Overrides(nodes=3))), knowing()
+    state.excluded["setting small"] = f"{NO_START}: exit code 2"
+    aimed = [x for x in runs_of(space, state, 20) if any(y.aim == SNAPSHOT for y in x.episodes)]
+    assert len(aimed) >= 5
+    for drawn in aimed:
+        plan = space.plan(drawn.setup, space.scenario(drawn.setup, drawn.steps, drawn.seconds))
+        assert plan.program.server.args == ("--tiny",)
+        returns = {x.do for x in drawn.steps if x.when == "up,-behind logs log cut"}
+        assert returns & {"net heal behind", "node start behind"}
+    state.excluded["setting small (2)"] = f"{NO_START}: exit code 2"
+    assert not [y for x in runs_of(space, state, 20) for y in x.episodes if y.aim == SNAPSHOT]
+
+
+@pytest.mark.parametrize(
+    ("table", "error"),
+    [('settings = ["x"]', "no .search.settings.x"), ('action = "x"', "no .faults.x"), ('sign = "("', "log_cut.sign")],
+)  # fmt: skip
+def test_a_log_cut_that_names_nothing_is_refused(tmp_path, table, error):
+    with pytest.raises(UsageError, match=error):
+        find_server(toy_recipe(tmp_path, more=f"[search.log_cut]\n{table}"))
 
 
 @pytest.mark.parametrize("nodes", [None, 1])
 def test_every_kind_is_drawn_and_each_run_is_a_scenario_with_at_most_two(nodes):
     space = Space(TestRequest(overrides=Overrides(nodes=nodes)))
     state = knowing(point("a", activity=RECOVERING), point("b", activity=LEADING))
-    for drawn in runs_of(space, state, 40):
+    for drawn in runs_of(space, state, 60):
         check(space.scenario(drawn.setup, drawn.steps, drawn.seconds))
         assert len(drawn.kinds) <= 2
-        assert sum(x.expect == "writes" for x in drawn.steps) == sum(
-            bool(x.title) for x in drawn.steps
-        )
+        ends = [one for one, after in pairwise([*drawn.steps, Step(title="end")]) if after.title]
+        assert [x.expect for x in ends] == ["writes"] * len(drawn.episodes)
     assert state.kinds.keys() == {*space.kinds}
     assert ("partition" in space.left_out) == (nodes == 1)
 
@@ -77,7 +166,7 @@ def test_an_excluded_ingredient_is_never_drawn_again():
 def test_rare_and_untried_points_come_first():
     tried = point("tried", 5, tries={"kill": 1}, hits={"kill": 1})
     state = knowing(tried, point("common", 500), point("rare", 5))
-    assert [x.files for x in by_priority(state, "kill")] == ["rare", "common", "tried"]
+    assert [x.files for x, _ in by_priority(state, ["kill"])] == ["rare", "common", "tried"]
 
 
 def test_a_run_has_at_most_two_points_that_will_hardly_come():
@@ -91,7 +180,7 @@ def test_a_run_has_at_most_two_points_that_will_hardly_come():
 @pytest.mark.parametrize(("effect", "first"), [("kill", "truncate"), ("powercut", "sync")])
 def test_a_crash_comes_first_where_it_leaves_a_new_state(effect, first):
     state = knowing(*(Point(f"wal.{x}.after", "log", SERVING) for x in ("sync", "truncate")))
-    assert by_priority(state, effect)[0].point == f"wal.{first}.after"
+    assert by_priority(state, [effect])[0][0].point == f"wal.{first}.after"
 
 
 @pytest.mark.parametrize(
@@ -133,22 +222,23 @@ def test_wrong_options_are_refused(words, error, tmp_path):
 @pytest.mark.long(1)
 @pytest.mark.process
 def test_a_client_of_a_set_is_not_tested_as_a_counter(tmp_path):
-    (client := tmp_path / "client.py").write_text(
-        "class Client:\n    def __init__(self, address): ...\n"
-        "    def add(self, element): ...\n    def read(self): ...\n"
-    )
+    (client := tmp_path / "client.py").write_text(SET_CLIENT)
     program = with_client(NodeProgram.of_server(str(toy_recipe(tmp_path))), client)
     assert Space(TestRequest(program=program)).workloads == ["g-set"]
 
 
 def test_a_point_gets_the_activity_of_its_node_unless_routine_work_would_fire_it(tmp_path):
     action = FaultTruth(1, DECLARED, (1,), "node fault n1 compact", 5_000, 6_000, None, 1, "")
+    pause = FaultTruth(2, "pause", (1,), "node pause n1", 10_000, 12_000, None, 1, "")
     started = Event(1, 8_000, "system", "started", 2, "")
-    evidence = Evidence(Scenario("t"), 1, seconds=20, faults={1: action}, events=[started])
+    evidence = Evidence(
+        Scenario("t"), 1, seconds=20, faults={1: action, 2: pause}, events=[started]
+    )
     seen = [
         *((ms, 1, 10, "wal.create", "log") for ms in (1_000, 2_000, 5_500)),
         (5_600, 1, 10, "wal.create", "tmp"),
         (8_500, 2, 20, "wal.unlink", "tmp"),
+        (12_500, 1, 10, "wal.create", "snapshot"),
         (21_000, 1, 10, "wal.create", "late"),
     ]
     lines = [msgspec.json.encode(Sighting(*x)) for x in seen]
@@ -158,6 +248,7 @@ def test_a_point_gets_the_activity_of_its_node_unless_routine_work_would_fire_it
         "after the create of log, while serving": 2,
         "after the create of tmp, during compact": 1,
         "after the unlink of tmp, while recovering": 1,
+        "after the create of snapshot, while catching up": 1,
     }
 
 

@@ -58,7 +58,7 @@ def test_the_stages_are_listed_in_the_order_of_the_track(capsys):
     ],
 )
 def test_a_passed_stage_names_the_next(stage, verdict, following, *, capsys, tmp_path, monkeypatch):
-    result = SimpleNamespace(document=lambda: {"verdict": verdict, "report": ""})
+    result = SimpleNamespace(document=lambda: {"verdict": verdict, "report": ""}, problems=[])
     monkeypatch.setattr(runner, "run_plan", lambda *_, **__: result)
     main(["test", stage, "--out", str(tmp_path), "--bin", sys.executable, "--", "my.py"])
     assert re.findall("the next stage: raftdeck test (.*)", capsys.readouterr().err) == following

@@ -1,0 +1,132 @@
+"""Plays the scenarios of `raftdeck test` with each seed, perhaps several at once."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Generator, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, NamedTuple
+
+from cluster.chaos.plan.request import TestRequest
+from cluster.system.exits import CommandError, is_interrupt
+from dashboard.cli.common import progress
+from dashboard.cli.common.output import fitted, note
+from dashboard.cli.testing import grading
+
+if TYPE_CHECKING:
+    from cluster.chaos.plan.plan import Plan
+
+
+@dataclass(frozen=True, slots=True)
+class Series:
+    """How often the plans run, and where their results go."""
+
+    seeds: range
+    out: Path
+    junit: Path | None
+    log: Sequence[str]
+    is_graded: bool
+    """The simulator's seeds follow the stages."""
+    jobs: int = 1
+
+
+class _Played(NamedTuple):
+    text: str
+    document: dict[str, Any]
+    may_be_overload: bool
+
+
+def run_all(
+    plans: Sequence[Plan],
+    request: TestRequest,
+    series: Series,
+    left_out: dict[str, str],
+    show: Callable[[str], None],
+) -> list[dict[str, Any]]:
+    """Run every plan with every seed. Return the documents of the runs, in that order. Raises OSError."""
+    from cluster.chaos.report.files import junit
+
+    total = len(plans) * len(series.seeds) + series.is_graded
+    runs: dict[int, dict[str, Any]] = {}
+
+    def documents() -> list[dict[str, Any]]:
+        return [runs[number] for number in sorted(runs)]
+
+    def write_junit() -> None:
+        """The file is never green before all runs have ended."""
+        if series.junit:
+            series.junit.parent.mkdir(parents=True, exist_ok=True)
+            text = junit(documents(), missing=total - len(runs), left_out=left_out)
+            series.junit.write_bytes(text)
+
+    write_junit()
+    with contextlib.closing(_results(plans, request, series, total)) as results:
+        for number, played in results:
+            show(fitted(played.text))
+            runs[number] = played.document
+            write_junit()
+    progress.step("running")  # the simulator or the shrinker may follow
+    if series.is_graded:
+        note(f"[{total}/{total}] {grading.NAME}: {grading.SEEDS} seeds on virtual time")
+        runs[total] = grading.simulate(request.bin, series.seeds[0], series.out, show)
+        write_junit()
+    return documents()
+
+
+def _results(
+    plans: Sequence[Plan], request: TestRequest, series: Series, total: int
+) -> Generator[tuple[int, _Played], None, None]:
+    """Yield each run with its number when it has ended."""
+    from cluster.chaos.jobs import Jobs
+
+    size = min(series.jobs, total)
+    play = partial(_play, series, is_simulated=request.is_simulated, tells=total == 1)
+    with Jobs[tuple[int, int, "Plan"], _Played](has_workers=size > 1) as jobs:
+
+        def take() -> tuple[int, _Played]:
+            (number, seed, plan), outcome = jobs.take()
+            if (played := outcome()).may_be_overload and size > 1:
+                first = f"{played.document['verdict']}; report: {played.document['report']}"
+                note(f"[{number}/{total}] again alone, because overload can cause this: {first}")
+                played = jobs.alone((number, seed, plan), partial(play, plan, seed))
+            return number, played
+
+        for number, (seed, plan) in enumerate(((x, y) for x in series.seeds for y in plans), 1):
+            scenario = plan.scenario
+            progress.step(f"running {scenario.name} ({number} of {total})", (number - 1) / total)
+            if total == 1 or not request.is_simulated:
+                note(f"[{number}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
+            jobs.start((number, seed, plan), partial(play, plan, seed))
+            if len(jobs.tags) >= size:
+                yield take()
+        while jobs.tags:
+            yield take()
+
+
+def _play(series: Series, plan: Plan, seed: int, *, is_simulated: bool, tells: bool) -> _Played:
+    from cluster.chaos.evidence.record import new_directory
+    from cluster.chaos.report.files import conclude_after
+    from cluster.chaos.runner import run_plan
+    from cluster.search.failures import may_be_overload
+    from cluster.sim.scenario import simulate_scenario
+
+    tell: Callable[[str], None] = note if tells or series.log else lambda _: None
+    directory = new_directory(series.out, plan.scenario.name, seed)
+    try:
+        if is_simulated:
+            result = simulate_scenario(plan.scenario, seed, directory, tell)
+        else:
+            result = run_plan(plan, seed, directory, tell, log=series.log)
+    except BaseException as error:
+        if not is_interrupt(error) and not isinstance(error, CommandError):
+            raise
+        note(f"ended early; what was recorded is in {directory}")
+        if plan.cluster is not None:
+            with contextlib.suppress(CommandError):  # its faults end by themselves too
+                plan.cluster.act("heal", "all")
+        with contextlib.suppress(CommandError):  # it may have ended before it began
+            conclude_after(error, directory)
+        raise
+    return _Played(str(result), result.document(), not is_simulated and may_be_overload(result))
