@@ -16,6 +16,7 @@ import psutil
 
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, Exit, is_interrupt
+from node.system.machine import usable_cpu_numbers
 
 Tag = TypeVar("Tag")
 Result = TypeVar("Result")
@@ -35,7 +36,7 @@ class Capacity:
 
     def jobs(self, present: int) -> int:
         """Return at most one more than `present`. Runs on a full machine take longer, which lowers the result."""
-        cores = os.cpu_count() or 1
+        cores = len(usable_cpu_numbers())
         cores_per_run = (_busy_s() - self._busy_s) / max(1, self.played_s)
         most = present + (psutil.virtual_memory().available > FREE_BYTES_MIN)
         fitting = round(BUSY_SHARE_MAX * cores / max(cores_per_run, 0.01))
@@ -43,8 +44,8 @@ class Capacity:
 
 
 def _busy_s() -> float:
-    times = psutil.cpu_times()
-    return float(times.user + times.nice + times.system)
+    usable, times = usable_cpu_numbers(), enumerate(psutil.cpu_times(percpu=True))
+    return float(sum(x.user + x.nice + x.system for number, x in times if number in usable))
 
 
 class Jobs(Closing, Generic[Tag, Result]):

@@ -41,6 +41,9 @@ class Campaign:
         self._triage = Triage(runs, tell, shrink_s)
         self._errors = 0
         self._refused: set[str] = set()
+        self._is_wary = False
+        """Whether the last run did not start. Overload can cause that, so the next one is alone."""
+        self._lone: Drawn | None = None
 
     def run(self) -> None:
         """Search until no run fits into the limit. Any exception leaves a state from which it can continue."""
@@ -52,6 +55,8 @@ class Campaign:
                 runs.save()
                 if runs.running:
                     self._take_run()
+                elif self._triage.to_confirm:
+                    self._triage.confirm_next()
                 elif state.unshrunk:
                     self._triage.shrink_next()
                 else:
@@ -65,11 +70,14 @@ class Campaign:
         """Start as many as may run at once. Return why no further one begins."""
         runs = self._runs
         while runs.has_room and runs.spare_s > self._triage.reserve_s:
+            if self._triage.to_confirm or (self._is_wary and runs.running):
+                break
             if len(self._state.failures) >= FAILURES_MAX:
                 return f"the search ends after {FAILURES_MAX} failures"
             if (drawn := draw_run(self._space, self._state, runs.running)) is None:
                 return "no ingredient is left"
             self._tell(f"[{clock_text(runs.left_s)} left] {drawn.title}")
+            self._lone = None if runs.running else drawn
             try:
                 runs.start(drawn)
             except CommandError as error:
@@ -83,7 +91,7 @@ class Campaign:
         if isinstance(result, CommandError):
             self._not_started(drawn, result)
             return
-        self._errors = 0
+        self._errors, self._is_wary = 0, self._is_wary and drawn is not self._lone
         self._learn(drawn, result)
         self._count_reached(result, signs := self._signs(result))
         self._count_goals(drawn, result.evidence, signs)
@@ -99,13 +107,13 @@ class Campaign:
     def _not_started(self, drawn: Drawn, error: CommandError) -> None:
         state, why = self._state, str(error).splitlines()[0]
         self._runs.require_space()
-        if new := [x for x in drawn.setup.settings if x not in state.working_settings]:
-            if new[0] not in self._refused:  # once may be an accident
-                self._refused.add(new[0])
-                self._tell(f"  the nodes did not start: {why}")
-                return
-            if SETTING + new[0] in state.excluded:  # another run was quicker
-                return
+        new = [x for x in drawn.setup.settings if x not in state.working_settings][:1]
+        self._is_wary = True
+        if drawn is not self._lone or not self._refused.issuperset(new):  # once may be an accident
+            self._refused.update(new)
+            self._tell(f"  run {drawn.number}: the nodes did not start: {why}")
+            return
+        if new:
             state.excluded[SETTING + new[0]] = f"{NO_START}: {why}"
             self._tell(f"  going on without the {SETTING}{new[0]}: {why}")
             return

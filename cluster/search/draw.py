@@ -92,7 +92,7 @@ def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn
         settings=tuple(x for x in settings if x in new or draws.below(3)),
     )
     if crashes and _are_behind(crashes, goals, turns):
-        setup, crashes = _for_crashes(state, setup, crashes, draws)
+        setup, crashes = _for_crashes(space, state, setup, crashes, draws)
         kinds = [crashes[0].kind]
     else:
         (setup, kinds), crashes = _for_goals(space, setup, goals, settings), []
@@ -147,12 +147,12 @@ def _for_goals(
 
 
 def _for_crashes(
-    state: State, setup: Setup, crashes: Sequence[Episode], draws: Stream
+    space: Space, state: State, setup: Setup, crashes: Sequence[Episode], draws: Stream
 ) -> tuple[Setup, list[Episode]]:
     """A point may exist only with some settings, or under a heavy load."""
     kind, first = crashes[0].kind, crashes[0].point
     assert first is not None
-    seen = draws.pick(_open_setups(state, first))
+    seen = draws.pick(_open_setups(space, state, first))
     setup = replace(
         setup, settings=seen.settings, rate_factor=max(1, seen.rate_factor), value_bytes=seen.value_bytes
     )  # fmt: skip
@@ -178,7 +178,11 @@ def _worth_trying(state: State, points: Sequence[Point], setup: Setup) -> Iterat
 
 def _timeline(space: Space, state: State, setup: Setup, draws: Stream) -> Timeline:
     line = Timeline(
-        draws, setup.nodes, state.excluded, has_roles=state.has_roles, start_s=state.start_s
+        draws,
+        setup.nodes,
+        state.excluded | space.left_out,
+        has_roles=state.has_roles,
+        start_s=state.start_s,
     )
     if space.has_guests:  # a user's program need not report its health
         line.ready = "up=all"
@@ -210,11 +214,12 @@ def _add_episodes(
             line.fault(kind, goal.aim)
 
 
-def _open_setups(state: State, point: Point) -> list[Setup]:
+def _open_setups(space: Space, state: State, point: Point) -> list[Setup]:
     return [
         x
         for x in point.setups
-        if state.excluded.keys().isdisjoint(
+        if space.allows(x)
+        and state.excluded.keys().isdisjoint(
             [WORKLOAD + x.workload, *(SETTING + s for s in x.settings)]
         )
     ]
@@ -226,6 +231,6 @@ def _open_crashes(space: Space, state: State, busy: Sequence[Point | None]) -> l
     crashes = (
         Episode(kinds[effect], point)
         for point, effect in by_priority(state, kinds)
-        if point not in busy and _open_setups(state, point)
+        if point not in busy and _open_setups(space, state, point)
     )
     return [x for x in crashes if state.excluded.keys().isdisjoint((x.ingredient, x.action))]

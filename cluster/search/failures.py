@@ -74,9 +74,15 @@ def played_episodes(evidence: Evidence, drawn: Sequence[Episode]) -> Iterator[tu
 
 def reached_episodes(evidence: Evidence, drawn: Sequence[Episode]) -> Iterator[Episode]:
     """Yield each episode in which every moment came and every fault struck."""
-    for episode, steps in _steps_by_episode(evidence, drawn):
+    commands: list[int] = []
+    for step in evidence.scenario.step:
+        commands += [0] if step.title else []
+        commands[-1:] = [x + bool(step.do) for x in commands[-1:]]
+    for (episode, steps), planned in zip(
+        _steps_by_episode(evidence, drawn), commands, strict=False
+    ):
         faults = [evidence.faults.get(x.fault) for x in steps if x.fault]
-        is_whole = all(x.command for x in steps if x.step.do)
+        is_whole = sum(bool(x.command) for x in steps) == planned
         if is_whole and faults and all(x and x.strikes for x in faults):
             yield episode
 

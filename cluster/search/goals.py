@@ -63,7 +63,9 @@ def open_goals(space: Space, state: State) -> list[Goal]:
     aims = [
         Goal(kind, aim)
         for kind in kinds
-        for aim in aims_of(kind, space.sizes[0], state.excluded, has_roles=state.has_roles)
+        for aim in aims_of(
+            kind, space.sizes[0], state.excluded | space.left_out, has_roles=state.has_roles
+        )
         if cuts_log or aim != SNAPSHOT
     ]
     settings += [EXPENSIVE] * space.has_transactions

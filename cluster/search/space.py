@@ -78,6 +78,12 @@ class Space:
         ]
         return found if len(found) == len(self.log_cut.settings) else None
 
+    def allows(self, setup: Setup) -> bool:
+        """Tell whether a stored setup can still be played. A search may continue with other options."""
+        known = {x for name in self.settings for x in self._spellings(name)}
+        is_known = setup.workload in self.workloads and known.issuperset(setup.settings)
+        return is_known and setup.nodes in self.sizes
+
     def _spellings(self, name: str) -> dict[str, Setting]:
         first = self._table.settings.get(name, Setting())
         others = enumerate(first.other_args, 2)

@@ -35,6 +35,8 @@ class Triage:
 
     def __init__(self, runs: Runs, tell: Callable[[str], None], shrink_s: float) -> None:
         self._runs, self._state, self._tell, self._shrink_s = runs, runs.state, tell, shrink_s
+        self.to_confirm: list[tuple[Drawn, RunResult, Finding, Doubt]] = []
+        """The failures that a busy machine could have caused."""
 
     @property
     def _allowed_s(self) -> float:
@@ -78,35 +80,36 @@ class Triage:
         elif is_repeat or not failures.may_be_slowness(result, finding):
             count(self._state.outcomes, Verdict.FAIL)
             self._add(drawn, result, finding, suspects)
-        else:
-            self._confirm(drawn, result, finding)
+        else:  # it is stored at once, because the time may end before it is repeated
+            doubt = Doubt(_line(finding), self._keep(result), 1)
+            count(self._state.outcomes, Verdict.UNKNOWN)
+            self._state.unconfirmed.setdefault(finding.judge, []).append(doubt)
+            self.to_confirm.append((drawn, result, finding, doubt))
 
-    def _confirm(self, drawn: Drawn, result: RunResult, first: Finding) -> None:
-        """Play a run up to twice more. It is stored before that, because the time may end meanwhile."""
-        state, report = self._state, self._keep(result)
-        count(state.outcomes, Verdict.UNKNOWN)
-        (once := state.unconfirmed.setdefault(first.judge, [])).append(
-            Doubt(_line(first), report, 1)
-        )
+    def confirm_next(self) -> None:
+        """Play the oldest run of `to_confirm` up to twice more. No other run may be under way."""
+        drawn, result, first, doubt = self.to_confirm.pop(0)
+        once = self._state.unconfirmed[first.judge]
         for _ in range(2):
-            self._runs.save()
-            self._tell("  running it again alone, because a busy machine can cause that too")
+            self._tell(
+                f"  run {drawn.number} again alone, because a busy machine can cause that too"
+            )
             try:
                 again = self._runs.play_alone(drawn, result.evidence.scenario)
             except CommandError:
                 continue
             finding = failures.failure_in(again)
             if finding and finding.judge == first.judge:
-                once.pop()
+                once.remove(doubt)
                 shutil.rmtree(result.directory)
-                count(state.outcomes, Verdict.UNKNOWN, -1)
+                count(self._state.outcomes, Verdict.UNKNOWN, -1)
             elif not finding or failures.may_be_slowness(again, finding):
                 continue
             self._failed(drawn, again, finding, is_repeat=True)
             break
-        if len(once) > KEPT_RUNS_MAX:
-            once.pop()
-            once[-1].runs += 1
+        if doubt in once[KEPT_RUNS_MAX:]:
+            once.remove(doubt)
+            once[KEPT_RUNS_MAX - 1].runs += 1
             shutil.rmtree(result.directory)
 
     def _add(
@@ -138,25 +141,32 @@ class Triage:
         seconds = min(self._allowed_s - runs.run_s, runs.spare_s) / len(state.unshrunk)
         began_s = runs.spent_s
         try:
-            for failure in [x for x in state.failures if x.reports[0] == waiting.report]:
-                self._shrink(failure, waiting, max(0, min(self._shrink_s, seconds)))
+            own = [x for x in state.failures if x.reports[0] == waiting.report]
+            seconds = max(0, min(self._shrink_s, seconds))
+            is_interrupted = any(self._shrink(x, waiting, seconds) for x in own)
         finally:
             state.shrunk_s += runs.spent_s - began_s
-            state.unshrunk.remove(waiting)
+        state.unshrunk.remove(waiting)
+        if is_interrupted:
+            raise KeyboardInterrupt
 
-    def _shrink(self, failure: Failure, waiting: Unshrunk, seconds: float) -> None:
+    def _shrink(self, failure: Failure, waiting: Unshrunk, seconds: float) -> bool:
+        """Tell whether Ctrl-C has ended it."""
         runs, state = self._runs, self._state
         done = [x for x in state.failures if x.folder]
         if known := next((x for x in done if x.symptom == failure.symptom and not x.kinds), None):
             self._merge(failure, known)  # it needs no fault, so the faults of this run tell nothing
-            return
+            return False
+        if not runs.space.allows(waiting.setup):
+            failure.notes = ["it was not shrunk, because the options or the recipe have changed"]
+            return False
         try:
             result = judge_directory(runs.directory / Path(waiting.report).parent.name, Budget())
         except CommandError as error:
             failure.notes = [f"it was not shrunk: {error}"]
-            return
+            return False
         if (finding := failures.failure_in(result)) is None:
-            return
+            return False
         drawn = Drawn(waiting.seed, waiting.setup, (), [Episode(*x) for x in waiting.episodes])
         self._tell(f"[{clock_text(runs.left_s)} left] failure {self._number(failure)}")
         best = Shrinker(
@@ -181,8 +191,7 @@ class Triage:
                 self._moved(best.result)
                 shutil.rmtree(result.directory / "data", ignore_errors=True)
             failure.notes += [] if best.is_complete else [_shrink_note(best.result)]
-        if best.is_interrupted:
-            raise KeyboardInterrupt
+        return best.is_interrupted
 
     def _merge(self, failure: Failure, known: Failure) -> None:
         """Later failures move up, so the reasons that name them change too."""
@@ -192,8 +201,9 @@ class Triage:
         for name, why in state.excluded.items():
             state.excluded[name] = self._suspicion(blamed[why]) if why in blamed else why
         known.runs += failure.runs
-        for report in failure.reports:
-            shutil.rmtree(self._runs.directory / Path(report).parent.name, ignore_errors=True)
+        known.reports += failure.reports
+        first = self._runs.directory / Path(failure.reports[0]).parent.name
+        shutil.rmtree(first / "data", ignore_errors=True)
 
     def _write_folder(self, failure: Failure, drawn: Drawn, best: Smallest) -> None:
         name = f"failure-{self._number(failure)}"

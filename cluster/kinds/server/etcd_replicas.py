@@ -78,7 +78,10 @@ def _compare(members: Mapping[str, Member]) -> Finding:
                 with contextlib.suppress(ClientError):
                     lines = lines or differences(revision)
             return diverged(f"{one} had revision {before}, and then {two} had only {after}", lines)
-    hashes = _hashes(members, statuses, lowest)
+    in_vain: set[str] = set()
+    hashes = {
+        x: found for x in members if (found := _hash(members[x], statuses[x], lowest, in_vain))
+    }
     is_proved = len(hashes) == len(members) and len(set(hashes.values())) == 1
     if not is_proved and (lines := differences(lowest)):
         return diverged(f"their keys differ at revision {lowest}", lines)
@@ -96,28 +99,19 @@ def _compare(members: Mapping[str, Member]) -> Finding:
     return Finding(NAME, Verdict.PASS, reason, notes=[] if is_proved else [note])
 
 
-def _hashes(
-    members: Mapping[str, Member], statuses: Mapping[str, Mapping[str, Any]], revision: int
-) -> dict[str, _Hash]:
-    """A version without a comparable hash is asked only once, because it reads its whole file in vain."""
-    hashes, in_vain = {}, []
-    for name, ask in members.items():
-        if (version := statuses[name].get("version")) not in in_vain:
-            if found := _hash(ask, statuses[name], revision):
-                hashes[name] = found
-            else:
-                in_vain.append(version)
-    return hashes
-
-
-def _hash(ask: Member, status: Mapping[str, Any], revision: int) -> _Hash | None:
+def _hash(ask: Member, status: Mapping[str, Any], revision: int, in_vain: set[str]) -> _Hash | None:
     """Some versions have HashKV under the second path. Up to 3.5.9, that path only hashes the whole file.
 
-    Such a hash differs between correct members. Its answer has no `compact_revision`.
+    Such a hash differs between correct members. Its answer has no `compact_revision`. It is slow, so that version
+    is added to `in_vain`, and not asked again.
     """
-    for path in ("maintenance/hashkv", "maintenance/hash"):
+    for path in (
+        () if status.get("version") in in_vain else ("maintenance/hashkv", "maintenance/hash")
+    ):
         with contextlib.suppress(ClientError, KeyError):
             answer = ask(path, {"revision": revision})
+            if "compact_revision" not in answer:
+                in_vain.add(status["version"])
             return _Hash((status["version"], answer["compact_revision"]), answer["hash"])
     return None
 

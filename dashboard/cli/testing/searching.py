@@ -156,6 +156,8 @@ def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple
 
     def candidates() -> Iterator[tuple[Path, State]]:
         if (out / STATE).exists() and not (state := read_state(out)).is_over:
+            if seed not in (None, state.seed):
+                raise UsageError(f"the search in {out} has the seed {state.seed}; leave out --seed")
             yield out, state
         others = []
         for path in sorted(out.glob(f"*-search-*/{STATE}"), reverse=True):

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cluster.chaos.plan.request import TestRequest
+from cluster.check.finding import Finding, Verdict
 from cluster.system.exits import CommandError, is_interrupt
 from dashboard.cli.common import progress
 from dashboard.cli.common.output import fitted, note
@@ -88,9 +89,11 @@ def _results(
         def take() -> tuple[int, _Played]:
             (number, seed, plan), outcome = jobs.take()
             if (played := outcome()).may_be_overload and size > 1:
-                first = f"{played.document['verdict']}; report: {played.document['report']}"
-                note(f"[{number}/{total}] again alone, because overload can cause this: {first}")
-                played = jobs.alone((number, seed, plan), partial(play, plan, seed))
+                verdict, report = played.document["verdict"], played.document["report"]
+                why = "again alone, because overload can cause its verdict"
+                note(f"[{number}/{total}] {why} `{verdict}`; report: {report}")
+                again = partial(play, plan, seed, failed=report if verdict == Verdict.FAIL else "")
+                played = jobs.alone((number, seed, plan), again)
             return number, played
 
         for number, (seed, plan) in enumerate(((x, y) for x in series.seeds for y in plans), 1):
@@ -105,9 +108,12 @@ def _results(
             yield take()
 
 
-def _play(series: Series, plan: Plan, seed: int, *, is_simulated: bool, tells: bool) -> _Played:
-    from cluster.chaos.evidence.record import new_directory
-    from cluster.chaos.report.files import conclude_after
+def _play(
+    series: Series, plan: Plan, seed: int, *, is_simulated: bool, tells: bool, failed: str = ""
+) -> _Played:
+    """`failed` is the report of the same run beside others. A rare bug would look the same, so it cannot pass."""
+    from cluster.chaos.evidence.record import new_directory, read_evidence
+    from cluster.chaos.report.files import conclude, conclude_after
     from cluster.chaos.runner import run_plan
     from cluster.search.failures import may_be_overload
     from cluster.sim.scenario import simulate_scenario
@@ -129,4 +135,11 @@ def _play(series: Series, plan: Plan, seed: int, *, is_simulated: bool, tells: b
         with contextlib.suppress(CommandError):  # it may have ended before it began
             conclude_after(error, directory)
         raise
+    if failed and result.verdict is Verdict.PASS:
+        reason = f"it passed alone, but failed beside other runs; report: {failed}"
+        (evidence := read_evidence(directory)).found.append(
+            Finding("jobs", Verdict.UNKNOWN, reason)
+        )
+        evidence.save(directory)
+        result = conclude(directory)
     return _Played(str(result), result.document(), not is_simulated and may_be_overload(result))

@@ -10,6 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.chaos.jobs import Capacity, Jobs
+from cluster.chaos.report.files import conclude
+from cluster.check.finding import Finding, Topic, Verdict
+from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import CommandError, UnavailableError
 from tests.support.commands import call_raftdeck
 from tests.support.waiting import until
@@ -73,7 +76,7 @@ def test_closing_lets_the_runs_clean_up(tmp_path):
 def test_two_cores_carry_as_many_runs_as_their_cpu_time_and_memory_allow(
     monkeypatch, busy_s, free_gib, present, jobs
 ):
-    monkeypatch.setattr("os.cpu_count", lambda: 2)
+    monkeypatch.setattr("cluster.chaos.jobs.usable_cpu_numbers", lambda: {0, 1})
     monkeypatch.setattr("cluster.chaos.jobs._busy_s", iter((0, busy_s)).__next__)
     monkeypatch.setattr("psutil.virtual_memory", lambda: SimpleNamespace(available=free_gib << 30))
     (capacity := Capacity()).played_s = 100
@@ -91,6 +94,25 @@ def test_simulated_runs_have_the_same_results_in_the_same_order(tmp_path):
         return [(x["seed"], [check["reason"] for check in x["checks"]]) for x in found]
 
     assert runs(3) == runs(1)
+
+
+@pytest.mark.long(3)
+def test_a_failure_that_does_not_repeat_alone_is_unknown(tmp_path, monkeypatch):
+    (scenario := tmp_path / "s.toml").write_text('title = "T"\nseconds = 1\n')
+    late = iter([[Finding("recovery", Verdict.FAIL, "late", topic=Topic.RECOVERY)], [], []])
+
+    def run_plan(plan, seed, directory, *_, **__):
+        evidence = simulate_scenario(plan.scenario, seed, directory).evidence
+        evidence.found += next(late)
+        evidence.save(directory)
+        return conclude(directory)
+
+    init = Jobs.__init__
+    monkeypatch.setattr(Jobs, "__init__", lambda jobs, **_: init(jobs, has_workers=False))
+    monkeypatch.setattr("cluster.chaos.runner.run_plan", run_plan)
+    done = call_raftdeck("test", scenario, "--repeat", 2, "--jobs", 2, "--json", "--out", tmp_path)
+    assert [x["verdict"] for x in json.loads(done.stdout)["runs"]] == ["unknown", "pass"]
+    assert "it passed alone, but failed beside other runs" in done.stdout
 
 
 @pytest.mark.long(10)

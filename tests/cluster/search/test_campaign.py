@@ -9,6 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.chaos.evidence.record import PlayedStep
+from cluster.chaos.jobs import Jobs
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
@@ -19,6 +20,10 @@ from tests.support.commands import call_raftdeck
 
 PASSED = Finding("set", Verdict.PASS, "fine")
 LATE = Finding("recovery", Verdict.FAIL, "too late", topic=Topic.RECOVERY)
+
+
+def in_this_process(jobs, *, has_workers, init=Jobs.__init__):
+    init(jobs, has_workers=False)
 
 
 @pytest.fixture
@@ -39,7 +44,7 @@ def clock(monkeypatch):
 def search(monkeypatch, tmp_path):
     """Each outcome is that of one run. Ctrl-C follows the last."""
 
-    def run(*outcomes, code=130, out=None, stderr=False, has_faults=False):
+    def run(*outcomes, code=130, out=None, stderr=False, has_faults=False, jobs=1):
         left = iter(outcomes)
 
         def run_plan(plan, seed, directory):
@@ -54,8 +59,9 @@ def search(monkeypatch, tmp_path):
             return RunResult(directory, evidence, judgement=Judgement([outcome]))
 
         monkeypatch.setattr("cluster.search.runs.run_plan", run_plan)
+        monkeypatch.setattr(Jobs, "__init__", in_this_process)
         done = call_raftdeck(
-            "test", "--search", "1h", "-w", "set", "--jobs", 1, "--out", out or tmp_path, "--json",
+            "test", "--search", "1h", "-w", "set", "--jobs", jobs, "--out", out or tmp_path, "--json",
             *(("--seed", 1) if has_faults else ()),
         )  # fmt: skip
         assert done.returncode == code, done.stderr
@@ -111,6 +117,16 @@ def test_late_recoveries_that_never_repeat_neither_end_the_search_nor_fill_the_d
 def test_a_stall_of_our_own_majority_that_repeats_is_a_failure(search):
     stall = Finding("steps", Verdict.FAIL, "step 4: no write", topic=Topic.STEP)
     assert [x["symptom"] for x in search(stall, stall)["failures"]] == ["steps"]
+
+
+def test_runs_that_did_not_start_beside_others_blame_no_setting(search):
+    found = search(PASSED, *[UnavailableError("no start")] * 3, PASSED, PASSED, jobs=3)
+    assert (found["runs"]["pass"], [x for x in found["left_out"] if "setting" in x]) == (3, [])
+
+
+def test_a_failure_beside_a_late_recovery_is_stored_before_that_is_repeated(search):
+    told = search(PASSED, LATE, Finding("set", Verdict.FAIL, "lost"), jobs=2, stderr=True)
+    assert told.index("this is failure 1") < told.index("run 2 again alone")
 
 
 def test_the_result_names_what_passed_runs_have_not_checked(search):

@@ -95,6 +95,13 @@ def test_a_fault_that_never_takes_effect_is_not_reached_and_starves_no_other():
     assert "full coverage would take at least" in report.as_text(replace(state, spent_s=600), {})
 
 
+def test_a_point_is_not_tried_with_a_setting_that_the_recipe_no_longer_has():
+    space, state = Space(TestRequest()), knowing(old := point("a"))
+    old.setups = [Setup(3, "set", settings=("gone",))]
+    state.excluded = {x: "" for x in space.kinds if x not in AT_POINTS}
+    assert draw_run(space, state) is None
+
+
 def test_runs_at_once_have_different_goals():
     space, state = Space(TestRequest()), knowing()
     first = draw_run(space, state)
@@ -138,6 +145,8 @@ def test_a_log_cut_that_names_nothing_is_refused(tmp_path, table, error):
 def test_every_kind_is_drawn_and_each_run_is_a_scenario_with_at_most_two(nodes):
     space = Space(TestRequest(overrides=Overrides(nodes=nodes)))
     state = knowing(point("a", activity=RECOVERING), point("b", activity=LEADING))
+    for one in state.points.values():
+        one.setups = [Setup(nodes or 3, "set")]
     for drawn in runs_of(space, state, 60):
         check(space.scenario(drawn.setup, drawn.steps, drawn.seconds))
         assert len(drawn.kinds) <= 2

@@ -103,6 +103,19 @@ def test_lag_explains_only_what_some_replicas_lack(nodes, anomaly, facts, may_la
     assert failures.may_be_slowness(result, finding) is may_lag
 
 
+@pytest.mark.parametrize(
+    ("done", "strikes", "is_reached"), [(2, 1, True), (1, 1, False), (2, 0, False)]
+)
+def test_an_episode_is_reached_only_if_all_its_commands_took_effect(done, strikes, is_reached):
+    steps = Step(title="pause"), Step(do="net partition n1"), Step(do="node pause n1")
+    played = [PlayedStep(x, 0, x.do, fault=n) for n, x in enumerate(steps[: 1 + done])]
+    faults = {
+        n: FaultTruth(n, "", (1,), "", 0, None, None, x, "") for n, x in ((1, 1), (2, strikes))
+    }
+    evidence = Evidence(Scenario("t", step=steps), 1, played=played, faults=faults)
+    assert [*failures.reached_episodes(evidence, [PAUSE])] == [PAUSE] * is_reached
+
+
 def test_crashes_with_one_exit_code_differ_by_their_last_error(tmp_path):
     def symptom(*lines):
         (tmp_path / "logs").mkdir(exist_ok=True)
