@@ -15,7 +15,7 @@ from typing import Final, Generic, TypeVar, cast
 import psutil
 
 from cluster.system.closing import Closing
-from cluster.system.exits import CommandError, Exit, is_interrupt
+from cluster.system.exits import CommandError, UnfitEnvironmentError, is_interrupt
 from node.system.machine import usable_cpu_numbers
 
 Tag = TypeVar("Tag")
@@ -24,6 +24,10 @@ BUSY_SHARE_MAX: Final = 0.85
 """Of the cores, on average. The rest is for the moments at which nodes start."""
 JOBS_PER_CORE_MAX: Final = 2
 FREE_BYTES_MIN: Final = 2 << 30
+
+
+class LostWorkerError(UnfitEnvironmentError):
+    """It says nothing about the run."""
 
 
 class Capacity:
@@ -96,7 +100,7 @@ class Jobs(Closing, Generic[Tag, Result]):
             result, error = pipe.recv()
         except (EOFError, OSError):
             text = "a worker was killed, perhaps for lack of memory; run it again with fewer --jobs"
-            result, error = None, (Exit.UNFIT, text)
+            result, error = None, LostWorkerError(text)
         worker.join()
         del self._workers[pipe]
         pipe.close()
@@ -110,11 +114,15 @@ class Jobs(Closing, Generic[Tag, Result]):
 
     def close(self) -> None:
         """End the runs, and wait until their clusters have stopped."""
-        for _, worker in self._workers.values():
-            worker.terminate()
-        while self._workers:
-            self._collect()  # a worker may be in the middle of sending its result
-        self._ended.clear()
+        try:
+            for _, worker in self._workers.values():
+                worker.terminate()
+            while self._workers:
+                self._collect()  # a worker may be in the middle of sending its result
+        finally:
+            for _, worker in self._workers.values():  # after a second Ctrl-C
+                worker.kill()
+            self._ended.clear()
 
 
 def _work(play: Callable[[], object], pipe: Connection) -> None:

@@ -11,7 +11,7 @@ from time import monotonic
 from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.record import new_directory
-from cluster.chaos.jobs import Capacity, Jobs
+from cluster.chaos.jobs import Capacity, Jobs, LostWorkerError
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_plan
@@ -93,10 +93,12 @@ class Runs:
         self._jobs.start(_Job(drawn, directory), partial(_timed, plan, drawn.seed, directory))
 
     def take(self) -> tuple[Drawn, RunResult | CommandError]:
-        """Wait for the next run that ends. Raises OSError."""
+        """Wait for the next run that ends. Raises OSError or `LostWorkerError`."""
         job, outcome = self._jobs.take()
         try:
             result = self._checked(*outcome())
+        except LostWorkerError:
+            raise
         except CommandError as error:
             return job.drawn, error
         if not result.problems:

@@ -144,6 +144,13 @@ def _versions(request: TestRequest) -> list[int]:
     return [path.stat().st_mtime_ns for path in files]
 
 
+def _is_of(state: State, request: TestRequest) -> bool:
+    """Tell whether the nodes have the name of those that a search has run on."""
+    server = request.program and request.program.server
+    name = Path(request.bin[0]).name if request.bin else server.name if server else "raftdeck"
+    return not state.system or f"{state.system} ".lower().startswith(f"{name} ".lower())
+
+
 @contextlib.contextmanager
 def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple[Path, State]]:
     """Lock an interrupted search of the same nodes and options, or else a new one. `out` can name one."""
@@ -156,8 +163,9 @@ def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple
 
     def candidates() -> Iterator[tuple[Path, State]]:
         if (out / STATE).exists() and not (state := read_state(out)).is_over:
-            if seed not in (None, state.seed):
-                raise UsageError(f"the search in {out} has the seed {state.seed}; leave out --seed")
+            if seed not in (None, state.seed) or not _is_of(state, request):
+                what = f"{state.system or 'unknown nodes'} with seed {state.seed}"
+                raise UsageError(f"{out} has the search of {what}; name those, or another --out")
             yield out, state
         others = []
         for path in sorted(out.glob(f"*-search-*/{STATE}"), reverse=True):

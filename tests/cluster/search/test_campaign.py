@@ -9,7 +9,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.chaos.evidence.record import PlayedStep
-from cluster.chaos.jobs import Jobs
+from cluster.chaos.jobs import Jobs, LostWorkerError
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
@@ -117,6 +117,18 @@ def test_late_recoveries_that_never_repeat_neither_end_the_search_nor_fill_the_d
 def test_a_stall_of_our_own_majority_that_repeats_is_a_failure(search):
     stall = Finding("steps", Verdict.FAIL, "step 4: no write", topic=Topic.STEP)
     assert [x["symptom"] for x in search(stall, stall)["failures"]] == ["steps"]
+
+
+def test_a_killed_worker_blames_nothing_and_the_search_can_continue(search, tmp_path):
+    assert "killed" in search(LostWorkerError("killed"), code=4).splitlines()[-1]
+    assert [json.loads(x.read_text())["is_over"] for x in tmp_path.glob("*/search.json")] == [False]
+
+
+def test_the_directory_of_a_search_does_not_continue_with_other_nodes(search, tmp_path):
+    search(PASSED)
+    (path,) = tmp_path.glob("*/search.json")
+    path.write_text(json.dumps(json.loads(path.read_text()) | {"system": "etcd 3.5.1"}))
+    assert "has the search of etcd 3.5.1" in search(out=path.parent, code=2)
 
 
 def test_runs_that_did_not_start_beside_others_blame_no_setting(search):

@@ -75,7 +75,7 @@ def test_a_power_cut_at_a_point_undoes_the_unsynced_operation(effect, code, opti
 def test_a_search_finds_a_crash_between_two_operations_and_goes_on_without_it(options, tmp_path):
     junit = tmp_path / "junit.xml"
     done = call_raftdeck(
-        "test", *options, "--search", "100s", "--seed", 1, "--json", "--junit", junit
+        "test", *options, "--search", "130s", "--jobs", 3, "--seed", 1, "--json", "--junit", junit
     )
     found = json.loads(done.stdout)
     assert (done.returncode, found["complete"]) == (1, True)
