@@ -75,7 +75,7 @@ def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
     for check, x in state.doubts.items():
         yield f"unknown ({x.runs}): {check}: {x.reason}{x.report and f'; report: {x.report}'}"
     for x in _unconfirmed(state):
-        yield f"failed, but not when repeated ({x.runs}): {x.reason}; report: {x.report}"
+        yield f"failed, but no repeat has confirmed it ({x.runs}): {x.reason}; report: {x.report}"
 
 
 def _unconfirmed(state: State) -> list[Doubt]:
@@ -150,7 +150,7 @@ def as_junit(state: State, left_out: Mapping[str, str]) -> bytes:
         for number, x in enumerate(state.failures, 1)
     ]
     why = "too many runs were inconclusive" if state.is_over and state.runs else "it has not ended"
-    why = next((f"{x.reason}, but not when repeated" for x in _unconfirmed(state)), why)
+    why = next((f"{x.reason}, but no repeat has confirmed it" for x in _unconfirmed(state)), why)
     return junit(
         cases or [case("search", verdict_of(state), why, state.spent_s, "none")], missing=0
     )
