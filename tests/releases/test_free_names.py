@@ -219,7 +219,7 @@ def test_a_recipes_search_setting_wins_over_one_of_raftdecks_nodes(tmp_path, mon
     monkeypatch.setenv("PATH", str(tmp_path))
     recipe = (RECIPES / "etcd.toml").read_text()
     (path := tmp_path / "mine.toml").write_text(
-        re.sub(r"(?s)\[search.settings].*?\n\n", table, recipe)
+        re.sub(r"(?s)\[search.settings].*?(?=\[lists)", table, recipe)
     )
     space = Space(TestRequest(program=NodeProgram.of_server(path)))
     plain = Setup(3, space.workloads[0])
