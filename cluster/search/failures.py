@@ -148,8 +148,8 @@ def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
     has_workload = any(x.startswith(WORKLOAD) for x in failure.load)
     if not suspects or (not failure.kinds and (has_workload or not failure.traits)):
         return failure.load[:1]
-    if EXPENSIVE in failure.load and not failure.traits:
-        return [EXPENSIVE] if failure.runs > 1 else []  # half of all runs have them
+    if EXPENSIVE in failure.load:
+        return [EXPENSIVE] if failure.runs > 1 else []  # many runs have them by chance
     kinds = [*dict.fromkeys(x.kind for x in suspects)]
     if failure.runs > 1:
         if actions := [x.action for x in suspects if x.action in failure.traits]:

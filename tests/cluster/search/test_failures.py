@@ -43,11 +43,12 @@ def test_a_second_crash_during_an_action_leaves_out_the_action_and_no_kind():
     assert failures.blamed(known, [second]) == ["action compact"]
 
 
-def test_expensive_transactions_are_blamed_only_if_a_failure_returns_with_them():
-    known = failure_of(KILL, load=[EXPENSIVE, "workload set"])
+@pytest.mark.parametrize("first", [KILL, CUT])
+def test_expensive_transactions_are_blamed_only_if_a_failure_returns_with_them(first):
+    known = failure_of(first, load=[EXPENSIVE, "workload set"])
     assert failures.blamed(known, [KILL]) == []
     known.runs = 2
-    assert failures.blamed(known, [KILL]) == [EXPENSIVE]
+    assert failures.blamed(known, [KILL, TORN]) == [EXPENSIVE]
 
 
 def test_a_symptom_that_follows_different_faults_in_one_workload_is_blamed_on_that_workload():
