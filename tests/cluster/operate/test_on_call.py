@@ -88,8 +88,10 @@ def test_who_is_called_afterwards_goes_back_to_what_happened(cluster, dashboard)
         for _ in range(20):
             screen.pump(0.1)
     screen.await_text("1 down")
-    screen.await_text(rf"n{old} +✖ KILLED .*SIGKILL")
+    screen.await_text(rf"n{old} +✖ KILLED .*down for")
     screen.await_text(f"n{old} killed by you")
+    screen.press("v")
+    screen.await_text(f"n{old} killed .*SIGKILL")
     screen.press("G")
     screen.leave()
 
