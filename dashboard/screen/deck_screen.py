@@ -52,10 +52,15 @@ class PageTabs(Tabs, can_focus=False):
 
 
 class KeyFooter(Footer):
-    """A footer that lets go of the keys that it has replaced."""
+    """A footer that replaces its keys only if they change, because a click meanwhile is lost."""
+
+    _shown: object = None
 
     async def recompose(self) -> None:
         """Each key watches `compact`, and Textual forgets removed watchers only when that changes."""
+        if (keys := [*self.screen.active_bindings.items()]) == self._shown:
+            return
+        self._shown = keys
         await super().recompose()
         self.mutate_reactive(Footer.compact)
 

@@ -49,7 +49,7 @@ def test_replaced_keys_of_the_footer_are_freed(rig):
         replaced = [*map(weakref.ref, footer.children)]
         for _ in range(2):
             first = id(footer.children[0])
-            app.screen.refresh_bindings()
+            await send(app, " ")  # it changes a key's word
             await until(app, lambda old=first: footer.children and id(footer.children[0]) != old)
             await pilot.pause()
         gc.collect()

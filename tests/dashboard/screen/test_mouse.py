@@ -63,7 +63,7 @@ def test_a_click_selects_a_node_or_a_moment(rig):
 @pytest.mark.long(3)
 def test_the_footer_the_palette_and_a_question_take_clicks(rig):
     async def story(app, pilot):
-        for words, title in (("x fault", "Fault on"), (": commands", "Commands")):
+        for words, title in (("x fault", "Fault on"), (": commands", "Commands")) * 6:
             await click(app, words)
             await until(app, title)
             await click(app, "demo-5")
