@@ -14,12 +14,12 @@ pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
 REWRITES_IN_PLACE = f"""\
 #!{sys.executable}
-import json, os, sys
+import json, os, re, sys
 os.chdir(os.environ["{DIRECTORY_VARIABLE}"])
 log = open("set", "a+")
 os.fsync(os.open(".", os.O_RDONLY))
 log.seek(0)
-elements = [int(x) for x in log if x.endswith("\\n")]
+elements = [int(x) for x in re.findall("<([0-9]+)>", log.read())]  # a torn record does not match
 for line in sys.stdin:
     message = json.loads(line)
     body = message["body"]
@@ -28,7 +28,7 @@ for line in sys.stdin:
         elements.append(body["element"])
         if compacts := len(elements) % 10 == 0:
             log.truncate(0)  # the bug
-        print(*(elements if compacts else elements[-1:]), sep="\\n", file=log, flush=True)
+        print(*(f"<{{x}}>" for x in (elements if compacts else elements[-1:])), file=log, flush=True)
         os.fsync(log.fileno())
     if body["type"] == "read":
         reply["value"] = elements
@@ -80,5 +80,9 @@ def test_a_search_finds_a_crash_between_two_operations_and_goes_on_without_it(op
     found = json.loads(done.stdout)
     assert (done.returncode, found["complete"]) == (1, True)
     assert any("truncate" in name for name in found["left_out"])
-    assert len(found["failures"]) == junit.read_text().count("<failure") == 1
-    assert len([*tmp_path.glob("runs/*/*/data")]) <= 1
+    # A torn write can keep the truncate by chance, and a failure with a power cut is reported apart.
+    failures = sorted((x["symptom"], x["traits"]) for x in found["failures"])
+    by_kill, by_tear = ("eventual-set: lost", []), ("eventual-set: lost", ["power cut"])
+    assert failures in ([by_kill], [by_kill, by_tear])
+    assert junit.read_text().count("<failure") == len(failures)
+    assert len([*tmp_path.glob("runs/*/*/data")]) <= len(failures)
