@@ -135,8 +135,8 @@ def _play(
         with contextlib.suppress(CommandError):  # it may have ended before it began
             conclude_after(error, directory)
         raise
-    if failed and result.verdict is Verdict.PASS:
-        reason = f"it passed alone, but failed beside other runs; report: {failed}"
+    if failed and result.verdict is not Verdict.FAIL:
+        reason = f"it failed beside other runs, but not alone; report: {failed}"
         (evidence := read_evidence(directory)).found.append(
             Finding("jobs", Verdict.UNKNOWN, reason)
         )

@@ -97,9 +97,10 @@ def test_simulated_runs_have_the_same_results_in_the_same_order(tmp_path):
 
 
 @pytest.mark.long(3)
-def test_a_failure_that_does_not_repeat_alone_is_unknown(tmp_path, monkeypatch):
+@pytest.mark.parametrize("alone", [[], [Finding("tested", Verdict.UNKNOWN, "too little")]])
+def test_a_failure_that_does_not_repeat_alone_is_unknown(alone, tmp_path, monkeypatch):
     (scenario := tmp_path / "s.toml").write_text('title = "T"\nseconds = 1\n')
-    late = iter([[Finding("recovery", Verdict.FAIL, "late", topic=Topic.RECOVERY)], [], []])
+    late = iter([[Finding("recovery", Verdict.FAIL, "late", topic=Topic.RECOVERY)], alone, []])
 
     def run_plan(plan, seed, directory, *_, **__):
         evidence = simulate_scenario(plan.scenario, seed, directory).evidence
@@ -110,9 +111,10 @@ def test_a_failure_that_does_not_repeat_alone_is_unknown(tmp_path, monkeypatch):
     init = Jobs.__init__
     monkeypatch.setattr(Jobs, "__init__", lambda jobs, **_: init(jobs, has_workers=False))
     monkeypatch.setattr("cluster.chaos.runner.run_plan", run_plan)
-    done = call_raftdeck("test", scenario, "--repeat", 2, "--jobs", 2, "--json", "--out", tmp_path)
+    words = "--seed", 1, "--repeat", 2, "--jobs", 2, "--json"  # with some seeds, no cas succeeds
+    done = call_raftdeck("test", scenario, *words, "--out", tmp_path)
     assert [x["verdict"] for x in json.loads(done.stdout)["runs"]] == ["unknown", "pass"]
-    assert "it passed alone, but failed beside other runs" in done.stdout
+    assert "it failed beside other runs, but not alone" in done.stdout
 
 
 @pytest.mark.long(10)
