@@ -118,7 +118,12 @@ def _play(
     from cluster.search.failures import may_be_overload
     from cluster.sim.scenario import simulate_scenario
 
-    tell: Callable[[str], None] = note if tells or series.log else lambda _: None
+    def tell(line: str) -> None:
+        if tells or series.log:
+            note(
+                line if tells or series.jobs == 1 else f"{plan.scenario.name}, seed {seed}: {line}"
+            )
+
     directory = new_directory(series.out, plan.scenario.name, seed)
     try:
         if is_simulated:

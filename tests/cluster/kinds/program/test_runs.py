@@ -105,6 +105,13 @@ def test_nodes_that_never_talk_pass_a_partition(run):
     assert "\nsend n" in err
 
 
+def test_the_log_lines_of_runs_at_once_name_their_run(node, tmp_path, capfd):
+    flags = "-w echo -n 1 --time-limit 1 --log-stderr --seed 1 --repeat 2 --jobs 2"
+    main(["test", "--out", str(tmp_path / "runs"), "--bin", node, *flags.split()])
+    lines = [x for x in capfd.readouterr().err.splitlines() if "got an echo" in x]
+    assert {x.partition(":")[0] for x in lines} == {"echo, seed 1", "echo, seed 2"}
+
+
 def test_a_partition_that_misses_the_messages_proves_nothing(run):
     code, checks, _, _ = run("-w echo --nemesis partition -- greets")
     assert (code, checks["faults struck"]["verdict"]) == (3, "unknown")
