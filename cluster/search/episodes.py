@@ -188,12 +188,15 @@ class Timeline:
     def crash(self, kind: str, point: Point) -> None:
         """Bring a node into the activity of a point, and end it there."""
         self._begin(Episode(kind, point))
-        role = "leader" if point.activity == LEADING or self._nodes == 1 else "follower"
+        # A follower, a former leader and a node that lags recover differently, so they take turns.
+        turn = sum(point.tries.values()) % 3 if point.activity == RECOVERING else 0
+        leads = point.activity == LEADING or self._nodes == 1 or turn == 1
+        role = "leader" if leads else "follower"
         victim = (role if self._has_roles else "random") + self._spared
         where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
         seconds = _POINT_S
         if point.activity == RECOVERING:
-            if point.tries and self._nodes > 2 and self._draws.below(2) and self._may_cut:
+            if turn == 2 and self._nodes > 2 and self._may_cut:
                 self._inject(f"net partition {victim}", _ABSENCE_S, name=AWAY)
                 victim, self.at_s = AWAY, self.at_s - 0.2
             where, seconds = (

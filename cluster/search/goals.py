@@ -9,6 +9,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import product
 from typing import Final, NamedTuple
 
+from msgspec.structs import replace
+
 from cluster.search.ingredients import (
     AT_POINTS,
     EXPENSIVE,
@@ -19,7 +21,7 @@ from cluster.search.ingredients import (
     Episode,
     aims_of,
 )
-from cluster.search.space import Space
+from cluster.search.space import NO_START, Space
 from cluster.search.state import Setup, State, Tally
 
 FAULTS: Final = "faults"
@@ -92,9 +94,14 @@ def _pairs(
 
 
 def note_goals(space: Space, state: State, tried: Iterable[str], reached: Iterable[str]) -> None:
-    """Count a run. A goal that has become impossible stays only if it was reached."""
-    known = {x.name: state.goals.get(x.name, Tally(x.group)) for x in open_goals(space, state)}
+    """Count a run. A goal that these nodes turn out not to have stays only if it was reached."""
+    refused = {name: why for name, why in state.excluded.items() if why.startswith(NO_START)}
+    possible = open_goals(space, replace(state, excluded=refused))
+    known = {x.name: state.goals.get(x.name, Tally(x.group)) for x in possible}
     state.goals = {name: x for name, x in state.goals.items() if x.hits} | known
+    drawable = {x.name for x in open_goals(space, state)}
+    for name, tally in state.goals.items():
+        tally.is_left_out = name not in drawable
     for name in state.goals.keys() & tried:
         state.goals[name].tries += 1
     for name in state.goals.keys() & reached:

@@ -24,6 +24,8 @@ RECOVERING: Final = "while recovering"
 CATCHING_UP: Final = "while catching up"
 ELECTING: Final = "in an election"
 POINTS_MAX: Final = 2_000
+_ROUTINE: Final = (LEADING, SERVING)
+_ROUTINE_SHARE_MIN: Final = 0.2
 _ELECTION_S: Final = 0.6
 """A probe tells of a change of the leader this much later."""
 _CATCH_UP_MS: Final = 2_000
@@ -73,10 +75,24 @@ def _drop_masked(state: State) -> None:
     """A crash is armed before its action, election or catch-up begins. An operation that is routine then fires it too early."""
     routine = Counter[str]()
     for x in state.points.values():
-        routine[x.place] += x.sightings if x.activity in (LEADING, SERVING) else 0
+        routine[x.place] += x.sightings if x.activity in _ROUTINE else 0
     for name, x in [*state.points.items()]:
         if (x.action or x.activity in (ELECTING, CATCHING_UP)) and routine[x.place] > x.sightings:
             del state.points[name]
+
+
+def real_points(state: State) -> list[Point]:
+    """Return all but the rare routine ones whose operation is common elsewhere. They are elections that no probe saw."""
+    elsewhere = Counter[str]()
+    for x in state.points.values():
+        elsewhere[x.place] += 0 if x.activity in _ROUTINE else x.sightings
+    return [
+        x
+        for x in state.points.values()
+        if x.activity not in _ROUTINE
+        or any(x.hits.values())
+        or x.sightings >= _ROUTINE_SHARE_MIN * elsewhere[x.place]
+    ]
 
 
 def _sightings(path: Path) -> Iterator[Sighting]:
@@ -137,4 +153,4 @@ def by_priority(state: State, effects: Iterable[str]) -> list[tuple[Point, str]]
         is_dull = x.point.partition(".")[2] in _LESS_TELLING[effect]
         return turns_of(x, effect), sum(x.tries.values()), is_dull, x.sightings
 
-    return sorted(product(state.points.values(), effects), key=rank)
+    return sorted(product(real_points(state), effects), key=rank)

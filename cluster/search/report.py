@@ -11,6 +11,7 @@ import msgspec
 from cluster.chaos.report.files import junit
 from cluster.check.finding import Verdict
 from cluster.search.goals import FAULTS, PAIRS, STATES
+from cluster.search.points import real_points
 from cluster.search.state import Doubt, State
 from cluster.system.text import printable
 
@@ -37,25 +38,34 @@ def _groups(state: State) -> dict[str, dict[str, bool]]:
     groups: dict[str, dict[str, bool]] = {FAULTS: {}, STATES: {}, PAIRS: {}}
     for name, x in state.goals.items():
         groups.setdefault(x.group, {})[name] = bool(x.hits)
-    groups["crash points"] = {name: any(x.hits.values()) for name, x in state.points.items()}
+    groups["crash points"] = {x.name: any(x.hits.values()) for x in real_points(state)}
     return {name: goals for name, goals in groups.items() if goals}
+
+
+def _awaited(state: State, goals: Mapping[str, bool]) -> list[str]:
+    """Return those that further runs can still reach."""
+    left_out = {name for name, x in state.goals.items() if x.is_left_out}
+    return [name for name, is_hit in goals.items() if not is_hit and name not in left_out]
 
 
 def _seconds_to_cover(state: State) -> float | None:
     """Return how long the slowest group needs at its pace so far; None if one has no pace."""
-    counts = [(sum(x.values()), len(x)) for x in _groups(state).values()]
-    if not counts or not all(hit for hit, _ in counts):
+    counts = [(sum(x.values()), len(_awaited(state, x))) for x in _groups(state).values()]
+    if not counts or any(awaited and not hit for hit, awaited in counts):
         return None
-    return round(max((state.spent_s - state.shrunk_s) * (all_ / hit - 1) for hit, all_ in counts))
+    share = max(awaited / max(1, hit) for hit, awaited in counts)
+    return round((state.spent_s - state.shrunk_s) * share)
 
 
 def _table(state: State) -> Iterator[str]:
     if groups := _groups(state):
         yield f"{'coverage':<14}{'reached':<12}not reached"
     for group, goals in groups.items():
-        missing = [name for name, is_hit in goals.items() if not is_hit]
-        names = missing[:_MISSING_SHOWN] + ["…"] * (len(missing) > _MISSING_SHOWN)
-        yield f"{group:<14}{f'{sum(goals.values())} of {len(goals)}':<12}{'; '.join(names)}".rstrip()
+        hits, awaited = sum(goals.values()), _awaited(state, goals)
+        left_out = len(goals) - hits - len(awaited)
+        names = [f"{left_out} left out"] if left_out else []
+        names += awaited[:_MISSING_SHOWN] + ["…"] * (len(awaited) > _MISSING_SHOWN)
+        yield f"{group:<14}{f'{hits} of {len(goals)}':<12}{'; '.join(names)}".rstrip()
     if seconds := _seconds_to_cover(state):
         yield f"at this pace, full coverage would take at least {math.ceil(seconds / 60)} min more"
 

@@ -99,6 +99,8 @@ class Tally(Struct):
     group: str
     tries: int = 0
     hits: int = 0
+    is_left_out: bool = False
+    """It needs an ingredient that is suspected of a failure."""
 
 
 class Doubt(Struct):

@@ -17,11 +17,11 @@ from cluster.kinds.server.clients.program import with_client
 from cluster.kinds.server.find import find_server
 from cluster.search import report
 from cluster.search.draw import draw_run
-from cluster.search.goals import goals_of, note_goals
+from cluster.search.goals import goals_of, note_goals, open_goals
 from cluster.search.ingredients import AT_POINTS, FAULTS, LOSES_POWER, SNAPSHOT
 from cluster.search.points import LEADING, RECOVERING, SERVING, SIGHTINGS, by_priority, learn_points
 from cluster.search.space import NO_START, Space
-from cluster.search.state import STATE, Point, Setup, State, count, read_state
+from cluster.search.state import STATE, Point, Setup, State, Tally, count, read_state
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.declared import DECLARED
 from cluster.system.exits import UsageError
@@ -93,6 +93,16 @@ def test_a_fault_that_never_takes_effect_is_not_reached_and_starves_no_other():
     assert all(x.startswith("pause") for x in missing(state, "pairs"))
     assert state.kinds["kill"] < state.kinds["pause"] < 30
     assert "full coverage would take at least" in report.as_text(replace(state, spent_s=600), {})
+
+
+def test_goals_that_a_failure_has_ruled_out_count_as_not_reached_but_take_no_time():
+    space, state = Space(TestRequest(overrides=Overrides(kind="set"))), knowing()
+    state.excluded, state.spent_s = {"pause": "suspected of failure 1"}, 600
+    for _ in runs_of(space, state, 60):
+        pass
+    assert missing(state, "faults") == ["pause: the leader", "pause: a follower"]
+    text = report.as_text(state, {})
+    assert ("19 of 21    2 left out\n" in text, "full coverage" in text) == (True, False)
 
 
 def test_a_point_is_not_tried_with_a_setting_that_the_recipe_no_longer_has():
@@ -259,6 +269,23 @@ def test_a_point_gets_the_activity_of_its_node_unless_routine_work_would_fire_it
         "after the unlink of tmp, while recovering": 1,
         "after the create of snapshot, while catching up": 1,
     }
+
+
+@pytest.mark.parametrize(("sightings", "is_tried"), [(8, False), (60, True)])
+def test_an_operation_of_elections_is_not_awaited_in_calm_times(sightings, is_tried):
+    state = knowing(calm := point("epoch", sightings), point("epoch", 100, RECOVERING))
+    assert (calm in [x for x, _ in by_priority(state, ["kill"])]) == is_tried
+    assert (calm.name in missing(state, "crash points")) == is_tried
+
+
+def test_a_point_of_the_recovery_is_tried_on_a_follower_a_leader_and_a_node_that_lags():
+    space, victims = Space(TestRequest()), []
+    for tries in range(3):
+        state = knowing(point("epoch", 9, RECOVERING, tries={"kill": tries}))
+        state.excluded = {x: "" for x in space.kinds if x not in ("kill at a point", "partition")}
+        state.goals = {x.name: Tally(x.group, 9) for x in open_goals(space, state)}
+        victims += [x.do.split()[2] for x in draw_run(space, state).steps if "disk at" in x.do]
+    assert victims == ["follower", "leader", "behind"]
 
 
 def test_the_history_of_our_own_nodes_holds_what_a_watcher_goes_back_to():
