@@ -33,6 +33,12 @@ class Series:
     jobs: int = 1
 
 
+class _Run(NamedTuple):
+    number: int
+    plan: Plan
+    seed: int
+
+
 class _Played(NamedTuple):
     text: str
     document: dict[str, Any]
@@ -79,33 +85,44 @@ def run_all(
 def _results(
     plans: Sequence[Plan], request: TestRequest, series: Series, total: int
 ) -> Generator[tuple[int, _Played], None, None]:
-    """Yield each run with its number when it has ended."""
-    from cluster.chaos.jobs import Jobs
+    """Yield each run with its number when it has ended. A repeat waits until the others are yielded."""
+    from cluster.chaos.jobs import Jobs, LostWorkerError
 
     size = min(series.jobs, total)
     play = partial(_play, series, is_simulated=request.is_simulated, tells=total == 1)
-    with Jobs[tuple[int, int, "Plan"], _Played](has_workers=size > 1) as jobs:
-
-        def take() -> tuple[int, _Played]:
-            (number, seed, plan), outcome = jobs.take()
-            if (played := outcome()).may_be_overload and size > 1:
+    waiting = enumerate(((x, y) for x in series.seeds for y in plans), 1)
+    repeats: list[tuple[_Run, str]] = []
+    with Jobs[_Run, _Played](has_workers=size > 1) as jobs:
+        while True:
+            while not repeats and len(jobs.tags) < size and (first := next(waiting, None)):
+                number, (seed, plan) = first
+                name, title = plan.scenario.name, plan.scenario.title
+                progress.step(f"running {name} ({number} of {total})", (number - 1) / total)
+                if total == 1 or not request.is_simulated:
+                    note(f"[{number}/{total}] {name}, seed {seed}: {title}")
+                jobs.start(_Run(number, plan, seed), partial(play, plan, seed))
+            if not jobs.tags:
+                if not repeats:
+                    return
+                run, failed = repeats.pop(0)
+                yield run.number, jobs.alone(run, partial(play, run.plan, run.seed, failed=failed))
+                continue
+            run, outcome = jobs.take()
+            again = f"[{run.number}/{total}] again alone, because overload can cause"
+            try:
+                played = outcome()
+            except CommandError as error:
+                if size == 1 or request.is_simulated or isinstance(error, LostWorkerError):
+                    raise
+                note(f"{again} this: {str(error).splitlines()[0]}")
+                repeats.append((run, ""))
+                continue
+            if played.may_be_overload and size > 1:
                 verdict, report = played.document["verdict"], played.document["report"]
-                why = "again alone, because overload can cause its verdict"
-                note(f"[{number}/{total}] {why} `{verdict}`; report: {report}")
-                again = partial(play, plan, seed, failed=report if verdict == Verdict.FAIL else "")
-                played = jobs.alone((number, seed, plan), again)
-            return number, played
-
-        for number, (seed, plan) in enumerate(((x, y) for x in series.seeds for y in plans), 1):
-            scenario = plan.scenario
-            progress.step(f"running {scenario.name} ({number} of {total})", (number - 1) / total)
-            if total == 1 or not request.is_simulated:
-                note(f"[{number}/{total}] {scenario.name}, seed {seed}: {scenario.title}")
-            jobs.start((number, seed, plan), partial(play, plan, seed))
-            if len(jobs.tags) >= size:
-                yield take()
-        while jobs.tags:
-            yield take()
+                note(f"{again} its verdict `{verdict}`; report: {report}")
+                repeats.append((run, report if verdict == Verdict.FAIL else ""))
+            else:
+                yield run.number, played
 
 
 def _play(

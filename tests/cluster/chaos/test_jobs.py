@@ -100,7 +100,7 @@ def test_simulated_runs_have_the_same_results_in_the_same_order(tmp_path):
 @pytest.mark.parametrize("alone", [[], [Finding("tested", Verdict.UNKNOWN, "too little")]])
 def test_a_failure_that_does_not_repeat_alone_is_unknown(alone, tmp_path, monkeypatch):
     (scenario := tmp_path / "s.toml").write_text('title = "T"\nseconds = 1\n')
-    late = iter([[Finding("recovery", Verdict.FAIL, "late", topic=Topic.RECOVERY)], alone, []])
+    late = iter([[Finding("recovery", Verdict.FAIL, "late", topic=Topic.RECOVERY)], [], alone])
 
     def run_plan(plan, seed, directory, *_, **__):
         evidence = simulate_scenario(plan.scenario, seed, directory).evidence
@@ -115,6 +115,26 @@ def test_a_failure_that_does_not_repeat_alone_is_unknown(alone, tmp_path, monkey
     done = call_raftdeck("test", scenario, *words, "--out", tmp_path)
     assert [x["verdict"] for x in json.loads(done.stdout)["runs"]] == ["unknown", "pass"]
     assert "it failed beside other runs, but not alone" in done.stdout
+
+
+@pytest.mark.long(3)
+def test_a_run_that_did_not_start_is_repeated_after_the_others_are_shown(tmp_path, monkeypatch):
+    (scenario := tmp_path / "s.toml").write_text('title = "T"\nseconds = 1\n')
+    errors = iter([UnavailableError("no start"), None, KeyboardInterrupt()])
+
+    def run_plan(plan, seed, directory, *_, **__):
+        if error := next(errors):
+            raise error
+        return simulate_scenario(plan.scenario, seed, directory)
+
+    init = Jobs.__init__
+    monkeypatch.setattr(Jobs, "__init__", lambda jobs, **_: init(jobs, has_workers=False))
+    monkeypatch.setattr("cluster.chaos.runner.run_plan", run_plan)
+    done = call_raftdeck(
+        "test", scenario, "--seed", 1, "--repeat", 2, "--jobs", 2, "--out", tmp_path
+    )
+    assert (done.returncode, "[1/2] again alone" in done.stderr) == (130, True)
+    assert "pass    s, seed 2" in done.stdout
 
 
 @pytest.mark.long(10)
