@@ -11,7 +11,7 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Verdict
 from cluster.check.history import Status
-from cluster.search.draw import Drawn, draw_run
+from cluster.search.draw import Drawn, draw_run, open_points
 from cluster.search.failures import played_episodes, reached_episodes
 from cluster.search.goals import goals_of, note_goals
 from cluster.search.ingredients import AT_POINTS, SETTING, SNAPSHOT
@@ -55,7 +55,7 @@ class Campaign:
                 runs.save()
                 if runs.running:
                     self._take_run()
-                elif self._triage.to_confirm:
+                elif state.unrepeated:
                     self._triage.confirm_next()
                 elif state.unshrunk:
                     self._triage.shrink_next()
@@ -70,7 +70,7 @@ class Campaign:
         """Start as many as may run at once. Return why no further one begins."""
         runs = self._runs
         while runs.has_room and runs.spare_s > self._triage.reserve_s:
-            if self._triage.to_confirm or (self._is_wary and runs.running):
+            if self._state.unrepeated or (self._is_wary and runs.running):
                 break
             if len(self._state.failures) >= FAILURES_MAX:
                 return f"the search ends after {FAILURES_MAX} failures"
@@ -87,17 +87,21 @@ class Campaign:
     def _take_run(self) -> None:
         state = self._state
         drawn, result = self._runs.take()
-        state.running = "; ".join(x.title for x in self._runs.running)
         if isinstance(result, CommandError):
             self._not_started(drawn, result)
             return
         self._errors, self._is_wary = 0, self._is_wary and drawn is not self._lone
+        if result.problems:  # first of all, since the time can end at any moment
+            self._triage.take(drawn, result)
+        else:
+            self._passed(drawn, result)
+        state.running = "; ".join(x.title for x in self._runs.running)
         self._learn(drawn, result)
         self._count_reached(result, signs := self._signs(result))
         self._count_goals(drawn, result.evidence, signs)
-        if result.problems:
-            self._triage.take(drawn, result)
-            return
+
+    def _passed(self, drawn: Drawn, result: RunResult) -> None:
+        state = self._state
         count(state.outcomes, Verdict.PASS)
         for note in (x for x in result.notes if x.startswith("not checked")):
             if note in state.unchecked or len(state.unchecked) < UNCHECKED_MAX:
@@ -145,6 +149,9 @@ class Campaign:
         episodes = [x for x in reached if not (x.aim == SNAPSHOT and lacks_snapshot)]
         tried = goals_of(drawn.setup, drawn.episodes, drawn.kinds)
         note_goals(self._space, self._state, tried, goals_of(drawn.setup, episodes))
+        drawable = open_points(self._space, self._state)
+        for name, point in self._state.points.items():
+            point.is_left_out = name not in drawable
 
     def _count_reached(self, result: RunResult, signs: Mapping[str, int]) -> None:
         reached, evidence = self._state.reached, result.evidence

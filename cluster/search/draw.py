@@ -225,6 +225,11 @@ def _open_setups(space: Space, state: State, point: Point) -> list[Setup]:
     ]
 
 
+def open_points(space: Space, state: State) -> set[str]:
+    """Return the names of the crash points that a run can have."""
+    return {x.point.name for x in _open_crashes(space, state, ()) if x.point}
+
+
 def _open_crashes(space: Space, state: State, busy: Sequence[Point | None]) -> list[Episode]:
     """Return the crashes that a run can have, in their order."""
     kinds = {AT_POINTS[x]: x for x in space.kinds if x in AT_POINTS and x not in state.excluded}

@@ -81,8 +81,8 @@ def _drop_masked(state: State) -> None:
             del state.points[name]
 
 
-def real_points(state: State) -> list[Point]:
-    """Return all but the rare routine ones whose operation is common elsewhere. They are elections that no probe saw."""
+def _likely_points(state: State) -> list[Point]:
+    """A routine point that a crash has missed, and that is far more common in other activities, was one of those."""
     elsewhere = Counter[str]()
     for x in state.points.values():
         elsewhere[x.place] += 0 if x.activity in _ROUTINE else x.sightings
@@ -91,6 +91,7 @@ def real_points(state: State) -> list[Point]:
         for x in state.points.values()
         if x.activity not in _ROUTINE
         or any(x.hits.values())
+        or not any(x.tries.values())
         or x.sightings >= _ROUTINE_SHARE_MIN * elsewhere[x.place]
     ]
 
@@ -153,4 +154,4 @@ def by_priority(state: State, effects: Iterable[str]) -> list[tuple[Point, str]]
         is_dull = x.point.partition(".")[2] in _LESS_TELLING[effect]
         return turns_of(x, effect), sum(x.tries.values()), is_dull, x.sightings
 
-    return sorted(product(real_points(state), effects), key=rank)
+    return sorted(product(_likely_points(state), effects), key=rank)

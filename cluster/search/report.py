@@ -11,7 +11,6 @@ import msgspec
 from cluster.chaos.report.files import junit
 from cluster.check.finding import Verdict
 from cluster.search.goals import FAULTS, PAIRS, STATES
-from cluster.search.points import real_points
 from cluster.search.state import Doubt, State
 from cluster.system.text import printable
 
@@ -38,13 +37,14 @@ def _groups(state: State) -> dict[str, dict[str, bool]]:
     groups: dict[str, dict[str, bool]] = {FAULTS: {}, STATES: {}, PAIRS: {}}
     for name, x in state.goals.items():
         groups.setdefault(x.group, {})[name] = bool(x.hits)
-    groups["crash points"] = {x.name: any(x.hits.values()) for x in real_points(state)}
+    groups["crash points"] = {name: any(x.hits.values()) for name, x in state.points.items()}
     return {name: goals for name, goals in groups.items() if goals}
 
 
 def _awaited(state: State, goals: Mapping[str, bool]) -> list[str]:
     """Return those that further runs can still reach."""
     left_out = {name for name, x in state.goals.items() if x.is_left_out}
+    left_out |= {name for name, x in state.points.items() if x.is_left_out}
     return [name for name, is_hit in goals.items() if not is_hit and name not in left_out]
 
 

@@ -41,6 +41,7 @@ class Point(Struct):
     tries: dict[str, int] = {}
     hits: dict[str, int] = {}
     """Both by effect: "kill" or "powercut"."""
+    is_left_out: bool = False
 
     @property
     def action(self) -> str:
@@ -83,14 +84,15 @@ class Failure(Struct):
     """What the folder needs, and where it may have secrets."""
 
 
-class Unshrunk(Struct):
-    """The first run of a failure, until the search shrinks it."""
+class KeptRun(Struct):
+    """A failed run that the search will play again."""
 
     report: str
     seed: int
     setup: Setup
     episodes: list[tuple[str, Point | None, str]]
     """The fields of each `Episode`."""
+    number: int = 0
 
 
 class Tally(Struct):
@@ -146,7 +148,10 @@ class State(Struct):
     goals: dict[str, Tally] = {}
     listed: set[str] = set()
     """The ingredients with which a run has listed its crash points."""
-    unshrunk: list[Unshrunk] = []
+    unrepeated: list[KeptRun] = []
+    """Those of `unconfirmed` that wait for their repeat."""
+    unshrunk: list[KeptRun] = []
+    """The first run of each failure, until it is shrunk."""
     shrunk_s: float = 0
     """The time that shrinking has taken."""
 

@@ -8,7 +8,8 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.chaos.evidence.record import REPORT, new_directory
+from cluster.chaos.evidence.record import REPORT, new_directory, read_evidence
+from cluster.chaos.jobs import LostWorkerError
 from cluster.chaos.report.result import RunResult, judge_directory
 from cluster.check.budget import Budget
 from cluster.check.finding import Finding, Topic, Verdict
@@ -18,7 +19,7 @@ from cluster.search.ingredients import WORKLOAD, Episode
 from cluster.search.last_words import last_words
 from cluster.search.report import clock_text
 from cluster.search.runs import Runs
-from cluster.search.state import Doubt, Failure, Unshrunk, count
+from cluster.search.state import Doubt, Failure, KeptRun, count
 from cluster.shrink.folder import write_folder
 from cluster.shrink.search import Shrinker, Smallest, other_failures, step_lines
 from cluster.system.exits import CommandError
@@ -35,8 +36,6 @@ class Triage:
 
     def __init__(self, runs: Runs, tell: Callable[[str], None], shrink_s: float) -> None:
         self._runs, self._state, self._tell, self._shrink_s = runs, runs.state, tell, shrink_s
-        self.to_confirm: list[tuple[Drawn, RunResult, Finding, Doubt]] = []
-        """The failures that a busy machine could have caused."""
 
     @property
     def _allowed_s(self) -> float:
@@ -84,24 +83,34 @@ class Triage:
             doubt = Doubt(_line(finding), self._keep(result), 1)
             count(self._state.outcomes, Verdict.UNKNOWN)
             self._state.unconfirmed.setdefault(finding.judge, []).append(doubt)
-            self.to_confirm.append((drawn, result, finding, doubt))
+            self._state.unrepeated.append(_kept(drawn, doubt.report))
 
     def confirm_next(self) -> None:
-        """Play the oldest run of `to_confirm` up to twice more. No other run may be under way."""
-        drawn, result, first, doubt = self.to_confirm.pop(0)
-        once = self._state.unconfirmed[first.judge]
+        """Play the oldest run of `State.unrepeated` up to twice more. No other run may be under way."""
+        waiting = self._state.unrepeated[0]
+        for check, once in self._state.unconfirmed.items():
+            doubt = next((x for x in once if x.report == waiting.report), None)
+            if doubt and self._runs.space.allows(waiting.setup):
+                self._confirm(_drawn(waiting), check, doubt)
+                break
+        self._state.unrepeated.remove(waiting)
+
+    def _confirm(self, drawn: Drawn, check: str, doubt: Doubt) -> None:
+        once, directory = self._state.unconfirmed[check], self._directory_of(doubt.report)
         for _ in range(2):
             self._tell(
                 f"  run {drawn.number} again alone, because a busy machine can cause that too"
             )
             try:
-                again = self._runs.play_alone(drawn, result.evidence.scenario)
+                again = self._runs.play_alone(drawn, read_evidence(directory).scenario)
+            except LostWorkerError:
+                raise
             except CommandError:
                 continue
             finding = failures.failure_in(again)
-            if finding and finding.judge == first.judge:
+            if finding and finding.judge == check:
                 once.remove(doubt)
-                shutil.rmtree(result.directory)
+                shutil.rmtree(directory)
                 count(self._state.outcomes, Verdict.UNKNOWN, -1)
             elif not finding or failures.may_be_slowness(again, finding):
                 continue
@@ -110,7 +119,7 @@ class Triage:
         if doubt in once[KEPT_RUNS_MAX:]:
             once.remove(doubt)
             once[KEPT_RUNS_MAX - 1].runs += 1
-            shutil.rmtree(result.directory)
+            shutil.rmtree(directory, ignore_errors=True)
 
     def _add(
         self, drawn: Drawn, result: RunResult, finding: Finding, suspects: Sequence[Episode]
@@ -130,8 +139,7 @@ class Triage:
         )
         failure.notes = [_shrink_note(result)]
         self._state.failures.append(failure)
-        episodes = [(x.kind, x.point, x.aim) for x in drawn.episodes]
-        self._state.unshrunk.append(Unshrunk(failure.reports[0], drawn.seed, drawn.setup, episodes))
+        self._state.unshrunk.append(_kept(drawn, failure.reports[0]))
         self._tell(f"  this is failure {self._number(failure)}; report: {failure.reports[0]}")
         self._exclude(failure, suspects)
 
@@ -150,7 +158,7 @@ class Triage:
         if is_interrupted:
             raise KeyboardInterrupt
 
-    def _shrink(self, failure: Failure, waiting: Unshrunk, seconds: float) -> bool:
+    def _shrink(self, failure: Failure, waiting: KeptRun, seconds: float) -> bool:
         """Tell whether Ctrl-C has ended it."""
         runs, state = self._runs, self._state
         done = [x for x in state.failures if x.folder]
@@ -161,13 +169,13 @@ class Triage:
             failure.notes = ["it was not shrunk, because the options or the recipe have changed"]
             return False
         try:
-            result = judge_directory(runs.directory / Path(waiting.report).parent.name, Budget())
+            result = judge_directory(self._directory_of(waiting.report), Budget())
         except CommandError as error:
             failure.notes = [f"it was not shrunk: {error}"]
             return False
         if (finding := failures.failure_in(result)) is None:
             return False
-        drawn = Drawn(waiting.seed, waiting.setup, (), [Episode(*x) for x in waiting.episodes])
+        drawn = _drawn(waiting)
         self._tell(f"[{clock_text(runs.left_s)} left] failure {self._number(failure)}")
         best = Shrinker(
             result,
@@ -202,8 +210,7 @@ class Triage:
             state.excluded[name] = self._suspicion(blamed[why]) if why in blamed else why
         known.runs += failure.runs
         known.reports += failure.reports
-        first = self._runs.directory / Path(failure.reports[0]).parent.name
-        shutil.rmtree(first / "data", ignore_errors=True)
+        shutil.rmtree(self._directory_of(failure.reports[0]) / "data", ignore_errors=True)
 
     def _write_folder(self, failure: Failure, drawn: Drawn, best: Smallest) -> None:
         name = f"failure-{self._number(failure)}"
@@ -226,7 +233,11 @@ class Triage:
         failure.load = [x for x in failure.load if x in load]
         if not failure.folder:
             failure.kinds = [x for x in failure.kinds if x in _kinds(suspects)]
-        self._exclude(failure, suspects)
+        had = (*load, *(name for x in suspects for name in (x.kind, x.ingredient)))
+        if self._suspicion(failure) not in map(
+            excluded.get, had
+        ):  # else it began too early to tell
+            self._exclude(failure, suspects)
 
     def _load(self, drawn: Drawn, suspects: Sequence[Episode]) -> list[str]:
         """Without its only workload a search ends, so that is blamed only if no fault can be."""
@@ -249,6 +260,10 @@ class Triage:
     def _number(self, failure: Failure) -> int:
         return self._state.failures.index(failure) + 1
 
+    def _directory_of(self, report: str) -> Path:
+        """The search's directory may have moved."""
+        return self._runs.directory / Path(report).parent.name
+
     def _keep(self, result: RunResult) -> str:
         """As `_moved`, without the nodes' data."""
         shutil.rmtree(result.directory / "data", ignore_errors=True)
@@ -261,6 +276,15 @@ class Triage:
             target = target.with_name(f"{target.name}+")
         result.directory = result.directory.rename(target)
         return str(result.directory / REPORT)
+
+
+def _kept(drawn: Drawn, report: str) -> KeptRun:
+    episodes = [(x.kind, x.point, x.aim) for x in drawn.episodes]
+    return KeptRun(report, drawn.seed, drawn.setup, episodes, drawn.number)
+
+
+def _drawn(run: KeptRun) -> Drawn:
+    return Drawn(run.seed, run.setup, (), [Episode(*x) for x in run.episodes], number=run.number)
 
 
 def _kinds(episodes: Sequence[Episode]) -> list[str]:

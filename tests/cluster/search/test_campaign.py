@@ -141,6 +141,23 @@ def test_a_failure_beside_a_late_recovery_is_stored_before_that_is_repeated(sear
     assert told.index("this is failure 1") < told.index("run 2 again alone")
 
 
+def test_a_failure_that_waited_for_its_repeat_gets_it_after_ctrl_c(search):
+    assert search(LATE)["failures"] == []
+    found = search(LATE)
+    assert (found["unconfirmed"], [x["symptom"] for x in found["failures"]]) == ([], ["recovery"])
+
+
+def test_a_killed_repeat_ends_the_search_and_says_so(search):
+    assert "killed" in search(LATE, LostWorkerError("killed"), code=4).splitlines()[-1]
+
+
+def test_a_failure_counts_if_the_time_ends_while_its_logs_are_read(search, monkeypatch):
+    monkeypatch.setattr(
+        "cluster.search.campaign.learn_points", lambda *_: signal.raise_signal(signal.SIGALRM)
+    )
+    assert len(search(Finding("set", Verdict.FAIL, "lost"), code=1)["failures"]) == 1
+
+
 def test_the_result_names_what_passed_runs_have_not_checked(search):
     silent = Finding("redelivery", Verdict.PASS, "", notes=["not checked: redelivery"])
     assert search(silent, PASSED, silent)["not_checked"] == {"not checked: redelivery": 2}
@@ -155,7 +172,13 @@ def test_an_interrupted_search_is_named_and_continues_by_its_directory(search, t
     first = search(PASSED)
     (path,) = tmp_path.glob("*/search.json")
     stored = json.loads(path.read_text()) | {"identity": "of an earlier recipe"}
-    for key in ("goals", "listed", "unshrunk", "shrunk_s"):  # 0.16.0 had none of these
+    for key in (
+        "goals",
+        "listed",
+        "unshrunk",
+        "unrepeated",
+        "shrunk_s",
+    ):  # 0.16.0 had none of these
         del stored[key]
     path.write_text(json.dumps(stored))
     assert f"add --out {path.parent}" in search(stderr=True)

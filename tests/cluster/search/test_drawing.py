@@ -16,7 +16,7 @@ from cluster.check.finding import Verdict
 from cluster.kinds.server.clients.program import with_client
 from cluster.kinds.server.find import find_server
 from cluster.search import report
-from cluster.search.draw import draw_run
+from cluster.search.draw import draw_run, open_points
 from cluster.search.goals import goals_of, note_goals, open_goals
 from cluster.search.ingredients import AT_POINTS, FAULTS, LOSES_POWER, SNAPSHOT
 from cluster.search.points import LEADING, RECOVERING, SERVING, SIGHTINGS, by_priority, learn_points
@@ -271,11 +271,13 @@ def test_a_point_gets_the_activity_of_its_node_unless_routine_work_would_fire_it
     }
 
 
-@pytest.mark.parametrize(("sightings", "is_tried"), [(8, False), (60, True)])
-def test_an_operation_of_elections_is_not_awaited_in_calm_times(sightings, is_tried):
-    state = knowing(calm := point("epoch", sightings), point("epoch", 100, RECOVERING))
-    assert (calm in [x for x, _ in by_priority(state, ["kill"])]) == is_tried
-    assert (calm.name in missing(state, "crash points")) == is_tried
+@pytest.mark.parametrize(
+    ("sightings", "tries", "is_open"), [(8, 1, False), (8, 0, True), (60, 1, True)]
+)
+def test_an_operation_of_elections_is_awaited_only_once_in_calm_times(sightings, tries, is_open):
+    calm = point("epoch", sightings, tries={"kill": tries})
+    state = knowing(calm, point("epoch", 100, RECOVERING))
+    assert (calm.name in open_points(Space(TestRequest()), state)) == is_open
 
 
 def test_a_point_of_the_recovery_is_tried_on_a_follower_a_leader_and_a_node_that_lags():
