@@ -21,6 +21,7 @@ from cluster.search.goals import Goal, goals_of, open_goals
 from cluster.search.ingredients import (
     ACTION,
     AT_POINTS,
+    BEHIND,
     EARLY,
     EXPENSIVE,
     FAULTS,
@@ -32,7 +33,7 @@ from cluster.search.ingredients import (
     WORKLOAD,
     Episode,
 )
-from cluster.search.points import CATCHING_UP, by_priority, is_long_shot, turns_of
+from cluster.search.points import by_priority, is_long_shot, turns_of, victim_of
 from cluster.search.space import Space
 from cluster.search.state import Point, Setup, State
 from wal.faults.draws import Stream
@@ -101,7 +102,7 @@ def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn
     line = _timeline(space, state, setup, draws)
     for crash in crashes:
         if crash.point and line.planned_s <= RUN_S:
-            line.crash(crash.kind, crash.point)
+            line.crash(crash.kind, crash.point, victim_of(state, crash.point))
     if not crashes:
         _add_episodes(line, kinds, goals, turns)
     if any(x.aim in (SNAPSHOT, TAIL) for x in line.episodes):  # the log must grow meanwhile
@@ -160,7 +161,11 @@ def _for_crashes(
         setup = replace(seen, is_expensive=seen.is_expensive and setup.is_expensive)
     points = _worth_trying(state, [x.point for x in crashes if x.kind == kind and x.point], seen)
     chosen = [*islice(points, EPISODES_MAX)]
-    behind = [x for x in chosen if x.activity == CATCHING_UP]  # see `Timeline._keep_away`
+    behind = [x for x in chosen if victim_of(state, x) == BEHIND]  # see `Timeline._keep_away`
+    if behind:
+        known = [x for x in space.settings_left(state.excluded) if x in state.working_settings]
+        needed = (*setup.settings, *(space.cutting_settings(known) or ()))
+        setup = replace(setup, settings=tuple(dict.fromkeys(needed)))
     return setup, [Episode(kind, x) for x in (*behind[:1], *(x for x in chosen if x not in behind))]
 
 

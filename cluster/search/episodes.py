@@ -32,7 +32,7 @@ from cluster.search.ingredients import (
     Episode,
     aims_of,
 )
-from cluster.search.points import CATCHING_UP, ELECTING, LEADING, RECOVERING
+from cluster.search.points import ELECTING, RECOVERING
 from cluster.search.state import Point
 from cluster.system.names import NUMBERED
 from wal.faults.draws import Stream
@@ -185,30 +185,21 @@ class Timeline:
         self._add(do=f"node fault {self._one()} {name}")
         self._recover()
 
-    def crash(self, kind: str, point: Point) -> None:
+    def crash(self, kind: str, point: Point, aim: str) -> None:
         """Bring a node into the activity of a point, and end it there."""
         self._begin(Episode(kind, point))
-        # A follower, a former leader and a node that lags recover differently, so they take turns.
-        turn = sum(point.tries.values()) % 3 if point.activity == RECOVERING else 0
-        leads = point.activity == LEADING or self._nodes == 1 or turn == 1
-        role = "leader" if leads else "follower"
+        role = "leader" if aim == LEADER or self._nodes == 1 else "follower"
         victim = (role if self._has_roles else "random") + self._spared
         where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
-        seconds = _POINT_S
-        if point.activity == RECOVERING:
-            if turn == 2 and self._nodes > 2 and self._may_cut:
-                self._inject(f"net partition {victim}", _ABSENCE_S, name=AWAY)
-                victim, self.at_s = AWAY, self.at_s - 0.2
-            where, seconds = (
-                f"{where} --restart",
-                round(min(_RESTART_S_MAX, 1.5 * self._start_s + 1), 1),
-            )
-        if point.activity == CATCHING_UP and self._may_cut:
-            armed = f"disk at {AWAY} {where} --restart --for {seconds + self._start_s:g}s"
+        if aim == BEHIND and self._may_cut and self._nodes > 2:
+            armed = f"disk at {AWAY} {where} --restart --for {_POINT_S + self._start_s:g}s"
             self._keep_away(f"net partition {victim}", 0.5, armed)
             self._add(do=f"net heal {AWAY}", name="victim")
+        elif point.activity == RECOVERING:
+            seconds = round(min(_RESTART_S_MAX, 1.5 * self._start_s + 1), 1)
+            self._add(do=f"disk at {victim} {where} --restart --for {seconds:g}s", name="victim")
         else:
-            self._add(do=f"disk at {victim} {where} --for {seconds:g}s", name="victim")
+            self._add(do=f"disk at {victim} {where} --for {_POINT_S:g}s", name="victim")
         if point.action:
             self._add(do=f"node fault victim {point.action}")
         if point.activity == ELECTING:

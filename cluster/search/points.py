@@ -13,6 +13,7 @@ import msgspec
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.scenario.commands import parse_command
+from cluster.search.ingredients import BEHIND, FOLLOWER, LEADER
 from cluster.search.state import DURING, Point, Setup, State
 from cluster.system.declared import DECLARED
 from node.crash_points import Sighting
@@ -135,6 +136,19 @@ def is_long_shot(state: State, point: Point) -> bool:
     tries, hits = sum(sum(x.tries.values()) for x in same), sum(sum(x.hits.values()) for x in same)
     is_rare = point.sightings < _SIGHTINGS_MIN and not point.action
     return 2 * hits < tries or (is_rare and not hits)
+
+
+def victim_of(state: State, point: Point) -> str:
+    """Return the aim of the next crash at a point.
+
+    A follower, a former leader and a node that lags recover differently, so they take turns. The other activities in
+    which the operation was seen tell who begins.
+    """
+    if point.activity != RECOVERING:
+        return {CATCHING_UP: BEHIND, LEADING: LEADER}.get(point.activity, FOLLOWER)
+    seen = {x.activity for x in state.points.values() if x.place == point.place}
+    first = 2 if CATCHING_UP in seen else 1 if ELECTING in seen else 0
+    return (FOLLOWER, LEADER, BEHIND)[(first + sum(point.tries.values())) % 3]
 
 
 def turns_of(point: Point, effect: str) -> int:

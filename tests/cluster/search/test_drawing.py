@@ -19,7 +19,15 @@ from cluster.search import report
 from cluster.search.draw import draw_run, open_points
 from cluster.search.goals import goals_of, note_goals, open_goals
 from cluster.search.ingredients import AT_POINTS, FAULTS, LOSES_POWER, SNAPSHOT
-from cluster.search.points import LEADING, RECOVERING, SERVING, SIGHTINGS, by_priority, learn_points
+from cluster.search.points import (
+    CATCHING_UP,
+    LEADING,
+    RECOVERING,
+    SERVING,
+    SIGHTINGS,
+    by_priority,
+    learn_points,
+)
 from cluster.search.space import NO_START, Space
 from cluster.search.state import STATE, Point, Setup, State, Tally, count, read_state
 from cluster.supervisor.children.processes import NodeProgram
@@ -288,6 +296,19 @@ def test_a_point_of_the_recovery_is_tried_on_a_follower_a_leader_and_a_node_that
         state.goals = {x.name: Tally(x.group, 9) for x in open_goals(space, state)}
         victims += [x.do.split()[2] for x in draw_run(space, state).steps if "disk at" in x.do]
     assert victims == ["follower", "leader", "behind"]
+
+
+@pytest.mark.parametrize("activity", [RECOVERING, CATCHING_UP])
+def test_a_point_of_the_catch_up_gets_the_settings_that_cut_the_log(activity):
+    space = Space(TestRequest())
+    state = knowing(point("snap", 9, CATCHING_UP, tries={"kill": 9}), point("snap", 9, activity))
+    state.excluded = {x: "" for x in space.kinds if x not in ("kill at a point", "partition")}
+    state.goals = {x.name: Tally(x.group, 9) for x in open_goals(space, state)}
+    state.working_settings = {*space.settings}
+    drawn = draw_run(space, state)
+    assert drawn.episodes[0].point.activity == activity
+    assert drawn.setup.settings == space.log_cut.settings
+    assert [x.do.split()[2] for x in drawn.steps if "disk at" in x.do] == ["behind"]
 
 
 def test_the_history_of_our_own_nodes_holds_what_a_watcher_goes_back_to():
