@@ -77,7 +77,9 @@ def fitted(verdict: str) -> str:
         if widths.cells(line) <= width or any(mark in line for mark in _TO_COPY):
             lines.append(line)
             continue
-        indent = " " * (max(8, len(line) - len(line.lstrip())) + 2)
+        last_column = len(line) - len(line.rpartition("  ")[2])  # of a row in a table
+        hanging = last_column if 3 * last_column < 2 * width else 0
+        indent = " " * max(10, len(line) - len(line.lstrip()) + 2, hanging)
         lines += widths.wrap(line, width, indent, break_long_words=False)
     return "\n".join(lines)
 

@@ -19,3 +19,14 @@ def test_only_a_terminal_gets_line_breaks_and_none_in_a_path(is_piped, capsys, m
     monkeypatch.setattr(sys.stdout, "isatty", lambda: not is_piped)
     broken = VERDICT.replace("cas (18)", "cas\n          (18)")
     assert fitted(VERDICT) == (VERDICT if is_piped else broken)
+
+
+def test_a_row_of_a_table_continues_in_its_last_column(capsys, monkeypatch):
+    monkeypatch.setenv("COLUMNS", "60")
+    for stream in (sys.stdout, sys.stderr):
+        monkeypatch.setattr(stream, "isatty", lambda: True)
+    head = "        states        2 of 8      "
+    assert fitted(f"{head}a node that has just restarted; all nodes").splitlines() == [
+        f"{head}a node that has just",
+        f"{' ' * len(head)}restarted; all nodes",
+    ]
