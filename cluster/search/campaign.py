@@ -99,6 +99,10 @@ class Campaign:
         self._learn(drawn, result)
         self._count_reached(result, signs := self._signs(result))
         self._count_goals(drawn, result.evidence, signs)
+        learn_points(state, drawn.setup, result.evidence, result.directory)  # this takes longest
+        drawable = open_points(self._space, state)
+        for name, point in state.points.items():
+            point.is_left_out = name not in drawable
 
     def _passed(self, drawn: Drawn, result: RunResult) -> None:
         state = self._state
@@ -124,7 +128,7 @@ class Campaign:
         self._errors += 1
         if self._errors >= ERRORS_MAX or not state.runs:
             state.is_over = not state.runs  # its settings were blamed wrongly
-            raise error
+            raise self._runs.keeping_files_of(error)
         self._triage.doubt("it did not run", why)
 
     def _learn(self, drawn: Drawn, result: RunResult) -> None:
@@ -134,14 +138,13 @@ class Campaign:
         state.has_roles |= bool(evidence.leaders)
         state.working_settings.update(drawn.setup.settings)
         state.start_s = _start_s(evidence) or state.start_s
-        for kind in drawn.kinds:
+        for kind in dict.fromkeys([*drawn.kinds, *(x.kind for x in drawn.episodes)]):
             count(state.kinds, kind)
         for episode, is_hit in played_episodes(evidence, drawn.episodes):
             count(state.effects, episode.kind, is_hit)
             if episode.point:
                 count(episode.point.tries, AT_POINTS[episode.kind])
                 count(episode.point.hits, AT_POINTS[episode.kind], is_hit)
-        learn_points(state, drawn.setup, evidence, result.directory)
 
     def _count_goals(self, drawn: Drawn, evidence: Evidence, signs: Mapping[str, int]) -> None:
         lacks_snapshot = signs.get(SNAPSHOTS_SENT) == 0
@@ -149,9 +152,6 @@ class Campaign:
         episodes = [x for x in reached if not (x.aim == SNAPSHOT and lacks_snapshot)]
         tried = goals_of(drawn.setup, drawn.episodes, drawn.kinds)
         note_goals(self._space, self._state, tried, goals_of(drawn.setup, episodes))
-        drawable = open_points(self._space, self._state)
-        for name, point in self._state.points.items():
-            point.is_left_out = name not in drawable
 
     def _count_reached(self, result: RunResult, signs: Mapping[str, int]) -> None:
         reached, evidence = self._state.reached, result.evidence

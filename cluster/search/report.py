@@ -51,7 +51,7 @@ def _awaited(state: State, goals: Mapping[str, bool]) -> list[str]:
 def _seconds_to_cover(state: State) -> float | None:
     """Return how long the slowest group needs at its pace so far; None if one has no pace."""
     counts = [(sum(x.values()), len(_awaited(state, x))) for x in _groups(state).values()]
-    if not counts or any(awaited and not hit for hit, awaited in counts):
+    if not state.goals or any(awaited and not hit for hit, awaited in counts):
         return None
     share = max(awaited / max(1, hit) for hit, awaited in counts)
     return round((state.spent_s - state.shrunk_s) * share)
@@ -74,7 +74,7 @@ def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
     yield from _table(state)
     if reached := [f"{number:,} {name}" for name, number in state.reached.items()]:
         yield f"reached: {', '.join(reached)}"
-        yield f"runs with: {', '.join(f'{kind} ({runs})' for kind, runs in state.kinds.items())}"
+        yield f"runs by fault: {', '.join(f'{kind} ({runs})' for kind, runs in state.kinds.items())}"
     by_reason: dict[str, list[str]] = {}
     for name, why in left_out.items():
         by_reason.setdefault(why, []).append(name)

@@ -130,6 +130,13 @@ class Runs:
             why = f"only {free >> 20} MiB are free, which may have made a run fail; make room, and repeat the command"
             raise OSError(errno.ENOSPC, why)
 
+    def keeping_files_of(self, error: CommandError) -> CommandError:
+        """Move the run that an error names out of the scratch directory. Return the error with the new path."""
+        for path in (x for x in self.scratch.glob("*") if str(x) in str(error)):
+            kept = path.rename(self.directory / path.name)
+            return CommandError(error.exit_code, str(error).replace(str(path), str(kept)))
+        return error
+
     def save(self) -> None:
         """Store the state. Raises OSError."""
         in_use = {x.directory for x in self._jobs.tags}

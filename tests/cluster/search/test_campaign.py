@@ -4,7 +4,9 @@ import json
 import os
 import signal
 from functools import partial
+from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -13,6 +15,9 @@ from cluster.chaos.jobs import Jobs, LostWorkerError
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
+from cluster.search.draw import draw_run
+from cluster.search.report import as_document
+from cluster.search.state import Point, State
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnavailableError
 from dashboard.cli.testing.searching import _versions
@@ -253,3 +258,36 @@ def test_a_setting_is_drawn_again_if_its_failure_returns_without_it(search):
     lost = Finding("set", Verdict.FAIL, "lost")
     assert "setting small-segments" in search(lost)["left_out"]
     assert "setting small-segments" not in search(lost, *[PASSED] * 100, code=1)["left_out"]
+
+
+def test_a_kind_that_only_follows_an_early_fault_is_not_left_out(search, monkeypatch):
+    def with_other_kinds(*given):
+        return draw_run(*given)._replace(kinds=["early kill"])
+
+    monkeypatch.setattr("cluster.search.campaign.draw_run", with_other_kinds)
+    found = search(PASSED, has_faults=True)
+    assert len(found["kinds"]) > 1
+    assert "its turn has not come" not in map(found["left_out"].get, found["kinds"])
+
+
+def test_the_log_that_a_start_error_names_is_kept(search, monkeypatch):
+    def no_start(plan, seed, directory):
+        (directory / "node.log").write_text("bad flag")
+        raise UnavailableError(f"n1 has ended; see {directory / 'node.log'}")
+
+    monkeypatch.setattr("cluster.search.runs._timed", no_start)
+    told = search(code=UnavailableError("").exit_code)
+    assert Path(told.split()[-1]).read_text() == "bad flag"
+
+
+def test_a_run_counts_for_the_coverage_if_ctrl_c_comes_while_its_points_are_read(
+    search, monkeypatch
+):
+    monkeypatch.setattr("cluster.search.campaign.learn_points", Mock(side_effect=KeyboardInterrupt))
+    assert search(PASSED)["coverage"]["pairs"]["reached"]
+
+
+def test_a_search_that_has_counted_no_goals_estimates_no_time():
+    point = Point("wal.sync.after", "log", "while serving", hits={"kill": 1})
+    state = State("", 1, spent_s=60, points={"a": point, "b": Point("wal.sync.before", "log", "")})
+    assert as_document(state, {})["seconds_to_cover"] is None
