@@ -11,7 +11,8 @@ from __future__ import annotations
 
 from bisect import bisect_right
 from collections import deque
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
+from functools import cache
 from heapq import merge
 from typing import Final, NamedTuple
 
@@ -28,6 +29,8 @@ WARM_UP_MS: Final = 70_000
 GAP_MS: Final = 3_000
 """After a longer jump, the history gets four frames a second instead of all."""
 STEP_MS: Final = 250
+LATE_MS: Final = 2_000
+"""The frame that shows an event comes at most this much later."""
 MARKS_MAX: Final = 200
 STRIDE_MS: Final = 5_000
 """Single frames are searched within this distance."""
@@ -188,20 +191,26 @@ class Timeline:
         span = self.source.span()
         if span is None:
             return None
-        moments = sorted(
-            {
-                self.shown_at(event)
-                for event in self.events
-                if (kinds is None or event.kind in kinds) and span[0] <= event.unix_ms <= span[1]
-            }
+        now_ms, frame_at = self.now_ms, cache(self.source.at)
+        first, last = (now_ms - LATE_MS, span[1]) if step > 0 else (span[0], now_ms)
+        moments = (
+            self._shown_at(event, frame_at)
+            for event in (self.events if step > 0 else reversed(self.events))
+            if (kinds is None or event.kind in kinds)
+            and max(span[0], first) <= event.unix_ms <= last
         )
-        if step > 0:
-            return next((moment for moment in moments if moment > self.now_ms), None)
-        return next((moment for moment in reversed(moments) if moment < self.now_ms), None)
+        return next((moment for moment in moments if step * (moment - now_ms) > 0), None)
 
     def shown_at(self, event: Event) -> int:
         """Return the time of the first frame that shows an event."""
-        after = self.source.moments(event.unix_ms - 1, event.unix_ms + 2_000)
+        return self._shown_at(event, self.source.at)
+
+    def _shown_at(self, event: Event, frame_at: Callable[[int], ClusterFrame | None]) -> int:
+        """An election is dated back to when it was won, and its winner's status can come frames later."""
+        after = self.source.moments(event.unix_ms - 1, event.unix_ms + LATE_MS)
+        for moment in after if event.kind == "leader" else ():
+            if (frame := frame_at(moment)) and event.node in frame.claimants(event.group or 0):
+                return moment
         return after[0] if after else event.unix_ms
 
     def mark(self, text: str) -> None:

@@ -277,3 +277,15 @@ def test_a_thinned_history_keeps_the_only_frame_that_shows_the_effect_of_a_knob(
         assert len(history) < len(live) / 2
         assert history.between(first_ms + SETTLE_MS, change.end_ms)
         assert change.after(history, end_ms) == change.after(live, end_ms)
+
+
+def test_a_jump_to_an_election_shows_its_winner_even_if_the_status_came_late():
+    frames = frames_of("election", 3)[100:120] + frames_of("healthy", 3)[120:]
+    led = frames[20]
+    early = Event(1, led.unix_ms - 150, "system", "leader", 2, "n2 elected leader", group=0)
+    timeline = Timeline(FakeSource([replace(x, events=(early,)) for x in frames], "replay"))
+    for start_ms, step in (frames[0].unix_ms, 1), (frames[-1].unix_ms, -1):
+        timeline.seek(start_ms)
+        assert timeline.event_moment(step, None) == led.unix_ms
+    timeline.seek(led.unix_ms)
+    assert [timeline.event_moment(step, None) for step in (1, -1)] == [None, None]
