@@ -1,5 +1,6 @@
 """Knobs on real clusters."""
 
+import contextlib
 import json
 
 import psutil
@@ -17,6 +18,7 @@ from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, UnavailableError, UsageError
 from dashboard.screen.writer import LiveWriter
 from tests.support.commands import call_raftdeck
+from tests.support.waiting import wait_until
 from wal import SyncPolicy
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
@@ -155,6 +157,16 @@ def test_a_refused_change_changes_nothing(cluster):
     )
 
 
+@contextlib.contextmanager
+def frozen(pid):
+    (process := psutil.Process(pid)).suspend()
+    try:
+        assert wait_until(lambda: process.status() == psutil.STATUS_STOPPED)
+        yield
+    finally:
+        process.resume()
+
+
 def test_a_rolling_restart_changes_the_log_under_load_and_is_undone_if_a_node_cannot_start(cluster):
     write(cluster)
     before = cluster.tune(wal="prepare=append", restart=True)
@@ -162,15 +174,19 @@ def test_a_rolling_restart_changes_the_log_under_load_and_is_undone_if_a_node_ca
     assert write(cluster).lost == 0
 
     cluster.node.lead("n3")
-    (cluster.run_dir / "n2.json").unlink()
-    (cluster.run_dir / "n2.json").mkdir()
+    config = cluster.run_dir / "n2.json"
+    with frozen(cluster.supervisor_pid):  # it ends if it sees that the file is gone
+        config.unlink()
+        config.mkdir()
     with pytest.raises(CommandError, match=r"undone: n2 cannot be started.*stay on n1"):
         cluster.tune(wal="natural", sync="off", unsafe=True, restart=True)
     assert cluster.tune() == before
     assert starts(cluster) == [3, 2, 2], "without n2, a restart of n1 would take the quorum"
     assert not cluster.frame().knobs.is_durable, "n1 runs without syncs"
 
-    (cluster.run_dir / "n2.json").rmdir()
+    with frozen(cluster.supervisor_pid):
+        config.rmdir()
+        config.touch()
     cluster.node.start("n2")
     cluster.node.restart("n1")
     cluster.wait_for(lambda x: x.knobs.is_durable, 60)
