@@ -21,6 +21,8 @@ REPEAT_MS: Final = 250
 POINTS_MAX: Final = 256
 """Of one life. A program with random file names would have no end of them."""
 _NUMBERED: Final = re.compile(r"[0-9A-Za-z]*[0-9][0-9A-Za-z]*")
+_RANDOM: Final = re.compile(r"(?<![A-Za-z])(?=[A-Za-z]{6})(?:[A-Za-z]*[A-Z])?[a-z][A-Z][A-Za-z]*")
+"""A long word with a lone small letter before a capital. Most random names have one, and camel case has none."""
 _SPECIAL: Final = re.compile(r"[^0-9A-Za-z_./*-]|^-")
 
 
@@ -36,8 +38,9 @@ class Sighting(msgspec.Struct, frozen=True, array_like=True):
 
 
 def pattern_of(path: str) -> str:
-    """Return the last two names of a path without their numbers, as `disk at --files` takes them."""
-    return _SPECIAL.sub("?", _NUMBERED.sub("*", "/".join(path.split("/")[-2:])))
+    """Return the last two names of a path without their numbers and random words, as `disk at --files` takes them."""
+    names = "/".join(path.split("/")[-2:])
+    return _SPECIAL.sub("?", _RANDOM.sub("*", _NUMBERED.sub("*", names)))
 
 
 class PointLog:

@@ -212,7 +212,12 @@ def test_a_crash_comes_first_where_it_leaves_a_new_state(effect, first):
 
 @pytest.mark.parametrize(
     ("path", "pattern"),
-    [("/n1/files/v-2/log.1000a", "v-*/log.*"), ("/x/-a b/k='[x]',y", "?a?b/k???x???y")],
+    [
+        ("/n1/files/v-2/log.1000a", "v-*/log.*"),
+        ("/x/-a b/k='[x]',y", "?a?b/k???x???y"),
+        ("S-R3F-qDYFnhQA/tKMqarNp.LBqPzJvk", "S-*-*/*.*"),
+        ("WiredTigerHS/currentEpoch.MANIFEST.eTag", "WiredTigerHS/currentEpoch.MANIFEST.eTag"),
+    ],
 )
 def test_a_file_is_named_without_its_numbers_in_one_word(path, pattern):
     line = f"disk at n1 wal.sync.after kill --files {pattern_of(path)}"
