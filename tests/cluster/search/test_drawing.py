@@ -17,8 +17,9 @@ from cluster.kinds.server.clients.program import with_client
 from cluster.kinds.server.find import find_server
 from cluster.search import report
 from cluster.search.draw import draw_run, open_points
+from cluster.search.episodes import Timeline
 from cluster.search.goals import goals_of, note_goals, open_goals
-from cluster.search.ingredients import AT_POINTS, FAULTS, LOSES_POWER, SNAPSHOT
+from cluster.search.ingredients import AT_POINTS, BEHIND, FAULTS, LOSES_POWER, SNAPSHOT
 from cluster.search.points import (
     CATCHING_UP,
     LEADING,
@@ -38,6 +39,7 @@ from cluster.view.faults import FaultTruth
 from node.crash_points import Sighting, pattern_of
 from tests.support.commands import call_raftdeck
 from tests.support.servers import toy_recipe
+from wal.faults.draws import Stream
 
 SET_CLIENT = """class Client:
     def __init__(self, address): ...
@@ -332,3 +334,10 @@ def test_an_error_in_a_recipes_setting_names_the_setting(tmp_path, written):
     )
     with pytest.raises(UsageError, match=r"search\.settings\.short-log"):
         find_server(recipe)
+
+
+@pytest.mark.parametrize(("tries", "away"), [(0, "leader"), (1, "follower")])
+def test_a_node_that_crashes_in_its_catch_up_has_first_missed_an_election(tries, away):
+    line = Timeline(Stream(1, "t"), 3, (), has_roles=True, start_s=1)
+    line.crash("kill at a point", point("snap", 9, CATCHING_UP, tries={"kill": tries}), BEHIND)
+    assert next(x.do for x in line.steps if x.name == "behind").split()[2] == away
