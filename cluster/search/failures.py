@@ -159,6 +159,6 @@ def blamed(failure: Failure, suspects: Sequence[Episode]) -> list[str]:
         kinds = ([x for x in kinds if x in failure.kinds] or kinds)[-1:]
     if len(kinds) != 1:
         return []
-    if failure.runs < _POINT_RUNS_MAX:
+    if failure.runs - failure.overlaps < _POINT_RUNS_MAX:
         return [*dict.fromkeys(x.ingredient for x in suspects if x.kind in kinds)]
     return kinds

@@ -82,6 +82,8 @@ class Failure(Struct):
     """The bug report; empty until the failure is shrunk."""
     notes: list[str] = []
     """What the folder needs, and where it may have secrets."""
+    overlaps: int = 0
+    """How many of its runs had begun before one of their ingredients was left out."""
 
 
 class KeptRun(Struct):

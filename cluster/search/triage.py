@@ -234,9 +234,9 @@ class Triage:
         if not failure.folder:
             failure.kinds = [x for x in failure.kinds if x in _kinds(suspects)]
         had = (*load, *(name for x in suspects for name in (x.kind, x.ingredient)))
-        if self._suspicion(failure) not in map(
-            excluded.get, had
-        ):  # else it began too early to tell
+        if self._suspicion(failure) in map(excluded.get, had):
+            failure.overlaps += 1
+        else:
             self._exclude(failure, suspects)
 
     def _load(self, drawn: Drawn, suspects: Sequence[Episode]) -> list[str]:

@@ -134,3 +134,10 @@ def test_crashes_with_one_exit_code_differ_by_their_last_error(tmp_path):
         == "no crash: Caused by: EOFException"
     )
     assert symptom("bye") == "no crash: crashed: exit code"
+
+
+@pytest.mark.parametrize(("overlaps", "blamed"), [(0, "kill"), (1, "kill: the leader")])
+def test_a_run_that_began_before_an_exclusion_does_not_widen_it(overlaps, blamed):
+    known = failure_of(leader := Episode("kill", aim="the leader"))
+    known.runs, known.overlaps = 4, overlaps
+    assert failures.blamed(known, [leader]) == [blamed]
