@@ -136,6 +136,7 @@ def _zookeeper(home: Path) -> None:
         ("io.dropwizard.metrics", "metrics-core", "4.1.12.1"),
         ("org.xerial.snappy", "snappy-java", "1.1.10.5"),
         ("commons-cli", "commons-cli", "1.5.0"),
+        ("org.slf4j", "slf4j-simple", "2.0.13"),  # without a logger, the server prints nothing
     )
     _servers.copy_jars(jars, home, home)
     (home / "libs").rename(home / "lib")

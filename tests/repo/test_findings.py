@@ -1,10 +1,12 @@
 """Each row of the tables in docs/how-to/findings.md, with the servers and libraries that are installed."""
 
+import os
 import re
 import shlex
 import shutil
 import subprocess
 import sys
+import tomllib
 from pathlib import Path
 
 import pytest
@@ -13,6 +15,8 @@ from cluster.chaos.scenario.files import load
 from tests.planted import verdict_rows, verdicts
 from tests.planted.verdict_rows import RIGHT, UNTESTABLE, WRONG
 from tests.planted.verdicts import EXAMPLES, NEEDS, copy_examples, missing
+from tests.support.commands import call_raftdeck
+from tests.support.packets import needs_packets
 from tests.support.paths import ROOT
 from tests.support.suites import sized
 
@@ -76,6 +80,28 @@ def test_a_wrong_server_fails_and_a_right_one_passes(name, request, tmp_path):
             "a run had no verdict, or all five ran"
         )
         assert verdicts.main(words) == 0
+
+
+@needs_packets
+@pytest.mark.process
+@pytest.mark.long(30)
+@pytest.mark.needs("zookeeper", "clients")
+def test_the_example_for_a_search_runs_and_shows_its_sign_of_a_cut_log(
+    request, tmp_path, monkeypatch
+):
+    require("ZooKeeper", request)
+    monkeypatch.setenv("ZOOKEEPER", os.environ["ZOOKEEPER_HOME"])
+    recipe = EXAMPLES.parent / "search/zookeeper.toml"
+    search = tomllib.loads(recipe.read_text("utf-8"))["search"]
+    [(name, value)] = search["settings"]["frequent-snapshots"]["properties"].items()
+    done = call_raftdeck(
+        "test", "--server", recipe, "--client", recipe.with_name("zookeeper_set.py"),
+        "--client-python", shutil.which("python3"), "--property", f"{name}={value}",
+        "--time-limit", 10, "--rate", 200, "--out", tmp_path,
+    )  # fmt: skip
+    assert done.returncode == 0, done
+    [log] = tmp_path.glob("*/logs/n1.log")
+    assert len(re.findall(search["log_cut"]["sign"], log.read_text("utf-8"))) > 2  # 2 at a start
 
 
 def test_enough_servers_are_measured_and_half_of_the_planted_mistakes_have_a_report():
