@@ -209,6 +209,7 @@ class Triage:
         for name, why in state.excluded.items():
             state.excluded[name] = self._suspicion(blamed[why]) if why in blamed else why
         known.runs += failure.runs
+        known.overlaps += failure.overlaps
         known.reports += failure.reports
         shutil.rmtree(self._directory_of(failure.reports[0]) / "data", ignore_errors=True)
 
@@ -233,7 +234,7 @@ class Triage:
         failure.load = [x for x in failure.load if x in load]
         if not failure.folder:
             failure.kinds = [x for x in failure.kinds if x in _kinds(suspects)]
-        had = (*load, *(name for x in suspects for name in (x.kind, x.ingredient)))
+        had = (*load, *(name for x in suspects for name in (x.kind, x.ingredient, x.action)))
         if self._suspicion(failure) in map(excluded.get, had):
             failure.overlaps += 1
         else:

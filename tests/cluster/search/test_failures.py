@@ -1,5 +1,7 @@
 """How a search groups failures, and what it blames for them."""
 
+from types import SimpleNamespace
+
 import pytest
 
 from cluster.chaos.evidence.record import Evidence, PlayedStep
@@ -8,9 +10,11 @@ from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.check.finding import Anomaly, Finding, Topic, Verdict
 from cluster.kinds.server.starting import STARTED
 from cluster.search import failures
+from cluster.search.draw import Drawn
 from cluster.search.ingredients import EXPENSIVE, LOSES_POWER, Episode
 from cluster.search.last_words import last_words
-from cluster.search.state import Failure, Point, Setup
+from cluster.search.state import Failure, Point, Setup, State
+from cluster.search.triage import Triage
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth
 
@@ -141,3 +145,16 @@ def test_a_run_that_began_before_an_exclusion_does_not_widen_it(overlaps, blamed
     known = failure_of(leader := Episode("kill", aim="the leader"))
     known.runs, known.overlaps = 4, overlaps
     assert failures.blamed(known, [leader]) == [blamed]
+
+
+def test_overlaps_are_counted_for_an_excluded_action_and_survive_a_merge(tmp_path):
+    crash = Episode("kill at a point", Point("wal.sync.after", "log", "during compact"))
+    first, second = failure_of(crash), failure_of(crash)
+    first.reports, second.reports = ["a/report.html"], ["b/report.html"]
+    excluded = {"action compact": "suspected of failure 2"}
+    state = State("", 1, failures=[first, second], excluded=excluded)
+    runs = SimpleNamespace(state=state, space=SimpleNamespace(workloads="a"), directory=tmp_path)
+    triage = Triage(runs, print, 0)
+    triage._returned(second, Drawn(1, Setup(3, "set"), (), [crash]), [crash])
+    triage._merge(second, first)
+    assert (first.runs, first.overlaps) == (3, 1)
