@@ -22,7 +22,7 @@ POINTS_MAX: Final = 256
 """Of one life. A program with random file names would have no end of them."""
 _NUMBERED: Final = re.compile(r"[0-9A-Za-z]*[0-9][0-9A-Za-z]*")
 _RANDOM: Final = re.compile(r"(?<![A-Za-z])(?=[A-Za-z]{6})(?:[A-Za-z]*[A-Z])?[a-z][A-Z][A-Za-z]*")
-"""A long word with a lone small letter before a capital. Most random names have one, and camel case has none."""
+"""A long word with a lone small letter before a capital. Most random names have one, and few in camel case (`TxLogs`)."""
 _SPECIAL: Final = re.compile(r"[^0-9A-Za-z_./*-]|^-")
 
 

@@ -39,7 +39,7 @@ class Capacity:
         self._busy_s = _busy_s()
 
     def jobs(self, present: int) -> int:
-        """Return at most one more than `present`. Runs on a full machine take longer, which lowers the result."""
+        """Return at most one more than `present`. The CPU time of other programs counts as that of the runs."""
         cores = len(usable_cpu_numbers())
         cores_per_run = (_busy_s() - self._busy_s) / max(1, self.played_s)
         most = present + (psutil.virtual_memory().available > FREE_BYTES_MIN)

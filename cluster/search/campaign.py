@@ -11,7 +11,7 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Verdict
 from cluster.check.history import Status
-from cluster.search.draw import Drawn, draw_run, open_points
+from cluster.search.draw import Drawn, draw_run
 from cluster.search.failures import played_episodes, reached_episodes
 from cluster.search.goals import goals_of, note_goals
 from cluster.search.ingredients import AT_POINTS, SETTING, SNAPSHOT
@@ -28,6 +28,7 @@ ERRORS_MAX: Final = 3
 """A search ends after so many runs in a row that could not start."""
 UNCHECKED_MAX: Final = 20
 SNAPSHOTS_SENT: Final = "snapshots sent"
+NO_RUN: Final = "it did not run"
 _START_S_MAX: Final = 15
 _WORKING: Final = ("leader", "follower")
 
@@ -100,9 +101,6 @@ class Campaign:
         self._count_reached(result, signs := self._signs(result))
         self._count_goals(drawn, result.evidence, signs)
         learn_points(state, drawn.setup, result.evidence, result.directory)  # this takes longest
-        drawable = open_points(self._space, state)
-        for name, point in state.points.items():
-            point.is_left_out = name not in drawable
 
     def _passed(self, drawn: Drawn, result: RunResult) -> None:
         state = self._state
@@ -122,6 +120,7 @@ class Campaign:
             self._tell(f"  run {drawn.number}: the nodes did not start: {why}")
             return
         if new:
+            why = self._keeping_files(error)
             state.excluded[SETTING + new[0]] = f"{NO_START}: {why}"
             self._tell(f"  going on without the {SETTING}{new[0]}: {why}")
             return
@@ -129,7 +128,12 @@ class Campaign:
         if self._errors >= ERRORS_MAX or not state.runs:
             state.is_over = not state.runs  # its settings were blamed wrongly
             raise self._runs.keeping_files_of(error)
-        self._triage.doubt("it did not run", why)
+        self._triage.doubt(NO_RUN, why if NO_RUN in state.doubts else self._keeping_files(error))
+
+    def _keeping_files(self, error: CommandError) -> str:
+        """Return the first line of an error, and keep the run that it names."""
+        first = CommandError(error.exit_code, str(error).splitlines()[0])
+        return str(self._runs.keeping_files_of(first))
 
     def _learn(self, drawn: Drawn, result: RunResult) -> None:
         """Take what the next draws depend on."""

@@ -39,7 +39,7 @@ from cluster.search.state import Point, Setup, State
 from wal.faults.draws import Stream
 
 RUN_S: Final = 14.0
-"""No episode begins later. The waits for recovery come on top."""
+"""No episode is planned to begin later. Each recovery is expected to take as long as a restart."""
 EPISODES_MAX: Final = 8
 KINDS_MAX: Final = 2
 LONG_SHOTS_MAX: Final = 2
@@ -228,6 +228,15 @@ def _open_setups(space: Space, state: State, point: Point) -> list[Setup]:
             [WORKLOAD + x.workload, *(SETTING + s for s in x.settings)]
         )
     ]
+
+
+def mark_left_out(space: Space, state: State) -> None:
+    """Note which goals and crash points no run can have."""
+    goals, points = {x.name for x in open_goals(space, state)}, open_points(space, state)
+    for name, tally in state.goals.items():
+        tally.is_left_out = name not in goals
+    for name, point in state.points.items():
+        point.is_left_out = name not in points
 
 
 def open_points(space: Space, state: State) -> set[str]:

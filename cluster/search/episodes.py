@@ -193,7 +193,7 @@ class Timeline:
         where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
         if aim == BEHIND and self._may_cut and self._nodes > 2:
             armed = f"disk at {AWAY} {where} --restart --for {_POINT_S + self._start_s:g}s"
-            if self._has_roles and not sum(point.tries.values()) % 2:
+            if self._has_roles and not point.tries.get(AT_POINTS[kind], 0) % 2:
                 victim = "leader" + self._spared  # then it must also learn of a new term
             self._keep_away(f"net partition {victim}", 0.5, armed)
             self._add(do=f"net heal {AWAY}", name="victim")
@@ -232,6 +232,7 @@ class Timeline:
 
     def _recover(self) -> None:
         self.at_s += 0.3
+        self._waits_s += self._start_s
         for expect in ("writes",) if self._spared else (self.ready, *self.checks):
             self._expect(expect)
 

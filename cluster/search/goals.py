@@ -68,7 +68,7 @@ def open_goals(space: Space, state: State) -> list[Goal]:
         for aim in aims_of(
             kind, space.sizes[0], state.excluded | space.left_out, has_roles=state.has_roles
         )
-        if cuts_log or aim != SNAPSHOT
+        if (cuts_log or aim != SNAPSHOT) and Goal(kind, aim).name not in state.excluded
     ]
     settings += [EXPENSIVE] * space.has_transactions
     kinds = [*dict.fromkeys(x.kind for x in aims)]
@@ -99,9 +99,6 @@ def note_goals(space: Space, state: State, tried: Iterable[str], reached: Iterab
     possible = open_goals(space, replace(state, excluded=refused))
     known = {x.name: state.goals.get(x.name, Tally(x.group)) for x in possible}
     state.goals = {name: x for name, x in state.goals.items() if x.hits} | known
-    drawable = {x.name for x in open_goals(space, state)}
-    for name, tally in state.goals.items():
-        tally.is_left_out = name not in drawable
     for name in state.goals.keys() & tried:
         state.goals[name].tries += 1
     for name in state.goals.keys() & reached:

@@ -48,6 +48,16 @@ def _awaited(state: State, goals: Mapping[str, bool]) -> list[str]:
     return [name for name, is_hit in goals.items() if not is_hit and name not in left_out]
 
 
+def _lists(state: State, goals: Mapping[str, bool]) -> dict[str, list[str]]:
+    """What is left out is also not reached."""
+    missing, awaited = [x for x in goals if not goals[x]], {*_awaited(state, goals)}
+    return {
+        "reached": [x for x in goals if goals[x]],
+        "not_reached": missing,
+        "left_out": [x for x in missing if x not in awaited],
+    }
+
+
 def _seconds_to_cover(state: State) -> float | None:
     """Return how long the slowest group needs at its pace so far; None if one has no pace."""
     counts = [(sum(x.values()), len(_awaited(state, x))) for x in _groups(state).values()]
@@ -125,10 +135,7 @@ def as_document(state: State, left_out: Mapping[str, str]) -> dict[str, Any]:
         "runs": {x.value: state.outcomes.get(x, 0) for x in Verdict},
         "kinds": state.kinds,
         "reached": state.reached,
-        "coverage": {
-            group: {"reached": [x for x in goals if goals[x]], "not_reached": [x for x in goals if not goals[x]]}
-            for group, goals in _groups(state).items()
-        },
+        "coverage": {group: _lists(state, goals) for group, goals in _groups(state).items()},
         "seconds_to_cover": _seconds_to_cover(state),
         "shrinking_seconds": round(state.shrunk_s, 1),
         "crash_points": [

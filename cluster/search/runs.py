@@ -16,7 +16,7 @@ from cluster.chaos.plan.plan import Plan
 from cluster.chaos.report.result import RunResult
 from cluster.chaos.runner import run_plan
 from cluster.chaos.scenario.script import Scenario
-from cluster.search.draw import RUN_S, Drawn
+from cluster.search.draw import RUN_S, Drawn, mark_left_out
 from cluster.search.ingredients import AT_POINTS, FAULTS
 from cluster.search.space import NAME, Space
 from cluster.search.state import State
@@ -142,6 +142,7 @@ class Runs:
         in_use = {x.directory for x in self._jobs.tags}
         for path in {*self.scratch.glob("*")} - in_use if in_use else [self.scratch]:
             shutil.rmtree(path, ignore_errors=True)
+        mark_left_out(self.space, self.state)
         self.state.spent_s = round(self.spent_s, 1)
         self.state.save(self.directory)
         self._publish()

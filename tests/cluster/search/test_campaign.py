@@ -291,3 +291,21 @@ def test_a_search_that_has_counted_no_goals_estimates_no_time():
     point = Point("wal.sync.after", "log", "while serving", hits={"kill": 1})
     state = State("", 1, spent_s=60, points={"a": point, "b": Point("wal.sync.before", "log", "")})
     assert as_document(state, {})["seconds_to_cover"] is None
+
+
+def test_what_a_confirmed_failure_rules_out_is_no_longer_awaited(search):
+    found = search(LATE, LATE)
+    assert found["left_out"]["setting small-segments"] == "suspected of failure 1"
+    assert "kill + setting small-segments" in found["coverage"]["pairs"]["left_out"]
+
+
+def test_the_log_that_the_refusal_of_a_setting_names_is_kept(search, monkeypatch):
+    errors = iter([UnavailableError, UnavailableError, KeyboardInterrupt])
+
+    def no_start(plan, seed, directory):
+        (directory / "node.log").write_text("bad flag")
+        raise next(errors)(f"n1 has ended; see {directory / 'node.log'}")
+
+    monkeypatch.setattr("cluster.search.runs._timed", no_start)
+    why = search()["left_out"]["setting small-segments"]
+    assert Path(why.split()[-1]).read_text() == "bad flag"

@@ -16,7 +16,7 @@ from cluster.check.finding import Verdict
 from cluster.kinds.server.clients.program import with_client
 from cluster.kinds.server.find import find_server
 from cluster.search import report
-from cluster.search.draw import draw_run, open_points
+from cluster.search.draw import draw_run, mark_left_out, open_points
 from cluster.search.episodes import Timeline
 from cluster.search.goals import goals_of, note_goals, open_goals
 from cluster.search.ingredients import AT_POINTS, BEHIND, FAULTS, LOSES_POWER, SNAPSHOT
@@ -66,6 +66,7 @@ def runs_of(space, state, number, takes_effect=lambda episode: True):
         reached = [*filter(takes_effect, drawn.episodes)]
         tried = goals_of(drawn.setup, drawn.episodes, drawn.kinds)
         note_goals(space, state, tried, goals_of(drawn.setup, reached))
+        mark_left_out(space, state)
         for one in (x for x in drawn.episodes if x.point):
             count(one.point.tries, AT_POINTS[one.kind])
             count(one.point.hits, AT_POINTS[one.kind], one in reached)
@@ -113,6 +114,9 @@ def test_goals_that_a_failure_has_ruled_out_count_as_not_reached_but_take_no_tim
     assert missing(state, "faults") == ["pause: the leader", "pause: a follower"]
     text = report.as_text(state, {})
     assert ("19 of 21    2 left out\n" in text, "full coverage" in text) == (True, False)
+    assert report.as_document(state, {})["coverage"]["faults"]["left_out"] == missing(
+        state, "faults"
+    )
 
 
 def test_a_point_is_not_tried_with_a_setting_that_the_recipe_no_longer_has():
@@ -341,3 +345,23 @@ def test_a_node_that_crashes_in_its_catch_up_has_first_missed_an_election(tries,
     line = Timeline(Stream(1, "t"), 3, (), has_roles=True, start_s=1)
     line.crash("kill at a point", point("snap", 9, CATCHING_UP, tries={"kill": tries}), BEHIND)
     assert next(x.do for x in line.steps if x.name == "behind").split()[2] == away
+
+
+def test_a_power_cut_in_a_catch_up_meets_a_former_leader_after_a_kill_has():
+    line = Timeline(Stream(1, "t"), 3, (), has_roles=True, start_s=1)
+    line.crash("power cut at a point", point("snap", 9, CATCHING_UP, tries={"kill": 1}), BEHIND)
+    assert next(x.do for x in line.steps if x.name == "behind").split()[2] == "leader"
+
+
+def test_a_kind_without_a_victim_is_not_drawn():
+    space, state = Space(TestRequest()), knowing()
+    state.excluded = {x: "" for x in space.kinds if x != "cut link"}
+    state.excluded |= {"cut link: the leader": "", "cut link: any node": ""}
+    assert draw_run(space, state) is None
+
+
+@pytest.mark.parametrize(("start_s", "faults"), [(0.5, 8), (2, 6), (6, 3)])
+def test_nodes_that_recover_slowly_get_fewer_faults_in_a_run(start_s, faults):
+    space, state = Space(TestRequest()), knowing(*(point(f"f{x}", 9) for x in range(9)))
+    state.excluded = {x: "" for x in space.kinds if x != "kill at a point"}
+    assert len(draw_run(space, replace(state, start_s=start_s)).episodes) == faults
