@@ -83,7 +83,7 @@ class Campaign:
                 runs.start(drawn)
             except CommandError as error:
                 self._not_started(drawn, error)
-        return "too little for another run"
+        return "too little time for another run"
 
     def _take_run(self) -> None:
         state = self._state

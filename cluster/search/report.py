@@ -15,6 +15,7 @@ from cluster.search.state import Doubt, State
 from cluster.system.text import printable
 
 SEARCH_SCHEMA: Final = "raftdeck.search/1"
+NOT_YET: Final = "its turn has not come"
 _STEPS_SHOWN: Final = 6
 _MISSING_SHOWN: Final = 2
 
@@ -88,6 +89,8 @@ def _coverage(state: State, left_out: Mapping[str, str]) -> Iterator[str]:
     by_reason: dict[str, list[str]] = {}
     for name, why in left_out.items():
         by_reason.setdefault(why, []).append(name)
+    if waiting := by_reason.pop(NOT_YET, None):
+        yield f"not tried yet: {'; '.join(waiting)}"
     yield from (f"left out: {'; '.join(names)} ({why})" for why, names in by_reason.items())
     yield from (f"in {runs} of the passed runs, {note}" for note, runs in state.unchecked.items())
     if state.running and state.is_over:

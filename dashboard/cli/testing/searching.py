@@ -84,7 +84,7 @@ def search(
         try:
             with _deadline(limit_s - state.spent_s, state):
                 runs = Runs(space, state, directory, limit_s, publish, jobs=given.get("jobs"))
-                Campaign(runs, note, shrink_s).run()
+                Campaign(runs, lambda line: note(fitted(line)), shrink_s).run()
         except BaseException as error:
             if not is_interrupt(error):
                 if state.runs:
@@ -101,10 +101,11 @@ def search(
 
 def _left_out(state: State, space: Space) -> dict[str, str]:
     from cluster.search.ingredients import AT_POINTS
+    from cluster.search.report import NOT_YET
 
     return {
         **{
-            kind: "no run saw a crash point" if kind in AT_POINTS and not state.points else "its turn has not come"
+            kind: "no run saw a crash point" if kind in AT_POINTS and not state.points else NOT_YET
             for kind in space.kinds
             if kind not in state.kinds
         },
@@ -162,10 +163,14 @@ def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple
     identity = hashlib.sha256(repr(tested).encode()).hexdigest()
 
     def candidates() -> Iterator[tuple[Path, State]]:
-        if (out / STATE).exists() and not (state := read_state(out)).is_over:
+        own = read_state(out) if (out / STATE).exists() else None
+        if own and own.is_over:
+            note(f"the search in {out} has ended, so it cannot continue")
+        elif state := own:
             if seed not in (None, state.seed) or not _is_of(state, request):
                 what = f"{state.system or 'unknown nodes'} with seed {state.seed}"
-                raise UsageError(f"{out} has the search of {what}; name those, or another --out")
+                advice = "give these nodes and this seed, or another --out"
+                raise UsageError(f"{out} has the search of {what}; {advice}")
             yield out, state
         others = []
         for path in sorted(out.glob(f"*-search-*/{STATE}"), reverse=True):
@@ -176,8 +181,8 @@ def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple
                 continue
             if state.identity == identity and seed in (None, state.seed) and not state.is_over:
                 yield path.parent, state
-            elif state.identity != identity and not state.is_over:
-                others.append(path.parent)
+            elif state.identity != identity and not state.is_over and _is_of(state, request):
+                others += [path.parent] if state.runs else []
         for other in others[:1]:
             text = "an unfinished search has other options, programs or another recipe"
             note(f"{text}; to continue it nevertheless, add --out {shlex.quote(str(other))}")

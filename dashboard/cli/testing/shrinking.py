@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 LIMIT_S: Final = 600
 options: Final = all_of(
     click.option("--shrink", is_flag=True, help="After a failure, remove steps, time and clients by running again, and write a folder for a bug report."),
-    click.option("--shrink-seconds", type=click.FloatRange(1, SECONDS_MAX), metavar="S", help=f"With --shrink: begin no run after this time, and keep the best so far. [{LIMIT_S}]"),
+    click.option("--shrink-seconds", type=click.FloatRange(1, SECONDS_MAX), metavar="S", help=f"With --shrink: begin no run after this time, and keep the best so far. With --search: for each failure, by default a tenth of the search. [{LIMIT_S}]"),
 )  # fmt: skip
 
 

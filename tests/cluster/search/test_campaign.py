@@ -16,7 +16,7 @@ from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
 from cluster.search.draw import draw_run
-from cluster.search.report import as_document
+from cluster.search.report import NOT_YET, as_document, as_text
 from cluster.search.state import Point, State
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnavailableError
@@ -309,3 +309,28 @@ def test_the_log_that_the_refusal_of_a_setting_names_is_kept(search, monkeypatch
     monkeypatch.setattr("cluster.search.runs._timed", no_start)
     why = search()["left_out"]["setting small-segments"]
     assert Path(why.split()[-1]).read_text() == "bad flag"
+
+
+def test_faults_that_are_still_to_come_are_not_shown_as_left_out():
+    text = as_text(State("", 1), {"kill": NOT_YET, "delay": NOT_YET, "pause": "no signals"})
+    assert [x.strip() for x in text.splitlines()[1:]] == [
+        "not tried yet: kill; delay",
+        "left out: pause (no signals)",
+    ]
+
+
+@pytest.mark.parametrize(
+    ("system", "runs", "is_offered"),
+    [("raftdeck", 1, True), ("etcd 3.5", 1, False), ("", 0, False)],
+)
+def test_only_a_search_with_runs_on_the_same_nodes_is_offered(
+    search, tmp_path, system, runs, is_offered
+):
+    (other := tmp_path / "1-search-1").mkdir()
+    State("other options", 1, system=system, outcomes={"pass": runs}).save(other)
+    assert (f"add --out {other}" in search(stderr=True)) == is_offered
+
+
+def test_a_search_that_has_ended_is_not_replaced_in_silence(search, tmp_path):
+    State("", 1, is_over=True).save(tmp_path)
+    assert f"the search in {tmp_path} has ended" in search(stderr=True)
