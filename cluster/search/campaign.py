@@ -16,6 +16,7 @@ from cluster.search.failures import played_episodes, reached_episodes
 from cluster.search.goals import goals_of, note_goals
 from cluster.search.ingredients import AT_POINTS, SETTING, SNAPSHOT
 from cluster.search.points import learn_points
+from cluster.search.recording import Recorder
 from cluster.search.report import clock_text
 from cluster.search.runs import Runs
 from cluster.search.space import NO_START
@@ -38,8 +39,9 @@ class Campaign:
 
     def __init__(self, runs: Runs, tell: Callable[[str], None], shrink_s: float) -> None:
         """`tell` gets lines of progress. Each new failure is shrunk for up to `shrink_s`."""
-        self._runs, self._space, self._state, self._tell = runs, runs.space, runs.state, tell
-        self._triage = Triage(runs, tell, shrink_s)
+        self._runs, self._space, self._state = runs, runs.space, runs.state
+        self._recorder = recorder = Recorder(runs.save, tell)
+        self._tell, self._triage = recorder.tell, Triage(runs, recorder, shrink_s)
         self._errors = 0
         self._refused: set[str] = set()
         self._is_wary = False
@@ -55,7 +57,9 @@ class Campaign:
                 state.running = "; ".join(x.title for x in runs.running)
                 runs.save()
                 if runs.running:
-                    self._take_run()
+                    drawn, result = runs.take()
+                    with self._recorder.step():
+                        self._take_run(drawn, result)
                 elif state.unrepeated:
                     self._triage.confirm_next()
                 elif state.unshrunk:
@@ -85,14 +89,13 @@ class Campaign:
                 self._not_started(drawn, error)
         return "too little time for another run"
 
-    def _take_run(self) -> None:
+    def _take_run(self, drawn: Drawn, result: RunResult | CommandError) -> None:
         state = self._state
-        drawn, result = self._runs.take()
         if isinstance(result, CommandError):
             self._not_started(drawn, result)
             return
         self._errors, self._is_wary = 0, self._is_wary and drawn is not self._lone
-        if result.problems:  # first of all, since the time can end at any moment
+        if result.problems:
             self._triage.take(drawn, result)
         else:
             self._passed(drawn, result)
@@ -100,7 +103,7 @@ class Campaign:
         self._learn(drawn, result)
         self._count_reached(result, signs := self._signs(result))
         self._count_goals(drawn, result.evidence, signs)
-        learn_points(state, drawn.setup, result.evidence, result.directory)  # this takes longest
+        learn_points(state, drawn.setup, result.evidence, result.directory)
 
     def _passed(self, drawn: Drawn, result: RunResult) -> None:
         state = self._state
@@ -131,9 +134,10 @@ class Campaign:
         self._triage.doubt(NO_RUN, why if NO_RUN in state.doubts else self._keeping_files(error))
 
     def _keeping_files(self, error: CommandError) -> str:
-        """Return the first line of an error, and keep the run that it names."""
-        first = CommandError(error.exit_code, str(error).splitlines()[0])
-        return str(self._runs.keeping_files_of(first))
+        """Keep the run that an error names. Return the error's first line, and the one with its log."""
+        first, *more = str(self._runs.keeping_files_of(error)).splitlines()
+        logs = [x.strip() for x in more if str(self._runs.directory) in x]
+        return "; ".join([first, *logs[:1]])
 
     def _learn(self, drawn: Drawn, result: RunResult) -> None:
         """Take what the next draws depend on."""

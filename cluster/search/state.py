@@ -156,6 +156,8 @@ class State(Struct):
     """The first run of each failure, until it is shrunk."""
     shrunk_s: float = 0
     """The time that shrinking has taken."""
+    directory: str = ""
+    """Where it was stored. Its texts name files there."""
 
     @property
     def runs(self) -> int:
@@ -164,16 +166,21 @@ class State(Struct):
 
     def save(self, directory: Path) -> None:
         """Replace the file. Raises OSError."""
-        new = directory / f"{STATE}.new"
+        new, self.directory = directory / f"{STATE}.new", str(directory.absolute())
         new.write_bytes(msgspec.json.encode(self))
         new.replace(directory / STATE)
 
 
 def read_state(directory: Path) -> State:
-    """Read what `State.save` wrote. Raises `UsageError`."""
+    """Read what `State.save` wrote, also after its directory has moved. Raises `UsageError`."""
     advice = "remove that directory, or choose another --out"
     try:
-        state = msgspec.json.decode((directory / STATE).read_bytes(), type=State)
+        state = msgspec.json.decode(text := (directory / STATE).read_bytes(), type=State)
+        if state.directory:
+            old, new = (
+                msgspec.json.encode(f"{x}/")[1:-1] for x in (state.directory, directory.absolute())
+            )
+            state = msgspec.json.decode(text.replace(old, new), type=State)
     except (OSError, ValueError, msgspec.DecodeError) as error:
         raise UsageError(f"{directory / STATE}: {error}; {advice}") from None
     if state.version != VERSION:

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import shlex
 import shutil
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -17,6 +17,7 @@ from cluster.search import failures
 from cluster.search.draw import Drawn
 from cluster.search.ingredients import WORKLOAD, Episode
 from cluster.search.last_words import last_words
+from cluster.search.recording import Recorder
 from cluster.search.report import clock_text
 from cluster.search.runs import Runs
 from cluster.search.state import Doubt, Failure, KeptRun, count
@@ -34,8 +35,9 @@ _LINES_MAX: Final = 2
 class Triage:
     """Each run that it gets ends as one outcome in the state."""
 
-    def __init__(self, runs: Runs, tell: Callable[[str], None], shrink_s: float) -> None:
-        self._runs, self._state, self._tell, self._shrink_s = runs, runs.state, tell, shrink_s
+    def __init__(self, runs: Runs, recorder: Recorder, shrink_s: float) -> None:
+        self._runs, self._state, self._shrink_s = runs, runs.state, shrink_s
+        self._recorder, self._tell = recorder, recorder.tell
 
     @property
     def _allowed_s(self) -> float:
@@ -108,17 +110,18 @@ class Triage:
             except CommandError:
                 continue
             finding = failures.failure_in(again)
-            if finding and finding.judge == check:
-                once.remove(doubt)
-                shutil.rmtree(directory)
-                count(self._state.outcomes, Verdict.UNKNOWN, -1)
-            elif not finding or failures.may_be_slowness(again, finding):
-                continue
-            self._failed(drawn, again, finding, is_repeat=True)
-            break
+            if finding and (finding.judge == check or not failures.may_be_slowness(again, finding)):
+                with self._recorder.step():
+                    if finding.judge == check:
+                        once.remove(doubt)
+                        count(self._state.outcomes, Verdict.UNKNOWN, -1)
+                    self._failed(drawn, again, finding, is_repeat=True)
+                break
         if doubt in once[KEPT_RUNS_MAX:]:
-            once.remove(doubt)
-            once[KEPT_RUNS_MAX - 1].runs += 1
+            with self._recorder.step():
+                once.remove(doubt)
+                once[KEPT_RUNS_MAX - 1].runs += 1
+        if doubt not in once:
             shutil.rmtree(directory, ignore_errors=True)
 
     def _add(

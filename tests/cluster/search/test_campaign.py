@@ -17,7 +17,7 @@ from cluster.chaos.report.result import RunResult
 from cluster.check.finding import Finding, Judgement, Topic, Verdict
 from cluster.search.draw import draw_run
 from cluster.search.report import NOT_YET, as_document, as_text
-from cluster.search.state import Point, State
+from cluster.search.state import Point, State, read_state
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import UnavailableError
 from dashboard.cli.testing.searching import _versions
@@ -299,12 +299,13 @@ def test_what_a_confirmed_failure_rules_out_is_no_longer_awaited(search):
     assert "kill + setting small-segments" in found["coverage"]["pairs"]["left_out"]
 
 
-def test_the_log_that_the_refusal_of_a_setting_names_is_kept(search, monkeypatch):
+@pytest.mark.parametrize("between", ["; ", "\nusage: server\n"])
+def test_the_log_that_the_refusal_of_a_setting_names_is_kept(search, monkeypatch, between):
     errors = iter([UnavailableError, UnavailableError, KeyboardInterrupt])
 
     def no_start(plan, seed, directory):
         (directory / "node.log").write_text("bad flag")
-        raise next(errors)(f"n1 has ended; see {directory / 'node.log'}")
+        raise next(errors)(f"n1 has ended{between}see {directory / 'node.log'}")
 
     monkeypatch.setattr("cluster.search.runs._timed", no_start)
     why = search()["left_out"]["setting small-segments"]
@@ -334,3 +335,38 @@ def test_only_a_search_with_runs_on_the_same_nodes_is_offered(
 def test_a_search_that_has_ended_is_not_replaced_in_silence(search, tmp_path):
     State("", 1, is_over=True).save(tmp_path)
     assert f"the search in {tmp_path} has ended" in search(stderr=True)
+
+
+@pytest.mark.parametrize("outcomes", [[Finding("set", Verdict.FAIL, "lost")], [LATE, LATE]])
+def test_a_failure_is_stored_before_it_is_told(search, monkeypatch, tmp_path, outcomes):
+    stored = []
+
+    def note(line):
+        if "this is failure" in line:
+            stored.extend(read_state(x) for x in tmp_path.iterdir())
+
+    monkeypatch.setattr("dashboard.cli.testing.searching.note", note)
+    search(*outcomes)
+    (state,) = stored
+    assert (len(state.failures), any(state.unconfirmed.values())) == (1, False)
+
+
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
+def test_a_signal_after_a_verdict_waits_until_the_run_is_counted(search, monkeypatch, number):
+    monkeypatch.setattr(
+        "cluster.search.triage.last_words", lambda *_: signal.raise_signal(number) or ""
+    )
+    before = signal.signal(signal.SIGINT, signal.default_int_handler)
+    try:
+        found = search(Finding("set", Verdict.FAIL, "lost"), PASSED)
+    finally:
+        signal.signal(signal.SIGINT, before)
+    assert (len(found["failures"]), found["runs"]["pass"]) == (1, 0)
+    assert found["coverage"]["pairs"]["reached"]
+
+
+def test_a_search_that_was_moved_names_its_reports_in_the_new_place(search, tmp_path):
+    search(Finding("set", Verdict.FAIL, "lost"), out=tmp_path / "old")
+    (tmp_path / "old").rename(tmp_path / "new")
+    (failure,) = search(PASSED, out=tmp_path / "new")["failures"]
+    assert Path(failure["reports"][0]).parent.is_dir()

@@ -13,6 +13,7 @@ from cluster.search import failures
 from cluster.search.draw import Drawn
 from cluster.search.ingredients import EXPENSIVE, LOSES_POWER, Episode
 from cluster.search.last_words import last_words
+from cluster.search.recording import Recorder
 from cluster.search.state import Failure, Point, Setup, State
 from cluster.search.triage import Triage
 from cluster.view.events import Event
@@ -154,7 +155,7 @@ def test_overlaps_are_counted_for_an_excluded_action_and_survive_a_merge(tmp_pat
     excluded = {"action compact": "suspected of failure 2"}
     state = State("", 1, failures=[first, second], excluded=excluded)
     runs = SimpleNamespace(state=state, space=SimpleNamespace(workloads="a"), directory=tmp_path)
-    triage = Triage(runs, print, 0)
+    triage = Triage(runs, Recorder(list, print), 0)
     triage._returned(second, Drawn(1, Setup(3, "set"), (), [crash]), [crash])
     triage._merge(second, first)
     assert (first.runs, first.overlaps) == (3, 1)
