@@ -134,10 +134,10 @@ class Campaign:
         self._triage.doubt(NO_RUN, why if NO_RUN in state.doubts else self._keeping_files(error))
 
     def _keeping_files(self, error: CommandError) -> str:
-        """Keep the run that an error names. Return the error's first line, and the one with its log."""
-        first, *more = str(self._runs.keeping_files_of(error)).splitlines()
-        logs = [x.strip() for x in more if str(self._runs.directory) in x]
-        return "; ".join([first, *logs[:1]])
+        """Keep the run that an error names. Return the error's first line, with its log."""
+        first, _, more = str(self._runs.keeping_files_of(error)).partition("\n")
+        log = re.search(re.escape(str(self._runs.directory)) + r"[^\s:]*", more)
+        return f"{first}; see {log[0]}" if log else first
 
     def _learn(self, drawn: Drawn, result: RunResult) -> None:
         """Take what the next draws depend on."""

@@ -299,13 +299,13 @@ def test_what_a_confirmed_failure_rules_out_is_no_longer_awaited(search):
     assert "kill + setting small-segments" in found["coverage"]["pairs"]["left_out"]
 
 
-@pytest.mark.parametrize("between", ["; ", "\nusage: server\n"])
-def test_the_log_that_the_refusal_of_a_setting_names_is_kept(search, monkeypatch, between):
+@pytest.mark.parametrize("text", ["; see {}", "\nIts last lines, from {}:\nbad flag"])
+def test_the_log_that_the_refusal_of_a_setting_names_is_kept(search, monkeypatch, text):
     errors = iter([UnavailableError, UnavailableError, KeyboardInterrupt])
 
     def no_start(plan, seed, directory):
         (directory / "node.log").write_text("bad flag")
-        raise next(errors)(f"n1 has ended{between}see {directory / 'node.log'}")
+        raise next(errors)("n1 has ended" + text.format(directory / "node.log"))
 
     monkeypatch.setattr("cluster.search.runs._timed", no_start)
     why = search()["left_out"]["setting small-segments"]
