@@ -92,7 +92,7 @@ def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn
         is_expensive=not draws.below(3) and any(x.setting == EXPENSIVE for x in goals),
         settings=tuple(x for x in settings if x in new or draws.below(3)),
     )
-    if crashes and _are_behind(crashes, goals, turns):
+    if crashes and _are_behind(state, crashes, goals, turns):
         setup, crashes = _for_crashes(space, state, setup, crashes, draws)
         kinds = [crashes[0].kind]
     else:
@@ -111,17 +111,27 @@ def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn
     return Drawn(seed, setup, kinds, line.episodes, line.steps, seconds, number + 1)
 
 
-def _are_behind(crashes: Sequence[Episode], goals: Sequence[Goal], turns: Counter[str]) -> bool:
-    """Tell whether it is the turn of the crash points. On a tie, they alternate with the pairs, since both are many."""
+def _are_behind(
+    state: State, crashes: Sequence[Episode], goals: Sequence[Goal], turns: Counter[str]
+) -> bool:
+    """Tell whether it is the turn of the crash points. On a tie, they alternate with the pairs, since both are many.
+
+    A long shot counts as half tried, so that it does not keep the ordinary faults waiting.
+    """
     if not goals:
         return True
     if goals[0].group == FIRST and not turns[goals[0].name]:
         return False
-    of_points = [turns_of(x.point, AT_POINTS[x.kind]) for x in crashes if x.point]
+    of_points = [
+        turns_of(x.point, AT_POINTS[x.kind]) + is_long_shot(state, x.point) / 2
+        for x in crashes
+        if x.point
+    ]
     of_goals = [turns[x.name] for x in goals]
 
-    def progress(counts: Sequence[int]) -> tuple[int, float]:
-        return min(counts), fmean(x > min(counts) for x in counts)
+    def progress(counts: Sequence[float]) -> tuple[int, float]:
+        least = int(min(counts))
+        return least, fmean(min(1, x - least) for x in counts)
 
     return progress(of_points) < progress(of_goals)
 
@@ -214,8 +224,8 @@ def _add_episodes(
         if kind not in FAULTS:
             line.action(kind.removeprefix(ACTION))
         elif aimed := [x for x in goals if x.kind == kind and line.can_aim(kind, x.aim)]:
-            goal = min(aimed, key=lambda x: (turns[x.name], x.aim not in ROLES))
-            turns[goal.name] += 2
+            goal = min(aimed, key=lambda x: (turns[x.name], x.aim not in ROLES, turns[x.aim]))
+            turns.update({goal.name: 2, goal.aim: 2})
             line.fault(kind, goal.aim)
 
 

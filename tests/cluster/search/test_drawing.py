@@ -1,6 +1,7 @@
 """What a search draws, and what it stores."""
 
 from itertools import pairwise
+from statistics import fmean
 
 import msgspec
 import pytest
@@ -19,7 +20,16 @@ from cluster.search import report
 from cluster.search.draw import draw_run, mark_left_out, open_points
 from cluster.search.episodes import Timeline
 from cluster.search.goals import goals_of, note_goals, open_goals
-from cluster.search.ingredients import AT_POINTS, BEHIND, FAULTS, LOSES_POWER, SNAPSHOT
+from cluster.search.ingredients import (
+    AT_POINTS,
+    BEHIND,
+    FAULTS,
+    HEIR,
+    LOSES_POWER,
+    RESTARTED,
+    SNAPSHOT,
+    TAIL,
+)
 from cluster.search.points import (
     CATCHING_UP,
     LEADING,
@@ -365,3 +375,17 @@ def test_nodes_that_recover_slowly_get_fewer_faults_in_a_run(start_s, faults):
     space, state = Space(TestRequest()), knowing(*(point(f"f{x}", 9) for x in range(9)))
     state.excluded = {x: "" for x in space.kinds if x != "kill at a point"}
     assert len(draw_run(space, replace(state, start_s=start_s)).episodes) == faults
+
+
+@pytest.mark.parametrize("seed", range(8))
+def test_twelve_runs_aim_at_each_state(seed):
+    space, state = Space(TestRequest(overrides=Overrides(nodes=3))), replace(knowing(), seed=seed)
+    state.working_settings = {*space.settings}
+    aims = {x.aim for drawn in runs_of(space, state, 12) for x in drawn.episodes}
+    assert aims >= {SNAPSHOT, BEHIND, HEIR, TAIL, RESTARTED}
+
+
+def test_points_that_will_hardly_come_wait_for_half_of_the_pairs():
+    space, state = Space(TestRequest()), knowing(*(point(f"f{x}") for x in range(40)))
+    assert any(drawn.episodes[0].point for drawn in runs_of(space, state, 40))
+    assert 0.45 < fmean(bool(x.hits) for x in state.goals.values()) < 0.6
