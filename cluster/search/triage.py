@@ -10,6 +10,7 @@ from typing import Final
 
 from cluster.chaos.evidence.record import REPORT, new_directory, read_evidence
 from cluster.chaos.jobs import LostWorkerError
+from cluster.chaos.report.files import write_results
 from cluster.chaos.report.result import RunResult, judge_directory
 from cluster.check.budget import Budget
 from cluster.check.finding import Finding, Topic, Verdict
@@ -93,12 +94,14 @@ class Triage:
         for check, once in self._state.unconfirmed.items():
             doubt = next((x for x in once if x.report == waiting.report), None)
             if doubt and self._runs.space.allows(waiting.setup):
-                self._confirm(_drawn(waiting), check, doubt)
+                self._confirm(waiting, check, doubt)
                 break
-        self._state.unrepeated.remove(waiting)
+        if waiting in self._state.unrepeated:
+            self._state.unrepeated.remove(waiting)
 
-    def _confirm(self, drawn: Drawn, check: str, doubt: Doubt) -> None:
+    def _confirm(self, waiting: KeptRun, check: str, doubt: Doubt) -> None:
         once, directory = self._state.unconfirmed[check], self._directory_of(doubt.report)
+        drawn = _drawn(waiting)
         for _ in range(2):
             self._tell(
                 f"  run {drawn.number} again alone, because a busy machine can cause that too"
@@ -112,6 +115,7 @@ class Triage:
             finding = failures.failure_in(again)
             if finding and (finding.judge == check or not failures.may_be_slowness(again, finding)):
                 with self._recorder.step():
+                    self._state.unrepeated.remove(waiting)
                     if finding.judge == check:
                         once.remove(doubt)
                         count(self._state.outcomes, Verdict.UNKNOWN, -1)
@@ -279,6 +283,7 @@ class Triage:
         while target.exists():  # two runs of one second, from different scratch directories
             target = target.with_name(f"{target.name}+")
         result.directory = result.directory.rename(target)
+        write_results(result)
         return str(result.directory / REPORT)
 
 

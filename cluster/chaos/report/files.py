@@ -78,9 +78,14 @@ def conclude_after(error: BaseException, directory: Path) -> RunResult:
     return _write_verdicts(result, directory)
 
 
-def _write_verdicts(result: RunResult, directory: Path) -> RunResult:
+def write_results(result: RunResult) -> None:
+    """Write results.json, which names the run's directory."""
     text = json.dumps(result.document(), indent=2, default=str)
-    (directory / RESULTS).write_text(text + "\n", encoding="utf-8")
+    (result.directory / RESULTS).write_text(text + "\n", encoding="utf-8")
+
+
+def _write_verdicts(result: RunResult, directory: Path) -> RunResult:
+    write_results(result)
     (directory / REPORT).write_text(page(result), encoding="utf-8")
     if result.verdict is Verdict.PASS:
         shutil.rmtree(directory / "data", ignore_errors=True)

@@ -88,6 +88,12 @@ def test_only_the_first_run_with_a_kind_of_doubt_is_kept(search, tmp_path):
     assert found["unknown"] == {"faults struck": doubt}
 
 
+def test_the_results_of_a_kept_run_name_its_report_where_it_is_now(search, tmp_path):
+    (failure,) = search(Finding("set", Verdict.FAIL, "lost"))["failures"]
+    (kept,) = tmp_path.glob("*/*/results.json")
+    assert [json.loads(kept.read_text())["report"]] == failure["reports"]
+
+
 @pytest.mark.parametrize("later", [(), (PASSED, PASSED)])
 def test_a_late_recovery_that_does_not_repeat_is_listed_but_no_failure(search, later):
     found = search(LATE, *later)
@@ -150,6 +156,16 @@ def test_a_failure_that_waited_for_its_repeat_gets_it_after_ctrl_c(search):
     assert search(LATE)["failures"] == []
     found = search(LATE)
     assert (found["unconfirmed"], [x["symptom"] for x in found["failures"]]) == ([], ["recovery"])
+
+
+def test_a_repeat_that_has_found_another_failure_is_not_played_again_after_ctrl_c(search):
+    lost = Finding("set", Verdict.FAIL, "lost")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(
+            "cluster.search.triage.Triage._exclude", lambda *_: signal.raise_signal(signal.SIGINT)
+        )
+        assert len(search(LATE, lost)["failures"]) == 1
+    assert "again alone" not in search(PASSED, stderr=True)
 
 
 def test_a_killed_repeat_ends_the_search_and_says_so(search):
