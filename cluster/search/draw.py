@@ -92,6 +92,7 @@ def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn
         is_expensive=not draws.below(3) and any(x.setting == EXPENSIVE for x in goals),
         settings=tuple(x for x in settings if x in new or draws.below(3)),
     )
+    neediest = crashes[:1]  # if a run had no room for it, each later run would be drawn for it too
     if crashes and _are_behind(state, crashes, goals, turns):
         setup, crashes = _for_crashes(space, state, setup, crashes, draws)
         kinds = [crashes[0].kind]
@@ -101,7 +102,7 @@ def draw_run(space: Space, state: State, running: Sequence[Drawn] = ()) -> Drawn
         return None
     line = _timeline(space, state, setup, draws)
     for crash in crashes:
-        if crash.point and line.planned_s <= RUN_S:
+        if crash.point and (line.planned_s <= RUN_S or crash in neediest):
             line.crash(crash.kind, crash.point, victim_of(state, crash.point))
     if not crashes:
         _add_episodes(line, kinds, goals, turns)
@@ -130,6 +131,7 @@ def _are_behind(
     of_goals = [turns[x.name] for x in goals]
 
     def progress(counts: Sequence[float]) -> tuple[int, float]:
+        """Return the turns that all have had, and how much of the next round is done."""
         least = int(min(counts))
         return least, fmean(min(1, x - least) for x in counts)
 
@@ -224,6 +226,7 @@ def _add_episodes(
         if kind not in FAULTS:
             line.action(kind.removeprefix(ACTION))
         elif aimed := [x for x in goals if x.kind == kind and line.can_aim(kind, x.aim)]:
+            # The goal of a state has the name of its aim, so the states take turns too.
             goal = min(aimed, key=lambda x: (turns[x.name], x.aim not in ROLES, turns[x.aim]))
             turns.update({goal.name: 2, goal.aim: 2})
             line.fault(kind, goal.aim)

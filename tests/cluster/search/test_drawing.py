@@ -389,3 +389,12 @@ def test_points_that_will_hardly_come_wait_for_half_of_the_pairs():
     space, state = Space(TestRequest()), knowing(*(point(f"f{x}") for x in range(40)))
     assert any(drawn.episodes[0].point for drawn in runs_of(space, state, 40))
     assert 0.45 < fmean(bool(x.hits) for x in state.goals.values()) < 0.6
+
+
+@pytest.mark.parametrize("start_s", [2, 11, 15])
+def test_a_catch_up_that_fills_its_run_keeps_no_other_point_waiting(start_s):
+    space = Space(TestRequest(overrides=Overrides(kind="set")))
+    state = replace(knowing(point("a", 9), point("b", 20, CATCHING_UP)), start_s=start_s)
+    for _ in runs_of(space, state, 20):
+        pass
+    assert [sorted(x.tries) for x in state.points.values()] == [["kill", "powercut"]] * 2
