@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import product
 from pathlib import Path
 from typing import Final
@@ -32,6 +32,7 @@ _ELECTION_S: Final = 0.6
 _CATCH_UP_MS: Final = 2_000
 _SETUPS_MAX: Final = 6
 _SIGHTINGS_MIN: Final = 3
+_TRIES_PER_HIT_MAX: Final = 3
 _AFTER_ACTION_MS: Final = 100
 _MOMENTS: Final = {
     "rename": ("before", "after"),
@@ -133,9 +134,13 @@ def is_long_shot(state: State, point: Point) -> bool:
     same = [
         x for x in state.points.values() if x.files == point.files and x.point.startswith(operation)
     ]
-    tries, hits = sum(sum(x.tries.values()) for x in same), sum(sum(x.hits.values()) for x in same)
+    tries, hits = _tries_and_hits(same)
     is_rare = point.sightings < _SIGHTINGS_MIN and not point.action
     return 2 * hits < tries or (is_rare and not hits)
+
+
+def _tries_and_hits(points: Collection[Point]) -> tuple[int, int]:
+    return sum(sum(x.tries.values()) for x in points), sum(sum(x.hits.values()) for x in points)
 
 
 def victim_of(state: State, point: Point) -> str:
@@ -160,12 +165,14 @@ def by_priority(state: State, effects: Iterable[str]) -> list[tuple[Point, str]]
     """Return each point with each effect, the least reached first.
 
     On a tie, an untried point comes first, then a crash that leaves a new state, and then a rare operation, which no
-    random crash would hit.
+    random crash would hit. While most crashes have waited in vain, a common operation comes before a rare one.
     """
+    tries, hits = _tries_and_hits(state.points.values())
+    order = -1 if tries >= _TRIES_PER_HIT_MAX * (hits + 1) else 1
 
     def rank(pair: tuple[Point, str]) -> tuple[int, ...]:
         x, effect = pair
         is_dull = x.point.partition(".")[2] in _LESS_TELLING[effect]
-        return turns_of(x, effect), sum(x.tries.values()), is_dull, x.sightings
+        return turns_of(x, effect), sum(x.tries.values()), is_dull, order * x.sightings
 
     return sorted(product(_likely_points(state), effects), key=rank)

@@ -212,6 +212,15 @@ def test_rare_and_untried_points_come_first():
     assert [x.files for x, _ in by_priority(state, ["kill"])] == ["rare", "common", "tried"]
 
 
+def test_rare_points_that_never_come_do_not_keep_the_common_ones_waiting():
+    rare = [point(f"rare{x}", 1 + x % 5) for x in range(70)]
+    space, state = Space(TestRequest()), knowing(*rare, *(point(f"f{x}", 30) for x in range(9)))
+    state.excluded = {x: "" for x in space.kinds if x != "kill at a point"}
+    for _ in runs_of(space, state, 7, lambda x: x.point not in rare):
+        pass
+    assert sum(x.hits.get("kill", 0) for x in state.points.values()) >= 9
+
+
 def test_a_run_has_at_most_two_points_that_will_hardly_come():
     state = knowing(*map(point, "abc"), point("missed", 9, tries={"kill": 1}), point("usual", 500))
     space = Space(TestRequest())
