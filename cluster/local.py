@@ -29,7 +29,6 @@ from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
 import msgspec
 
 from cluster import view
-from cluster.compat import OldNodeVerbs
 from cluster.faults.result import ActionResult
 from cluster.faults.typed_verbs import (
     ClientVerbs,
@@ -167,7 +166,7 @@ def _end_supervisor(pid: int, run_dir: str, name: str) -> bool:
     return True
 
 
-class LocalCluster(OldNodeVerbs[ActionResult]):
+class LocalCluster:
     """A running cluster of processes, for one thread. `launch` starts one, and `attach` connects to one.
 
     `node`, `net`, `disk`, `clock`, `file` and `client` have the faults as methods: `cluster.node.kill("leader")`.
@@ -479,8 +478,7 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         """
         args = {"count": count, "logs": logs, "step": self._step}
         args |= {"learner": learner, "region": region}
-        # An earlier supervisor would ignore these two and add a voter. It refuses the verb `join`.
-        done = self._control.request("join" if learner or region else "add", args, ACT_TIMEOUT_S)
+        done = self._control.request("add", args, ACT_TIMEOUT_S)
         return tuple(done["added"])
 
     def tune(
@@ -682,8 +680,8 @@ class LocalCluster(OldNodeVerbs[ActionResult]):
         return Published.read(self.run_dir, name).ports[WHOLE_CLUSTER]
 
     def _raise_failure_of(self, child: str) -> None:
-        """Raise the reason if a child of the supervisor could not start. Earlier releases report none."""
-        if failure := self._control.request("hello").get("failures", {}).get(child):
+        """Raise the reason if a child of the supervisor could not start."""
+        if failure := self._control.request("hello")["failures"].get(child):
             raise UnfitEnvironmentError(f"{failure}; see: raftdeck doctor")
 
     if TYPE_CHECKING:

@@ -20,7 +20,6 @@ import json
 import os
 import re
 import shlex
-from collections.abc import Mapping
 from dataclasses import KW_ONLY, asdict, dataclass, field, fields, replace
 from pathlib import Path
 from random import SystemRandom
@@ -40,7 +39,7 @@ from cluster.system.kinds.protocol import FREE_SETTINGS, NodeKind
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.parts import Part, describe_sizes
 from cluster.system.paths import SPEC_FILE, check_name
-from node.config import ConfigError, EntryOption, NodeConfig, NodeSettings, policy_from
+from node.config import ConfigError, NodeConfig, NodeSettings, policy_from
 from node.hardware import notation
 from wal.arguments import expand_home
 from wal.common import extras
@@ -142,12 +141,6 @@ class ClusterSpec(NodeSettings):
     """Its port on 127.0.0.1; 0: any free port."""
     keeps_timers: bool = field(default=False, repr=False, compare=False)
     """Whether the election timeouts count although they are the defaults, which otherwise follow the hardware. Not stored."""
-    # The earlier way to give `LocalCluster.launch` a `NodeProgram`. These three are never stored.
-    entry_module: str = field(default="node", repr=False, compare=False)
-    entry_paths: tuple[Path, ...] = field(default=(), repr=False, compare=False)
-    entry_options: Mapping[str, EntryOption] = field(
-        default_factory=dict, repr=False, compare=False
-    )
 
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `UsageError`."""
@@ -308,7 +301,7 @@ class ClusterSpec(NodeSettings):
         if not self.has_had_learners:
             for name in _OF_LEARNERS:
                 del document[name]
-        for name in ("data_dir", "keeps_timers", *_IGNORED, *unused):
+        for name in ("data_dir", "keeps_timers", *unused):
             del document[name]
         # Earlier releases refuse this key. They would begin new groups with nodes that have left.
         if not self.last_voters:
@@ -450,7 +443,7 @@ def _store(spec: ClusterSpec, found: ClusterSpec | None) -> None:
 
 
 def _typed(document: dict[str, Any]) -> dict[str, Any]:
-    known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"} - _IGNORED
+    known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
     if unknown := sorted(document.keys() - known - _IGNORED):
         raise UsageError(f"unknown key {unknown[0]!r}")
     typed = {name: value for name, value in document.items() if name in known}

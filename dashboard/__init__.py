@@ -1,5 +1,1 @@
-"""Pixels: cluster frames turned into rows, widgets and a terminal application."""
-
-from wal.common.redirect import keep_old_names
-
-keep_old_names(__name__)
+"""What people use: the commands, the terminal dashboard, the lessons and the public Python names."""

@@ -13,7 +13,3 @@
     hardware/         the description of emulated machines; their pure model is in `wal/common/`
     system/           the calls for processes and sockets that differ between operating systems
 """
-
-from wal.common.redirect import keep_old_names
-
-keep_old_names(__name__)

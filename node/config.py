@@ -26,11 +26,7 @@ from node.exits import NodeExit, StartError
 from node.hardware import notation
 from node.hardware.machines import Hardware
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
-from node.system.lane_paths import LANES as LANES  # noqa: PLC0414 - re-export
-from node.system.lane_paths import Lane as Lane  # noqa: PLC0414 - re-export
-from node.system.lane_paths import PeerLane as PeerLane  # noqa: PLC0414 - re-export
-from node.system.lane_paths import lane_endpoint as lane_endpoint  # noqa: PLC0414 - re-export
-from node.system.lane_paths import lane_path as lane_path  # noqa: PLC0414 - re-export
+from node.system.lane_paths import Lane, lane_endpoint
 from wal.compression import CODECS
 from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
 

@@ -30,15 +30,15 @@ import msgspec
 from node import crash_points
 from node.config import NodeConfig
 from node.console import say
-from node.fault_fields import DELAY_MS as DELAY_MS  # noqa: PLC0414 - users import it from here
-from node.fault_fields import DELAY_MS_MAX as DELAY_MS_MAX  # noqa: PLC0414 - users import it from here
-from node.fault_fields import FIELDS as FIELDS  # noqa: PLC0414 - users import it from here
-from node.fault_fields import FOR_MS as FOR_MS  # noqa: PLC0414 - users import it from here
-from node.fault_fields import FOR_MS_MAX as FOR_MS_MAX  # noqa: PLC0414 - users import it from here
-from node.fault_fields import FROM_START
-from node.fault_fields import NEEDS_POWER_LOSS as NEEDS_POWER_LOSS  # noqa: PLC0414 - users import it from here
-from node.fault_fields import NUMBERS as NUMBERS  # noqa: PLC0414 - users import it from here
-from node.fault_fields import WORDS as WORDS  # noqa: PLC0414 - users import it from here
+from node.fault_fields import (
+    DELAY_MS,
+    FIELDS,
+    FOR_MS,
+    FROM_START,
+    NEEDS_POWER_LOSS,
+    NUMBERS,
+    WORDS,
+)
 from wal import Log
 from wal.errors import position_text
 from wal.faults.draws import Stream

@@ -62,7 +62,7 @@ class HostDisk:
 
     def watch(self) -> None:
         """Watch the programs that start from now on, if this system allows it. Raises OSError."""
-        from node.disk.support import static_refusal
+        from node.disk.calls import static_refusal
 
         if static_refusal():
             return

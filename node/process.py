@@ -20,17 +20,9 @@ import msgspec
 import zmq
 
 from node.admin_verbs import AdminVerbs, NodeParts
-from node.assembly import SNAPSHOT_SEGMENTS as SNAPSHOT_SEGMENTS  # noqa: PLC0414 - its earlier home
 from node.assembly import Ports, assemble, member_of
 from node.by_hand import HandControl
-from node.config import (
-    DISK_ENGINES,
-    LANES,
-    SLOW_PACE,
-    Lane,
-    NodeConfig,
-    lane_path,
-)
+from node.config import DISK_ENGINES, SLOW_PACE, NodeConfig
 from node.console import say
 from node.dlog.directory import DlogDirectory
 from node.dlog.service import DlogPorts
@@ -69,6 +61,7 @@ from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, Snapshot
 from node.storage.store import WalStore, stored_groups
 from node.system import cluster_time
 from node.system.descriptors import of_node
+from node.system.lane_paths import LANES, Lane, lane_path
 from node.system.waiting import Wake
 from node.tuning import Tuner
 from node.upkeep import Upkeep

@@ -265,7 +265,7 @@ def _digest() -> str:
 def _read_stamp() -> Dict[str, Any]:
     try:
         return dict(json.loads(STAMP.read_text(encoding="utf-8")))
-    except (OSError, ValueError, TypeError):  # version 0.1.0 wrote only a digest
+    except (OSError, ValueError, TypeError):
         return {}
 
 
@@ -452,8 +452,6 @@ def _install_pip() -> Set[str]:
 
 def _install_raftdeck(uv: Optional[str]) -> None:
     install(VENV, ["--no-build-isolation", "--force-reinstall", "--editable", "."], uv)
-    for path in _in_site_packages("_raftdeck_extras.*"):  # an earlier release's import hook
-        _remove(path)
 
 
 def _remove(path: Path) -> None:

@@ -25,7 +25,6 @@ Generated from `cluster.faults.actions` by `python -m scripts.reference`. Do not
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Literal
 
-from cluster.compat import OldDiskCall
 from cluster.faults.result import ActionResult
 from cluster.faults.verbs import ConnectingVerbs, Verbs
 
@@ -51,7 +50,7 @@ def source() -> str:
 
 
 def _class(group: str) -> str:
-    special = {"disk": "Verbs, OldDiskCall[ActionResult]", "client": 'ConnectingVerbs["Client"]'}
+    special = {"client": 'ConnectingVerbs["Client"]'}
     bases = special.get(group, "Verbs")
     head = f'\n\nclass {group.title()}Verbs({bases}):\n    """The verbs of `raftdeck {group}`."""\n'
     methods = "".join(_method(action) for action in ACTIONS if action.group == group)

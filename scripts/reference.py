@@ -239,10 +239,6 @@ def course() -> Iterator[str]:
                 for one in map(lesson.load, catalogue.find_all(name))
             ),
         )  # fmt: skip
-    yield "## Numbers"
-    yield "A number from an earlier release still opens the same lesson or part: " + (
-        ", ".join(f"{number} `{name}`" for name, number in catalogue.numbers().items()) + "."
-    )
     yield "## Chaos scripts"
     stories = [
         (f"`scripts/chaos/{path.name}`", ast.get_docstring(ast.parse(path.read_bytes())))

@@ -8,12 +8,10 @@ from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
 
-from wal.common.redirect import keep_old_names
-
 if TYPE_CHECKING:
     from wal.exports import *  # noqa: F403
 else:
-    # Every package imports `wal.common.redirect`, and `raftdeck --help` must not pay for the whole log.
+    # Every package imports `wal.common`, and `raftdeck --help` must not pay for the whole log.
 
     def __getattr__(name: str) -> object:
         """Import a submodule or an exported name."""
@@ -28,6 +26,3 @@ else:
     def __dir__() -> list[str]:
         """List the exported names, too."""
         return sorted({*globals(), *import_module("wal.exports").__all__})
-
-
-keep_old_names(__name__)

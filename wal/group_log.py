@@ -21,9 +21,9 @@ from functools import partial
 from itertools import takewhile
 from typing import Final, NamedTuple
 
-from wal.common.compat import IndexedValues
 from wal.errors import FrameError
 from wal.frame import Buffer, Fields, Kind, body_of_hard_state
+from wal.indexed_values import IndexedValues
 from wal.segment import GroupCheckpoint, number_of_position
 
 _BATCH: Final = int(Kind.BATCH)

@@ -62,13 +62,14 @@ from wal.policy import (
     Capability,
     DriverName,
     Missing,
+    RecoveryMode,
     SyncPolicy,
     fixed_changes,
     needs,
     with_fallbacks,
 )
 from wal.pool import Spare
-from wal.recovery import Recovered, RecoveryMode, cut, recover, refuse_lost, refuse_torn
+from wal.recovery import Recovered, cut, recover, refuse_lost, refuse_torn
 from wal.sealed import forget_sealed, write_sealed
 from wal.segment import (
     LOCK_NAME,

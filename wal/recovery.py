@@ -49,8 +49,6 @@ from wal.errors import (
 from wal.filesystem import Filesystem, ReadFilesystem
 from wal.frame import Kind
 from wal.group_log import GroupLog
-from wal.policy import RECOVERY_MODES as RECOVERY_MODES  # noqa: PLC0414 - users import it from here
-from wal.policy import RecoveryMode as RecoveryMode  # noqa: PLC0414 - users import it from here
 from wal.reader import CHUNK_BYTES, Frame, Rest, Stop, read_frames, scan_frames
 from wal.sealed import read_sealed
 from wal.segment import (

@@ -26,7 +26,7 @@ from typing import Final, Literal, TypeVar, get_args
 import msgspec
 import psutil
 
-from cluster.client.types import DefiniteError, KeyValue, prefix_end
+from cluster.client.types import DefiniteError, prefix_end
 from cluster.dlog.admin import Admin
 from cluster.dlog.archived import TRIMS, archive_prefix
 from cluster.dlog.errors import LogError
@@ -34,7 +34,7 @@ from cluster.dlog.map import decoded
 from cluster.dlog.reserved import STATE_SUFFIX
 from node.dlog.catalog import LogSpec
 from node.formats import encode_versioned
-from node.kv.model import Compare, Delete, Put, Step
+from node.kv.model import Compare, Delete, KeyValue, Put, Step
 
 T = TypeVar("T")
 Kind = Literal["int", "float", "text", "bool"]
@@ -151,7 +151,7 @@ def is_archiver_running(directory: Path) -> bool:
 
 def is_archiver_frozen(directory: Path) -> bool:
     """Tell whether a signal has stopped the archiver that runs."""
-    with contextlib.suppress(OSError, ValueError, psutil.Error):  # an earlier release writes no id
+    with contextlib.suppress(OSError, ValueError, psutil.Error):  # it has just begun, or ended
         return psutil.Process(int((directory / LOCK).read_text())).status() == psutil.STATUS_STOPPED
     return False
 

@@ -7,10 +7,8 @@ from collections.abc import Hashable, Iterable, Sequence
 from typing import Any, Final
 
 from cluster.check import replicas
-from cluster.check.finding import Anomaly as Anomaly  # noqa: PLC0414
-from cluster.check.finding import Culprit, Finding, Topic, Verdict
-from cluster.check.history import FINAL as FINAL  # noqa: PLC0414
-from cluster.check.history import History, HistoryError, Operation, Status
+from cluster.check.finding import Anomaly, Culprit, Finding, Topic, Verdict
+from cluster.check.history import FINAL, History, HistoryError, Operation, Status
 from cluster.system.text import printable
 
 _SHOWN_MAX: Final = 3

@@ -9,8 +9,8 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from cluster.check.anomalies import Anomaly, require_functions, with_culprits
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import require_functions, with_culprits
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
 from cluster.client.types import ClientError, DefiniteError
 from cluster.dlog.reader import Entry

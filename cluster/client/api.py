@@ -28,7 +28,7 @@ from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
 from cluster.client.bulk import BulkResult, KeyList, OperationList, PutList
 from cluster.client.connections import Endpoints, check_endpoints, hardware_margin_s
 from cluster.client.engine import Call, Engine, Subject
-from cluster.client.future import ClientFuture as ClientFuture  # noqa: PLC0414 - users import it from here
+from cluster.client.future import ClientFuture
 from cluster.client.reserved import check_write
 from cluster.client.types import (
     ArgumentError,
@@ -37,7 +37,6 @@ from cluster.client.types import (
     DefiniteError,
     Get,
     GetResult,
-    KeyValue,
     Range,
     RangeResult,
     ReadMode,
@@ -49,6 +48,7 @@ from cluster.system.closing import Closing, off_loop
 from cluster.system.late import LateModule
 from node.kv import commands
 from node.kv.commands import EncodeError, Operation
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from wal.arguments import wrong_type
 from wal.common.system.clock import monotonic_ns

@@ -19,7 +19,7 @@ from itertools import accumulate, chain, count
 from operator import itemgetter
 from typing import Any, Final, Generic, Self, TypeVar, final, overload
 
-from cluster.client.types import ClientError, Completion, GetResult, KeyValue, Ticket
+from cluster.client.types import ClientError, Completion, GetResult, Ticket
 from node.kv.commands import (
     EncodeError,
     Opcode,
@@ -30,6 +30,7 @@ from node.kv.commands import (
     pack_header,
     put_sizes,
 )
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome, Outcomes
 from node.limits import KEY_BYTES_MAX
 

@@ -5,15 +5,8 @@ from __future__ import annotations
 from operator import attrgetter
 from typing import Final
 
-from cluster.client.types import (
-    ClientError,
-    Completion,
-    KeyValue,
-    Range,
-    RangeResult,
-    Result,
-    Ticket,
-)
+from cluster.client.types import ClientError, Completion, Range, RangeResult, Result, Ticket
+from node.kv.model import KeyValue
 from node.raft.types import GroupId
 
 _by_key: Final = attrgetter("key")

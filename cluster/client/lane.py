@@ -72,7 +72,6 @@ _RESULTS: Final = frozenset(
 )
 _TRY_ELSEWHERE: Final = frozenset((Status.NOT_LEADER, Status.LEAD_LOST, Status.READ_ABORTED))
 _by_age: Final = attrgetter("number")
-_IF_OLDER: Final = "; if the cluster runs an older raftdeck than this client, restart the cluster"
 
 
 class Lane:
@@ -411,8 +410,7 @@ class Lane:
             return  # a later attempt is in flight, and its answer decides
         self._windows[flight.is_read].stop_waiting(flight)
         if (status not in _TRY_ELSEWHERE or self.is_aimed(flight)) and status is not Status.BUSY:
-            hint = _IF_OLDER if reply.text.startswith("a malformed query") else ""
-            self._fail(flight, f"node {node}: {status.name} {reply.text}{hint}".rstrip(), status)
+            self._fail(flight, f"node {node}: {status.name} {reply.text}".rstrip(), status)
 
     def _opened(self, flight: OpenFlight, reply: Reply) -> None:
         self._drop(flight)
@@ -423,7 +421,7 @@ class Lane:
             (self._session,) = SESSION_ID.unpack(detail)
             self._next_seq = 1
         else:
-            self._fail_writes(f"the answer to open_session contains no session{_IF_OLDER}")
+            self._fail_writes("the answer to open_session contains no session")
 
     def _written(self, flight: WriteFlight, reply: Reply) -> None:
         if not isinstance(reply, WriteReply) or len(reply.outcomes) != flight.count:
@@ -613,10 +611,7 @@ class Lane:
 def _error_of(code: int) -> ClientError:
     """Return the error for an outcome code that is not a result."""
     if code == OutcomeCode.BAD_OPERATION:
-        return DefiniteError(
-            "the node cannot read this operation; if an earlier release started the cluster,"
-            " restart it with this one"
-        )
+        return DefiniteError("the node cannot read this operation")
     name = OutcomeCode(code).name if code in list(OutcomeCode) else code
     text = f"answered {name} after an earlier attempt that may have been applied"
     return IndefiniteError(text)

@@ -19,7 +19,6 @@ from cluster.client.gather import Gather
 from cluster.client.types import (
     Get,
     GetResult,
-    KeyValue,
     ModelQuery,
     Query,
     Range,
@@ -28,6 +27,7 @@ from cluster.client.types import (
     Ticket,
 )
 from node.kv.commands import Operation, encode_close_session, encode_open_session, unpack_stamp
+from node.kv.model import KeyValue
 from node.lanes.client_wire import (
     ReadRequest,
     WriteRequest,

@@ -16,7 +16,7 @@ import msgspec
 
 from cluster.system.arguments import check_integer, check_number, check_type
 from node.kv.commands import check_bytes
-from node.kv.model import KeyValue as KeyValue  # noqa: PLC0414 - users import it from here
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Consistency, Status
 from node.limits import (

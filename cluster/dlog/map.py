@@ -9,7 +9,7 @@ import msgspec
 
 from cluster.client.paging import ALL, WAIT_MS, changed, read_all
 from cluster.client.store import with_prefix
-from cluster.client.types import ClientError, DefiniteError, Get, KeyValue, ModelQuery, Range
+from cluster.client.types import ClientError, DefiniteError, Get, ModelQuery, Range
 from cluster.dlog.errors import LogError
 from node.dlog.loop import Later, Loop
 from node.formats import NewerFormatError, check_json_format
@@ -18,6 +18,7 @@ from node.kv.commands import Operation, OutcomeCode
 from node.kv.model import (
     OPERATIONS_MAX,
     Compare,
+    KeyValue,
     Read,
     ReadSummary,
     RefusedError,

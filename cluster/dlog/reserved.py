@@ -17,9 +17,10 @@ from typing import Final
 import msgspec
 
 from cluster.client.api import Client
-from cluster.client.types import KeyValue, Range, prefix_end
+from cluster.client.types import Range, prefix_end
 from cluster.dlog.errors import ReservedLogError
 from node.dlog.catalog import Catalog, LogSpec
+from node.kv.model import KeyValue
 
 STATE_SUFFIX: Final = ".state"
 

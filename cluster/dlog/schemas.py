@@ -166,12 +166,6 @@ class Registry:
     def commit(self, change: Change) -> bool:
         """Apply a change, unless the registry has changed since it was read. Tell whether it was applied."""
         guards = [Compare(_NOTES, "mod_revision", "=", self._revision)]
-        # A client of an earlier release adds a version without writing the key that all others write.
-        guards += [
-            Compare(x.key, "version", "=", 0)
-            for x in change
-            if isinstance(x, Put) and x.key.startswith(_PREFIX)
-        ]
         mark = [] if any(x.key == _NOTES for x in change) else [self._noted("")]
         return (
             Store(self._client.allowing_reserved(), scope=Scope.INTERNAL)

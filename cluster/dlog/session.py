@@ -11,8 +11,9 @@ from concurrent.futures import Future
 from sys import is_finalizing
 from typing import Any, Final, ParamSpec, TypeVar
 
-from cluster.client.api import Client, ClientFuture
+from cluster.client.api import Client
 from cluster.client.connections import Connections, Endpoints
+from cluster.client.future import ClientFuture
 from cluster.client.types import LOCAL, DefiniteError, IndefiniteError
 from cluster.dlog.map import Map, Subject
 from cluster.dlog.router import Router

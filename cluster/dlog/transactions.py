@@ -31,7 +31,7 @@ from typing import Final, Literal, NamedTuple
 import msgspec
 from msgspec.structs import replace
 
-from cluster.client.types import ClientError, KeyValue, NoQuorumDefiniteError
+from cluster.client.types import ClientError, NoQuorumDefiniteError
 from cluster.dlog.errors import AbortedError, FencedError, LogError, MarkerError
 from cluster.dlog.groups import Groups, Offset, Progress, checked, key_of
 from cluster.dlog.map import Map, decoded
@@ -42,7 +42,7 @@ from node.dlog.messages import Append, Failed, ListProducers, ProducerList
 from node.dlog.producers import Open
 from node.dlog.records import Marker, Origin, Record, pack
 from node.dlog.refusals import Problem
-from node.kv.model import Compare, Delete, Put, Step
+from node.kv.model import Compare, Delete, KeyValue, Put, Step
 from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 

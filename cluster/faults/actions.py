@@ -12,8 +12,6 @@ from typing import Any, Final, Literal
 
 from cluster.faults.apis import api_of, check_error, check_subjects
 from cluster.faults.options import OPTIONS, Options
-from cluster.faults.result import ACTION_SCHEMA as ACTION_SCHEMA  # noqa: PLC0414 - users import it from here
-from cluster.faults.result import ActionResult as ActionResult  # noqa: PLC0414 - users import it from here
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import as_choice
 from cluster.view.states import ProcessState

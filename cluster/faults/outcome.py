@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.faults.actions import ACTIONS_BY_NAME, ActionResult
+from cluster.faults.actions import ACTIONS_BY_NAME
+from cluster.faults.result import ActionResult
 from cluster.system.names import NUMBERED, NodeNames
 
 

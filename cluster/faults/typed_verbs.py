@@ -6,7 +6,6 @@ Generated from `cluster.faults.actions` by `python -m scripts.reference`. Do not
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Literal
 
-from cluster.compat import OldDiskCall
 from cluster.faults.result import ActionResult
 from cluster.faults.verbs import ConnectingVerbs, Verbs
 
@@ -263,7 +262,7 @@ class NodeVerbs(Verbs):
             """Let the election timer of nodes expire now. A leader sends its heartbeat."""
 
 
-class DiskVerbs(Verbs, OldDiskCall[ActionResult]):
+class DiskVerbs(Verbs):
     """The verbs of `raftdeck disk`."""
 
     if TYPE_CHECKING:

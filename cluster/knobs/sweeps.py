@@ -65,7 +65,6 @@ def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -
     """Read "nodes=3,5,7", "nodes", or "regions=us,eu|us,asia" for values with commas. Raises `UsageError`."""
     name, has_values, rest = text.partition("=")
     name = name.strip().lower().removeprefix("--")
-    name = "nic" if name == "network card" else name  # its label in earlier releases
     name = next((x.name for x in KNOBS.values() if x.label == name), name.replace("-", "_"))
     values = (
         [word.strip() for word in rest.split("|" if "|" in rest else ",")] if has_values else []

@@ -18,8 +18,9 @@ from dataclasses import dataclass
 from itertools import count
 from typing import Any, Final
 
-from cluster.client.types import ClientError, DefiniteError, KeyValue
+from cluster.client.types import ClientError, DefiniteError
 from cluster.load.workload import Item, Workload
+from node.kv.model import KeyValue
 from node.lanes.read_meter import LOAD_PREFIX
 from node.limits import VALUE_BYTES_MAX
 

@@ -17,11 +17,12 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue, prefix_end
+from cluster.client.types import ClientError, DefiniteError, IndefiniteError, prefix_end
 from cluster.load.audit import PREFIX, SERIAL_BYTES
 from cluster.system.network import read_machines
 from node.hardware.machines import Hardware
 from node.kv.commands import OutcomeCode
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from wal.common.system.clock import monotonic
 

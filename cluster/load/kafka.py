@@ -15,8 +15,9 @@ from typing import Any, Final
 from kafka import KafkaAdminClient, KafkaProducer
 from kafka.errors import KafkaError, TopicAlreadyExistsError
 
-from cluster.client.types import DefiniteError, IndefiniteError, KeyValue
+from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.load.offsets import AcknowledgedRecords
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 
 TOPIC: Final = "raftdeck-load"

@@ -17,7 +17,7 @@ from itertools import count
 from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
 
 from cluster.client.api import Client, watch_sends
-from cluster.client.types import ClientConfig, ClientError, KeyValue
+from cluster.client.types import ClientConfig, ClientError
 from cluster.knobs.load import load_regions
 from cluster.knobs.records import Layout, layout_of
 from cluster.load.arrivals import PoissonArrivals
@@ -29,6 +29,7 @@ from cluster.load.timing import WriteTiming
 from cluster.load.window import SendWindow
 from cluster.load.writers import Connect, Placement, Writers
 from cluster.view.knobs import LOAD_WINDOW_S, Audit, Knobs, LoadFigures
+from node.kv.model import KeyValue
 from node.lanes.backlog import SYNCS_AHEAD
 
 KEYS: Final = 1_024

@@ -10,8 +10,8 @@ from collections import Counter, defaultdict, deque
 from collections.abc import Mapping, Sequence
 from typing import Final
 
-from cluster.client.types import KeyValue
 from node.kv.commands import OutcomeCode
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 
 RUNS_MAX: Final = 65_536

@@ -14,7 +14,7 @@ from typing import Final
 import msgspec
 
 from cluster.client.connections import Endpoints
-from cluster.client.types import ClientError, KeyValue
+from cluster.client.types import ClientError
 from cluster.dlog import changes
 from cluster.dlog.admin import Admin, new_id
 from cluster.dlog.writer import RECORD_OVERHEAD_BYTES, Chunk, LogWriter
@@ -24,6 +24,7 @@ from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
 from node.dlog.quorums import Replication
 from node.dlog.records import Record
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from node.limits import MIB
 from wal.common.quantities import SECOND

@@ -33,8 +33,9 @@ from cluster.client.types import ClientError, DefiniteError
 from wal.common.quantiles import nearest_rank
 
 if TYPE_CHECKING:
-    from cluster.client.api import Client, ClientFuture
+    from cluster.client.api import Client
     from cluster.client.bulk import BulkResult
+    from cluster.client.future import ClientFuture
     from cluster.client.types import GetResult, ReadMode
     from cluster.load.arrivals import PoissonArrivals
     from cluster.load.timing import WriteTiming

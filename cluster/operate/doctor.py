@@ -36,7 +36,6 @@ from node.engines import go_program
 from node.system.features import lacking
 from node.system.machine import usable_cpus
 from node.system.orphans import kernel_ends_orphans
-from node.system.pidfd import pidfd_open, pidfd_send_signal
 from node.system.sockets import temporary_directory
 from node.system.waiting import readable
 from wal.common import extras
@@ -222,18 +221,6 @@ def _ipc(name: str, _: Path) -> Diagnosis:
     return Diagnosis(name, "fit", "a message arrived over an ipc socket")
 
 
-def _pidfd(name: str, _: Path) -> Diagnosis:
-    try:
-        descriptor = pidfd_open(os.getpid())
-        try:
-            pidfd_send_signal(descriptor, 0)  # signal 0 only checks, and sends nothing
-        finally:
-            os.close(descriptor)
-    except OSError as error:
-        return Diagnosis(name, "unusual", f"{error.strerror}; raftdeck works without them")
-    return Diagnosis(name, "fit", "pidfd_open and pidfd_send_signal work")
-
-
 def _prctl(name: str, _: Path) -> Diagnosis:
     if kernel_ends_orphans():
         return Diagnosis(name, "fit", "PR_SET_PDEATHSIG is available")
@@ -366,7 +353,6 @@ CHECKS: Final[dict[str, Callable[[str, Path], Diagnosis]]] = {
     "versions": _versions,
     "engine badger": _badger,
     "ipc": _ipc,
-    "pidfd": _pidfd,
     "prctl": _prctl,
     "lifeline": _lifeline,
     "checksum": _checksum,

@@ -28,11 +28,12 @@ from cluster.sim.world.world import World
 from cluster.view.ballots import EventFilter
 from cluster.view.elections import who_elected
 from cluster.view.events import Cause, Event
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
 from cluster.view.messages import MessageRecord, merged
 from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.rates import HISTORY_MAX, Seen, parting_rates, rates_of, remember
+from cluster.view.states import ProcessState
 from node.hardware.notation import texts_of
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role

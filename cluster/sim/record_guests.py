@@ -27,11 +27,12 @@ from cluster.sim.world.node import CLUSTER_ID
 from cluster.system.names import NUMBERED
 from cluster.system.text import printable
 from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.guests import describe
 from cluster.view.messages import MessageRecord
 from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.signs import INFERRED
+from cluster.view.states import ProcessState
 from node.guest.guess import Guess
 from node.guest.journal import Sent, Step
 from node.guest.role import Role

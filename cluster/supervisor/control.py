@@ -20,7 +20,6 @@ import msgspec
 import zmq
 
 from cluster import view
-from cluster.compat import release_of
 from cluster.system.arguments import check_seconds
 from cluster.system.closing import Closing, close_if_forgotten
 from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
@@ -106,8 +105,7 @@ class Control(Closing):
     def greet(self, timeout_s: float = REQUEST_TIMEOUT_S) -> Any:
         """Return the supervisor's `hello`, and warn if it runs another release."""
         hello = self.request("hello", None, timeout_s)
-        version = hello.get("version") or release_of(self.request("frame", None, timeout_s))
-        note_release(hello["name"], hello["pid"], version)
+        note_release(hello["name"], hello["pid"], hello.get("version", "before 0.7.0"))
         return hello
 
     def _limits(self, deadline: float) -> dict[str, int]:
@@ -179,7 +177,7 @@ class Control(Closing):
 
 def report_start(run_dir: Path) -> None:
     """Tell the supervisor that this process, one of its companions, has started. Raises `CommandError`."""
-    with Control(run_dir) as control, contextlib.suppress(UsageError):  # an older supervisor
+    with Control(run_dir) as control:
         control.request("started", {"pid": os.getpid()})
 
 

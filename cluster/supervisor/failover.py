@@ -7,7 +7,8 @@ from collections.abc import Callable, Sequence
 from typing import Final
 
 from cluster.supervisor.operations import Operation, Operations, sleep
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from node.system import cluster_time
 
 Look = Callable[[int | None], Operation]

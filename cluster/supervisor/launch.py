@@ -48,11 +48,6 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     check_type("spec", spec, ClusterSpec, "a ClusterSpec")
     if program is not None:
         check_has("program", program, "is_guest", "a NodeProgram (see NodeProgram.of_guest)")
-    if program is None and (spec.entry_module != "node" or spec.entry_paths or spec.entry_options):
-        from cluster.supervisor.children.processes import NodeProgram
-
-        paths = tuple(str(path.absolute()) for path in spec.entry_paths)
-        program = NodeProgram(spec.entry_module, paths, spec.entry_options)
     spec, program = _fitted(spec, program)
     require_extras(spec)
     if program is not None and spec.on:

@@ -96,9 +96,8 @@ from cluster.system.paths import (
     frames_path,
 )
 from cluster.system.release import VERSION
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from node.assertions import NO_ASSERTIONS
-from node.config import lane_endpoint
 from node.console import say
 from node.exits import NodeExit
 from node.host_disk import forget_unsynced
@@ -117,6 +116,7 @@ from node.lanes.tcp import make_key
 from node.status.metrics import plain
 from node.system import cluster_time
 from node.system.descriptors import of_node
+from node.system.lane_paths import lane_endpoint
 
 LOOK_NS_WATCHED: Final = 100_000_000
 LOOK_NS_WITH_NOTES: Final = 400_000_000
@@ -457,7 +457,7 @@ class Supervisor:
         if request.has_expired:
             raise UnfitEnvironmentError(TOO_LATE)
         self._changes += bool(
-            request.verb in ("act", "add", "join", "end_fault")
+            request.verb in ("act", "add", "end_fault")
             or args.get("options")
             or args.get("do") == "start"
         )
@@ -506,9 +506,9 @@ class Supervisor:
                 return self._messages.serve(args)
             case "tune":
                 return self._tuning.tune(args)
-            case "add" | "join" if why := self._spec.kind.lacks_verb("add"):
+            case "add" if why := self._spec.kind.lacks_verb("add"):
                 raise UnsupportedFaultError(f"node add: {why}")
-            case "add" | "join":
+            case "add":
                 return self._add({"logs": "protect", "learner": False, "region": "", **args})
             case "end_fault":
                 return self._end_fault(integer(args, "number", None))

@@ -53,9 +53,10 @@ from cluster.system.exits import (
 from cluster.system.paths import SPEC_FILE
 from cluster.view.departures import Departures
 from cluster.view.dlog import troubles
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.hosts import crowded_hosts
 from cluster.view.obstacles import Obstacle
+from cluster.view.states import ProcessState
 from cluster.view.tables import lost_quorum
 from cluster.view.voters import groups_with
 from node.config import NODES_MAX

@@ -26,7 +26,6 @@ from cluster.spec import KEEPERS_S, ClusterSpec
 from cluster.supervisor.children.ports import Ports
 from cluster.supervisor.children.processes import NO_PLAN, NodeProcess, NodeProgram, Plan
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.lead import LEAD_TIMEOUT_S as LEAD_TIMEOUT_S  # noqa: PLC0414 - its earlier home
 from cluster.supervisor.lead import lead
 from cluster.supervisor.observe.observer import Observer
 from cluster.supervisor.observe.replay import until_replayed
@@ -46,8 +45,8 @@ from cluster.system.paths import DATA_LOCK_FILE, FileLock
 from cluster.system.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
 from cluster.view.elections import TRANSFERS
 from cluster.view.events import EXITED, Cause
-from cluster.view.frames import ProcessState
 from cluster.view.selectors import NoPartitionLeaderError, Selection, refuse_coordinators, select
+from cluster.view.states import ProcessState
 from node.exits import NodeExit
 from node.faults import RELEASE_SIGNAL
 from node.limits import EMULATED_DRAIN_NS_MAX

@@ -19,10 +19,11 @@ from cluster.system.exits import (
     UnavailableError,
     UsageError,
 )
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.readiness import lag_text
 from cluster.view.signs import has_roles
+from cluster.view.states import ProcessState
 from node.status.metrics import LagSnapshot
 from wal.policy import fixed_changes
 

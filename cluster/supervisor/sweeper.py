@@ -31,10 +31,11 @@ from cluster.supervisor.operations import Operation, Operations, sleep
 from cluster.system.exits import CommandError, OperationFailedError, UnavailableError, UsageError
 from cluster.view.device_watch import reaches_rate
 from cluster.view.figures import amplification, entries_per_fsync, figures_of
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import LOAD_WINDOW_S, Knobs, LoadFigures
 from cluster.view.reads import reading_load
 from cluster.view.spreads import mean_load
+from cluster.view.states import ProcessState
 from cluster.view.sweeps import SWEEP_STEP, Sweep, SweepTurn
 
 SETTLE_S: Final = 1.0

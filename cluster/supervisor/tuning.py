@@ -75,9 +75,10 @@ from cluster.system.exits import (
 )
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.own_client import client_in
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import STRETCHED, TUNED, Knobs
 from cluster.view.selectors import select
+from cluster.view.states import ProcessState
 from cluster.view.stretching import stretch_of
 from node.hardware.notation import texts_of
 from node.raft.quorum import quorum_size
@@ -576,7 +577,7 @@ class Tuning:
 
     @contextlib.contextmanager
     def _followed(self, caller: int) -> Iterator[Roll]:
-        """Yield the progress that `serve_roll` gives to a caller. 0: an earlier release, which never asks."""
+        """Yield the progress that `serve_roll` gives to a caller. 0: nobody will ask."""
         progress = Roll()
         if caller:
             self._rolls.setdefault(caller, progress)

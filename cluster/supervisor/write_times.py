@@ -14,7 +14,8 @@ import msgspec
 
 from cluster.supervisor.operations import Operation, Operations
 from cluster.system.exits import CommandError, UsageError
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from cluster.view.write_time import ClientTimes, Path, Sockets, WriteTime, path_of, typical
 from node.lanes.admin import REQUEST_ITEMS_MAX
 from node.lanes.write_trace import Trace

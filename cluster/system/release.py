@@ -11,7 +11,7 @@ VERSION: Final = "0.17.0"
 
 @cache
 def note_release(cluster: str, supervisor_pid: int, version: str) -> None:  # noqa: ARG001 - once for each supervisor
-    """Warn if a cluster runs another release. Most requests work all the same, so nothing is refused."""
+    """Warn if a cluster runs another release. Nothing is refused, so that `down` can stop it."""
     if version != VERSION:
         import logging
 

@@ -11,9 +11,10 @@ from cluster.system.exits import UsageError
 from cluster.system.parts import part_named
 from cluster.view import kafka
 from cluster.view.dlog import missing_records, repairs, stopped
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.parts import missing_leaders
 from cluster.view.readiness import caught_up_in_all_groups
+from cluster.view.states import ProcessState
 from cluster.view.tables import obstacles
 
 _TERM = re.compile(r"(?:([a-z][a-z0-9_]*):)?([a-z]+)(>=|=)([0-9]{1,3}|all)")

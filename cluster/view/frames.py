@@ -36,7 +36,7 @@ from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.nodes import FRESH_MS, NodeFrame
 from cluster.view.obstacles import FAR_BEHIND_ENTRIES, STALLED_NS, Obstacle
 from cluster.view.spreads import MachineLoad
-from cluster.view.states import ProcessState as ProcessState  # noqa: PLC0414 - users import it from here
+from cluster.view.states import ProcessState
 from cluster.view.sweeps import Sweep
 from cluster.view.traffic import ClientFigures
 from cluster.view.write_time import WriteTime

@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any, Final
 
-from cluster.compat import with_old_fields
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.parts import claims, leadership, missing_leaders, part_of, rivals
@@ -29,7 +28,7 @@ _RATES: Final = "fsyncs_per_s", "entries_per_fsync", "wal_bytes_per_s", "applied
 
 def user_document(frame: ClusterFrame) -> dict[str, Any]:
     """Encode a frame for a user's JSON. What a real server has not reported is null."""
-    document = with_old_fields(frame.encode())
+    document = frame.encode()
     if not frame.kind.is_polled:
         return document
     _keep(

@@ -12,11 +12,12 @@ from dataclasses import replace
 from signal import Signals
 from typing import Final, NamedTuple
 
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import AUDITED, STRETCHED, TUNED
 from cluster.view.nodes import NodeFrame, ProcessTruth
 from cluster.view.obstacles import Obstacle
 from cluster.view.returns import CAUGHT_UP
+from cluster.view.states import ProcessState
 from node.status.metrics import GroupSnapshot
 from node.status.server import ServerSnapshot
 

@@ -10,7 +10,7 @@ from cluster.system.kinds.protocol import NodeKind
 from cluster.view import columns as declared
 from cluster.view.columns import Column, Reading, role_notes, votes_note
 from cluster.view.dlog import partitions
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs, LoadFigures, RegionLoad
 from cluster.view.limits import has_disk_limits
 from cluster.view.node_list import listed
@@ -35,6 +35,7 @@ from cluster.view.signs import (
     standings,
     why_no_roles,
 )
+from cluster.view.states import ProcessState
 from node.console import shortened
 
 _NUMBERS: Final = (
@@ -266,7 +267,6 @@ def leader_row(frame: ClusterFrame, group: int) -> dict[str, Any]:
         "term": term,
         "commit": commit,
         "quiescent": quiescent,
-        "resting": quiescent,  # its earlier name
     }
 
 

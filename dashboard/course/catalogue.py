@@ -1,10 +1,10 @@
-"""The lessons and tracks that come with raftdeck, and how a name or a number finds one."""
+"""The lessons and tracks that come with raftdeck, and how a name finds one."""
 
 from __future__ import annotations
 
 import difflib
 import json
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any, Final
@@ -13,24 +13,11 @@ import msgspec
 from msgspec import Struct
 
 from cluster.system.exits import CommandError, Exit
-from cluster.system.free_names import own_document
 from cluster.system.text import read_toml
 from dashboard.course.lesson import Lesson, PartPath, load
 
 LESSONS: Final = Path(__file__).parent / "lessons"
 TRACKS: Final = Path(__file__).parent / "tracks.toml"
-_NUMBERED: Final = (
-    "write-ahead-log", "fsync-cost", "buffered-writes", "group-commit", "pre-allocation",
-    "sector-alignment", "fsync-thread", "page-cache", "all-together", "cwal",
-    "littles-law", "elections", "losing-a-leader", "losing-the-quorum", "frozen-is-not-dead",
-    "partitions", "lying-disk", "replication-cost", "write-amplification", "linearizability",
-    "ids", "copysets", "bug-hunt", "one-write", "stale-candidate",
-    "log-repair", "figure-8", "changing-members", "own-election", "own-replication",
-    "own-partitions", "own-persistence", "own-power-cuts", "own-simulator", "laboratory",
-    "own-snapshots", "replace-a-file", "from-zero", "sweep", "dlog",
-    "changing-the-engine", "where-time-goes", "quorums", "gossip", "own-retries",
-)  # fmt: skip
-"""The lessons that releases numbered from 1, five in a row. Many are now parts. A new lesson gets no number."""
 
 
 class Track(Struct, frozen=True, forbid_unknown_fields=True):
@@ -41,23 +28,14 @@ class Track(Struct, frozen=True, forbid_unknown_fields=True):
 
 
 @cache
-def _files() -> dict[str, Path]:
+def course() -> Mapping[str, Path]:
+    """Return the file of every lesson and of every part, by name."""
     found = {}
     for path in sorted(LESSONS.glob("*.toml")):
         found[path.stem] = path
         names = [step["part"]["name"] for step in read_toml(path)["step"] if "part" in step]
         found |= {name: PartPath.of(path, name) for name in names}
     return found
-
-
-def course() -> dict[str, Path]:
-    """Return the file of every lesson and of every part, by name. Those with numbers come first."""
-    return {name: _files()[name] for name in (*_NUMBERED, *_files())}
-
-
-def numbers() -> dict[str, int]:
-    """Return the number of each lesson or part that has one."""
-    return {name: number for number, name in enumerate(_NUMBERED, 1)}
 
 
 def tracks() -> dict[str, Track]:
@@ -69,16 +47,15 @@ def find_all(where: str) -> list[Path]:
     """Return the files for "all", a track, or one lesson (see `find`)."""
     if where == "all":
         names = dict.fromkeys(name for track in tracks().values() for name in track.lessons)
-        return [_files()[name] for name in names]
+        return [course()[name] for name in names]
     track = tracks().get(where)
     return [find(name) for name in (track.lessons if track else [where])]
 
 
 def find(where: str) -> Path:
-    """Return the file for the name or number of a lesson or part, or for a path. Raises `CommandError` (usage)."""
+    """Return the file for the name of a lesson or part, or for a path. Raises `CommandError` (usage)."""
     known = course()
-    numbered = {str(number): known[name] for name, number in numbers().items()}
-    path = own_document(where) or known.get(where) or numbered.get(where) or Path(where)
+    path = known.get(where) or Path(where)
     if not path.is_file() and where in tracks():
         why = f"{where} is a track, not one lesson; see: raftdeck lesson {where} --list"
         raise CommandError(Exit.USAGE, why)

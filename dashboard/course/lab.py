@@ -33,13 +33,14 @@ from cluster.knobs.timers import fitting_timers, timers_of
 from cluster.load.probe import KeyProbe
 from cluster.local import STEP_VARIABLE, LocalCluster, end_cluster_of
 from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import list_runs
 from cluster.system.suggestions import as_choice
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from dashboard.presenter.view import Measured
 from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, NODES_MAX, TIMER_MS_MAX, Timers
 

@@ -16,7 +16,7 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system import widths
 from cluster.system.exits import CommandError, Exit
 from dashboard.course.durable_kv import DurableKV

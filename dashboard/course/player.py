@@ -156,12 +156,8 @@ class _Run:
         with self._watched():
             self.audience.pause()
 
-    @property
-    def _is_attended(self) -> bool:
-        return getattr(self.audience, "is_attended", False)  # a released audience lacks it
-
     def _watched(self) -> contextlib.AbstractContextManager[None]:
-        return self.lab.left_alone() if self._is_attended else contextlib.nullcontext()
+        return self.lab.left_alone() if self.audience.is_attended else contextlib.nullcontext()
 
     def slide(self, number: int) -> Iterator[Answer]:
         """Play a slide until nobody disturbs it.
@@ -169,7 +165,7 @@ class _Run:
         Not every change is noticed, such as a write from another terminal. So with people present, a step
         that fails gets a second try on a restored cluster.
         """
-        self._may_repeat = self._is_attended and self.lab.shape is not None
+        self._may_repeat = self.audience.is_attended and self.lab.shape is not None
         try:
             while why := self._trouble(number):
                 self.audience.say(f"{why} We restore the cluster, and repeat this step.", "warning")

@@ -11,8 +11,9 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
 from cluster.system.exits import CommandError, Exit, WaitTimeoutError
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
+from cluster.view.states import ProcessState
 from dashboard.course.lab import Lab
 
 ADVICE: Final = "Another fault or a very busy machine can cause that. Try the lesson again."

@@ -16,9 +16,10 @@ from typing import Final, NamedTuple
 
 from cluster.view.columns import PACKETS_OUT, Reading
 from cluster.view.figures import Figures, figures_of
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.servers import has_packets
 from cluster.view.signs import highest
+from cluster.view.states import ProcessState
 from cluster.view.traffic import ClientFigures
 from node.status.metrics import NodeSnapshot
 

@@ -9,9 +9,10 @@ from typing import Final, Literal, NamedTuple, cast, get_args
 from cluster.knobs.table import Value
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.node_list import listed
 from cluster.view.nodes import NodeFrame
+from cluster.view.states import ProcessState
 from cluster.view.write_time import WriteTime
 from dashboard.presenter.history import History
 from dashboard.presenter.text import Row, first_shown

@@ -118,7 +118,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("wal.frame", "batch_record split_batch_body WalRecord=Record"),
         ("wal.recovery", "Recovered TornTail"),
         ("wal.group_log", "GroupLog BatchRef"),
-        ("wal.common.compat", "IndexedValues"),
+        ("wal.indexed_values", "IndexedValues"),
         ("wal.filesystem", "OsFilesystem Filesystem TunableFilesystem"),
         ("wal.filesystem", "File ReadFile TunedFile FileMode Lock Space"),
     ],

@@ -219,7 +219,6 @@ from node.status.server import KafkaPartition
 from node.status.server import KafkaSnapshot
 from node.status.server import PacketCounts
 from node.status.server import ServerSnapshot
-from wal.common.compat import IndexedValues
 from wal.common.devices import Card
 from wal.common.devices import DeviceUse
 from wal.common.devices import Disk
@@ -254,6 +253,7 @@ from wal.frame import batch_record
 from wal.frame import split_batch_body
 from wal.group_log import BatchRef
 from wal.group_log import GroupLog
+from wal.indexed_values import IndexedValues
 from wal.job import AppendHandle
 from wal.log import Log
 from wal.log import LogStats

@@ -30,7 +30,7 @@ from dashboard.screen.dialogs import Dialog, Prompt, Question
 from dashboard.screen.event_list import EventList
 from dashboard.screen.faults import Faults
 from dashboard.screen.guests import key_refusal, keys_for
-from dashboard.screen.hints import layout_hint, moved_hint
+from dashboard.screen.hints import layout_hint
 from dashboard.screen.keymap import PAGES, sections_on
 from dashboard.screen.keys import SELECTING, Key, Reader
 from dashboard.screen.pages.messages import Messages
@@ -341,16 +341,11 @@ class Controller:
         return self.refused.get(key.command) or key_refusal(self.kind, key.command)
 
     def press(self, name: str) -> None:
-        """Run the command of a key. If it has none on the open page, or had another, say so."""
-        page = self.view.page
+        """Run the command of a key. If it has none on the open page, say so."""
         key = next((key for key in self.keys if name in key.names), None)
         if key is not None:
             self.run(key)
-        if hint := moved_hint(page, name):
-            if self.view.page != page:
-                self._home, hint = page, f"{hint}; esc returns"
-            self.say(hint)
-        elif key is None and (hint := layout_hint(name) or self._page_hint(name)):
+        elif hint := layout_hint(name) or self._page_hint(name):
             self.say(hint)
 
     def _page_hint(self, name: str) -> str:

@@ -27,8 +27,6 @@ from node.hardware.machines import REGION
 if TYPE_CHECKING:
     from dashboard.screen.controller import Controller
 
-_ALIASES: Final = {"add": "node add", "hold": "pause display", "chord": "fault menu"}
-"""Short names, and those that commands had in a release."""
 _ALSO_VERBS: Final = ("deliver", "drop", "duplicate")
 """Outside the page of messages, these words alone mean the verbs of `net`."""
 
@@ -124,7 +122,6 @@ def _run_on(deck: Controller, page: PageSpec, key: Key, _: Deck) -> None:
 def _matches(
     deck: Controller, typed: str, actions: Sequence[Action], keys: Sequence[Key]
 ) -> list[Entry]:
-    typed = _ALIASES.get(typed.strip().lower(), typed)
     words = typed.lower().split()
     text = " ".join(words)
     commands: dict[str, Entry] = {}

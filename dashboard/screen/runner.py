@@ -17,7 +17,8 @@ from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
 from cluster.chaos.scenario.commands import parse_command
-from cluster.faults.actions import Action, ActionResult
+from cluster.faults.actions import Action
+from cluster.faults.result import ActionResult
 from cluster.knobs.table import KNOBS, Changes
 from cluster.local import LocalCluster
 from cluster.supervisor.control import RESTARTED, supervisor_of

@@ -224,8 +224,6 @@ class Tuning:
             deck.say("this dashboard is read-only")
         elif (frame := deck.source.latest()) is None:
             deck.say("there is no frame yet")
-        elif frame.knobs is None:
-            deck.say("an older raftdeck started this cluster; for knobs, run down and up again")
         else:
             if deck.view.mode == "held":
                 deck.part(TimeTravel).to_present()

@@ -6,13 +6,14 @@ remembers its own verbs, because `u` may come before the frame that shows one.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
-from cluster.faults.actions import ACTIONS_BY_NAME, Action, ActionResult
+from cluster.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.faults.outcome import outcome
+from cluster.faults.result import ActionResult
 from cluster.knobs.table import Changes
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError
@@ -172,15 +173,6 @@ class UndoList:
         if len(result.nodes) > 2:  # a note for each node would cover the page
             notes = clip(notes, NOTES_CELLS_MAX)
         return f"{outcome(result, names)}{undo}   {notes}".rstrip()
-
-    def take_last(
-        self, actions: Sequence[Action], names: NodeNames = NUMBERED
-    ) -> tuple[Action, str] | None:
-        """The earlier form of `take_standing`: return the last opposite among `actions`, and its nodes."""
-        while done := self.take_standing(None):
-            if done.opposite in actions:
-                return done.opposite, names.join(done.nodes)
-        return None
 
     def take_standing(self, frame: ClusterFrame | None) -> Done | None:
         """Return the newest fault or verb whose effect lasts. It is returned only once."""

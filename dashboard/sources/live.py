@@ -201,7 +201,7 @@ class LiveSource:
         if latest is None or latest.supervisor_pid != frame.supervisor_pid:
             self._begin_life(frame)
         elif frame.unix_ms <= latest.unix_ms:
-            return  # of the same millisecond, or of an earlier release whose clock was set back
+            return  # of the same millisecond
         else:
             known = self._events[-1].sequence if self._events else 0
             new = [event for event in frame.events if event.sequence > known]

@@ -24,7 +24,7 @@ from aiohttp.typedefs import Handler
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system.endpoints import LOOPBACK
 
 HEADERS: Final = {

@@ -7,7 +7,7 @@ from functools import cache
 from pathlib import Path
 from typing import Final
 
-from node.disk.calls import static_refusal as static_refusal  # noqa: PLC0414 - it belongs to this interface
+from node.disk.calls import static_refusal
 
 _ADVICE: Final = (
     "check kernel.yama.ptrace_scope (0 or 1), a container's seccomp profile, and debuggers"

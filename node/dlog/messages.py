@@ -56,7 +56,7 @@ class Append(Request, frozen=True):
 
 
 class LinkedAppend(Append, frozen=True):
-    """Keeps the order of batches in flight that have no producer id. A node of an earlier release answers BAD_REQUEST."""
+    """Keeps the order of batches in flight that have no producer id."""
 
     link: Natural = 0
     """The sender counts its batches, from a random number."""

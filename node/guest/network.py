@@ -22,7 +22,7 @@ from functools import partial
 from itertools import count
 from typing import Final
 
-from node.config import GUESTS_MAX, SLOW_LATENCY_MS, NodeConfig, lane_path
+from node.config import GUESTS_MAX, SLOW_LATENCY_MS, NodeConfig
 from node.fault_rules import FaultRules
 from node.guest.addresses import check_dest, check_src
 from node.guest.counts import CLIENTS, DROPPED, PEERS, SERVERS, counts_of, map_counts
@@ -46,6 +46,7 @@ from node.raft.messages import Message
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Term
 from node.status.metrics import LaneSnapshot, LinkSnapshot, TrafficSnapshot
 from node.system import cluster_time
+from node.system.lane_paths import lane_path
 from wal.common.quantities import MS
 
 UNDER_WAY_BYTES_MAX: Final = 64 << 20

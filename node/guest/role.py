@@ -5,8 +5,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
-from typing import Annotated, Any, Final, Literal
+from collections.abc import Iterable, Mapping
+from typing import Annotated, Final, Literal
 
 import msgspec
 
@@ -26,9 +26,8 @@ class _Status(msgspec.Struct):
     applied: _Count | None = None
     leader: str | None = None
     vote: str | msgspec.UnsetType | None = msgspec.UNSET
-    voters: Any = None
-    old_voters: Any = None
-    """Programs for earlier releases may mean something else by these two, such as a count."""
+    voters: list[str] | None = None
+    old_voters: list[str] | None = None
 
 
 _STATUSES: Final = msgspec.json.Decoder(_Status)
@@ -43,7 +42,6 @@ class Role:
         """In the term of `status`: 0 for nobody, and None if the guest has not said."""
         self.changes_members = False
         """Whether it has offered or acknowledged a change. Only then its `voters` are certainly the members."""
-        self._shows_members = False
         self._node, self._numbers = node, numbers
         self._voters: tuple[int, ...] | None = None
         self._old_voters: tuple[int, ...] | None = None
@@ -54,7 +52,8 @@ class Role:
         """Take a status message, and tell whether role, term or vote have changed. Raises `MistakeError`."""
         try:
             status = _STATUSES.decode(message.body)
-            if unknown := {status.leader, status.vote} - {None, msgspec.UNSET, *self._numbers}:
+            named = {status.leader, status.vote, *(status.voters or ()), *(status.old_voters or ())}
+            if unknown := named - {None, msgspec.UNSET, *self._numbers}:
                 raise ValueError(f"there is no node {min(map(str, unknown))!r:.40}")
         except (ValueError, msgspec.DecodeError) as error:
             raise MistakeError(
@@ -63,11 +62,9 @@ class Role:
                 " needs the type status, a role (leader, candidate or follower) and a term",
             ) from None
         before, voted, self.status = self.status, self.vote, status
-        if (voters := self._numbered(status.voters)) is not None:
-            if voters and voters != self._voters:
-                self._shows_members |= self._looks_like_members(voters, status.role, before)
-            self._voters = voters
-            self._old_voters = (voters and self._numbered(status.old_voters)) or None
+        if status.voters is not None:
+            self._voters = self._numbered(status.voters)
+            self._old_voters = (self._voters and self._numbered(status.old_voters or ())) or None
         if status.vote is not msgspec.UNSET:
             self.vote = self._numbers.get(status.vote or "", 0)
         elif before is not None and before.term != status.term:
@@ -78,19 +75,8 @@ class Role:
         self._led_at_ns = uptime_ns if status.role == "leader" else -1
         return True
 
-    def _looks_like_members(
-        self, voters: tuple[int, ...], role: str, before: _Status | None
-    ) -> bool:
-        """Judge a new list. A list of votes grows only in a campaign, and a list of peers lacks just this node."""
-        peers = set(self._numbers.values()) - {self._node}
-        is_from_the_start = before is None and role == "candidate" and len(voters) > 1
-        return (role == "follower" or is_from_the_start) and set(voters) != peers
-
-    def _numbered(self, names: object) -> tuple[int, ...] | None:
-        """Return None unless it is a list of nodes."""
-        if isinstance(names, list) and all(type(x) is str and x in self._numbers for x in names):
-            return tuple(sorted({self._numbers[name] for name in names}))
-        return None
+    def _numbered(self, names: Iterable[str]) -> tuple[int, ...]:
+        return tuple(sorted({self._numbers[name] for name in names}))
 
     def claim(self, life: int, at_ms: int) -> Claim:
         """Return the last status for `Rules.take`."""
@@ -109,11 +95,7 @@ class Role:
             return None
         commit = 0 if status.commit is msgspec.UNSET else status.commit
         last = commit if status.last is None else status.last
-        voters, outgoing = tuple(sorted(self._numbers.values())), None
-        if self._voters is not None:
-            # Without voters in this row, a frame takes those of another node, or else all nodes.
-            is_shown = self.changes_members or self._shows_members
-            voters, outgoing = (self._voters, self._old_voters) if is_shown else ((), None)
+        voters = tuple(sorted(self._numbers.values())) if self._voters is None else self._voters
         return GroupSnapshot(
             group=0,
             role=status.role,
@@ -129,6 +111,6 @@ class Role:
             elections=self._elections,
             led_at_ns=self._led_at_ns,
             voters=voters,
-            outgoing=outgoing or (),
+            outgoing=self._old_voters or (),
             settled=True,
         )

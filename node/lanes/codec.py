@@ -7,9 +7,7 @@
     message         [type number, group, term, the type's remaining fields …]
 
 `sender` stands in the envelope, `to` in the seal (0 where there is no message); an Append's
-`batches` field travels as their number. The last field of a heartbeat and of its reply is left out unless it is
-set, so that nodes without that field can read it. Anything malformed raises `WireError`: the
-transport drops and counts it.
+`batches` field travels as their number. Anything malformed raises `WireError`: the transport drops and counts it.
 
 Raft trusts its voters' words, so a word that was changed on its way must not be taken for one: of
 the flips of one bit in a heartbeat, every fifth made another well-formed heartbeat, of another
@@ -45,8 +43,8 @@ from node.limits import (
     MESSAGES_PER_FRAME_MAX,
     PEER_ENVELOPE_BYTES_MAX,
 )
-from node.messages import MESSAGE_TYPES, Bulk, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
-from node.raft.messages import Append, Heartbeat, HeartbeatReply, Message
+from node.messages import MESSAGE_TYPES, Bulk, Parcel, SnapshotPart
+from node.raft.messages import Append, Message
 from node.raft.types import (
     NO_NODE,
     Batch,
@@ -83,7 +81,6 @@ body in the cache would keep its whole block."""
 
 _NUMBERS: Final = {kind: number for number, kind in MESSAGE_TYPES.items()}
 _BULK: Final = frozenset(kind for kind in _NUMBERS if issubclass(kind, Bulk))
-_WITH_OPTIONAL_FIELD: Final = frozenset({Heartbeat, HeartbeatReply, NodeBeat})
 _HEAD_FIELDS: Final = 4
 """Every message begins with group, sender, to, term."""
 _TAKE: Final = {
@@ -97,8 +94,6 @@ def _body_type(number: int, kind: type[Message]) -> type[msgspec.Struct]:
     """Return the form of a message in an envelope. Batches and parts appear as their count or CRC."""
     specs: list[Any] = [("group", _Number), ("term", _Number)]
     specs += [(x.name, bool if x.type is bool else _Number) for x in fields(kind)[_HEAD_FIELDS:]]
-    if kind in (*_WITH_OPTIONAL_FIELD, SnapshotFetch):  # earlier releases lack the last field
-        specs[-1] += (fields(kind)[-1].default,)
     return msgspec.defstruct(
         kind.__name__, specs, tag=number, array_like=True, forbid_unknown_fields=True, gc=False
     )
@@ -243,11 +238,7 @@ def _check_lengths(count: int, body: Buffer) -> None:
 
 def encode_control(sender: Sender, messages: Sequence[Message], number: int = 0) -> bytes:
     """Encode messages for one peer (no Append) into one frame."""
-    bodies = []
-    for message in messages:
-        body = (_NUMBERS[type(message)], *_TAKE[type(message)](message))
-        has_no_last = type(message) in _WITH_OPTIONAL_FIELD and not body[-1]
-        bodies.append(body[:-1] if has_no_last else body)
+    bodies = [(_NUMBERS[type(x)], *_TAKE[type(x)](x)) for x in messages]
     to = messages[0].to if messages else NO_NODE
     return seal(_pack(sender, bodies), to, number)
 

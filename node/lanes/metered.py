@@ -17,7 +17,6 @@ from dataclasses import dataclass
 from struct import Struct
 from typing import Final, NamedTuple
 
-from node.config import PeerLane
 from node.fault_rules import FaultRules
 from node.lanes.card import Delivery, NetworkCard
 from node.lanes.codec import WireError
@@ -25,6 +24,7 @@ from node.lanes.pacer import QUEUE_NS, SILENCE_NS, Flow, Unsent
 from node.messages import MESSAGE_TYPES, Bulk
 from node.raft.messages import Append, Message
 from node.raft.types import Buffer, NodeId
+from node.system.lane_paths import PeerLane
 from wal.common.quantities import MS
 from wal.common.wires import SharedWire
 

@@ -21,13 +21,13 @@ from typing import Final, NamedTuple
 
 import msgspec
 
-from node.config import PeerLane
 from node.fault_rules import FaultRules, Transit
 from node.lanes.codec import Sender, WireError
 from node.lanes.pacer import SILENCE_NS, WAITING_BYTES_MAX, Flow, Pacer, Piece, Unsent, flow_of
 from node.messages import MESSAGE_TYPES
 from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NEVER, Buffer, NodeId
+from node.system.lane_paths import PeerLane
 from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 

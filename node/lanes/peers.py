@@ -25,7 +25,6 @@ from typing import Any, Final, get_args
 
 import zmq
 
-from node.config import PeerLane
 from node.fault_rules import FaultRules
 from node.lanes.card import NetworkCard
 from node.lanes.codec import (
@@ -54,6 +53,7 @@ from node.messages import MESSAGE_TYPES, Bulk, Parcel, Relay, RelayReply, Snapsh
 from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
 from node.sockets import Socket, drain, has_room, send_parts
+from node.system.lane_paths import PeerLane
 
 _RECONNECT_MS = 10
 _RECONNECT_MS_MAX = 100

@@ -30,8 +30,7 @@ from node.formats import mark_format, require_known_format
 from node.identity import write_atomically
 from wal import Log, OsFilesystem
 from wal.common.system.sync import datasync, sync_path
-from wal.guard import INTERVAL_NS as INTERVAL_NS  # noqa: PLC0414 - its earlier home
-from wal.guard import SegmentWatch
+from wal.guard import INTERVAL_NS, SegmentWatch
 from wal.segment import number_of_position, offset_of_position, position_at
 
 LOG_ENDS: Final = "log-ends"

@@ -25,7 +25,7 @@ class _Request:
 
 
 class PieceWindow:
-    """The pieces of one file that are under way. `now` is ignored; programs of 0.2.0 pass it."""
+    """The pieces of one file that are under way."""
 
     def __init__(self, piece_bytes: int) -> None:
         """Begin at the start of the file."""
@@ -41,7 +41,7 @@ class PieceWindow:
         """Bytes that arrived, also behind a gap."""
         return self.got + sum(len(request.content) for request in self._requests.values())
 
-    def requests(self, size: int, now: int = 0) -> list[tuple[int, int]]:
+    def requests(self, size: int) -> list[tuple[int, int]]:
         """Return offset and length of the pieces to request now. `size` is the file's; 0 if unknown."""
         new = []
         while len(self._requests) < PIECES_UNDER_WAY and self._asked < (size or 1):
@@ -55,7 +55,7 @@ class PieceWindow:
         """Return offset and length of the request that follows a silence."""
         return self.got, PROBE_BYTES
 
-    def take(self, offset: int, content: bytes, now: int = 0) -> list[bytes]:
+    def take(self, offset: int, content: bytes) -> list[bytes]:
         """Take an answer. Return the pieces that continue the file now."""
         request = self._requests.get(offset)
         if request is None or request.length != len(content):

@@ -36,7 +36,7 @@ def publish(run_dir: Path) -> None:
 
 
 def follow(run_dir: Path) -> None:
-    """Take the time of a cluster. For one of an earlier release or on another host, take the wall clock."""
+    """Take the time of a cluster. For one on another host, take the wall clock."""
     try:
         _origin_ns[0] = int((run_dir / ORIGIN_FILE).read_text())
     except (OSError, ValueError):

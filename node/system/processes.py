@@ -125,12 +125,11 @@ def show_command(words: Sequence[str], name: str = "") -> None:
     """
     # Without this, the library overwrites the environment that `ps e` and psutil read.
     os.environ["SPT_NOENV"] = "1"
-    with contextlib.suppress(ImportError):  # an environment of release 0.1.0; `doctor` reports it
-        import setproctitle
+    import setproctitle
 
-        name = name or setproctitle.getthreadtitle()
-        setproctitle.setproctitle(" ".join(words))
-        setproctitle.setthreadtitle(name)
+    name = name or setproctitle.getthreadtitle()
+    setproctitle.setproctitle(" ".join(words))
+    setproctitle.setthreadtitle(name)
     del os.environ["SPT_NOENV"]
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Any
 
-from cluster.client.api import ClientFuture
 from cluster.client.bulk import BulkResult, GetResults, KeyList, PutList
+from cluster.client.future import ClientFuture
 from cluster.client.types import ClientError, Completion, GetResult, ReadMode, Ticket
 from node.kv.outcomes import Outcome, Outcomes
 

@@ -6,7 +6,7 @@ import sys
 
 import pytest
 
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 
 
 @pytest.mark.parametrize(

@@ -5,8 +5,8 @@ import time
 
 import pytest
 from freezegun import freeze_time
+from raftdeck import Admin, Consumer, GroupConsumer, Store, TransactionalProducer
 
-from cluster import Admin, Consumer, GroupConsumer, Store, TransactionalProducer
 from cluster.client.types import NoQuorumError
 from cluster.deck import Deck
 from cluster.system.exits import WaitTimeoutError

@@ -13,8 +13,8 @@ from pathlib import Path
 
 import psutil
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.load.run import Load, LoadPlan, LoadReport
 from cluster.load.workload import synthetic
 from cluster.view.frames import ClusterFrame

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from concurrent.futures import Future
 
-from cluster.faults.actions import ACTIONS, ActionResult
+from cluster.faults.actions import ACTIONS
+from cluster.faults.result import ActionResult
 from cluster.knobs.joining import Joining
 from cluster.system.exits import CommandError, Exit
 from cluster.view.events import Event

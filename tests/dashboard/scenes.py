@@ -6,8 +6,9 @@ from dataclasses import replace
 from functools import cache
 
 from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates, ProcessTruth
+from cluster.view.states import ProcessState
 from dashboard.presenter.history import History
 from dashboard.presenter.view import Mode, Picture, View
 from node.status.metrics import (

@@ -11,7 +11,8 @@ from typing import Any
 import pytest
 
 from node.config import NodeConfig
-from node.faults import FIELDS, FOR_MS, DiskFaults, FaultError, decode_fault
+from node.fault_fields import FIELDS, FOR_MS
+from node.faults import DiskFaults, FaultError, decode_fault
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record
 from wal.faults.faults import FAULTS_MAX, DiskFault
 

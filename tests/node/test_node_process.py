@@ -21,9 +21,9 @@ from pathlib import Path
 import psutil
 import pytest
 
-from cluster.supervisor.children.processes import module_environment
-from node.config import LANES
+from cluster.supervisor.children.environment import module_environment
 from node.exits import NodeExit
+from node.system.lane_paths import LANES
 from tests.support.hand import (
     Hand,
     Start,

@@ -5,7 +5,7 @@ from __future__ import annotations
 import secrets
 from contextlib import contextmanager
 
-from cluster import (
+from raftdeck import (
     Admin,
     ClusterSpec,
     Consumer,
@@ -13,6 +13,7 @@ from cluster import (
     Producer,
     Record,
 )
+
 from wal import SyncPolicy
 
 WAIT_S = 60

@@ -2,8 +2,9 @@
 
 from typing import Any
 
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates, ProcessTruth
+from cluster.view.states import ProcessState
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 
 

@@ -19,7 +19,7 @@ import zmq
 
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.supervisor.observe.status_view import StatusView
 from node.config import EntryOption, NodeConfig
 from node.lanes.admin import Reply, decode_reply, encode_request

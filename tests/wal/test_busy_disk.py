@@ -15,8 +15,9 @@ import pytest
 
 from tests.wal.disks import Disk, Killed, fails
 from wal import OsFilesystem
-from wal.faults.faults import DiskFault, DiskOperation, FaultBoard
+from wal.faults.faults import DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
+from wal.faults.points import DiskOperation
 from wal.faults.power_cut import SECTOR_BYTES
 from wal.faults.power_loss import Moment, WriteBackFilesystem
 from wal.filesystem import File

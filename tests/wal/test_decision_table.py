@@ -29,7 +29,8 @@ from tests.wal.support import (
 )
 from wal import CorruptLogError, Log, SyncPolicy, TornTailError, WalError, recover
 from wal.faults.memory_disk import MemoryDisk
-from wal.recovery import Recovered, RecoveryMode
+from wal.policy import RecoveryMode
+from wal.recovery import Recovered
 from wal.sealed import read_sealed
 from wal.segment import SEALED_NAME, segment_number
 

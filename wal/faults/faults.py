@@ -30,10 +30,7 @@ from wal.common.quantities import MS
 from wal.common.system.clock import monotonic_ns
 from wal.faults.draws import Stream
 from wal.faults.emulated_disk import EmulatedDisk
-from wal.faults.points import OPERATIONS as OPERATIONS  # noqa: PLC0414 - users import it from here
-from wal.faults.points import POINTS as POINTS  # noqa: PLC0414 - users import it from here
-from wal.faults.points import Deed as Deed  # noqa: PLC0414 - users import it from here
-from wal.faults.points import DiskOperation as DiskOperation  # noqa: PLC0414 - users import it from here
+from wal.faults.points import OPERATIONS, POINTS, Deed, DiskOperation
 from wal.faults.space import BLOCK, Demand, Quota
 
 FaultKind = Literal["slow", "stall", "fail", "full", "short", "lie", "at"]

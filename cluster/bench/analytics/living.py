@@ -30,7 +30,7 @@ from cluster.bench.harness import Row, Say, by_turns, timed
 from cluster.bench.report import median
 from cluster.dlog.admin import Admin
 from cluster.dlog.producer import Producer
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from node.dlog.records import Record
 from node.limits import MIB
 from node.system.orphans import die_with_parent

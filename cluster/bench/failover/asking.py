@@ -13,9 +13,9 @@ from cluster.bench.children import ChildError, Resources
 from cluster.local import LocalCluster
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.system.names import NUMBERED
-from node.config import lane_endpoint
 from node.lanes.admin import AdminPool, Reply
 from node.status.metrics import GroupSnapshot
+from node.system.lane_paths import lane_endpoint
 
 ANSWER_S: Final = 0.5
 

@@ -24,9 +24,9 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.chaos.compat import stored_finding, told_rules
 from cluster.chaos.evidence.attempts import Attempt
 from cluster.chaos.evidence.crash import CrashRecord
+from cluster.chaos.evidence.stored_findings import stored_finding, told_rules
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.files import as_toml
 from cluster.chaos.scenario.script import Scenario, Step

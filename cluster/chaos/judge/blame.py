@@ -20,8 +20,8 @@ from typing import Final, NamedTuple
 
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.workloads.last_reads import is_change
-from cluster.check.anomalies import Anomaly, final_reads
-from cluster.check.finding import Finding, Topic, Verdict
+from cluster.check.anomalies import final_reads
+from cluster.check.finding import Anomaly, Finding, Topic, Verdict
 from cluster.check.history import History, Operation, Status
 from cluster.check.report.setting import node_of
 from cluster.view.faults import CutTruth, FaultTruth, without_duration

@@ -15,7 +15,8 @@ from cluster.chaos.plan.by_kind import STRETCH, Planner
 from cluster.chaos.plan.programs import server_of
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.files import is_shipped, load
-from cluster.chaos.scenario.script import SECONDS_MAX, Scenario, ScenarioCluster, Traffic
+from cluster.chaos.scenario.kinds import SECONDS_MAX
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError

@@ -21,8 +21,8 @@ from cluster.chaos.play.watch import Watch, claims_in
 from cluster.chaos.scenario.moments import ANY, EACH, IT, Moment, Trigger
 from cluster.chaos.scenario.script import Step, TimedStep
 from cluster.system.exits import UsageError
-from cluster.view.frames import ProcessState
 from cluster.view.nodes import NodeFrame
+from cluster.view.states import ProcessState
 from wal.faults.draws import Stream
 
 RECOVERY: Final = "a recovery"

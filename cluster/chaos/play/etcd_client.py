@@ -16,13 +16,13 @@ from cluster.client.types import (
     DefiniteError,
     GetResult,
     IndefiniteError,
-    KeyValue,
     Range,
     RangeResult,
     prefix_end,
 )
 from cluster.system.endpoints import HOST
 from node.kv.commands import Opcode, Operation, OutcomeCode
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from node.system.waiting import readable
 from wal.common.system import clock

@@ -28,8 +28,9 @@ from cluster.chaos.scenario.nemesis import aimed
 from cluster.chaos.scenario.script import EQUAL_REPLICAS, LEADER_NOT, AimedStep, Step, TimedStep
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.replicas import is_skipped
-from cluster.faults.actions import Action, ActionResult
+from cluster.faults.actions import Action
 from cluster.faults.options import SELECTING, Options
+from cluster.faults.result import ActionResult
 from cluster.knobs.joining import is_add, parse_add
 from cluster.knobs.steps import is_tune, parse_tune
 from cluster.knobs.typed import KnobValues
@@ -45,11 +46,12 @@ from cluster.system.text import printable
 from cluster.view.columns import commit_index
 from cluster.view.conditions import parse_conditions
 from cluster.view.expected_returns import RETURN_OF, ExpectedReturn, parse_return
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.logs import parse_logs
 from cluster.view.selectors import select
 from cluster.view.signs import without_guesses
-from node.faults import FOR_MS_MAX
+from cluster.view.states import ProcessState
+from node.fault_fields import FOR_MS_MAX
 from wal.faults.draws import Stream
 
 if TYPE_CHECKING:

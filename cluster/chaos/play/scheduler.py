@@ -30,7 +30,8 @@ from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.simple import Converging
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.check.recorder import HistoryRecorder
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 
 Phase = Callable[[Client], Exchange]
 LAG_S_MIN: Final = 2.0

@@ -10,8 +10,9 @@ from abc import ABC, abstractmethod
 from collections.abc import Iterator, Sequence
 from typing import Any
 
-from cluster.faults.actions import ACTIONS_BY_NAME, ActionResult
+from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.faults.fault import ActiveFault, with_peers
+from cluster.faults.result import ActionResult
 from cluster.system.exits import OperationFailedError, UsageError
 from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame

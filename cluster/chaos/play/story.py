@@ -29,9 +29,9 @@ from cluster.chaos.scenario.commands import Command, is_fault, parse_command
 from cluster.chaos.scenario.script import LEADER_NOT, Scenario, Step
 from cluster.client.api import Client
 from cluster.client.types import ClientError
-from cluster.faults.actions import ActionResult
 from cluster.faults.options import SELECTING, Options
 from cluster.faults.outcome import outcome
+from cluster.faults.result import ActionResult
 from cluster.knobs.joining import is_add
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec

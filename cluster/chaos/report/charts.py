@@ -34,7 +34,6 @@ from cluster.view.axis import (
     lanes_of,
     round_step,
 )
-from cluster.view.axis import WIDTH as WIDTH  # noqa: PLC0414
 from cluster.view.faults import without_duration
 from cluster.view.figures import new_values
 from cluster.view.knobs import TUNED

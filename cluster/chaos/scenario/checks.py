@@ -29,7 +29,6 @@ from cluster.knobs.steps import is_tune, parse_tune
 from cluster.knobs.timers import timer_warning
 from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError, UsageError
-from cluster.system.free_names import is_free_for_step
 from cluster.system.kinds.names import load_code, shipped_kinds
 from cluster.system.suggestions import choices, did_you_mean
 from cluster.view.conditions import parse_conditions
@@ -279,7 +278,7 @@ def _check_name(step: Step) -> None:
         problem = "tune selects no nodes to name; for a heading, use title"
     elif not step.do:
         problem = "only a step with `do` has nodes to name; for a heading, use title"
-    elif not is_free_for_step(step.name):
+    elif is_selector(step.name):
         problem = (
             f"this name is already a selector; choose another word, such as 'the_{step.name}'."
             f" The selectors are: {', '.join(SELECTORS)}"

@@ -11,7 +11,7 @@ from cluster.knobs.joining import is_add
 from cluster.knobs.steps import is_tune
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import did_you_mean
-from node.faults import FOR_MS_MAX
+from node.fault_fields import FOR_MS_MAX
 from wal.common.quantities import is_unit
 
 

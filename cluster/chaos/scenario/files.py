@@ -21,7 +21,6 @@ from cluster.chaos.workloads.catalog import CLIENT_API, located
 from cluster.knobs.placement import size_of
 from cluster.system.documents import prepared
 from cluster.system.exits import CommandError, UsageError
-from cluster.system.free_names import own_document
 from cluster.system.suggestions import as_choice, did_you_mean
 from cluster.system.text import TextError, read_toml
 from node.config import (
@@ -58,7 +57,6 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
     """
     path = SCENARIOS / f"{where}.toml" if where in names() else Path(expand_home(where))
     path = STAGES / f"{where}.toml" if where in (*stages(), *OPTIONAL_STAGES) else path
-    path = own_document(where) or path
     if path.is_dir():
         hint = "name a scenario file, or one finished run for `raftdeck test --shrink`"
         if (script := path / "repro.sh").is_file():

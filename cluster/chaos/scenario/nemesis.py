@@ -14,7 +14,7 @@ from cluster.faults.options import DIRECTIONS
 from cluster.system.declared import DECLARED
 from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
-from node.faults import FOR_MS_MAX
+from node.fault_fields import FOR_MS_MAX
 from wal.faults.draws import Stream
 
 SHORTEST_MS: Final = 1_000

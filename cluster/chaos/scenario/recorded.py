@@ -19,7 +19,8 @@ from msgspec.structs import replace
 from cluster.chaos.scenario.checks import check_step
 from cluster.chaos.scenario.commands import ended_after, parse_command
 from cluster.chaos.scenario.files import load
-from cluster.chaos.scenario.script import SECONDS_MAX, Scenario, ScenarioCluster, Step, Traffic
+from cluster.chaos.scenario.kinds import SECONDS_MAX
+from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.faults.actions import Action
 from cluster.faults.apis import api_of
 from cluster.knobs.joining import is_add

@@ -27,10 +27,11 @@ from msgspec import Meta, Struct
 from msgspec.structs import replace
 
 from cluster.chaos.scenario.commands import is_fault, parse_command, stretched
-from cluster.chaos.scenario.kinds import SECONDS_MAX as SECONDS_MAX  # noqa: PLC0414
-from cluster.chaos.scenario.kinds import GuestKind as GuestKind  # noqa: PLC0414
-from cluster.chaos.scenario.kinds import LatencyDist, WorkloadName
-from cluster.chaos.scenario.kinds import WorkloadKind as WorkloadKind  # noqa: PLC0414
+from cluster.chaos.scenario.kinds import (
+    SECONDS_MAX,
+    LatencyDist,
+    WorkloadName,
+)
 from cluster.chaos.scenario.nemesis import draw_faults
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.chaos.workloads.catalog import CLIENT_API

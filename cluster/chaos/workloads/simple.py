@@ -9,8 +9,8 @@ from typing import Any, ClassVar
 from cluster.chaos.workloads.base import Client, Exchange
 from cluster.chaos.workloads.messages import FINAL_TRIES, MessageWorkload, Request
 from cluster.chaos.workloads.options import Options
-from cluster.check.anomalies import FINAL
 from cluster.check.formats.values import freeze
+from cluster.check.history import FINAL
 from cluster.check.recorder import HistoryRecorder
 
 

@@ -13,10 +13,10 @@ from cluster.chaos.workloads.messages import MALFORMED, TIMEOUT, error_name, wit
 from cluster.chaos.workloads.options import Options
 from cluster.chaos.workloads.own.judging import judge_by_file
 from cluster.chaos.workloads.remedies import WHOLE_TRANSACTION, remedy
-from cluster.check.anomalies import Anomaly, failure, with_culprits
+from cluster.check.anomalies import failure, with_culprits
 from cluster.check.budget import Budget, OutOfBudgetError
 from cluster.check.data_types.eventual import quantiles_ms
-from cluster.check.finding import Finding, Judgement, Topic, Verdict
+from cluster.check.finding import Anomaly, Finding, Judgement, Topic, Verdict
 from cluster.check.history import History, Operation, Status
 from cluster.check.judge import Rules, judge, undecided
 from cluster.check.linearizable.counterexample import Counterexample

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import json
 
-from cluster.check.anomalies import Anomaly, failure, require_functions
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import failure, require_functions
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.formats.values import exact, thaw
 from cluster.check.history import History, Operation, Status
 

@@ -14,9 +14,9 @@ from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from typing import Any, Final
 
-from cluster.check.anomalies import FINAL, Anomaly, listed
-from cluster.check.finding import Finding, Verdict
-from cluster.check.history import History, HistoryError, Operation, Status
+from cluster.check.anomalies import listed
+from cluster.check.finding import Anomaly, Finding, Verdict
+from cluster.check.history import FINAL, History, HistoryError, Operation, Status
 
 NAME: Final = "bank"
 _KNOWN: Final = ("transfer", "read")

@@ -12,8 +12,8 @@ from bisect import bisect_left
 from itertools import accumulate
 from typing import Final
 
-from cluster.check.anomalies import Anomaly, listed
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import listed
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.history import History, Status
 from cluster.check.linearizable.models import CounterModel
 

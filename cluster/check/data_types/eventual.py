@@ -10,8 +10,8 @@ from functools import cache, partial
 from itertools import pairwise
 from typing import Any, Final
 
-from cluster.check.anomalies import Anomaly, failure, final_reads, require_functions, unconverged
-from cluster.check.finding import Finding, Topic, Verdict
+from cluster.check.anomalies import failure, final_reads, require_functions, unconverged
+from cluster.check.finding import Anomaly, Finding, Topic, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
 from cluster.check.linearizable.models import CounterModel
 from wal.common.quantiles import quantile

@@ -44,7 +44,7 @@ from functools import partial
 from itertools import chain, islice, pairwise, zip_longest
 from typing import Any, Final
 
-from cluster.check import anomalies as common
+from cluster.check import finding
 from cluster.check.anomalies import changed_steps, described, with_culprits
 from cluster.check.data_types.cycles import WORDS, Consistency, Edge, Graph, Kind, forbidden_cycles
 from cluster.check.data_types.serial_order import TooHardError
@@ -138,12 +138,12 @@ class Anomaly:
     operations: tuple[Operation, ...] = field(default=(), kw_only=True)
     cycle: tuple[Dependency, ...] = field(default=(), kw_only=True)
 
-    def for_report(self) -> common.Anomaly:
+    def for_report(self) -> finding.Anomaly:
         """Return it without the lines that only repeat an operation or a dependency."""
         repeated = set(map(described, self.operations))
         lines = [text for line in self.lines if (text := line.strip()) not in repeated]
         text = "" if self.cycle else "\n".join(lines)
-        return common.Anomaly(self.name, text, self.operations, cycle=self.cycle)
+        return finding.Anomaly(self.name, text, self.operations, cycle=self.cycle)
 
 
 def check_list_append(history: History, consistency: Consistency = Consistency.STRICT) -> Finding:

@@ -15,8 +15,8 @@ from collections.abc import Iterator
 from itertools import accumulate
 from typing import Any, Final
 
-from cluster.check.anomalies import Anomaly, listed
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import listed
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
 
 NAME: Final = "fencing"

@@ -16,8 +16,8 @@ import math
 from collections.abc import Hashable, Iterator, Sequence
 from typing import Final, NamedTuple
 
-from cluster.check.anomalies import Anomaly, failure, require_functions
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import failure, require_functions
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.formats.values import Boolean, exact
 from cluster.check.history import History, HistoryError, Operation, Status
 

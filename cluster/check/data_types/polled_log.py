@@ -17,8 +17,8 @@ from collections.abc import Hashable, Iterator
 from itertools import pairwise
 from typing import Final
 
-from cluster.check.anomalies import Anomaly, failure, require_functions
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import failure, require_functions
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.history import History, HistoryError, Operation, Status
 
 NAME: Final = "kafka"

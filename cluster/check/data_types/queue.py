@@ -21,9 +21,9 @@ from collections import Counter
 from collections.abc import Hashable, Sequence
 from typing import Final
 
-from cluster.check.anomalies import FINAL, Anomaly, listed
-from cluster.check.finding import Finding, Verdict
-from cluster.check.history import History, HistoryError, Operation, Status
+from cluster.check.anomalies import listed
+from cluster.check.finding import Anomaly, Finding, Verdict
+from cluster.check.history import FINAL, History, HistoryError, Operation, Status
 
 NAME: Final = "queue"
 _KNOWN: Final = ("enqueue", "dequeue", "drain")

@@ -20,11 +20,11 @@ from collections.abc import Hashable, Iterator
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
-from cluster.check.anomalies import Anomaly, changed_steps, failure, require_functions
+from cluster.check.anomalies import changed_steps, failure, require_functions
 from cluster.check.budget import Budget
 from cluster.check.data_types.cycles import WORDS, Consistency, Graph, Kind, forbidden_cycles
 from cluster.check.data_types.serial_order import INITIAL, Access, SerialSearch, TooHardError
-from cluster.check.finding import Dependency, Finding, Verdict
+from cluster.check.finding import Anomaly, Dependency, Finding, Verdict
 from cluster.check.history import BEFORE, NEVER, History, HistoryError, Operation, Status
 
 NAME: Final = "rw-register"

@@ -18,8 +18,8 @@ from dataclasses import dataclass
 from itertools import groupby, pairwise
 from typing import Final
 
-from cluster.check.anomalies import Anomaly, listed
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import listed
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.history import NEVER, History, HistoryError, Operation, Status
 
 NAME: Final = "set"

@@ -16,8 +16,8 @@ from collections.abc import Hashable, Iterable, Iterator
 from itertools import accumulate, islice, pairwise
 from typing import Any, Final
 
-from cluster.check.anomalies import Anomaly, listed
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import listed
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.history import History, HistoryError, Status
 
 NAME: Final = "watches"

@@ -20,9 +20,8 @@ from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Any, Final
 
-from cluster.check.anomalies import Anomaly
 from cluster.check.budget import Budget, OutOfBudgetError
-from cluster.check.finding import Finding, Verdict
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.formats.values import thaw
 from cluster.check.history import READS, History, Operation
 from cluster.check.linearizable.counterexample import Counterexample

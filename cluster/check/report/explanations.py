@@ -7,8 +7,8 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final, NamedTuple
 
-from cluster.check.anomalies import Anomaly, described
-from cluster.check.finding import Finding, Verdict
+from cluster.check.anomalies import described
+from cluster.check.finding import Anomaly, Finding, Verdict
 from cluster.check.history import Operation
 from cluster.check.report.cycle import draw_cycle
 from cluster.check.report.meanings import meaning_of

@@ -22,10 +22,11 @@ from typing import Final
 import msgspec
 from msgspec.structs import replace
 
-from cluster.client.types import ClientError, KeyValue
+from cluster.client.types import ClientError
 from cluster.dlog.errors import AbortedError, LogError
 from cluster.dlog.map import Map, decoded
 from cluster.dlog.percolator.timestamps import AHEAD_MS_MAX, Timestamps
+from node.kv.model import KeyValue
 from node.limits import KIB
 from wal.common.quantities import MS
 

@@ -36,9 +36,9 @@ from cluster.local import LocalCluster
 from cluster.system.endpoints import HOST, Published
 from cluster.view.frames import ClusterFrame
 from cluster.view.voters import groups_with
-from node.config import lane_path
 from node.kv import model
 from node.kv.model import ReadPage, ReadSummary, Select, StoreResult
+from node.system.lane_paths import lane_path
 from wal.checksum import crc32c
 
 T = TypeVar("T")

@@ -13,7 +13,7 @@ from kafka import errors
 from msgspec.structs import replace
 
 from cluster.client.api import Client
-from cluster.client.types import ClientError, KeyValue, NoQuorumDefiniteError
+from cluster.client.types import ClientError, NoQuorumDefiniteError
 from cluster.dlog import changes
 from cluster.dlog.admin import Admin, new_id_for
 from cluster.dlog.changes import LogExistsError, NoSuchLogError
@@ -32,7 +32,7 @@ from node.dlog.loop import Signal
 from node.dlog.messages import EndEpoch, Inspect, PartitionReport
 from node.dlog.quorums import COPIES_MAX
 from node.dlog.records import Nodes
-from node.kv.model import WAIT_MS_MAX, Compare
+from node.kv.model import WAIT_MS_MAX, Compare, KeyValue
 from node.policy.preference import preferred_node
 from wal.common.quantities import SECOND
 

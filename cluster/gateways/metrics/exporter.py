@@ -29,7 +29,8 @@ from cluster.local import LocalCluster
 from cluster.supervisor.control import report_start
 from cluster.system.endpoints import WHOLE_CLUSTER, Published
 from cluster.system.exits import CommandError
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from node.console import say
 from node.system.orphans import die_with_parent
 

@@ -14,9 +14,10 @@ from typing import Final, NamedTuple
 from prometheus_client import Metric, generate_latest
 
 from cluster.view import dlog
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.signs import has_roles
+from cluster.view.states import ProcessState
 from node.lanes.peers import PEER_LANES
 from node.status.metrics import MetricSpec, NodeSnapshot, WalSnapshot, samples
 

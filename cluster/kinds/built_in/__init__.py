@@ -61,6 +61,4 @@ KIND: Final = NodeKind(
     exposes_timers=True,
     reports_log=True,
     reports_latency=True,
-    serves_clients=True,
-    always_logs=True,
 )  # fmt: skip

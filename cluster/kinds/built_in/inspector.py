@@ -21,8 +21,9 @@ from cluster.kinds.built_in.replicas import read_replica
 from cluster.kinds.built_in.transport import StoreTransport
 from cluster.local import LocalCluster, node_error
 from cluster.supervisor.control import MessageFeed
-from cluster.system.exits import CommandError, UsageError
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.system.exits import CommandError
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from cluster.view.tables import headline, obstacles
 from node.engines.proofs import SignedHead
 from node.kv.model import ReadProof
@@ -89,9 +90,8 @@ class BuiltInInspector(Inspector):
     def listen(self, feed: MessageFeed) -> None:
         """Keep the messages that are recorded anyway. Asking for appends would change the run's timing."""
         since_ms = self.evidence.began_unix_ms - self.prelude_ms
-        with contextlib.suppress(UsageError):  # an older supervisor has no such verb
-            records = feed.take(watch=False)
-            self.evidence.take_messages([one for one in records if one.unix_ms >= since_ms])
+        records = feed.take(watch=False)
+        self.evidence.take_messages([one for one in records if one.unix_ms >= since_ms])
 
     def recover(self) -> str:
         """See `Inspector`. The workload goes on meanwhile."""

@@ -101,5 +101,4 @@ KIND: Final = NodeKind(
     reports_replies=True,
     logs_on_demand=True,
     names_messages=True,
-    runs_program=True,
 )  # fmt: skip

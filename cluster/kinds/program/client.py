@@ -22,7 +22,6 @@ import msgspec
 
 from cluster.system.arguments import check_has, check_number, check_seconds, check_type
 from cluster.system.closing import EXITING
-from node.config import lane_path
 from node.guest.streams import Stream, Streams
 from node.guest.wire import (
     LINE_BYTES_MAX,
@@ -32,6 +31,7 @@ from node.guest.wire import (
     guest_name,
     is_client,
 )
+from node.system.lane_paths import lane_path
 from wal.common.system.clock import monotonic
 
 Body = dict[str, Any]

@@ -29,9 +29,9 @@ from cluster.kinds.program.retried import Probe, Retried
 from cluster.kinds.program.voters import disagreement, has_changed
 from cluster.system.exits import CommandError
 from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.frames import ProcessState
 from cluster.view.guests import GuestReport, StatusChange
 from cluster.view.selectors import select
+from cluster.view.states import ProcessState
 from node.guest.rules import CATCH_UP, ENTRIES_KEPT, LEADER_COMPLETE, ONE_LEADER, VOTES_KEPT, Breach
 from node.guest.services import DEFINITE, ErrorCode
 from node.status.metrics import WalSnapshot

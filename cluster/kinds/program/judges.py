@@ -9,9 +9,9 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.judge.findings import KEPT_UP, one_leader
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads.verdicts import judge_workload
-from cluster.check.anomalies import Anomaly, failure
+from cluster.check.anomalies import failure
 from cluster.check.budget import Budget
-from cluster.check.finding import Finding, Judgement, Topic, Verdict
+from cluster.check.finding import Anomaly, Finding, Judgement, Topic, Verdict
 from cluster.check.history import History, Status
 from cluster.kinds.program.overload import CAN_EXPLAIN, overload_at
 from cluster.view.faults import FaultTruth

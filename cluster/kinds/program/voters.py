@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from node.status.metrics import GroupSnapshot
 
 

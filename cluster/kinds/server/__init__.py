@@ -121,7 +121,6 @@ _ALONE: Final = NodeKind(
     child="server",
     step_timeout_s=SERVER_TIMEOUT_S,
     has_own_files=True,
-    runs_server=True,
 )  # fmt: skip
 WITH_CLIENT: Final = replace(
     _ALONE,

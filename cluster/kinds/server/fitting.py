@@ -13,7 +13,7 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.chaos.plan.by_kind import STRETCH as STRETCH  # noqa: PLC0414
+from cluster.chaos.plan.by_kind import STRETCH
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.commands import is_fault, parse_command
 from cluster.chaos.scenario.files import is_shipped

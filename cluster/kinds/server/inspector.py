@@ -24,8 +24,9 @@ from cluster.local import LocalCluster, node_error
 from cluster.system.arrivals import open_arrivals
 from cluster.system.exits import CommandError, WaitTimeoutError
 from cluster.view import kafka
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.servers import title_of, why_not_ready
+from cluster.view.states import ProcessState
 from node.system.backoff import backoff_s
 from wal.common.system import clock
 

@@ -13,7 +13,7 @@ from cluster.supervisor.inject.faults import Injector, Procedure, Running
 from cluster.supervisor.operations import ANSWER_TIMEOUT_S, Operation, Operations, together
 from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from node.fault_rules import Rule
 from wal.common.system.clock import monotonic
 

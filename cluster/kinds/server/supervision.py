@@ -21,8 +21,9 @@ from cluster.system.arrivals import PAUSED_FILE, THAW_S
 from cluster.system.endpoints import Published
 from cluster.system.exits import UnfitEnvironmentError
 from cluster.view.faults import FaultTruth
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.servers import is_ready
+from cluster.view.states import ProcessState
 from node.system import cluster_time
 from wal.common.system.clock import monotonic, monotonic_ns
 

@@ -9,11 +9,13 @@ from typing import Annotated, Any, Final, NamedTuple
 import msgspec
 
 from cluster.kinds.server.recipe import Recipe, Words, converted, names_in, recipe_of
-from cluster.system.free_names import is_free_for_part
 from cluster.system.suggestions import choices
+from cluster.view.selectors import is_selector
 from node.config import NODES_MAX
 
 _NAME: Final = re.compile(r"[a-z][a-z0-9_]{0,15}")
+_RESERVED: Final = ("first", "others", "coordinator")
+"""Words that have a meaning in recipes, or before the colon of a selector."""
 
 
 class PartKeys(msgspec.Struct, frozen=True):
@@ -61,7 +63,7 @@ def _table(name: str, table: Mapping[str, Any]) -> PartTable:
         raise ValueError(
             "a name has up to 16 small letters, digits and _, and begins with a letter"
         )
-    if not is_free_for_part(name):
+    if is_selector(name) or name in _RESERVED:
         raise ValueError(
             "this word has another meaning in selectors or recipes; choose another name"
         )

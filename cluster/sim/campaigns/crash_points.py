@@ -28,7 +28,7 @@ from node.storage.compaction import CompactionPolicy
 from wal import SyncPolicy
 from wal.common.quantities import MS, SECOND
 from wal.faults.draws import Stream
-from wal.faults.faults import DiskOperation
+from wal.faults.points import DiskOperation
 from wal.faults.power_cut import PowerCut
 from wal.policy import Prepare
 from wal.tools.survey import recovered, walk

@@ -14,8 +14,8 @@ from dataclasses import dataclass
 from typing import Final
 
 from wal.faults.draws import Stream
-from wal.faults.faults import DiskOperation
 from wal.faults.memory_disk import MemoryDisk, MemoryFile
+from wal.faults.points import DiskOperation
 from wal.faults.power_cut import PowerCut
 from wal.filesystem import Space
 

@@ -33,8 +33,9 @@ from cluster.supervisor.children.processes import NodeProcess
 from cluster.supervisor.children.starter import Starter
 from cluster.supervisor.events import EventLog
 from cluster.system.endpoints import HOST, Api, Published
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
+from cluster.view.states import ProcessState
 from node.system import cluster_time
 from node.system.processes import is_frozen, set_soft_limit
 from node.system.sockets import CAN_RESERVE_PORTS

@@ -20,7 +20,6 @@ from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal
 
-from cluster.supervisor.children.environment import module_environment as module_environment  # noqa: PLC0414
 from cluster.supervisor.children.guest_home import GuestHome
 from cluster.supervisor.children.home import Home, LocalHome
 from cluster.supervisor.children.starter import Starter
@@ -28,13 +27,12 @@ from cluster.system.arguments import check_seconds
 from cluster.system.kinds.names import DEFAULT_KIND, load_code, load_kind, shipped_kinds
 from cluster.system.kinds.protocol import NodeKind
 from cluster.view.events import Cause
-from cluster.view.frames import ProcessState
 from cluster.view.nodes import ProcessTruth
+from cluster.view.states import ProcessState
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.fault_fields import WATCH
 from node.system import cluster_time
-from wal.common.redirect import REDIRECTS
 
 CRASH_LINES: Final = 8
 INIT_TIMEOUT_S: Final = 10.0
@@ -126,8 +124,7 @@ class NodeProgram:
         """What these nodes can do. A module that no kind names is a variant of raftdeck's own node."""
         if self.kind_name:
             return load_kind(self.kind_name)
-        module = REDIRECTS.resolve(self.module)
-        return next((x for x in shipped_kinds() if x.code.module == module), DEFAULT_KIND)
+        return next((x for x in shipped_kinds() if x.code.module == self.module), DEFAULT_KIND)
 
     @property
     def server(self) -> Any:

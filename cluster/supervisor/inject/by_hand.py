@@ -14,7 +14,7 @@ from cluster.supervisor.operations import Operation, together
 from cluster.system.exits import OperationFailedError, UsageError
 from cluster.system.names import NodeNames
 from cluster.view.faults import HOLD
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from node.lanes.held import Label
 
 MATCH_S: Final = 2.0

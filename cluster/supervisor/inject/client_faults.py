@@ -17,7 +17,8 @@ from typing import TYPE_CHECKING, Final
 from cluster.faults.apis import ERRORS, apis_for, realistic_error
 from cluster.faults.client_rules import MARKER_KEY, ClientRule, Tally
 from cluster.supervisor.inject.faults import Faults, Procedure, Running
-from cluster.supervisor.operations import LEAD_TIMEOUT_S, Operation, together
+from cluster.supervisor.lead import LEAD_TIMEOUT_S
+from cluster.supervisor.operations import Operation, together
 from cluster.system.exits import OperationFailedError, UsageError
 
 if TYPE_CHECKING:

@@ -29,10 +29,10 @@ from cluster.system.declared import DECLARED
 from cluster.system.exits import CommandError, OperationFailedError, UnfitEnvironmentError
 from cluster.system.kinds.names import load_code
 from cluster.view.faults import HOLD, FaultTruth
-from node.config import lane_endpoint
 from node.fault_rules import COUNTED_MAX, Rule, write_rules
 from node.raft.types import FOREVER, NodeId
 from node.system import cluster_time
+from node.system.lane_paths import lane_endpoint
 
 if TYPE_CHECKING:
     from cluster.client.connections import Endpoints

@@ -37,8 +37,8 @@ from cluster.system.exits import (
     UsageError,
 )
 from cluster.view.faults import CutTruth
-from cluster.view.frames import ProcessState
-from node.disk.support import static_refusal
+from cluster.view.states import ProcessState
+from node.disk.calls import static_refusal
 from node.fault_fields import FIELDS, FILES, FROM_START, JOURNAL
 from node.faults import POWER_CUT
 from wal.faults.draws import Stream

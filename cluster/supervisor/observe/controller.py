@@ -12,7 +12,8 @@ from typing import Final
 from cluster.view.brokers import Absence, BrokerSessions
 from cluster.view.dlog import reports
 from cluster.view.faults import FaultTruth
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 
 HEARTBEAT_MS: Final = 2_000
 """Kafka's `broker.heartbeat.interval.ms`."""

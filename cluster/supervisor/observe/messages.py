@@ -23,9 +23,9 @@ from cluster.supervisor.children.processes import NodeProcess
 from cluster.system.exits import UsageError
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.view.faults import FaultTruth
-from cluster.view.frames import ProcessState
 from cluster.view.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
 from cluster.view.raft_messages import describe as describe_raft
+from cluster.view.states import ProcessState
 from node.lanes.ring import Report, thinned
 from node.system import cluster_time
 from wal.common.quantities import MS, SECOND

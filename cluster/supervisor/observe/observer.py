@@ -30,7 +30,7 @@ from cluster.system.exits import UsageError
 from cluster.view.device_watch import DeviceWatch
 from cluster.view.events import EVENTS_MAX
 from cluster.view.faults import FaultTruth
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame
 from cluster.view.obstacles import Obstacle
 from cluster.view.progress import ProgressWatch
@@ -44,6 +44,7 @@ from cluster.view.rates import (
     remember,
 )
 from cluster.view.signs import INFERRED, has_started, in_term
+from cluster.view.states import ProcessState
 from cluster.view.traffic import REPORT_S, ClientFigures
 from node.lanes.admin import REPORT_NUMBER, AdminPool, Reply
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot

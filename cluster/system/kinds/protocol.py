@@ -135,12 +135,6 @@ class NodeKind:
     step_timeout_s: float | None = None
     """How long a step of a scenario waits for its command, and for what it expects, if not the usual time."""
 
-    # Earlier releases offered these. Ask for an ability instead.
-    runs_program: bool = False
-    runs_server: bool = False
-    serves_clients: bool = False
-    always_logs: bool = False
-
     def lacks(self, feature: Feature) -> str:
         """Return why a feature does not work with these nodes; "" if it does."""
         if feature in self.features:

@@ -72,13 +72,7 @@ class LazyGroup(_Documented, click.Group):
         """`default`: the verb that runs if none is named."""
         super().__init__(*args, **extra)
         self.verbs = verbs or {}
-        self.default: str | click.Command | None = default
-
-    def _implied(self, name: str) -> tuple[str, click.Command]:
-        """Return what runs in place of this group if no verb follows, and its name in messages."""
-        if isinstance(self.default, str):
-            return f"{name} {self.default}", self.commands[self.default]
-        return name, self.default or self
+        self.default = default
 
     def _lacks_verb(self, ctx: click.Context, args: list[str]) -> bool:
         from cluster.system.known import known_clusters
@@ -144,7 +138,7 @@ class LazyGroup(_Documented, click.Group):
             raise click.UsageError(f"unknown command {name!r}; {self._advice(ctx, args)}", ctx)
         found, command, rest = super().resolve_command(ctx, args)
         if isinstance(command, LazyGroup) and command.default and command._lacks_verb(ctx, rest):
-            found, command = command._implied(name)
+            found, command = f"{name} {command.default}", command.commands[command.default]
         return found, command, rest
 
     def _advice(self, ctx: click.Context, args: list[str]) -> str:

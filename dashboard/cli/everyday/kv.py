@@ -22,9 +22,9 @@ from dashboard.cli.common.output import note, print_json, print_json_list
 if TYPE_CHECKING:
     from cluster.client.api import Client
     from cluster.client.store import Store
-    from cluster.client.types import KeyValue, ReadMode
+    from cluster.client.types import ReadMode
     from cluster.local import LocalCluster
-    from node.kv.model import Select
+    from node.kv.model import KeyValue, Select
     from node.kv.outcomes import Outcome
     from node.raft.types import NodeId
 

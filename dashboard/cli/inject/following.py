@@ -12,7 +12,7 @@ from typing import Final, TypeVar
 
 from cluster.local import STEP_VARIABLE, LocalCluster
 from cluster.supervisor.control import Control
-from cluster.system.exits import CommandError, UsageError
+from cluster.system.exits import CommandError
 
 T = TypeVar("T")
 LOOK_S: Final = 0.25
@@ -65,11 +65,7 @@ def follow_roll(
             if not may_stop or interrupt.args == (signal.SIGTERM,):  # a script does not wait
                 say(_CONTINUES)
                 raise
-            try:
-                ask(stop=True)
-            except UsageError:  # an earlier release runs this cluster
-                say(_CONTINUES)
-                raise interrupt from None
+            ask(stop=True)
             say(
                 "stopping after the present step; if you press Ctrl-C again, the supervisor completes it alone"
             )

@@ -111,11 +111,7 @@ def why(cluster: str | None, group: int, as_json: bool) -> None:
     _check_group(frame, group)
     if why_not := frame.kind.lacks("elections"):
         raise UsageError(why_not)
-    try:
-        records = attached.messages()
-    except UsageError:  # an older supervisor has no such verb
-        records = []
-    found = explain(frame, group, records=records)
+    found = explain(frame, group, records=attached.messages())
     if as_json:
         print_json(found.encode())
     elif found.leader is not None:

@@ -11,10 +11,11 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, ActionResult, Group
+from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, Group
 from cluster.faults.apis import ERRORS, REQUESTS
 from cluster.faults.options import OPTIONS, Options
 from cluster.faults.outcome import outcome
+from cluster.faults.result import ActionResult
 from cluster.system.declared import DECLARED
 from cluster.system.exits import Exit
 from cluster.system.names import NUMBERED, NodeNames

@@ -25,7 +25,6 @@ from dashboard.cli.common.screens import (
     require_terminal,
     run_app,
 )
-from dashboard.compat import workshop_options
 
 if TYPE_CHECKING:
     from dashboard.course.clicker import Room
@@ -70,7 +69,6 @@ if TYPE_CHECKING:
     help="Write this node of the track own-raft, or this example of a lesson, into the current directory.",
 )  # fmt: skip
 @json_option
-@workshop_options
 def lesson_command(
     name: str | None, data: Path | None, copy: str | None, start: int | None, **flags: bool
 ) -> int:

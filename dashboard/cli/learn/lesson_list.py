@@ -10,7 +10,7 @@ import click
 from cluster.system import widths
 from cluster.system.exits import CommandError
 from dashboard.cli.common.output import note, print_json
-from dashboard.course.catalogue import find, find_all, is_finished, next_of, numbers, tracks
+from dashboard.course.catalogue import find, find_all, is_finished, next_of, tracks
 from dashboard.course.lesson import Lesson, load
 from dashboard.course.progress import finished
 from dashboard.course.terminal import Learner
@@ -82,7 +82,7 @@ def print_lessons(lessons: Sequence[Lesson]) -> None:
             row(one) | {"parts": [part.name for part in one.parts], "done": is_finished(one, done)}
             for one in lessons
         ],
-        "lessons": [row(piece) | {"number": numbers().get(piece.name)} for piece in pieces],
+        "lessons": [row(piece) for piece in pieces],
         "tracks": [track_row(name) for name in tracks()],
     })  # fmt: skip
 

@@ -40,7 +40,6 @@ s is far behind  ? silent."""
     help="1: original speed; 2: twice as fast; 0: without waiting. [0]",
 )  # fmt: skip
 @group_option
-@click.option("--plain", is_flag=True, hidden=True, expose_value=False)  # released; has no effect
 @json_option
 def replay(run: str, speed: float, group: int, as_json: bool) -> None:
     """Print what happened in a recorded cluster: one line per event and per change of roles.

@@ -28,7 +28,7 @@ from cluster.bench.claims.claims import (
     table,
 )
 from cluster.bench.report import machine
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system.exits import CommandError, Exit
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")

@@ -28,29 +28,11 @@ _SAMPLES: Final = (
     "dashboard/course/durable_kv.py",
 )
 """Files of the packages that the guides offer for copying."""
-_REPLACED: Final = {
-    "server-weaknesses": "how-to/findings",
-    "test-real-servers": "how-to/real-servers",
-    "systems-of-parts": "how-to/write-a-recipe",
-    "server-faults": "reference/servers",
-    "recipe-parts": "reference/recipes",
-    "tune": "how-to/laboratory",
-    "tuning": "reference/knobs",
-    "power-cuts": "reference/crash-tests",
-    "report-a-bug": "how-to/install",
-    "virtual-time": "how-to/own-node",
-    "flight": "how-to/analytics",
-    "schema-registry": "how-to/kafka",
-    "metric-names": "how-to/metrics",
-    "unique-numbers": "explanation/durability",
-    "0050-who-may-win-an-election": "contributing/adr/0052-protocol-and-policy",
-    "0051-lag-and-ties": "contributing/adr/0052-protocol-and-policy",
+_PREFERRED: Final = {
     "client.py": "examples/python/client.py",
     "zookeeper.toml": "examples/zookeeper.toml",
-    "cluster/servers/recipes/etcd.toml": "cluster/kinds/server/recipes/etcd.toml",
-    "cluster/servers/recipes/kafka.toml": "cluster/kinds/server/recipes/kafka.toml",
 }
-"""The names that a release resolved, where their file has moved or a newer file has the same name."""
+"""The file that a name means if several files have it."""
 _WIDTH_MAX: Final = 120
 _SUGGESTIONS_MAX: Final = 5
 
@@ -84,7 +66,7 @@ def _find(page: str) -> Path:
     pages = _pages()
     wanted = _name(page.partition("#")[0].strip("./").removeprefix("docs/"))
     short = wanted if Path(wanted).suffix else Path(wanted).name  # a page's folder does not matter
-    wanted = _REPLACED.get(short.lower(), wanted)
+    wanted = _PREFERRED.get(short.lower(), wanted)
     found = [name for name in pages if wanted.lower() in (name.lower(), Path(name).name.lower())]
     found = found or [name for name in pages if name.startswith(f"{wanted}/")]
     if len(found) == 1:

@@ -15,8 +15,7 @@ import click
 
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.files import load, names, stages
-from cluster.chaos.scenario.kinds import ClientKind
-from cluster.chaos.scenario.script import SECONDS_MAX, GuestKind, WorkloadKind
+from cluster.chaos.scenario.kinds import SECONDS_MAX, ClientKind, GuestKind, WorkloadKind
 from cluster.check.finding import Verdict
 from cluster.system.exits import (
     CommandError,

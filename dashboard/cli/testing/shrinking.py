@@ -15,7 +15,8 @@ import msgspec
 
 from cluster.chaos.plan.request import Overrides, TestRequest
 from cluster.chaos.scenario.files import FILE_BYTES_MAX, as_toml
-from cluster.chaos.scenario.script import SECONDS_MAX, Scenario
+from cluster.chaos.scenario.kinds import SECONDS_MAX
+from cluster.chaos.scenario.script import Scenario
 from cluster.check.finding import Verdict
 from cluster.system.exits import UsageError
 from cluster.system.text import read_toml

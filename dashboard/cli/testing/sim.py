@@ -19,14 +19,13 @@ from click.core import ParameterSource
 
 from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.commands import Verb, verb, verb_group
+from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.guests import logged
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.common.progress import showing
 from dashboard.cli.common.screens import look_of, require_terminal, show_recording
 from dashboard.cli.testing import sim_guests
-from dashboard.compat import run_sim, sim_options
 
 if TYPE_CHECKING:
     from cluster.sim.campaigns.campaign import Campaign, SeedFailure
@@ -61,7 +60,7 @@ _OUT: Final = click.option(
 _STORY: Final = click.argument("story", metavar="SEED|FILE")
 
 
-@verb_group("sim", example="raftdeck sim run --seeds 1000")
+@verb_group("sim", example="raftdeck sim run --seeds 1000", default="run")
 def sim() -> None:
     """Run clusters on a simulated network and simulated disks, with faults.
 
@@ -338,8 +337,6 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
 
 for _command in (run_command, replay_command, watch_command, real_command, minimise_command):
     sim.add_command(_command)
-_OLD_OPTIONS: Final = [x for x in sim_options(sim) if not isinstance(x, sim_guests.GuestOption)]
-sim.default = Verb("sim", params=_OLD_OPTIONS, callback=partial(run_sim, sim))
 
 
 def _cores() -> int:

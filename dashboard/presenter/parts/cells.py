@@ -12,9 +12,7 @@ from functools import partial
 from typing import Final, NamedTuple
 
 from cluster.view import columns
-from cluster.view.columns import Column, Reading
-from cluster.view.columns import commit_index as commit_index  # noqa: PLC0414 - a release had it here
-from cluster.view.figures import megabytes as megabytes  # noqa: PLC0414 - a release had it here
+from cluster.view.columns import Column, Reading, commit_index
 from cluster.view.figures import short_number
 from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, NodeRates

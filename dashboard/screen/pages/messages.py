@@ -29,7 +29,6 @@ from dashboard.screen.dialogs import Prompt
 from dashboard.screen.faults import Faults
 from dashboard.screen.keys import Key, PageSpec, move_node, paging, up_and_down
 from dashboard.screen.time_travel import TimeTravel
-from dashboard.screen.tuning import Tuning
 from dashboard.screen.undo import Runner
 from dashboard.sources.messages import newest
 
@@ -258,10 +257,6 @@ class Messages:
             return
         self._deck.part(TimeTravel).to_present()
         self._runner.writer.put(key.strip(), value.strip())
-
-    def toggle_load(self) -> None:
-        """Ask for the rate of a load, as the key r does. A released name."""
-        self._deck.part(Tuning).ask_for_load()
 
 
 def _move(deck: Deck, step: int) -> None:

@@ -5,8 +5,8 @@ from __future__ import annotations
 import contextlib
 
 import pytest
+from raftdeck import Warehouse
 
-from cluster import Warehouse
 from cluster.analytics.catalog import DIRECTORY, PROBLEMS, Catalog
 from cluster.analytics.main import Work
 from tests.support.dlog import WAIT_S, launched

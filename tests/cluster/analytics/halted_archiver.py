@@ -13,8 +13,8 @@ from itertools import count
 from pathlib import Path
 
 import pyarrow.parquet
+from raftdeck import Admin, LocalCluster, TransactionalProducer
 
-from cluster import Admin, LocalCluster, TransactionalProducer
 from cluster.analytics import segments
 from cluster.analytics.catalog import DIRECTORY, Catalog
 from cluster.analytics.main import Work

@@ -7,8 +7,8 @@ import subprocess
 import sys
 
 import pyarrow as pa
+from raftdeck import Consumer, Record
 
-from cluster import Consumer, Record
 from tests.support.dlog import WAIT_S, write
 
 WORDS = ("hot pizza", "cold soup", "pizza, not hot")

@@ -15,8 +15,8 @@ import psutil
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from raftdeck import Producer, Warehouse
 
-from cluster import Producer, Warehouse
 from cluster.dlog.errors import QueryError
 from tests.cluster.analytics.orders import WORDS, orders
 from tests.cluster.analytics.s3_server import SETTINGS, bring_loopback_up, is_isolated, serving

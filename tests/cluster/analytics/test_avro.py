@@ -8,8 +8,8 @@ from decimal import Decimal
 
 import fastavro
 import pytest
+from raftdeck import Record
 
-from cluster import Record
 from cluster.analytics.tables import archive
 from cluster.analytics.views import create_sql_view
 from cluster.dlog.schemas import register

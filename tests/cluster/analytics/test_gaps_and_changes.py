@@ -8,8 +8,8 @@ import time
 from functools import partial
 
 import pytest
+from raftdeck import GroupConsumer, Record, Warehouse
 
-from cluster import GroupConsumer, Record, Warehouse
 from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.main import Work

@@ -12,8 +12,8 @@ import threading
 
 import pytest
 from msgspec.structs import replace
+from raftdeck import Producer, Record, TransactionalProducer
 
-from cluster import Producer, Record, TransactionalProducer
 from cluster.analytics import freshness
 from cluster.analytics.catalog import DIRECTORY, LOCK, Catalog, View, is_archiver_frozen
 from cluster.analytics.main import Work

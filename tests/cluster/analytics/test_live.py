@@ -16,8 +16,8 @@ import polars
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
+from raftdeck import Producer, Record, Store, TransactionalProducer, Warehouse
 
-from cluster import Producer, Record, Store, TransactionalProducer, Warehouse
 from cluster.analytics import archiver
 from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, View, id_of

@@ -8,8 +8,8 @@ import subprocess
 import sys
 
 import pytest
+from raftdeck import Warehouse
 
-from cluster import Warehouse
 from cluster.analytics import planner, s3
 from cluster.dlog.errors import LogError, QueryError
 from tests.cluster.analytics.s3_server import SETTINGS

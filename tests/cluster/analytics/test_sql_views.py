@@ -12,8 +12,8 @@ from itertools import count
 import msgspec
 import pyarrow as pa
 import pytest
+from raftdeck import Consumer, Record, TransactionalProducer, Warehouse
 
-from cluster import Consumer, Record, TransactionalProducer, Warehouse
 from cluster.analytics import freshness, views
 from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.incremental import Incremental, source_of

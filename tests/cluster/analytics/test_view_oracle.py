@@ -13,8 +13,8 @@ import time
 from random import Random
 
 import pytest
+from raftdeck import Record, Warehouse
 
-from cluster import Record, Warehouse
 from cluster.analytics.catalog import DIRECTORY
 from cluster.analytics.main import Work
 from cluster.analytics.tables import archive

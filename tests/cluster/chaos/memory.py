@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from cluster.client.types import GetResult, KeyValue, RangeResult
+from cluster.client.types import GetResult, RangeResult
 from node.kv import commands
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 
 

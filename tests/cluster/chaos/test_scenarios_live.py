@@ -10,8 +10,8 @@ import sys
 from pathlib import Path
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.files import load, names
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic

@@ -8,10 +8,11 @@ from cluster.check.finding import Verdict
 from cluster.check.formats.detect import read_history
 from cluster.check.judge import Rules, judge
 from cluster.check.recorder import HistoryRecorder
-from cluster.client.types import DefiniteError, GetResult, IndefiniteError, KeyValue
+from cluster.client.types import DefiniteError, GetResult, IndefiniteError
 from cluster.sim.campaigns.history import history_of
 from cluster.sim.checks.oracle import Op
 from node.kv.commands import OutcomeCode
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 
 

@@ -11,16 +11,16 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster.client.api import AsyncClient, Client, ClientFuture
+from cluster.client.api import AsyncClient, Client
 from cluster.client.bulk import BulkResult
 from cluster.client.connections import Endpoints
 from cluster.client.core import group_of
+from cluster.client.future import ClientFuture
 from cluster.client.types import (
     ClientConfig,
     DefiniteError,
     GetResult,
     IndefiniteError,
-    KeyValue,
     NoQuorumError,
     Range,
 )
@@ -28,6 +28,7 @@ from cluster.load.run import Load, LoadPlan
 from cluster.load.workload import synthetic
 from node.kv import commands
 from node.kv.commands import OutcomeCode
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import ReadRequest, WriteRequest
 from node.limits import VALUE_BYTES_MAX

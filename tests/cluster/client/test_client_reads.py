@@ -9,17 +9,10 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from cluster.client.core import group_of
-from cluster.client.types import (
-    DefiniteError,
-    Get,
-    GetResult,
-    KeyValue,
-    Range,
-    RangeResult,
-)
+from cluster.client.types import DefiniteError, Get, GetResult, Range, RangeResult
 from node.kv import commands, machine
 from node.kv.machine import KeyValueMachine
-from node.kv.model import unpack_read
+from node.kv.model import KeyValue, unpack_read
 from node.kv.outcomes import Outcome, Outcomes
 from node.lanes.client_wire import Status, encode_write_reply
 from node.raft.types import BatchMeta, Index, NodeId, Term

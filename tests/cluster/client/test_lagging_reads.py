@@ -1,8 +1,8 @@
 """Reads from a node that gets no entries."""
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.system.exits import Exit
 from dashboard.cli.main import main
 

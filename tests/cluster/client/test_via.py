@@ -3,8 +3,8 @@
 import time
 
 import pytest
+from raftdeck import Admin, Client, ClusterSpec, Consumer, LocalCluster, Producer
 
-from cluster import Admin, Client, ClusterSpec, Consumer, LocalCluster, Producer
 from cluster.client.types import ClientConfig, ClientError, IndefiniteError
 from node.dlog.messages import Failed, Locate
 from node.dlog.refusals import Problem

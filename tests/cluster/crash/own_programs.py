@@ -72,7 +72,8 @@ def killed_plain_log():
 @contextmanager
 def running(data, nodes=1, **settings):
     """Start the cluster of a data directory, or a new one."""
-    from cluster import Admin, ClusterSpec, LocalCluster
+    from raftdeck import Admin, ClusterSpec, LocalCluster
+
     from cluster.spec import load_spec
 
     settings |= {"wal": TINY, "dlog_groups": 1}
@@ -101,7 +102,8 @@ def keys(engine, nodes):
 
 
 def engine_in(directory, name, tell):
-    from cluster import ClusterSpec
+    from raftdeck import ClusterSpec
+
     from node.engines.directory import EngineDirectory
 
     config = ClusterSpec("own", directory, cluster_id="0" * 32, engine=name).node_config(
@@ -121,7 +123,7 @@ def engine_lives(name):
 
 
 def send(admin, numbers, tell=say):
-    from cluster import Producer, Record
+    from raftdeck import Producer, Record
 
     with Producer(admin.endpoints, "log", timeout=WAIT_S) as producer:
         for number in numbers:
@@ -146,7 +148,7 @@ def records(nodes):
 
 def offsets_of(admin):
     """Return the offsets of the log's records by their numbers, and check their values."""
-    from cluster import Consumer
+    from raftdeck import Consumer
 
     with Consumer(admin.endpoints, "log", follow=False, timeout=WAIT_S) as consumer:
         entries = [(int(entry.value[:8]), entry) for entry in consumer]

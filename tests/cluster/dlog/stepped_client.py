@@ -15,7 +15,8 @@ import threading
 from itertools import count
 from pathlib import Path
 
-from cluster import GroupConsumer, LocalCluster, Percolator, TransactionalProducer
+from raftdeck import GroupConsumer, LocalCluster, Percolator, TransactionalProducer
+
 from cluster.client.types import ClientError, DefiniteError
 from cluster.dlog.errors import FencedError
 from cluster.dlog.map import Map

@@ -1,8 +1,8 @@
 """The supervisor ends transactions that no consumer meets."""
 
 import pytest
+from raftdeck import TransactionalProducer
 
-from cluster import TransactionalProducer
 from cluster.dlog.errors import AbortedError
 from tests.support.dlog import WAIT_S, launched, read
 from tests.support.waiting import until

@@ -7,8 +7,8 @@ import re
 
 import pytest
 from confluent_kafka import admin as kafka
+from raftdeck import Admin, ClusterSpec, LocalCluster, Producer, TransactionalProducer
 
-from cluster import Admin, ClusterSpec, LocalCluster, Producer, TransactionalProducer
 from cluster.client.types import ClientError
 from cluster.dlog.groups import Offset, Progress
 from cluster.view import dlog

@@ -12,8 +12,7 @@ from contextlib import ExitStack
 from typing import Any
 
 import pytest
-
-from cluster import (
+from raftdeck import (
     AsyncAdmin,
     AsyncConsumer,
     AsyncProducer,
@@ -23,6 +22,7 @@ from cluster import (
     Record,
     Replication,
 )
+
 from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.dlog import schemas
 from cluster.dlog.coordinators import Ids, SharedMark

@@ -6,8 +6,8 @@ import socket
 
 import confluent_kafka as confluent
 import pytest
+from raftdeck import Admin, ClusterSpec, Consumer, LocalCluster, TransactionalProducer
 
-from cluster import Admin, ClusterSpec, Consumer, LocalCluster, TransactionalProducer
 from cluster.dlog.errors import AbortedError
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]

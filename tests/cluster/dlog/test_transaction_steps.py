@@ -15,8 +15,8 @@ import time
 from itertools import count, product
 
 import pytest
+from raftdeck import Percolator, Record
 
-from cluster import Percolator, Record
 from cluster.check.data_types.bank import check_bank
 from cluster.check.data_types.cycles import Consistency
 from cluster.check.data_types.list_append import check_list_append

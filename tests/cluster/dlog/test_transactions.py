@@ -9,8 +9,7 @@ import shutil
 import time
 
 import pytest
-
-from cluster import (
+from raftdeck import (
     Admin,
     Consumer,
     GroupConsumer,
@@ -21,6 +20,7 @@ from cluster import (
     Store,
     TransactionalProducer,
 )
+
 from cluster.client.store import with_prefix
 from cluster.dlog.errors import AbortedError, DivergedError, FencedError, LogError, RebalancedError
 from cluster.dlog.groups import key_of

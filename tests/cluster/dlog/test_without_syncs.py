@@ -1,8 +1,8 @@
 """While syncs are off, a power cut takes only what nothing else relies on."""
 
 import pytest
+from raftdeck import TransactionalProducer
 
-from cluster import TransactionalProducer
 from tests.cluster.operate.restored import consumed
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 

@@ -3,10 +3,11 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.chaos.scenario.commands import parse_command
-from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, ActionResult
+from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME
+from cluster.faults.result import ActionResult
 from dashboard.cli.inject.faults import client, clock, disk, file, net
 from dashboard.cli.inject.nodes import node
-from node.faults import FIELDS
+from node.fault_fields import FIELDS
 
 COMMANDS = {group.name: group for group in (node, disk, net, clock, file, client)}
 

@@ -6,8 +6,8 @@ from itertools import cycle
 from random import Random
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.client import Client
 from tests.support.hand import PATIENT
 from tests.support.waiting import until

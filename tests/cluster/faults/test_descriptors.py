@@ -12,9 +12,9 @@ import pytest
 
 from cluster.client.types import Range
 from cluster.local import LocalCluster
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system.paths import control_path
-from node.config import lane_path
+from node.system.lane_paths import lane_path
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]

@@ -23,8 +23,9 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError, Exit
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.obstacles import Obstacle
+from cluster.view.states import ProcessState
 from tests.cluster.faults.lines import endless_lines
 from tests.support.paths import PLANTED
 from wal import Log, LogIdentity, OsFilesystem, SyncPolicy

@@ -10,8 +10,8 @@ import signal
 
 import psutil
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.scenario.commands import parse_command
 from cluster.client.types import ClientError
 from cluster.faults.actions import ACTIONS

@@ -6,8 +6,8 @@ import json
 import time
 
 import pytest
+from raftdeck import LocalCluster
 
-from cluster import LocalCluster
 from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.plan.plan import Plan
 from cluster.chaos.play.player import Player

@@ -9,8 +9,8 @@ import aetcd
 import confluent_kafka as confluent
 import pytest
 from kafka.protocol.metadata import MetadataRequest
+from raftdeck import GroupConsumer
 
-from cluster import GroupConsumer
 from cluster.dlog.errors import LogRefusedError, RebalancedError
 from cluster.view.brokers import coordinator
 from dashboard.cli.main import main

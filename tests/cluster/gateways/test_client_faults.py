@@ -13,8 +13,8 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
+from raftdeck import Admin, ClusterSpec, LocalCluster
 
-from cluster import Admin, ClusterSpec, LocalCluster
 from cluster.deck import VerdictError
 from cluster.system.exits import UsageError
 from tests.cluster.gateways.requests import WAIT_S, proof, put, version, watching

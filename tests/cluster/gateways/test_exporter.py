@@ -9,8 +9,8 @@ import urllib.request
 from contextlib import ExitStack
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from tests.cluster.gateways.requests import listener
 from tests.support.commands import run_raftdeck
 from tests.support.paths import ROOT

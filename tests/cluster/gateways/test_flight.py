@@ -10,8 +10,8 @@ import psutil
 import pyarrow as pa
 import pytest
 from pyarrow import flight
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.analytics import overflow
 from cluster.analytics.archiver import Archiver
 from cluster.analytics.catalog import DIRECTORY, Catalog, id_of

@@ -4,8 +4,8 @@ import json
 import socket
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.system.endpoints import SERVICES
 from cluster.system.exits import UsageError
 from tests.cluster.gateways.requests import listener

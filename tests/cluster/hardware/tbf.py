@@ -38,7 +38,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
-from cluster import ClusterSpec, LocalCluster
+from raftdeck import ClusterSpec, LocalCluster
+
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.switch.entry import CLIENTS, command_inside
 from node.system.namespaces import try_network_setting

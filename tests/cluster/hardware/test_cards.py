@@ -13,8 +13,8 @@ from unittest.mock import patch
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.client.store import Store
 from cluster.dlog.admin import Admin
 from cluster.dlog.consumer import Consumer

@@ -7,8 +7,8 @@ import pytest
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.view.figures import figures_of
-from cluster.view.frames import ProcessState
 from cluster.view.knobs import STRETCHED
+from cluster.view.states import ProcessState
 from tests.support.waiting import wait_until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]

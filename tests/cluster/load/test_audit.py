@@ -7,12 +7,13 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.client.types import DefiniteError, IndefiniteError, KeyValue
+from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.load import guard, run
 from cluster.load.audit import AuditedKeys, key_of
 from cluster.load.live import Shape
 from cluster.load.workload import synthetic
 from cluster.view.knobs import Knobs
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 
 NAMES = [key_of(number) for number in range(8)]

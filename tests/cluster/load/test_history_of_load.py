@@ -6,9 +6,10 @@ import json
 
 import pytest
 
-from cluster.client.types import DefiniteError, GetResult, IndefiniteError, KeyValue
+from cluster.client.types import DefiniteError, GetResult, IndefiniteError
 from cluster.load.history import LoadHistory
 from node.kv.commands import OutcomeCode
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 
 

@@ -5,7 +5,7 @@ import signal
 
 import pytest
 
-from cluster.client.api import ClientFuture
+from cluster.client.future import ClientFuture
 from cluster.load.run import Interrupted, Load, LoadPlan
 from cluster.load.workload import synthetic
 from node.kv.outcomes import Outcome

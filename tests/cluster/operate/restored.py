@@ -3,7 +3,8 @@
 import json
 from contextlib import contextmanager
 
-from cluster import Admin, GroupConsumer, LocalCluster
+from raftdeck import Admin, GroupConsumer, LocalCluster
+
 from cluster.spec import load_spec
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import WAIT_S

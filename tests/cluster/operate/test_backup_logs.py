@@ -9,13 +9,13 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 
 import pytest
-
-from cluster import (
+from raftdeck import (
     GroupConsumer,
     Record,
     TransactionalProducer,
     Warehouse,
 )
+
 from cluster.analytics.catalog import DIRECTORY, Catalog, View
 from cluster.analytics.main import Work
 from cluster.analytics.tables import archive

@@ -11,8 +11,8 @@ import tarfile
 from pathlib import Path
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.operate import bundle
 from cluster.operate.redaction import Redactor
 from cluster.view.frames import ClusterFrame

@@ -137,7 +137,7 @@ def test_doctor_runs_where_zmq_is_missing(tmp_path):
         "import sys; sys.modules['zmq'] = None; from dashboard.cli.main import main;"
         "sys.exit(main(['doctor', '--json']))"
     )
-    from cluster.supervisor.children.processes import module_environment
+    from cluster.supervisor.children.environment import module_environment
 
     answer = subprocess.run(
         [sys.executable, "-P", "-c", program],

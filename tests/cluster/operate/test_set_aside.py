@@ -5,8 +5,8 @@ import shutil
 from pathlib import Path
 
 import pytest
+from raftdeck import LocalCluster
 
-from cluster import LocalCluster
 from cluster.spec import load_spec
 from cluster.system.paths import default_data_dir
 from cluster.system.set_aside import undo_interrupted_recovery

@@ -6,8 +6,8 @@ import os
 import shutil
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.kinds.server.changes import Change, write_changes
 from cluster.kinds.server.host.starts import STARTED_DIR
 from cluster.operate.stored import remove_data

@@ -11,7 +11,7 @@ import psutil
 
 from cluster.client.types import ClientError
 from cluster.system.exits import OperationFailedError
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from tests.support.waiting import wait_until
 
 TIMEOUT_S = 40

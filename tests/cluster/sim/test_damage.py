@@ -16,8 +16,8 @@ from cluster.sim.world.plan import Plan, draw_plan
 from cluster.sim.world.plan_file import decode_plan, encode_plan
 from cluster.sim.world.schedule import DAMAGE, LIVES, FaultKind, ScheduledFault
 from cluster.sim.world.world import World
-from cluster.view.frames import ProcessState
 from cluster.view.signs import ending
+from cluster.view.states import ProcessState
 from cluster.view.tables import status_table
 from node.raft.types import NodeId
 from tests.cluster.sim.disks import content_of, written

@@ -5,9 +5,10 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.client.types import GetResult, KeyValue
+from cluster.client.types import GetResult
 from cluster.sim.checks.oracle import Op, OracleError, Replay, check_history, check_replica
 from node.kv.commands import OutcomeCode, cas, delete, encode, encode_open_session, put
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 
 SESSION = 1

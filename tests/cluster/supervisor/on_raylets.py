@@ -23,7 +23,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.hosts.homes import SILENT_S
 from cluster.system.exits import CommandError, Exit
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from dashboard.course import own_raft
 from node.exits import NodeExit
 from node.lanes.admin import encode_request

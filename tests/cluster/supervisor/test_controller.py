@@ -6,7 +6,8 @@ import pytest
 
 from cluster.supervisor.observe.controller import Controller
 from cluster.view.brokers import coordinator
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from node.dlog.status import DlogSnapshot
 from tests.support.frames import frame_of, node_frame
 

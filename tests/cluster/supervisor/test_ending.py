@@ -10,7 +10,8 @@ import pytest
 
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
-from cluster.supervisor.children.processes import NodeProgram, module_environment
+from cluster.supervisor.children.environment import module_environment
+from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import list_runs
 from tests.support.homes import processes_naming

@@ -4,11 +4,11 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from raftdeck import ClusterSpec
 
-from cluster import ClusterSpec
 from cluster.supervisor.members import Members
 from cluster.supervisor.observe.replay import until_replayed
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from node.dlog.status import DlogSnapshot
 from node.status.metrics import GroupSnapshot
 

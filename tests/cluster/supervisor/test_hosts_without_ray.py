@@ -26,8 +26,9 @@ from cluster.supervisor.hosts.keeper import Keeper
 from cluster.supervisor.hosts.placement import Placement, owner_of
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.main import main
-from node.config import LANES, NODES_MAX
+from node.config import NODES_MAX
 from node.lanes.tcp import Addresses
+from node.system.lane_paths import LANES
 from tests.support.waiting import until
 
 

@@ -16,8 +16,9 @@ from cluster.supervisor.inject.faults import Running
 from cluster.supervisor.log_guard import check_logs, danger_to
 from cluster.supervisor.members import Members
 from cluster.system.exits import UnavailableError
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, ProcessTruth
+from cluster.view.states import ProcessState
 from cluster.view.voters import groups_with
 from node.dlog.status import DlogSnapshot, NodeSet
 from node.status.metrics import GroupSnapshot

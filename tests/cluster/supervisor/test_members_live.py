@@ -18,8 +18,8 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError
 from cluster.system.paths import SPEC_FILE
-from cluster.view.frames import ProcessState
 from cluster.view.obstacles import Obstacle
+from cluster.view.states import ProcessState
 from node.raft.types import NodeId
 from tests.support.suites import sized
 

@@ -6,8 +6,8 @@ import msgspec
 import pytest
 
 from cluster.supervisor.observe.messages import BACKLOG_NOTES_MIN, WAIT_NS_MAX, MessageCollector
-from cluster.view.frames import ProcessState
 from cluster.view.messages import GAP
+from cluster.view.states import ProcessState
 from node.lanes.ring import Note, Report
 
 

@@ -12,8 +12,8 @@ import pytest
 from cluster.spec import ClusterSpec
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
-from cluster.view.frames import ProcessState
 from cluster.view.rates import Seen
+from cluster.view.states import ProcessState
 from node.status.metrics import NodeSnapshot, WalSnapshot
 
 BITES = "n1's disk fault takes effect: "

@@ -13,7 +13,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.control import Control
 from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from dashboard.screen.runner import LiveRunner
 from dashboard.screen.undo import Done
 from tests.support.waiting import until

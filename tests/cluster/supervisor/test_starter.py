@@ -14,7 +14,7 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.environment import module_environment
 from cluster.supervisor.children.processes import NodeProgram
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from tests.support.homes import processes_naming
 from tests.support.waiting import wait_until
 

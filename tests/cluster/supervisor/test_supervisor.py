@@ -19,7 +19,8 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.supervisor.control import Control
 from cluster.system.exits import CommandError, Exit
 from cluster.system.paths import control_path, frames_path, list_runs, run_dir_of
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from node.lanes.admin import decode_reply, encode_request
 from tests.support.laptop import suspended
 from tests.support.paths import PLANTED

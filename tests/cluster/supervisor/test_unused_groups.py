@@ -8,8 +8,8 @@ from dataclasses import replace
 from types import SimpleNamespace
 
 import pytest
+from raftdeck import Admin, ClusterSpec, LocalCluster
 
-from cluster import Admin, ClusterSpec, LocalCluster
 from cluster.check.fsck import check_directory
 from cluster.spec import load_spec
 from cluster.supervisor.members import Members

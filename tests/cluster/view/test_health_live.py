@@ -5,8 +5,8 @@ from __future__ import annotations
 import json
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.view.obstacles import Obstacle
 from dashboard.cli.main import main
 from tests.support.hand import PATIENT

@@ -13,10 +13,10 @@ import pytest
 from cluster.client.types import Range
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system.exits import Exit
 from cluster.system.paths import list_runs
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from node.config import policy_from
 from tests.support.children import child_process
 from tests.support.commands import RAFTDECK

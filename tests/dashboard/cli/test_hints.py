@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.faults.actions import ActionResult
+from cluster.faults.result import ActionResult
 from cluster.faults.verbs import Verbs
 from cluster.system.exits import Exit
 from cluster.system.names import NUMBERED

@@ -16,7 +16,7 @@ import click
 import pytest
 
 import dashboard.cli.everyday.status
-from cluster.supervisor.children.processes import module_environment
+from cluster.supervisor.children.environment import module_environment
 from cluster.system.exits import CommandError, Exit, exit_of_node
 from dashboard.cli.common import option_groups
 from dashboard.cli.common.running import run
@@ -47,8 +47,6 @@ def commands(command, path=("raftdeck",)):
 
 
 ALL = list(commands(raftdeck))
-RETIRED_OPTIONS = {("replay",): {"plain"}, ("lesson",): {"step", "only", "records"}}
-"""Only these may lack help: they are hidden, and exist for the scripts of earlier releases."""
 
 
 # --- help -----------------------------------------------------------------------------
@@ -79,8 +77,7 @@ def check_help(path, command):
     assert cut == [], "a first sentence is too long for its line"
     for option in command.params:
         if isinstance(option, click.Option):
-            is_retired = option.name in RETIRED_OPTIONS.get(path[1:], ())
-            assert option.help or is_retired, f"{option.name} explains nothing"
+            assert option.help, f"{option.name} explains nothing"
 
 
 def test_a_long_help_has_groups_and_no_help_begins_with_debug():
@@ -167,8 +164,6 @@ def test_help_imports_no_verb_and_nothing_slow():
     assert not SLOW & set(loaded)
     assert {name for name in loaded if name.startswith("wal.")} == {
         "wal.common",
-        "wal.common.moved",
-        "wal.common.redirect",
     }
     assert {name for name in loaded if name.startswith("dashboard.cli.")} == {
         "dashboard.cli.common",

@@ -7,9 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS, Action, ActionResult
+from cluster.faults.actions import ACTIONS, Action
+from cluster.faults.result import ActionResult
 from cluster.view.events import Event
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from dashboard.presenter.chrome.keys import help_page
 from dashboard.presenter.pages.wal import microscope_page
 from dashboard.presenter.screen import compose

@@ -5,7 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS, ActionResult
+from cluster.faults.actions import ACTIONS
+from cluster.faults.result import ActionResult
 from cluster.view.faults import FaultTruth
 from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text

@@ -7,7 +7,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ActionResult
+from cluster.faults.result import ActionResult
 from cluster.knobs.table import KNOBS
 from cluster.system.exits import UsageError
 from cluster.view.events import Event

@@ -14,9 +14,9 @@ from contextlib import asynccontextmanager, contextmanager
 import aiohttp
 import psutil
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 from yarl import URL
 
-from cluster import ClusterSpec, LocalCluster
 from tests.dashboard.emulator import Emulator
 from tests.support.commands import RAFTDECK
 from tests.support.refusals import need_strace

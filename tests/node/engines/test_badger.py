@@ -9,8 +9,8 @@ from types import SimpleNamespace
 
 import psutil
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.client.types import Range
 from cluster.spec import load_spec
 from dashboard.cli.main import main

@@ -4,8 +4,8 @@ import sys
 from contextlib import closing
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from node.config import DISK_ENGINES
 from node.engines.btree import LmdbEngine
 from node.engines.directory import EngineDirectory, open_engine

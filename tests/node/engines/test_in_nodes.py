@@ -10,8 +10,8 @@ from itertools import cycle, product
 
 import psutil
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.chaos.scenario.files import names
 from cluster.client.types import Range
 from cluster.operate.backup.save import newest_file, save

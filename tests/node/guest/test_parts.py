@@ -10,7 +10,7 @@ import msgspec
 import pytest
 
 from cluster.kinds.program.client import GuestClient, NodeDownError
-from node.config import NodeConfig, lane_path
+from node.config import NodeConfig
 from node.faults import DiskFaults
 from node.guest.counts import reset_counts
 from node.guest.flood import BACKLOG_MIN, SENT_MAX, FloodWatch
@@ -19,6 +19,7 @@ from node.guest.role import Role
 from node.guest.streams import QUEUE_BYTES_MAX, Streams
 from node.guest.wal_service import WalService
 from node.guest.wire import Head, MistakeError, decode_line, envelope_of
+from node.system.lane_paths import lane_path
 from tests.support.waiting import until
 from wal import OsFilesystem
 from wal.common.quantities import MS, SECOND

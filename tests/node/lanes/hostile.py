@@ -22,7 +22,6 @@ import msgpack
 import zmq
 from zmq.utils.monitor import recv_monitor_message
 
-from node.config import Lane, lane_endpoint, lane_path
 from node.lanes.admin import Malformed, decode_request, encode_request
 from node.lanes.client_wire import TARGET, encode_read_request, encode_write_request
 from node.lanes.client_wire import WireError as RequestError
@@ -31,6 +30,7 @@ from node.lanes.client_wire import decode_request as decode_client_request
 from node.lanes.codec import Sender, WireError, decode_peer_frame, encode_bulk, encode_control
 from node.raft.messages import Append, AppendReply, Heartbeat, Message, PreVote, Vote, VoteReply
 from node.raft.types import GroupId, Index, NodeId, Term
+from node.system.lane_paths import Lane, lane_endpoint, lane_path
 from tests.node.mutants import DEEP, Frame, mutants, peer_mutants
 from tests.node.rig import SESSION, batch_of, put_entry, read_of, write_of
 from wal.checksum import crc32c

@@ -27,9 +27,9 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.control import Control
 from cluster.system.paths import control_path
-from node.config import LANES, Lane, lane_path
 from node.lanes.codec import Sender, decode_peer_frame
 from node.raft.types import NodeId
+from node.system.lane_paths import LANES, Lane, lane_path
 from tests.node.lanes.hostile import (
     Connection,
     LyingRelay,

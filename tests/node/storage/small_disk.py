@@ -18,9 +18,8 @@ from functools import partial
 from pathlib import Path
 
 from confluent_kafka.admin import AdminClient
-from raftdeck import Admin, Consumer, LogError, Producer
+from raftdeck import Admin, ClusterSpec, Consumer, LocalCluster, LogError, Producer
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.analytics.tables import archive
 from cluster.client.types import ClientError, DefiniteError
 from cluster.view.frames import ClusterFrame

@@ -7,9 +7,10 @@ from unittest.mock import Mock
 import pytest
 
 from node.exits import StartError
-from node.storage.guard import GONE_NS, INTERVAL_NS, LogGuard, end_path, read_end
+from node.storage.guard import GONE_NS, LogGuard, end_path, read_end
 from tests.wal.support import batch, open_log
 from wal import LostLogError
+from wal.guard import INTERVAL_NS
 
 SEGMENT = 1 << 32
 

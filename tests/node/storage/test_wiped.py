@@ -11,7 +11,8 @@ import pytest
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.exits import CommandError, exit_of_node
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 from node.exits import NodeExit
 from tests.support.hand import START_S, Start, config_for, get, kill, put, refused, stop
 from wal import OsFilesystem, SyncPolicy

@@ -27,8 +27,9 @@ from pathlib import Path
 
 from tests.wal.support import batch, open_log, spans
 from wal import CorruptLogError, Log, OsFilesystem, Recovered
-from wal.faults.faults import DiskFault, DiskOperation, FaultBoard
+from wal.faults.faults import DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
+from wal.faults.points import DiskOperation
 from wal.filesystem import _OsFile
 
 LIVES = 6

@@ -18,8 +18,9 @@ from tests.support.suites import sized
 from tests.wal.faults.lives import Lives, LostError
 from tests.wal.support import DIRECTORY, POLICIES, lie
 from wal import AppendHandle, CorruptLogError, Record
-from wal.faults.faults import OPERATIONS, DiskFault, FaultBoard
+from wal.faults.faults import DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem
+from wal.faults.points import OPERATIONS
 from wal.faults.power_cut import PowerCut
 
 CRASHES = 200

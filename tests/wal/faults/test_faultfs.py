@@ -13,8 +13,9 @@ import pytest
 
 from tests.wal.disks import Killed, Rig, fails
 from wal import OsFilesystem
-from wal.faults.faults import FAULTS_MAX, POINTS, DiskFault, FaultBoard
+from wal.faults.faults import FAULTS_MAX, DiskFault, FaultBoard
 from wal.faults.filesystem import FaultFilesystem, flip_bit
+from wal.faults.points import POINTS
 from wal.filesystem import File, FileMode
 
 

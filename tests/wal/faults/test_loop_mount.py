@@ -24,7 +24,7 @@ import pytest
 from tests.support.paths import ROOT
 from tests.support.refusals import error_of
 from tests.wal.faults.looped_log import PICTURES_OF_A_POINT
-from wal.faults.faults import OPERATIONS
+from wal.faults.points import OPERATIONS
 
 IMAGE_BYTES = 32 << 20
 WAIT_S = 120

@@ -15,8 +15,8 @@ from cluster.chaos.workloads.messages import (
     outcome_of,
 )
 from cluster.chaos.workloads.options import Options
-from cluster.check.anomalies import FINAL
 from cluster.check.data_types.bank import Bounds
+from cluster.check.history import FINAL
 from cluster.check.recorder import HistoryRecorder
 from node.guest.services import Body
 

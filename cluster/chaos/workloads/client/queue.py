@@ -15,8 +15,8 @@ from typing import Any, Final
 from cluster.chaos.workloads.base import Client, Exchange, Pause, Routine
 from cluster.chaos.workloads.messages import ClientWorkload, Outcome, Request, whole_number
 from cluster.chaos.workloads.options import Options
-from cluster.check.anomalies import FINAL
 from cluster.check.finding import Finding, Verdict
+from cluster.check.history import FINAL
 from cluster.check.recorder import HistoryRecorder
 from node.guest.services import Body, ErrorCode
 

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import inspect
 import json
-import logging
 import sys
 import traceback
 from collections.abc import Callable, Collection, Iterator
@@ -82,8 +81,8 @@ class WorkloadFile:
         self._check(names)
         types = names.get("read_only_types", ())
         if not isinstance(types, list | tuple | set) or not all(type(x) is str for x in types):
-            _warn_of_other_use(self.path)
-            names = names | {"read_only_types": None}
+            text = 'read_only_types must be a list of types, such as ["peek"]'
+            raise _mistake(self.path, None, text)
         return Parts(*map(names.get, _PARTS))  # type: ignore[arg-type]  # checked above
 
     def _check(self, names: dict[str, Any]) -> None:
@@ -129,13 +128,6 @@ class Parts:
     """The field of a request that names its object. Each object has a `Model` of its own."""
     read_only_types: Collection[str] | None
     """The types of request that change nothing."""
-
-
-@lru_cache(maxsize=64)
-def _warn_of_other_use(path: str) -> None:
-    """A file for an earlier release was free to use this name."""
-    text = 'warning: %s: raftdeck ignores read_only_types; to name the reads, it must be a list of types, such as ["peek"]'
-    logging.getLogger(__name__).warning(text, path)
 
 
 def read_workload(path: str) -> WorkloadFile:

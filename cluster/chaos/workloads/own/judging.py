@@ -13,9 +13,9 @@ from typing import Any, Final
 from cluster.chaos.workloads.own.file import WorkloadFile, WorkloadFileError, read_workload
 from cluster.chaos.workloads.own.interface import WorkloadOperation
 from cluster.chaos.workloads.own.model import AFTER_CRASH, fields_of, mark_of, model_of
-from cluster.check.anomalies import Anomaly, failure
+from cluster.check.anomalies import failure
 from cluster.check.budget import Budget
-from cluster.check.finding import Finding, Judgement, Topic, Verdict
+from cluster.check.finding import Anomaly, Finding, Judgement, Topic, Verdict
 from cluster.check.formats.values import thaw
 from cluster.check.history import FINAL, History, Operation, Status, shown
 from cluster.check.linearizable.counterexample import Counterexample

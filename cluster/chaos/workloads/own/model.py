@@ -15,9 +15,8 @@ from functools import lru_cache
 from typing import Any, ClassVar, Final
 
 from cluster.chaos.workloads.own.file import WorkloadFile
-from cluster.check.anomalies import FINAL
 from cluster.check.formats.values import exact, freeze, thaw
-from cluster.check.history import Operation, Status, shown
+from cluster.check.history import FINAL, Operation, Status, shown
 from cluster.check.linearizable.models import ILLEGAL, Action, Model, State
 
 BEFORE_CRASH: Final = "before the last crash"

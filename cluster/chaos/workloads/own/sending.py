@@ -24,9 +24,9 @@ from cluster.chaos.workloads.own.file import Parts, WorkloadFile, read_workload
 from cluster.chaos.workloads.own.interface import WorkloadClient, WorkloadReply
 from cluster.chaos.workloads.own.model import check_model, unchanging_types
 from cluster.chaos.workloads.own.rereading import Rereads
-from cluster.check.anomalies import FINAL
 from cluster.check.finding import Finding, Verdict
 from cluster.check.formats.values import freeze
+from cluster.check.history import FINAL
 from cluster.check.recorder import HistoryRecorder
 from node.guest.services import Body
 

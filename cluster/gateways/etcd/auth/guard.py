@@ -24,7 +24,6 @@ from cluster.faults.client_rules import ClientRule
 from cluster.gateways.etcd.auth.accounts import Accounts
 from cluster.gateways.etcd.auth.cache import AccountCache
 from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
-from cluster.gateways.etcd.auth.rules import Need as Need  # noqa: PLC0414 - its former place
 from cluster.gateways.etcd.auth.rules import Rules
 from cluster.gateways.etcd.auth.service import AuthService
 from cluster.gateways.etcd.auth.tokens import Tokens

@@ -16,7 +16,8 @@ from cluster.chaos.evidence.record import REPORT, Evidence
 from cluster.chaos.play import run
 from cluster.chaos.report.files import conclude
 from cluster.chaos.report.result import RunResult, judge_evidence
-from cluster.chaos.scenario.script import SECONDS_MAX, ScenarioCluster
+from cluster.chaos.scenario.kinds import SECONDS_MAX
+from cluster.chaos.scenario.script import ScenarioCluster
 from cluster.check.budget import Budget
 from cluster.client.api import Client
 from cluster.kinds.built_in.demo.inspector import DemoInspector

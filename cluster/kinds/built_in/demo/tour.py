@@ -21,13 +21,14 @@ from cluster.chaos.scenario.commands import Command, parse_command
 from cluster.chaos.scenario.files import load
 from cluster.chaos.scenario.script import Scenario, Step
 from cluster.check.finding import Finding, Verdict
-from cluster.faults.actions import ActionResult
 from cluster.faults.options import Options
+from cluster.faults.result import ActionResult
 from cluster.load.demo import DemoWriter
 from cluster.local import LocalCluster
 from cluster.system.exits import CommandError, OperationFailedError
 from cluster.view.figures import figures_of, rate_text
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 
 _SLOW_DISK: Final = "disk-slow"
 _SLOW_DISK_MS: Final = 600_000

@@ -14,10 +14,10 @@ from typing import Final
 
 from cluster.chaos.evidence.exposure import ONSET_S, Exposure, nemesis_of
 from cluster.chaos.evidence.record import Evidence
-from cluster.check.anomalies import FINAL, final_reads
+from cluster.check.anomalies import final_reads
 from cluster.check.data_types.mutex import SESSION, Hold, holds_by_lock
 from cluster.check.finding import Finding, Judgement, Verdict
-from cluster.check.history import History, Operation, Status
+from cluster.check.history import FINAL, History, Operation, Status
 
 NAME: Final = "chance to fail"
 OVERLAPS_MIN: Final = 10

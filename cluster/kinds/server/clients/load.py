@@ -17,7 +17,7 @@ from itertools import count
 from typing import Any, Final
 
 from cluster.chaos.workloads.messages import Request, outcome_of
-from cluster.client.types import ClientError, DefiniteError, IndefiniteError, KeyValue
+from cluster.client.types import ClientError, DefiniteError, IndefiniteError
 from cluster.kinds.server.clients.connection import (
     TIMEOUT_S,
     ClientMistakeError,
@@ -33,6 +33,7 @@ from cluster.local import LocalCluster
 from cluster.system.own_client import CLIENT_LOGS
 from node.guest.services import ErrorCode
 from node.kv.commands import OutcomeCode
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from wal.common.system import clock
 

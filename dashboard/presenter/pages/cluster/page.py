@@ -14,6 +14,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.view import kafka
+from cluster.view.columns import commit_index
 from cluster.view.frames import ClusterFrame
 from cluster.view.servers import has_traffic
 from cluster.view.signs import MEANINGS, has_roles
@@ -26,7 +27,7 @@ from dashboard.presenter.pages.lab.knobs import takes_load
 from dashboard.presenter.pages.lab.page import summary_spans
 from dashboard.presenter.pages.overview.page import table_height, table_of_nodes
 from dashboard.presenter.parts.bars import side_by_side
-from dashboard.presenter.parts.cells import Seen, commit_index, is_slow, note, seen_by_node
+from dashboard.presenter.parts.cells import Seen, is_slow, note, seen_by_node
 from dashboard.presenter.parts.events import news_rows
 from dashboard.presenter.parts.hardware import limit_rows
 from dashboard.presenter.parts.logmap import SPAN_MS, log_rows

@@ -13,11 +13,12 @@ from typing import Final, NamedTuple
 from cluster.view import columns
 from cluster.view.columns import Column
 from cluster.view.figures import with_awaited
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.limits import has_disk_limits
 from cluster.view.returns import WayBack, progress_text
 from cluster.view.servers import has_packets, has_traffic, reports_wal
 from cluster.view.signs import PROCESSES, ending, has_roles
+from cluster.view.states import ProcessState
 from dashboard.presenter.chrome.terms import SHORT_TITLES
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import meter

@@ -9,6 +9,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
+from cluster.view.columns import commit_index
 from cluster.view.figures import (
     figures_of,
     megabytes,
@@ -96,7 +97,7 @@ def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ..
     frame, (leader, commit, batching, _) = seen.frame, tiles
     disks = [part.disk for part in frame.nodes if part.fresh and part.disk]
     at_risk = byte_size(sum(disk.unsynced_bytes for disk in disks)) if disks else UNKNOWN
-    if cells.commit_index(frame, seen.view.group) is None:
+    if commit_index(frame, seen.view.group) is None:
         commit = _Tile(("A cut would lose", "Unsynced"), (at_risk, "strong"), "of all nodes")
     if not cells.counts_entries(frame):
         batching = _Tile(
@@ -121,7 +122,7 @@ def _with_traffic(tiles: tuple[_Tile, ...], frame: ClusterFrame, group: int) -> 
         *([leader] if has_roles(frame.serving()) else []),
         *(_of_clients(frame.clients) if frame.clients else []),
         *([_of_packets(frame)] if has_packets(frame) else []),
-        *([commit] if cells.commit_index(frame, group) is not None else []),
+        *([commit] if commit_index(frame, group) is not None else []),
         *([written, batching] if has_log else []),
     )
 
@@ -237,7 +238,7 @@ def _commit(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
     rate = picture.history.commit_rate(group, picture.now_ms)
     return _Tile(
         ("Commit index", "Commit"),
-        (count(cells.commit_index(frame, group)), "strong"),
+        (count(commit_index(frame, group)), "strong"),
         "" if rate is None else f"+{scaled(rate, 7)}/s",
         lambda sample: picture.history.commit_rate(group, sample.unix_ms),
     )

@@ -21,8 +21,8 @@ from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import TUNED
 from cluster.view.reads import reading_load, reads_of
 from cluster.view.signs import FAULTS, UNKNOWN
-from cluster.view.spreads import SAME as SAME  # noqa: PLC0414 - a release had it here
 from cluster.view.spreads import (
+    SAME,
     SURE,
     Difference,
     MachineLoad,

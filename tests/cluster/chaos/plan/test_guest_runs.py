@@ -13,14 +13,8 @@ from cluster.chaos.evidence.record import Evidence
 from cluster.chaos.scenario.checks import check_step
 from cluster.chaos.scenario.commands import parse_command
 from cluster.chaos.scenario.files import as_toml, load
-from cluster.chaos.scenario.script import (
-    GuestKind,
-    LatencyDist,
-    Nemesis,
-    Scenario,
-    ScenarioCluster,
-    Traffic,
-)
+from cluster.chaos.scenario.kinds import GuestKind
+from cluster.chaos.scenario.script import LatencyDist, Nemesis, Scenario, ScenarioCluster, Traffic
 from cluster.chaos.workloads import GUEST_WORKLOADS
 from cluster.check.finding import Finding, Verdict
 from cluster.kinds.program.judges import check_leaders, figures, measures

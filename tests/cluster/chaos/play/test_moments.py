@@ -14,8 +14,9 @@ from cluster.chaos.scenario.moments import Moment, Trigger, parse_moment
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.sim.scenario import simulate_scenario
 from cluster.system.exits import UsageError
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, ProcessTruth
+from cluster.view.states import ProcessState
 from tests.support.paths import ROOT
 
 

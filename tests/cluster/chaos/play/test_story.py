@@ -10,7 +10,7 @@ import pytest
 from cluster.chaos.play.story import FAULT_S, Stage
 from cluster.chaos.scenario.script import Step
 from cluster.client.types import ClientError
-from cluster.faults.actions import ActionResult
+from cluster.faults.result import ActionResult
 from cluster.system.exits import CommandError, Exit, OperationFailedError
 from dashboard.course import raft_experiments
 

@@ -20,8 +20,8 @@ import psutil
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
+from raftdeck import ClusterSpec, LocalCluster, Store
 
-from cluster import ClusterSpec, LocalCluster, Store
 from cluster.bench.etcd import run as bench
 from cluster.bench.harness import run_bench
 from cluster.bench.peers.speed import require_etcd

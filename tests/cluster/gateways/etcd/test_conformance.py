@@ -9,8 +9,8 @@ import subprocess
 from pathlib import Path
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.bench.peers.side import PeerSide, Product
 from cluster.bench.peers.speed import require_etcd
 from node.config import ENGINES

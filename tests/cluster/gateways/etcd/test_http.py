@@ -12,8 +12,8 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
+from raftdeck import ClusterSpec, LocalCluster, Store
 
-from cluster import ClusterSpec, LocalCluster, Store
 from cluster.gateways.etcd.json_gateway import MESSAGE_CHARS_MAX, ROUTES
 from cluster.gateways.etcd.protos import ELECTION, LOCK
 from cluster.gateways.etcd.services import VERSION

@@ -8,8 +8,8 @@ import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
 from kafka.protocol.consumer import JoinGroupRequest
+from raftdeck import Admin, ClusterSpec, GroupConsumer, LocalCluster, Store, TransactionalProducer
 
-from cluster import Admin, ClusterSpec, GroupConsumer, LocalCluster, Store, TransactionalProducer
 from cluster.analytics.catalog import Catalog
 from node.dlog.catalog import CATALOG_KEY
 from node.kv.model import Delete, ReadSummary, Select

@@ -4,8 +4,8 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from tests.cluster.gateways.comparison.etcd.gateway import fetch
 from tests.cluster.gateways.requests import WAIT_S, proof, put, version
 

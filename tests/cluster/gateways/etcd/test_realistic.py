@@ -10,8 +10,8 @@ import grpc
 import pytest
 from aetcd.rpc import rpc_pb2 as pb
 from aetcd.rpc import rpc_pb2_grpc as stubs
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.gateways.etcd.calls import Call, Calls
 from cluster.gateways.etcd.forwarding import Forwarder

@@ -13,8 +13,8 @@ from confluent_kafka import admin as ca
 from kafka.protocol import admin as a
 from kafka.protocol import metadata as m
 from kafka.protocol.producer import InitProducerIdRequest
+from raftdeck import Record
 
-from cluster import Record
 from cluster.dlog.errors import LogError
 from dashboard.cli.main import main
 from tests.cluster.gateways.kafka.raw import ask_at

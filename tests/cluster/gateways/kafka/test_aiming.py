@@ -4,8 +4,8 @@ from functools import partial
 
 import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.faults.apis import realistic_error
 from cluster.system.exits import CommandError, UsageError
 from tests.cluster.gateways.requests import WAIT_S

@@ -17,8 +17,8 @@ import confluent_kafka as confluent
 import kafka
 import psutil
 import pytest
+from raftdeck import LocalCluster
 
-from cluster import LocalCluster
 from cluster.chaos.play.kafka_client import offset_finder
 from tests.cluster.gateways.kafka.consumers import needs_kcat
 from tests.cluster.gateways.kafka.kafka_copier import NO_NEW_BOOTSTRAP

@@ -15,8 +15,8 @@ from confluent_kafka import admin as confluent_admin
 from kafka import KafkaAdminClient, KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.protocol.consumer import FetchRequest
 from kafka.protocol.producer import EndTxnRequest
+from raftdeck import GroupConsumer, Record, TransactionalProducer
 
-from cluster import GroupConsumer, Record, TransactionalProducer
 from cluster.chaos.play.kafka_client import offset_finder
 from cluster.dlog.errors import LogError
 from cluster.dlog.transactions import Holder, producer_of

@@ -11,8 +11,8 @@ from kafka import errors
 from kafka.protocol.consumer import FetchRequest, ListOffsetsRequest, OffsetForLeaderEpochRequest
 from kafka.protocol.producer import ProduceRequest
 from kafka.record.memory_records import MemoryRecords
+from raftdeck import Record, TransactionalProducer
 
-from cluster import Record, TransactionalProducer
 from cluster.dlog.errors import BehindEndError
 from cluster.dlog.reader import Reader
 from cluster.gateways.kafka.topics import topic_id

@@ -11,8 +11,8 @@ from kafka.protocol import admin as a
 from kafka.protocol import consumer as c
 from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
+from raftdeck import GroupConsumer
 
-from cluster import GroupConsumer
 from cluster.view import dlog
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.dlog.page import dlog_page

@@ -4,8 +4,8 @@ from types import SimpleNamespace as Request
 
 import pytest
 from kafka import errors
+from raftdeck import GroupConsumer, Producer
 
-from cluster import GroupConsumer, Producer
 from cluster.dlog.groups import Offset, Progress
 from cluster.gateways.kafka.requests import Broker
 from cluster.gateways.kafka.topics import topic_id

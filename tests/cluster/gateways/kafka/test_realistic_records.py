@@ -6,8 +6,8 @@ import pytest
 from confluent_kafka import Producer
 from kafka.protocol.consumer import FetchRequest
 from kafka.record.memory_records import MemoryRecords
+from raftdeck import Admin
 
-from cluster import Admin
 from cluster.deck import Deck
 from cluster.system.early_acks import read_early_acks
 from tests.cluster.gateways.kafka.batches import plain

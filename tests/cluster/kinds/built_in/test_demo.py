@@ -22,8 +22,8 @@ from cluster.chaos.report.result import judge_directory
 from cluster.chaos.scenario.script import Scenario, Step
 from cluster.check.budget import Budget
 from cluster.client.api import Client
-from cluster.client.types import KeyValue, RangeResult
-from cluster.faults.actions import ActionResult
+from cluster.client.types import RangeResult
+from cluster.faults.result import ActionResult
 from cluster.kinds.built_in.audit import SourceAudit, StoreAudit, check_audit, verify
 from cluster.kinds.built_in.demo.conduct import Demo
 from cluster.kinds.built_in.demo.inspector import NodeTotals
@@ -45,8 +45,10 @@ from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.supervisor.control import LateSupervisorError
 from cluster.system.exits import OperationFailedError, UsageError
-from cluster.view.frames import ClusterFrame, ProcessState
+from cluster.view.frames import ClusterFrame
 from cluster.view.nodes import NodeFrame, ProcessTruth
+from cluster.view.states import ProcessState
+from node.kv.model import KeyValue
 from tests.cluster.fake_client import FakeClient
 from tests.support.waiting import until
 

@@ -14,7 +14,7 @@ from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NodeProgram
 from cluster.switch.entry import address_of
 from cluster.system.exits import UsageError
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from tests.support.packets import inside, needs_packets
 from tests.support.servers import ask, servers, toy_recipe
 from tests.support.waiting import has_ended, until

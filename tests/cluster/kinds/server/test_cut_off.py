@@ -8,7 +8,7 @@ from cluster.kinds.server.cut_off import may_cut_off, restart_notes
 from cluster.kinds.server.recipe import read_recipe
 from cluster.system.exits import UsageError
 from cluster.view.faults import FaultTruth
-from cluster.view.frames import ProcessState
+from cluster.view.states import ProcessState
 from tests.support.servers import ask, servers, toy_recipe
 
 

@@ -16,13 +16,14 @@ from cluster.chaos.workloads.requests import Put
 from cluster.client.types import GetResult, IndefiniteError
 from cluster.local import LocalCluster
 from cluster.system.kinds.protocol import OF_PROCESSES, Code, NodeKind, Words
-from node.config import NodeConfig, lane_endpoint
+from node.config import NodeConfig
 from node.kv.commands import OutcomeCode
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from node.lanes.admin import MESSAGE_BYTES_MAX, AdminLane, Verb, decode_reply, encode_request
 from node.sockets import bind_router
 from node.status.metrics import NodeSnapshot
+from node.system.lane_paths import lane_endpoint
 from node.system.orphans import die_with_parent
 
 KIND = NodeKind(

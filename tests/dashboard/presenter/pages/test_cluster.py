@@ -7,13 +7,13 @@ import pytest
 
 from cluster.view.events import Event
 from cluster.view.faults import FaultTruth
-from cluster.view.frames import ProcessState
+from cluster.view.figures import megabytes
 from cluster.view.nodes import NodeRates
 from cluster.view.returns import WayBack
+from cluster.view.states import ProcessState
 from dashboard.presenter.chrome.fault_menu import Choice, ChordView, menu_rows
 from dashboard.presenter.pages.cluster.page import cluster_rows, essence
 from dashboard.presenter.pages.overview.page import overview_rows
-from dashboard.presenter.parts.cells import megabytes
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import Size, View

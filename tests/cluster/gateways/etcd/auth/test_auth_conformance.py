@@ -3,8 +3,8 @@
 import subprocess
 
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.peers.side import PeerSide, Product
 from tests.cluster.gateways.etcd.auth.caller import WAIT_S

@@ -7,8 +7,8 @@ from http.client import HTTPConnection
 
 import aetcd
 import pytest
+from raftdeck import ClusterSpec, LocalCluster
 
-from cluster import ClusterSpec, LocalCluster
 from cluster.deck import Deck
 from cluster.kinds.built_in.pool import ClusterPool
 from cluster.operate.backup.archive import Backup

@@ -1,1 +1,0 @@
-"""Deprecated ways to run other products, kept for programs that import them. The benches use recipes."""

@@ -1,0 +1,31 @@
+"""A view of a dictionary's values that can be indexed."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, ValuesView
+from itertools import islice
+from typing import Any, TypeVar
+
+_Value = TypeVar("_Value")
+
+
+class IndexedValues(ValuesView[_Value]):
+    """The values of a dictionary, with an index like a deque: fast at both ends."""
+
+    __slots__ = ("_values",)
+
+    def __init__(self, mapping: dict[Any, _Value]) -> None:
+        super().__init__(mapping)
+        self._values = mapping.values()
+
+    def __iter__(self) -> Iterator[_Value]:
+        return iter(self._values)
+
+    def __reversed__(self) -> Iterator[_Value]:
+        return reversed(self._values)
+
+    def __getitem__(self, index: int) -> _Value:
+        values, skip = (reversed(self), -index - 1) if index < 0 else (iter(self), index)
+        for value in islice(values, skip, None):
+            return value
+        raise IndexError(f"index {index} is out of range")
