@@ -37,13 +37,13 @@ VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
     "cluster/operate/test_doctor.py", "cluster/sim/test_adapter_errors.py", "cluster/sim/test_adapters.py",
     "cluster/sim/test_parallel.py", "cluster/sim/test_random_programs.py", "cluster/sim/test_replay.py",
     "dashboard/cli/test_main.py", "dashboard/screen/test_app.py", "dashboard/test_first_use.py", "node/engines", "node/system",
-    "releases/test_compat.py", "repo/test_public.py", "repo/test_setup.py", "wal/common", "wal/test_shutdown.py",
+    "repo/test_public.py", "repo/test_setup.py", "wal/common", "wal/test_shutdown.py",
 ))  # fmt: skip
 """The default tests that another Python repeats: forks, threads, asyncio, imports, adapters and compiled libraries."""
 
 GUARDS = ("extended", "crashes", "faults", "etcd", "kafka", "dlog", "walk", "servers", "pages")
 CAMPAIGNS = {
-    "extended": "cluster/ dashboard/ node/ releases/ repo/ wal/",
+    "extended": "cluster/ dashboard/ node/ planted/ releases/ repo/ wal/",
     "badger": "node/engines/badger",
     "crashes": """cluster/faults/disk_faults cluster/faults/kill_all cluster/groups cluster/operate/backup_live
         cluster/operate/set_aside cluster/supervisor/rolling_restart node/compressed node/engines/damage
@@ -63,7 +63,7 @@ CAMPAIGNS = {
     "servers": """cluster/chaos/command/command_runs cluster/gateways/comparison/kafka/kafka_comparison
         cluster/kinds/server/host/real_bypasses cluster/kinds/server/real_disks
         cluster/kinds/server/real_etcd_nodes cluster/kinds/server/real_kafka_nodes
-        cluster/kinds/server/real_stale_reads cluster/kinds/server/scenarios_on_servers releases/compat""",
+        cluster/kinds/server/real_stale_reads cluster/kinds/server/scenarios_on_servers""",
     "pages": "repo/pages repo/run_page repo/site repo/typed_examples",
     "seeds": "cluster/sim/new_seeds node/disk/model",
     "guests": """cluster/kinds/program/ cluster/sim/adapter_errors cluster/sim/adapters cluster/sim/current_directory
@@ -80,7 +80,7 @@ CAMPAIGNS = {
         cluster/kinds/server/starts cluster/kinds/server/systems_over_etcd cluster/switch/obstacles
         repo/mistakes""",
     "findings": "cluster/crash/well_known repo/findings",
-    "verdicts": "cluster/kinds/server/clients/real_verdicts repo/findings",
+    "verdicts": "cluster/kinds/server/clients/real_verdicts planted/correct_programs repo/findings",
     "simulator": """cluster/crash/own_files cluster/chaos/workloads/own_workload_runs cluster/sim/ node/disk/mappings
         node/disk/model node/raft/explorer node/raft/explorer_with_faults cluster/sim/liveness
         node/raft/soup repo/promises wal/faults/crash_matrix wal/faults/crash_model
@@ -114,41 +114,6 @@ CAMPAIGNS = {
     "kernel": "node/disk/real_ext4 node/disk/throttled_drive",
 }
 """The folders and files below tests/ whose long tests each campaign runs at their full size."""
-FORMER_NAMES = {
-    "analytics": ("dlog", "scenarios"),
-    "bench-wal": ("scale",),
-    "benches": ("scale",),
-    "chaos": ("faults", "scenarios"),
-    "claims": ("scale",),
-    "crash-points": ("simulator",),
-    "docs": ("manual",),
-    "eleven": ("scale",),
-    "engine-scenarios": ("scenarios",),
-    "engines": ("crashes", "scale"),
-    "explore": ("simulator",),
-    "freeze": ("faults", "scale"),
-    "full-load": ("scale",),
-    "groups": ("scale",),
-    "hostile": ("scale",),
-    "idle": ("scale",),
-    "large-state": ("scale",),
-    "lessons": ("manual",),
-    "members": ("scale",),
-    "metrics": ("dashboard",),
-    "peers": ("scale",),
-    "planted": ("simulator",),
-    "ray": ("packaging",),
-    "refusals": ("faults", "dashboard"),
-    "restart": ("crashes", "scale"),
-    "sim": ("simulator",),
-    "soak": ("scale",),
-    "thorough": ("crashes", "faults", "dashboard", "simulator", "scale", "packaging"),
-    "transactions": ("dlog", "scenarios", "scale"),
-    "wal-coverage": ("simulator",),
-    "wal-crash": ("crashes", "simulator"),
-    "wal-scan": ("scale",),
-    "web": ("dashboard",),
-}
 
 LISTING = f"""\
 all: every long test; narrow it with a path or -k
@@ -239,7 +204,7 @@ def resolve(name: str) -> frozenset[str]:
     """Return the campaigns that a name stands for; none for any other name."""
     if name == "guards":
         return frozenset(GUARDS)
-    return frozenset([name] if name in CAMPAIGNS else FORMER_NAMES.get(name, ()))
+    return frozenset([name] if name in CAMPAIGNS else ())
 
 
 def holds(name: str, test: str, seconds: int) -> bool:

@@ -7,8 +7,9 @@ OVERVIEW: Final = """\
 
 raftdeck makes two promises:
 
-1. **A program written against a release keeps working.** Public names, arguments, flags and JSON fields stay, and a name that
-   moves keeps an alias. A wrong result may be corrected.
+1. **A program that follows the manual of the last release keeps working.** The commands, options, JSON fields and Python
+   names in that manual stay. One of them changes only where users gain from it, and the changelog then gives the upgrade
+   step. A wrong result or an unsafe default is corrected, whatever the manual said.
 2. **What a release has stored can be opened by every later one**, unchanged or through a tested migration.
 
 ## Public and internal
@@ -17,9 +18,7 @@ The public interface is what these pages describe. Import all of it from `raftde
 public function takes, returns or raises, apart from those of Python and of other libraries.
 
 The packages `cluster`, `node`, `wal` and `dashboard` are the implementation, and so are the members of a class that
-these pages leave out. From 0.4.0 on, the first promise covers only the public interface, so a new internal name can
-change at any time. The internal names without an underscore that raftdeck had up to commit c2ccc132 keep working, except
-for those in `tests/releases/gone.txt`.
+these pages leave out. They can change in any release, as can everything else that only the contributors' guide describes.
 
 ## Find your task
 

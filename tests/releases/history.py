@@ -19,11 +19,13 @@ import pytest
 HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
 RELEASES = (
-    "b343ef3", "a8dceb0", "01cf2b8", "b5828a6", "c2ccc13", "3b16d36", "3d4768f", "aaf4771", "42c4aa2",
+    "b343ef3", "a8dceb0", "01cf2b8", "7d409996", "b5828a6", "c2ccc13", "3b16d36", "3d4768f", "aaf4771", "42c4aa2",
+    "965030e6",
 )  # fmt: skip
 SNAPSHOT_FORMATS = {"b343ef3": 1, "b871365": 2, "a35100a": 3, "7d40999": 4} | dict.fromkeys(
     RELEASES[1:], 4
 )
+"""By sample. One that `RELEASES` does not name has only the keys."""
 KEYS = {b"key/%02d" % number: b"value %d" % number for number in range(2, 20)} | {
     b"key/00": b"changed",
     b"key/last": b"\xff after the snapshot",
@@ -31,6 +33,10 @@ KEYS = {b"key/%02d" % number: b"value %d" % number for number in range(2, 20)} |
 """What `store.py` leaves below `key/`."""
 _LEFT_OUT = ("LOG", "LOCK", "node.log", "supervisor.log", "NODES.json", "repro.sh")
 """They name the machine's paths or processes, and hold no data."""
+
+
+def since(release):
+    return RELEASES[RELEASES.index(release) :]
 
 
 def git(*words):
@@ -50,14 +56,6 @@ def check_out(commit, directory):
     directory.mkdir()
     packages = git("archive", commit, "wal", "node", "cluster", "dashboard")
     subprocess.run(["tar", "-x", "-C", directory], input=packages, check=True)
-
-
-def raftdeck_of(commit, directory, *words):
-    """Run a command of a commit, whose code stays in a new directory."""
-    check_out(commit, directory)
-    main = "import sys, dashboard.cli.main as m; sys.exit(m.main())"
-    own = os.environ | {"PYTHONPATH": str(directory)}
-    subprocess.run([sys.executable, "-P", "-c", main, *words], env=own, check=True)
 
 
 def store_with(commit, directory, *words):

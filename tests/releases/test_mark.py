@@ -16,7 +16,7 @@ from node.dlog import epochs, producers, quorums, records
 from node.kv.commands import Opcode, decode
 from node.kv.model import Write
 from node.kv.records import Record
-from tests.releases.history import RELEASES, unpack
+from tests.releases.history import RELEASES, since, unpack
 
 VERSIONS = (
     "wal.frame:VERSION wal.segment:FORMAT node.identity:IDENTITY_FORMAT node.storage.snapshots:FORMAT"
@@ -81,7 +81,7 @@ def test_a_start_marks_the_directory_although_no_setting_changes(release, tmp_pa
     spec = load_spec(data)
     before = version_of(data)
     prepare_data_dir(spec)
-    assert before == 5 if release in RELEASES[7:] else before < 5
+    assert before == 5 if release in since("aaf4771") else before < 5
     assert version_of(data) == SPEC_FORMAT
     assert load_spec(data) == spec
 

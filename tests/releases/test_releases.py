@@ -20,7 +20,7 @@ from cluster.sim.world.plan_file import decode_as
 from cluster.spec import load_spec
 from node.config import BADGER, DISK_ENGINES
 from tests.cluster.gateways.etcd.auth.caller import Caller
-from tests.releases.history import KEYS, RELEASES, store_with, unpack
+from tests.releases.history import KEYS, RELEASES, since, store_with, unpack
 from tests.support.commands import call_raftdeck, run_raftdeck
 from tests.support.packets import needs_packets
 from tests.support.waiting import wait_until
@@ -92,7 +92,7 @@ def test_what_a_later_release_stored_opens(release, tmp_path):
 
 
 @pytest.mark.long(3)
-@pytest.mark.parametrize("release", RELEASES[3:])
+@pytest.mark.parametrize("release", since("b5828a6"))
 def test_users_compressed_records_and_offsets_of_a_release_are_served(release, tmp_path):
     with with_all_keys(unpack(release, tmp_path) / "ports") as cluster:
         with Caller(cluster.etcd_endpoints()[1]) as etcd:
@@ -104,13 +104,13 @@ def test_users_compressed_records_and_offsets_of_a_release_are_served(release, t
 
 
 @pytest.mark.parametrize("engine", [BADGER])
-@pytest.mark.parametrize("release", RELEASES[5:])
+@pytest.mark.parametrize("release", since("3b16d36"))
 def test_the_files_of_badger_open_without_a_rebuild(release, engine, tmp_path):
     with with_all_keys(unpack(release, tmp_path) / engine) as cluster:
         assert cluster.spec.engine == engine
 
 
-@pytest.mark.parametrize("release", RELEASES[5:])
+@pytest.mark.parametrize("release", since("3b16d36"))
 def test_views_continue_from_their_state_and_a_schema_stays(release, tmp_path):
     def rows(query):
         return [x.split(",") for x in raftdeck("sql", query, "--format", "csv").splitlines()[1:]]
@@ -127,7 +127,7 @@ def test_views_continue_from_their_state_and_a_schema_stays(release, tmp_path):
         assert "Order" in raftdeck("dlog", "schema", "dishes-value")
 
 
-@pytest.mark.parametrize("release", RELEASES[4:])
+@pytest.mark.parametrize("release", since("c2ccc13"))
 def test_a_backup_with_records_is_restored_whole(release, tmp_path):
     backup = unpack(release, tmp_path) / "ledger.backup"
     raftdeck("snapshot", "restore", backup, "--data", tmp_path / "copy")
@@ -135,7 +135,7 @@ def test_a_backup_with_records_is_restored_whole(release, tmp_path):
         check_logs(raftdeck)
 
 
-@pytest.mark.parametrize("release", RELEASES[4:])
+@pytest.mark.parametrize("release", since("c2ccc13"))
 def test_groups_that_only_changed_their_members_take_logs_and_further_members(release, tmp_path):
     with with_all_keys(unpack(release, tmp_path) / "replaced") as cluster:
         cluster.node.replace("n2")
@@ -146,7 +146,7 @@ def test_groups_that_only_changed_their_members_take_logs_and_further_members(re
         assert raftdeck("dlog", "consume", "orders").split() == ["pizza", "soup"]
 
 
-@pytest.mark.parametrize("release", RELEASES[4:])
+@pytest.mark.parametrize("release", since("c2ccc13"))
 def test_a_programs_schedule_gives_the_run_that_it_gave_in_its_release(release, tmp_path):
     text = (unpack(release, tmp_path) / "program-schedule.json").read_text()
     with Processes(command_for([sys.executable, "-S", tmp_path / "raft.py"], 60)) as processes:
@@ -171,7 +171,7 @@ def test_a_schedule_of_a_release_infers_no_roles_and_spares_own_files(tmp_path):
 
 
 @needs_packets
-@pytest.mark.parametrize("release", RELEASES[6:])
+@pytest.mark.parametrize("release", since("3d4768f"))
 def test_servers_on_packets_restart_with_their_addresses_and_changed_arguments(release, tmp_path):
     data = unpack(release, tmp_path) / "packets"
     ports = json.loads((data / "ports.json").read_text())
@@ -186,7 +186,7 @@ def test_servers_on_packets_restart_with_their_addresses_and_changed_arguments(r
     ]
 
 
-@pytest.mark.parametrize("release", RELEASES[7:])
+@pytest.mark.parametrize("release", since("aaf4771"))
 def test_a_cluster_restarts_with_its_hardware_and_regions(release, tmp_path):
     with with_all_keys(unpack(release, tmp_path) / "hardware") as cluster:
         spec = cluster.spec
@@ -194,7 +194,7 @@ def test_a_cluster_restarts_with_its_hardware_and_regions(release, tmp_path):
     assert (spec.regions, spec.round_trips, spec.client_region) == ("us:2,eu:1", "us:eu=20ms", "eu")
 
 
-@pytest.mark.parametrize("release", RELEASES[8:])
+@pytest.mark.parametrize("release", since("42c4aa2"))
 def test_a_learner_restarts_without_a_vote_and_can_be_promoted(release, tmp_path):
     data = unpack(release, tmp_path) / "learner"
     with with_all_keys(data) as cluster:

@@ -35,7 +35,7 @@ from node.kv.model import TO_THE_END
 from node.storage.guard import LogGuard, read_end
 from node.storage.snapshots import open_snapshot
 from node.storage.store import stored_groups
-from tests.releases.history import KEYS, RELEASES, SNAPSHOT_FORMATS, unpack
+from tests.releases.history import KEYS, RELEASES, SNAPSHOT_FORMATS, since, unpack
 from wal import CorruptLogError, Log, LogIdentity, OsFilesystem
 from wal.frame import RecordHeader
 from wal.plain import open_wal
@@ -149,7 +149,7 @@ def test_a_queue_has_its_live_records_and_continues_their_indexes(tmp_path):
         assert log.append(b"next") == 10
 
 
-@pytest.mark.parametrize("release", RELEASES[5:])
+@pytest.mark.parametrize("release", since("3b16d36"))
 def test_a_queue_with_a_bookmark_opens_and_still_notices_a_lost_end(release, tmp_path):
     queue = unpack(release, tmp_path) / "queue"
     assert (queue / "BOOKMARK").read_bytes().startswith(b"RDMARK01")
@@ -170,7 +170,7 @@ def test_a_queue_with_a_bookmark_opens_and_still_notices_a_lost_end(release, tmp
     ("kind", "verdict"),
     [("own", "pass"), ("simulated", "pass"), ("program", "pass"), ("server", "pass"), ("crash", "fail")],
 )  # fmt: skip
-@pytest.mark.parametrize("release", RELEASES[5:])
+@pytest.mark.parametrize("release", since("3b16d36"))
 def test_the_directory_of_a_run_gets_its_verdict_again(release, kind, verdict, tmp_path, capsys):
     (run,) = (unpack(release, tmp_path) / "runs" / kind).iterdir()
     before = json.loads((run / "results.json").read_text())
@@ -181,7 +181,7 @@ def test_the_directory_of_a_run_gets_its_verdict_again(release, kind, verdict, t
     assert {x["name"] for x in before["checks"]} <= {x["name"] for x in after["checks"]}
 
 
-@pytest.mark.parametrize("release", RELEASES[6:])
+@pytest.mark.parametrize("release", since("3d4768f"))
 def test_a_server_keeps_its_network_and_the_changes_of_declared_faults(release, tmp_path):
     data = unpack(release, tmp_path) / "packets"
     assert load_spec(data).kind_name == "packets"
@@ -189,7 +189,7 @@ def test_a_server_keeps_its_network_and_the_changes_of_declared_faults(release, 
 
 
 @pytest.mark.long(1, core=True)
-@pytest.mark.parametrize("release", RELEASES[7:])
+@pytest.mark.parametrize("release", since("aaf4771"))
 def test_a_failed_run_keeps_its_verdict_its_played_faults_and_its_hardware(release, tmp_path):
     (run,) = (unpack(release, tmp_path) / "runs/failed").iterdir()
     played = load(run / "played.toml")
@@ -198,7 +198,7 @@ def test_a_failed_run_keeps_its_verdict_its_played_faults_and_its_hardware(relea
     assert main(["check", str(run)]) == 1
 
 
-@pytest.mark.parametrize("release", RELEASES[8:])
+@pytest.mark.parametrize("release", since("42c4aa2"))
 def test_the_state_of_a_search_gives_its_result_again(release, tmp_path):
     (search,) = (unpack(release, tmp_path) / "searches").iterdir()
     before = json.loads((search / "results.json").read_text())

@@ -2,9 +2,24 @@
 
 from __future__ import annotations
 
+import re
+import shlex
+from collections.abc import Iterator
+
 import click
 
 from dashboard.cli.main import raftdeck
+
+
+def calls_in(line: str) -> Iterator[list[str]]:
+    """Yield the arguments of each `raftdeck` in a line for the shell."""
+    inner = r"\$\(([^()]*)\)"
+    for part in [*re.findall(inner, line), re.sub(inner, "1", line)]:
+        words = shlex.shlex(part, posix=True, punctuation_chars=True)
+        words.whitespace_split = True
+        for call in re.split(r"\0[;&|<>]+(?:\0|$)", "\0".join(words)):
+            if found := re.match(r"(?:\w+=[^\0]*\0)*raftdeck\0(.*)", call):
+                yield found[1].split("\0")
 
 
 def parse(arguments: list[str]) -> None:

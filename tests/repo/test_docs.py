@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shlex
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -14,7 +13,7 @@ import pytest
 
 from dashboard.cli.main import raftdeck
 from scripts import reference
-from tests.repo.command_lines import parse
+from tests.repo.command_lines import calls_in, parse
 from tests.repo.pages import PAGES, Block, Command, commands_of, name_of, steps_of
 from tests.support.paths import ROOT
 
@@ -95,17 +94,6 @@ def test_the_index_links_every_page():
     index = ROOT / "docs" / "README.md"
     linked = {index, *(file for file, _ in links_of(index))}
     assert [name_of(page) for page in PAGES[1:] if not {page, page.parent} & linked] == []
-
-
-def calls_in(line: str) -> Iterator[list[str]]:
-    """Yield the arguments of each `raftdeck` in a line for the shell."""
-    inner = r"\$\(([^()]*)\)"
-    for part in [*re.findall(inner, line), re.sub(inner, "1", line)]:
-        words = shlex.shlex(part, posix=True, punctuation_chars=True)
-        words.whitespace_split = True
-        for call in re.split(r"\0[;&|<>]+(?:\0|$)", "\0".join(words)):
-            if found := re.match(r"(?:\w+=[^\0]*\0)*raftdeck\0(.*)", call):
-                yield found[1].split("\0")
 
 
 def mistakes(page: Path) -> Iterator[str]:

@@ -205,14 +205,12 @@ def test_a_name_or_marker_that_would_lose_tests_is_an_error(name, edit, error, t
     assert error in answer.stderr
 
 
-def test_every_former_name_leads_to_suites_that_exist():
-    assert _suites.resolve("docs") == {"manual"}
-    assert _suites.holds("docs", "tests/repo/test_pages.py::test_it[a.py]", 30)
+def test_every_campaign_names_tests_that_exist():
+    assert _suites.holds("manual", "tests/repo/test_pages.py::test_it[a.py]", 30)
     assert not _suites.holds("kernel", "tests/node/disk/test_model.py::test_it", 30)
     for path in " ".join(_suites.CAMPAIGNS.values()).split():
         assert (ROOT / "tests" / re.sub(r"(\w+)$", r"test_\1.py", path)).exists()
     assert all((ROOT / path).exists() for path in _suites.VERSION_DEPENDENT)
-    assert all(_suites.resolve(name) <= _suites.CAMPAIGNS.keys() for name in _suites.FORMER_NAMES)
 
 
 @pytest.mark.parametrize("why", ["not installed: etcd", "no git history with the release b343ef3"])
@@ -224,7 +222,7 @@ def test_a_guard_that_lacks_its_tool_fails_in_ci(why):
 
 def test_only_long_suites_run_without_a_dump_of_stacks() -> None:
     """A dump reads the frames of threads that run; it ended an interpreter under full load."""
-    for arguments in (["--long", "idle"], ["-s", "--long=idle"]):
+    for arguments in (["--long", "scale"], ["-s", "--long=scale"]):
         assert _gate.long_options(arguments) == ["-o", "faulthandler_timeout=0"]
     assert _gate.long_options(["-k", "long"]) == []
 

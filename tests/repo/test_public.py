@@ -17,8 +17,10 @@ from typing import get_type_hints
 import pytest
 import raftdeck
 
+from cluster.system.release import VERSION
 from dashboard.public._exports import BY_TASK, HOMES
-from scripts import _typed_exports, _typed_verbs, reference, surface
+from scripts import _typed_exports, _typed_verbs, reference
+from tests.support.installing import PROJECT
 from tests.support.paths import ROOT
 
 PACKAGES = ("cluster", "node", "wal", "dashboard")
@@ -80,11 +82,6 @@ def test_no_name_is_exported_twice():
     assert sum(len(words.split()) for rows in BY_TASK.values() for _, words in rows) == len(HOMES)
 
 
-def test_every_export_is_in_the_recorded_surface():
-    recorded = {fact.split()[1].removeprefix("raftdeck:") for fact in surface.listed()}
-    assert EXPORTED - recorded == set(), "run: python -m scripts.surface"
-
-
 def test_importing_raftdeck_loads_none_of_its_implementation(tmp_path: Path):
     loaded = python("-c", "import raftdeck, sys; print(*sys.modules)", cwd=tmp_path).stdout.split()
     assert {"raftdeck", *PACKAGES} & set(loaded) == {"raftdeck"}
@@ -92,6 +89,7 @@ def test_importing_raftdeck_loads_none_of_its_implementation(tmp_path: Path):
 
 def test_the_version_is_that_of_the_installation():
     assert import_module("dashboard.public").__version__ == version("raftdeck")
+    assert PROJECT["version"] == VERSION
 
 
 def test_without_its_extra_warehouse_gives_the_hint(monkeypatch):
@@ -124,8 +122,6 @@ cluster = LocalCluster.attach()
 nodes: tuple[int, ...] = cluster.net.delay("leader", by="50ms", seconds=2).nodes
 cluster.node.kill([1, 2], seed=7)
 cluster.disk.slow(2, on="sync")
-cluster.disk("full", "n2")
-cluster.kill("leader")
 cluster.client().get(b"key", mode=LEASE)
 Warehouse(cluster).sql("SELECT 1")
 cluster.client().get(b"key", mode="lease")  # arg-type

@@ -3,7 +3,14 @@
 If a new rule fails one of them, the rule guesses at a promise that nobody made. Change the rule, not the program.
 """
 
-from tests.releases.behaviour.commands import Case, Step
+from typing import NamedTuple
+
+
+class Case(NamedTuple):
+    files: dict[str, str]
+    lines: list[str]
+    """For the shell. Each must exit with 0."""
+
 
 # ---- saves, backups and rotations under crash-test ---------------------------------------------
 
@@ -49,9 +56,9 @@ CHECKED_SAVES = {
 def saves():
     line = "raftdeck crash-test --seed 1 --setup 'seq 100 > f' --fault powercut --fault full --fault error"
     for name, program in SAVES.items():
-        yield name, Case({"save": program}, [Step(f"{line} -- ./save")])
+        yield name, Case({"save": program}, [f"{line} -- ./save"])
     for name, (program, check) in CHECKED_SAVES.items():
-        step = Step(f"{line} --check ./check -- ./save")
+        step = f"{line} --check ./check -- ./save"
         yield name, Case({"save": program, "check": check}, [step])
 
 
@@ -144,7 +151,7 @@ SERVICES = {
 
 
 def services():
-    step = Step("raftdeck test restart.toml --bin ./service.py --settle 0.2 --seed 1")
+    step = "raftdeck test restart.toml --bin ./service.py --settle 0.2 --seed 1"
     for name, (storage, checker) in SERVICES.items():
         files = {"service.py": NODE.replace("STORAGE", storage), "workload.py": REQUESTS + checker}
         yield name, Case(files | {"restart.toml": RESTART}, [step])
@@ -180,14 +187,14 @@ RECORDS = {
 
 def full_disks():
     steps = [
-        Step("raftdeck up -n 1 --detach --server server.toml --power-loss"),
-        Step("raftdeck disk full n1 --bytes 8192 --for 600s"),
-        Step("python client.py $(raftdeck endpoints client)"),
-        Step("raftdeck down"),
+        "raftdeck up -n 1 --detach --server server.toml --power-loss",
+        "raftdeck disk full n1 --bytes 8192 --for 600s",
+        "python client.py $(raftdeck endpoints client)",
+        "raftdeck down",
     ]
     files = {"server.py": SERVER, "server.toml": RECIPE, "client.py": CLIENT}
     for name, record in RECORDS.items():
         yield name, Case(files | {"write": f"{SHELL}for n in $(seq 60); do {record}; done"}, steps)
 
 
-CORRECT = {f"correct/{name}": case for name, case in (*saves(), *services(), *full_disks())}
+CORRECT = dict((*saves(), *services(), *full_disks()))
