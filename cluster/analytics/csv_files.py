@@ -18,7 +18,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from cluster.analytics.cells import Column, Format, agreed, converted, type_of
-from cluster.analytics.csv_rows import Dialect, Row, all_lines, joined_lines, rows_of, trimmed
+from cluster.analytics.csv_rows import Row, all_lines, joined_lines, rows_of, trimmed
 from cluster.analytics.listing import Listing, check_keys
 from cluster.analytics.unpack import format_suffix, unpacked_text
 from cluster.system.text import TextError
@@ -93,29 +93,13 @@ def _formats(scans: dict[Path, _Scan]) -> dict[Path, dict[str, Format]]:
 
 
 def _scan(path: Path, texts: Path) -> _Scan:
-    """Spreadsheets write TSV with quotes, as CSV. Most other programs write a `"` as it is."""
-    try:
-        return _scan_with('"', path, texts)
-    except TextError as error:
-        if format_suffix(path) == ".tsv":
-            with contextlib.suppress(TextError):
-                scan = _scan_with(None, path, texts)
-                scan.notes.append(
-                    f'every " is read as an ordinary character, because line {error.line} has a stray one'
-                )
-                return scan
-        raise
-
-
-def _scan_with(quote: str | None, path: Path, texts: Path) -> _Scan:
     notes: list[str] = []
     with contextlib.closing(unpacked_text(path)) as pieces:
         lines = all_lines(pieces, path)
         sample = list(islice(lines, _SAMPLE_LINES))
-        separator, start = _layout(sample, quote, path, notes)
-        dialect = Dialect(separator, quote)
-        rows = rows_of(chain(sample[start:], lines), dialect, path, start)
-        rows = _checked(rows, dialect, path, notes)
+        separator, start = _layout(sample, path, notes)
+        rows = rows_of(chain(sample[start:], lines), separator, path, start)
+        rows = _checked(rows, separator, path, notes)
         if (header := next(rows, None)) is None:
             raise TextError(
                 path, "it is empty; a CSV file must begin with the names of its columns"
@@ -133,18 +117,18 @@ def _scan_with(quote: str | None, path: Path, texts: Path) -> _Scan:
     return _Scan(texts, separator, used, notes)
 
 
-def _checked(rows: Iterable[Row], dialect: Dialect, path: Path, notes: list[str]) -> Iterator[Row]:
+def _checked(rows: Iterable[Row], separator: str, path: Path, notes: list[str]) -> Iterator[Row]:
     """Trim the cells, and report quotes that may have joined rows."""
     count, first = 0, ""
     remedy = 'if a " is part of a cell, write it as "" and put quotes around the cell'
     for row in rows:
-        if lines := joined_lines(row, dialect.separator):
+        if lines := joined_lines(row, separator):
             span = f"lines {row.line} to {row.line + len(lines) - 1}"
             are_lone = all('"' in map(str.strip, x) for x in (lines[0], lines[-1]))
             if are_lone and format_suffix(path) == ".tsv":
                 raise TextError(path, f"quotes join {span}; {remedy}", line=row.line)
             count, first = count + 1, first or span
-        row.cells[:] = trimmed(row, dialect)
+        row.cells[:] = trimmed(row)
         yield row
     if count:
         notes.append(
@@ -152,14 +136,14 @@ def _checked(rows: Iterable[Row], dialect: Dialect, path: Path, notes: list[str]
         )
 
 
-def _layout(sample: list[str], quote: str | None, path: Path, notes: list[str]) -> tuple[str, int]:
+def _layout(sample: list[str], path: Path, notes: list[str]) -> tuple[str, int]:
     """Return the separator, and the number of lines above the header."""
     declared = re.fullmatch(r'"?sep=([^"\n ])"?\s*', sample[0], re.I)  # as Excel understands it
     skipped, found, tables = int(bool(declared)), {}, {}
     for separator in (declared[1],) if declared else _SEPARATORS:
         rows: list[Row] = []
         with contextlib.suppress(TextError):  # the sample may end inside a quoted cell
-            for row in rows_of(sample[skipped:], Dialect(separator, quote), path, skipped):
+            for row in rows_of(sample[skipped:], separator, path, skipped):
                 rows += [row] if "".join(row.cells).strip() else []
         if rows:
             at = _header_in([row.cells for row in rows])

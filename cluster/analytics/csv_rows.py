@@ -10,14 +10,6 @@ from typing import NamedTuple
 from cluster.system.text import LINE_CHARACTERS_MAX, TextError
 
 
-class Dialect(NamedTuple):
-    """How a file separates its cells."""
-
-    separator: str
-    quote: str | None
-    """None: `"` is an ordinary character."""
-
-
 class Row(NamedTuple):
     """One record. It has several lines if a quoted cell does."""
 
@@ -40,7 +32,7 @@ def all_lines(pieces: Iterable[str], path: Path) -> Iterator[str]:
     yield rest
 
 
-def rows_of(lines: Iterable[str], dialect: Dialect, path: Path, before: int) -> Iterator[Row]:
+def rows_of(lines: Iterable[str], separator: str, path: Path, before: int) -> Iterator[Row]:
     """Yield the rows that are not blank lines. `before` lines of the file precede `lines`."""
     taken: list[str] = []
 
@@ -50,14 +42,7 @@ def rows_of(lines: Iterable[str], dialect: Dialect, path: Path, before: int) -> 
             yield line
 
     csv.field_size_limit(max(csv.field_size_limit(), LINE_CHARACTERS_MAX))
-    reader = csv.reader(
-        remembered(),
-        delimiter=dialect.separator,
-        quotechar=dialect.quote,
-        quoting=csv.QUOTE_MINIMAL if dialect.quote else csv.QUOTE_NONE,
-        skipinitialspace=True,
-        strict=True,
-    )
+    reader = csv.reader(remembered(), delimiter=separator, skipinitialspace=True, strict=True)
     number = before + 1
     try:
         for cells in reader:
@@ -71,17 +56,17 @@ def rows_of(lines: Iterable[str], dialect: Dialect, path: Path, before: int) -> 
         raise TextError(path, reason, line=number) from None
 
 
-def trimmed(row: Row, dialect: Dialect) -> list[str]:
+def trimmed(row: Row) -> list[str]:
     """Return the cells without the spaces around them. Spaces inside quotes stay."""
     cells = list(map(str.strip, row.cells))
-    if dialect.quote and dialect.quote in row.text and cells != row.cells:
+    if '"' in row.text and cells != row.cells:
         at = 0  # `csv.reader` does not say which cells had quotes, so find each one in the text
         for index, cell in enumerate(row.cells):
             while row.text.startswith(" ", at):
                 at += 1
-            if row.text.startswith(dialect.quote, at):
+            if row.text.startswith('"', at):
                 cells[index] = cell
-                at += 2 + cell.count(dialect.quote)
+                at += 2 + cell.count('"')
             at += len(cell) + 1
     return cells
 

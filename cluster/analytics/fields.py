@@ -14,7 +14,6 @@ from typing import Any, Final
 import msgspec
 
 from cluster.analytics.catalog import Columns, Kind
-from cluster.system.text import TextError, decode_text
 
 EXACT_MAX: Final = 1 << 53
 """A float holds every integer up to this one."""
@@ -24,12 +23,10 @@ _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
 def text_of(value: str | bytes) -> str:
-    """Return a record without byte order marks. Bytes of an unknown encoding become surrogates."""
+    """Return a record without its byte order mark. Bytes of an unknown encoding become surrogates."""
     content = value.encode() if isinstance(value, str) else value
-    try:
-        return decode_text(content, "record")
-    except TextError:
-        return content.decode("utf-8-sig", "surrogateescape")
+    encoding = json.detect_encoding(content)
+    return content.decode(encoding, "surrogateescape" if "utf-8" in encoding else "replace")
 
 
 def object_of(value: str | bytes) -> dict[str, Any] | None:

@@ -24,7 +24,6 @@ from itertools import count
 from pathlib import Path
 from typing import BinaryIO, Final, NamedTuple
 
-from cluster.system.text import why_blank
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 
 CHUNK_BYTES: Final = 256 << 10
@@ -206,8 +205,6 @@ def _from_lines(path: Path) -> Workload:
     size = path.stat().st_size
     if size == 0:
         raise WorkloadError(f"{path}: is empty; name a file with at least one line")
-    if why := why_blank(path):
-        raise WorkloadError(why)
     raw_path = os.fsencode(path)
     name = _checked_key(os.fsencode(path.name).replace(b"#", b"##"), raw_path)
     items = value_bytes = 0

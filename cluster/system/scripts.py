@@ -11,6 +11,7 @@ as it is, because the command may write to it: `gzip notes.py` must not reach th
 
 from __future__ import annotations
 
+import json
 import logging
 import os
 import re
@@ -22,7 +23,7 @@ from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.system.exits import UsageError
-from cluster.system.text import encoding_of, marked_encoding, printable
+from cluster.system.text import printable
 
 _SHELL: Final = re.compile(r"(ba|da|k|z)?sh")
 _INTERPRETER: Final = re.compile(
@@ -71,10 +72,11 @@ def flaw_of(path: Path, interpreter: str = "") -> Flaw | None:
         is_for_shell = any(_SHELL.fullmatch(x) for x in re.split(r"[/\s]", os.fsdecode(first_line)))
     else:
         is_for_shell = not interpreter or _SHELL.fullmatch(interpreter) is not None
-    if (encoding := encoding_of(begin)) != "utf-8":
+    encoding = json.detect_encoding(begin)
+    if not encoding.startswith("utf-8") and "\0" not in begin.decode(encoding, "replace"):
         text = f"{name} is saved as {encoding[:6].upper()}; save it as UTF-8 with Unix line ends"
         return None if interpreter.startswith("perl") else Flaw(text, True)
-    if marked_encoding(begin) and is_for_shell:
+    if encoding == "utf-8-sig" and is_for_shell:
         text = f"{name} begins with a byte order mark, which spoils its first line; save it as UTF-8 without one"
         return Flaw(text, not interpreter)
     lines = begin if is_for_shell and b"\0" not in begin else first_line

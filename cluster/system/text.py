@@ -1,20 +1,19 @@
 """Reads text as people save it, and makes it safe to show.
 
-Every file of a user comes in through this module. The result is the same with or without a byte
-order mark, in UTF-8, UTF-16 or UTF-32, and with the line ends of Unix, Windows or old Macs. Other
-encodings are refused, because a wrong guess would change letters without a warning.
+Every file of a user comes in through this module. The result is the same in UTF-8, UTF-16 or UTF-32,
+with or without a byte order mark, and with any line ends. Other encodings are refused.
 """
 
 from __future__ import annotations
 
 import codecs
-import errno
 import io
 import json
 import os
 import re
 import unicodedata
 from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import IO, Any, Final
 
@@ -28,36 +27,13 @@ DEPTH_MAX: Final = 100
 """Levels of lists and tables in JSON and TOML. Python's parsers give up at a few hundred."""
 PIECE_BYTES: Final = 1 << 18
 """Bytes in one read: small compared with a large file, and large compared with a line."""
-ZEROS_BYTES_MAX: Final = 256 << 20
-"""A file that begins with more stored zeros counts as blank. Reading them takes less than a second."""
 
-_MARK: Final = "\ufeff"
-_MARKS: Final = (
-    (codecs.BOM_UTF32_LE, "utf-32-le"),  # it begins with the mark of UTF-16
-    (codecs.BOM_UTF32_BE, "utf-32-be"),
-    (codecs.BOM_UTF16_LE, "utf-16-le"),
-    (codecs.BOM_UTF16_BE, "utf-16-be"),
-    (codecs.BOM_UTF8, "utf-8"),
-)
-_ZEROS: Final = {
-    (False, True, True, True): "utf-32-le",
-    (True, True, True, False): "utf-32-be",
-    (False, True, False, True): "utf-16-le",
-    (True, False, True, False): "utf-16-be",
-}
-"""Which of the first four bytes are zero, if a text without a mark begins with ASCII (RFC 4627)."""
-_NOT_TEXT: Final = {
-    b"\x1f\x8b": "it is compressed with gzip; unpack it first",
-    b"\x28\xb5\x2f\xfd": "it is compressed with zstd; unpack it first",
-    b"\xfd7zXZ": "it is compressed with xz; unpack it first",
-    b"PK\x03\x04": "it is a ZIP archive or an office document; unpack it, or save it as text",
-}
 _TOO_DEEP: Final = f"its values are nested too deeply; the limit is {DEPTH_MAX} levels"
 _DEEP_KEY: Final = re.compile(
     rf"""(?:^|[{{,])[ \t\[]*+(?:(?:[\w-]++|"[^"\n]*+"|'[^'\n]*+')[ \t]*+\.[ \t]*+){{{DEPTH_MAX}}}""",
     re.MULTILINE,
 )
-"""A dotted key of TOML. The parser's time grows with the square of its parts."""
+"""A dotted key of TOML. The parser's time and memory grow with the square of its parts."""
 _UNSAFE: Final = r"[\x00-\x1f\x7f-\x9f\u2028-\u202e\u2066-\u2069\ud800-\udfff\ufffe\uffff]"
 """Controls of terminals, overrides of the writing direction, and what XML or UTF-8 cannot hold."""
 _BINARY: Final = re.compile(rb"[\x00-\x08\x0e-\x1a\x1c-\x1f]")
@@ -87,74 +63,29 @@ class TextError(UsageError):
         self.line = line
 
 
-def marked_encoding(begin: bytes) -> str | None:
-    """Return the encoding that a byte order mark names, or None if there is no mark."""
-    return next((encoding for mark, encoding in _MARKS if begin.startswith(mark)), None)
-
-
-def encoding_of(begin: bytes) -> str:
-    """Return the encoding of a text by its first four bytes."""
-    zeros = tuple(byte == 0 for byte in begin[:4])
-    by_zeros = (name for pattern, name in _ZEROS.items() if pattern == zeros)
-    return marked_encoding(begin) or next(by_zeros, "utf-8")
-
-
-class Decoder:
-    """Decodes a text block by block. Lines end with a newline, and byte order marks are removed."""
-
-    def __init__(self, name: object) -> None:
-        """`name` stands for the text in error messages."""
-        self._name = name
-        self._begin = b""
-        self._encoding = "utf-8"
-        self._decoder: codecs.IncrementalDecoder | None = None
-        self._newlines = io.IncrementalNewlineDecoder(None, translate=True)
-        self._offset, self._line, self._at_line_start = 0, 1, True
-
-    def decode(self, block: bytes, *, final: bool = False) -> str:
-        """Return the text of the next block. Raises TextError."""
-        if self._decoder is None:
-            block = self._begin = self._begin + block
-            if len(block) < 4 and not final:
-                return ""
-            self._begin = block[:8]
-            self._encoding = encoding_of(block)
-            self._decoder = codecs.getincrementaldecoder(self._encoding)()
-        self._offset += len(block)
-        try:
-            text = self._newlines.decode(self._decoder.decode(block, final), final)
-        except UnicodeDecodeError as error:
-            raise self._refusal(error) from None
-        # Files that were joined have a mark at the start of each part.
-        text = text.replace(f"\n{_MARK}", "\n")
-        if text and self._at_line_start:
-            text = text.lstrip(_MARK)
-        if text:
-            self._at_line_start = text.endswith("\n")
-        self._line += text.count("\n")
-        return text
-
-    def _refusal(self, error: UnicodeDecodeError) -> TextError:
-        for magic, reason in _NOT_TEXT.items():
-            if self._begin.startswith(magic):
-                return TextError(self._name, reason)
-        before = error.object[: error.start].decode(self._encoding, "replace")
-        line = self._line + self._newlines.decode(before, final=True).count("\n")
-        place = self._offset - len(error.object) + error.start
-        encoding = self._encoding.upper().removesuffix("-LE").removesuffix("-BE")
-        reason = f"byte {place} is not {encoding}; if this is text, save it as UTF-8"
-        return TextError(self._name, reason, line=line)
+@contextmanager
+def as_text(stream: IO[bytes], name: object) -> Iterator[IO[str]]:
+    """Read a stream as text, and close it. `name` stands for it in a TextError."""
+    buffered: Any = stream if hasattr(stream, "peek") else io.BufferedReader(stream)  # type: ignore[type-var]  # it needs only `readinto`
+    try:
+        with io.TextIOWrapper(buffered, json.detect_encoding(buffered.peek(4))) as text:
+            yield text
+    except UnicodeDecodeError as error:
+        near = error.object[max(0, error.start - 20) : error.end + 10]
+        reason = f"it is not text in UTF-8 or UTF-16 (near {repr(near)[1:]})"
+        raise TextError(name, f"{reason}; unpack it if needed, and save it as UTF-8") from None
 
 
 def pieces_of(stream: IO[bytes], name: object) -> Iterator[str]:
-    """Yield the text of a stream in pieces, none of them empty. Raises TextError and OSError."""
-    decoder = Decoder(name)
-    while True:
-        block = stream.read(PIECE_BYTES)
-        if text := decoder.decode(block, final=not block):
-            yield text
-        if not block:
-            return
+    """Yield the text of a stream in pieces, and close it. Raises TextError and OSError."""
+    with as_text(stream, name) as text:
+        while piece := text.read(PIECE_BYTES):
+            # Joined files have a mark at the start of each part. It would hide that line from a reader.
+            yield (
+                (piece + text.readline(PIECE_BYTES))
+                .replace("\n\ufeff", "\n")
+                .removeprefix("\ufeff")
+            )
 
 
 def lines_of(
@@ -209,48 +140,27 @@ class Tally:
 class RecordSplitter:
     """Splits a stream into one record per line, where the stream may be text or binary.
 
-    Text becomes UTF-8 without byte order marks, carriage returns at line ends and blank lines. From
-    the first line that is not text, all lines stay as they are, because there every byte may be data.
-    For the same reason UTF-16 needs its mark, and a carriage return alone ends a line only if the
-    stream has no newline.
+    Text loses its byte order marks, carriage returns at line ends and blank lines. From the first
+    line that is not UTF-8 text, all lines stay as they are, because there every byte may be data.
+    A carriage return alone ends a line only if the stream has no newline.
     """
 
     def __init__(self, name: object, *, limit: int, raw: bool = False) -> None:
         """A line has at most `limit` bytes. With `raw`, all lines stay as they are."""
         self._name, self._limit, self._raw = name, limit, raw
-        self._decoder: Decoder | None = None
         self._rest, self._count = b"", 0
-        self._is_first, self._ends_with_cr = not raw, False
         self.blank = Tally()
         """The lines that were left out."""
         self.binary_from = 0
         """The first line that is not text; 0 if there is none."""
-        self.recoded_from = ""
-        """The encoding that the stream's mark names, unless that is UTF-8."""
 
     def split(self, block: bytes) -> list[bytes]:
         """Return the records that a block completes. An empty block is the end. Raises TextError."""
         final = not block
-        if self._is_first:
-            block, self._rest = self._rest + block, b""
-            if not final and any(mark.startswith(block) for mark, _ in _MARKS):
-                self._rest = block
-                return []
-            self._is_first = False
-            if (encoding := marked_encoding(block) or "utf-8") != "utf-8":
-                self.recoded_from = encoding.rpartition("-")[0].upper()
-                self._decoder = Decoder(self._name)
-        if self._decoder is not None:
-            block = self._decoder.decode(block, final=final).encode()
-        content = self._rest + block
-        if not (self._raw or self._count) and (final or len(content) > self._limit):
-            head = content.rpartition(b"\r")[0]
-            self._ends_with_cr = b"\n" not in content and bool(head) and _is_text(head)
-        if self._ends_with_cr:
-            content = content.replace(b"\r", b"\n")
-        *lines, self._rest = content.split(b"\n")
+        *lines, self._rest = (self._rest + block).split(b"\n")
         if final and self._rest:
-            lines.append(self._rest)
+            is_one_text = not (self._raw or self._count) and _is_text(self._rest)
+            lines += self._rest.splitlines() if is_one_text else [self._rest]
         first, self._count = self._count + 1, self._count + len(lines)
         if len(self._rest) > self._limit:
             reason = f"it is longer than the {self._limit:,} bytes of a record"
@@ -282,7 +192,7 @@ def _is_text(content: bytes) -> bool:
 
 def decode_text(content: bytes, name: object) -> str:
     """Return the text of a whole file's bytes. Raises TextError."""
-    return Decoder(name).decode(content, final=True)
+    return "".join(pieces_of(io.BytesIO(content), name))
 
 
 def read_stream(stream: IO[bytes], name: object, *, limit: int = FILE_BYTES_MAX) -> str:
@@ -303,25 +213,6 @@ def read_text(path: Path, *, limit: int = FILE_BYTES_MAX) -> str:
         if os.fstat(stream.fileno()).st_size > limit:
             raise _too_large(path, limit)
         return read_stream(stream, path, limit=limit)
-
-
-def why_blank(path: str | Path) -> str:
-    """Say why a huge file of zeros is no input; empty for any other file, and for one that cannot be read.
-
-    It skips holes, so it finds the data of a sparse file wherever that begins.
-    """
-    if not os.path.isfile(path) or (size := os.path.getsize(path)) <= ZEROS_BYTES_MAX:
-        return ""
-    try:
-        with open(path, "rb", buffering=0) as stream:
-            for _ in range(ZEROS_BYTES_MAX // PIECE_BYTES):
-                stream.seek(stream.tell(), os.SEEK_DATA)
-                if (piece := stream.read(PIECE_BYTES)) != bytes(len(piece)):
-                    return ""
-    except OSError as error:
-        if error.errno != errno.ENXIO:  # this one means that no data follows
-            return ""
-    return f"{path}: has {size:,} bytes, but at least its first {ZEROS_BYTES_MAX >> 20} MiB are zeros; name another file"
 
 
 def parse_json(text: str, name: object) -> Any:

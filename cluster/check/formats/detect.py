@@ -57,7 +57,7 @@ def sniff(text: str) -> Format:
 def read_history(
     content: bytes | BinaryIO, format_: Format | None = None, budget: Budget | None = None
 ) -> History:
-    """Read a history. Without `format_`, detect the format. Raises HistoryError.
+    """Read a history, and close its stream. Without `format_`, detect the format. Raises HistoryError.
 
     `budget` learns how far the reading is, for its error message.
     """

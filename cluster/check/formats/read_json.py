@@ -20,6 +20,7 @@ unknown.
 from __future__ import annotations
 
 import contextlib
+import io
 import json
 import re
 import reprlib
@@ -32,7 +33,7 @@ from cluster.check.formats.extra_fields import ExtraFields
 from cluster.check.formats.text import extended, numbered_lines
 from cluster.check.formats.values import freeze
 from cluster.check.history import NEMESIS, Event, EventType, HistoryError
-from cluster.system.text import Decoder, TextError, unique_fields
+from cluster.system.text import unique_fields
 
 HISTORY_SCHEMA: Final = "raftdeck.history/1"
 _HELD: Final = re.compile(r'\s*\{\s*"history"\s*:\s*\[')
@@ -55,11 +56,8 @@ def model_of(begin: bytes) -> str | None:
 
 def header_of(begin: bytes) -> dict[str, Any]:
     """Return the first line of a history in raftdeck's own format; empty for any other."""
-    try:
-        text = Decoder("history").decode(begin)
-    except TextError:  # the reader reports it, with its line
-        text = begin.decode(errors="replace")
-    lines = (line.strip() for line in text.split("\n"))
+    text = begin.decode(json.detect_encoding(begin), "replace")  # it may end inside a character
+    lines = map(str.strip, io.StringIO(text, newline=None))
     first = next((line for line in lines if line and not line.startswith(("#", "//"))), "")
     with contextlib.suppress(ValueError, RecursionError):  # another format, or not a history
         document = json.loads(first)

@@ -8,7 +8,6 @@ from __future__ import annotations
 import importlib
 import os
 import re
-import sys
 from collections.abc import Callable, Iterator, Mapping
 from typing import Any, Final, NamedTuple, TypeVar
 
@@ -16,7 +15,6 @@ import click
 from click.shell_completion import CompletionItem
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import encoding
 from dashboard.cli.common.manual import reading_commands
 from dashboard.cli.common.running import State
 
@@ -248,21 +246,15 @@ class Verb(_Documented):
         return [*super().collect_usage_pieces(ctx), *extra]
 
     def invoke(self, ctx: click.Context) -> Any:
-        """Run the verb. If it prints data, no character of it is replaced by a similar one."""
+        """Run the verb."""
         from node.system.machine import raise_descriptor_limit
 
         raise_descriptor_limit()  # macOS starts with 256, and a client of five nodes takes 45
-        is_json = ctx.params.get("as_json") or ctx.params.get("jsonl")
-        if is_json or path_of(ctx).startswith(_PRINT_DATA):
-            encoding.fall_back(sys.stdout, encoding.ESCAPES)
         command = "" if _uses_terminal(ctx.params) else path_of(ctx)
         from dashboard.cli.common import progress  # --help does not need it
 
         with progress.showing(*progress.steps_of(command)):
             return super().invoke(ctx)
-
-
-_PRINT_DATA: Final = ("kv ", "sql", "dlog consume", "export")
 
 
 def _uses_terminal(given: Mapping[str, Any]) -> bool:

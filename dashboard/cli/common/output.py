@@ -11,10 +11,14 @@ from typing import Any, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import encoding
 
 _TO_COPY: Final = ("report: ", "with: ", "raftdeck ")
 """A line with a path or a command is pasted, so it gets no line break."""
+
+
+def is_unicode(stream: object) -> bool:
+    """Tell whether a stream can carry every character."""
+    return (getattr(stream, "encoding", None) or "utf-8").lower().startswith("utf")
 
 
 def print_json(document: Mapping[str, Any]) -> None:
@@ -34,7 +38,7 @@ def print_json_list(head: Mapping[str, Any], name: str, items: Iterable[object])
 
 
 def _as_json(value: object) -> str:
-    return json.dumps(value, default=_plain, ensure_ascii=not encoding.is_unicode(sys.stdout))
+    return json.dumps(value, default=_plain, ensure_ascii=not is_unicode(sys.stdout))
 
 
 def _plain(value: object) -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import io
 import os
 import signal
 import sys
@@ -13,9 +14,8 @@ from typing import Any, TextIO
 import click
 
 from cluster.system.exits import CommandError, Exit, is_interrupt, is_of_output
-from dashboard.cli.common import encoding
 from dashboard.cli.common.manual import with_reading_commands
-from dashboard.cli.common.output import note
+from dashboard.cli.common.output import is_unicode, note
 from node.assertions import NO_ASSERTIONS
 
 
@@ -50,8 +50,8 @@ def run(group: click.Command, arguments: list[str] | None = None) -> int:
         note(f"Error: {NO_ASSERTIONS}")
         return int(Exit.UNFIT)
     state = State()
-    for stream in (sys.stdout, sys.stderr):
-        encoding.fall_back(stream, encoding.SIGNS)
+    if isinstance(sys.stdout, io.TextIOWrapper) and not is_unicode(sys.stdout):
+        sys.stdout.reconfigure(errors="backslashreplace")  # as stderr does
     if signal.getsignal(signal.SIGCHLD) is signal.SIG_IGN:  # every child would seem to exit with 0
         signal.signal(signal.SIGCHLD, signal.SIG_DFL)
     before = signal.signal(signal.SIGTERM, _interrupt)

@@ -11,8 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common.encoding import needs_ascii
-from dashboard.cli.common.output import note
+from dashboard.cli.common.output import is_unicode, note
 from node.system import cluster_time
 
 if TYPE_CHECKING:
@@ -64,7 +63,7 @@ def look_of(
         del os.environ["NO_COLOR"]
     theme = "mono" if os.environ.get("NO_COLOR") else ("light" if light else "dark")
     far = "SSH_TTY" in os.environ
-    ascii_only = ascii_only or needs_ascii()
+    ascii_only = ascii_only or not is_unicode(sys.__stdout__)
     ticks = hz or (TICKS_FAR if far else TICKS_DEFAULT)
     return Look(
         theme=theme, ascii_only=ascii_only, tick_s=1 / ticks, data_dir=data_dir, shots_dir=shots

@@ -1,7 +1,7 @@
 """Other spellings of a verb's options and arguments.
 
 Plain synonyms are click's aliases (`add_aliases`). `respelled` is the only place that rewrites a command
-line. It handles what an alias cannot: the meaning depends on a value, or an option stands for an argument.
+line. It handles what an alias cannot: the meaning depends on a value, or an argument stands for an option.
 A spelling that a verb declares itself always keeps its meaning.
 """
 
@@ -11,6 +11,7 @@ import os
 import re
 from collections.abc import Mapping
 from dataclasses import dataclass
+from itertools import pairwise
 from pathlib import PurePath
 from typing import Final
 
@@ -27,14 +28,6 @@ SYNONYMS: Final = (
     ("--group", "-g"),
 )
 """A verb that declares one option of a row takes the others too."""
-
-ARGUMENT_FLAGS: Final[Mapping[str, tuple[str, ...]]] = {
-    **dict.fromkeys(
-        ("rm", "recover", "replay", "export", "runs ls", "runs show", "runs prune"), CLUSTER
-    ),
-    **dict.fromkeys(("bundle", "snapshot save"), OUTPUT),
-}
-"""Verbs whose argument may also be given as an option."""
 
 EXTRA_ARGUMENT: Final[Mapping[str, str]] = {"net partition": "--peer"}
 """The option that a further argument stands for. In a verb without arguments, it is the cluster."""
@@ -109,18 +102,16 @@ def respelled(path: str, ctx: click.Context, words: list[str]) -> list[str]:
         return words
     if path == "node exec":
         words = _with_command_apart(words, arities)
-    if arities.get("--export") == 2:
-        words = _with_export_file(words)
     pieces = _pieces(words, arities)
     if pieces is None:
         return words
     for piece in pieces:
         if piece.flag and piece.values and piece.flag not in arities:
-            piece.flag = _declared(piece, path, arities)
+            piece.flag = _declared(piece, arities)
     is_known = all(piece.flag in arities for piece in pieces if piece.flag)
     counts = [each.nargs for each in command.params if isinstance(each, click.Argument)]
     if is_known and -1 not in counts and len(_arguments(pieces)) > sum(counts):
-        pieces = _with_units_joined(pieces)
+        _refuse_split_unit(pieces)
         _name_extra(pieces, sum(counts), extra_argument(path, command))
     options = [word for piece in pieces if piece.flag for word in (piece.flag, *piece.values)]
     return [*options, "--", *(piece.values[0] for piece in _arguments(pieces))]
@@ -134,24 +125,6 @@ def _with_command_apart(words: list[str], arities: Mapping[str, int]) -> list[st
         if len(_arguments(_pieces(words[: at + 1], arities) or [])) == 2:
             return [*words[:at], "--", *words[at:]]
     return words
-
-
-def _with_export_file(words: list[str]) -> list[str]:
-    """Rewrite `--export edn --out FILE` to `--export edn FILE`."""
-    pieces = _pieces(words, {"--export": 1}) or []
-    outputs = [piece for piece in pieces if piece.flag in OUTPUT]
-    for at, word in enumerate(words[:-1]):
-        following = words[at + 2 : at + 3]
-        if word == "--export" and outputs and (not following or following[0].startswith("-")):
-            file = outputs[0].values[0]
-            return _without_output([*words[: at + 2], file, *words[at + 2 :]])
-    return words
-
-
-def _without_output(words: list[str]) -> list[str]:
-    """Remove the first `--out FILE`, `--out=FILE` or `-oFILE`."""
-    at = next(at for at, x in enumerate(words) if x.partition("=")[0] in OUTPUT or x[:2] == "-o")
-    return words[:at] + words[at + 1 + (words[at] in OUTPUT) :]
 
 
 def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None:
@@ -179,10 +152,8 @@ def _pieces(words: list[str], arities: Mapping[str, int]) -> list[_Piece] | None
     return pieces
 
 
-def _declared(piece: _Piece, path: str, arities: Mapping[str, int]) -> str:
-    """Return the flag that a value belongs to: "" for the argument; the same flag if there is none."""
-    if piece.flag in ARGUMENT_FLAGS.get(path, ()):
-        return ""
+def _declared(piece: _Piece, arities: Mapping[str, int]) -> str:
+    """Return the flag that a value belongs to; the same flag if there is none."""
     if piece.flag in CLUSTER and arities.get("--name"):
         return "--data" if os.sep in piece.values[0] and "--data" in arities else "--name"
     if piece.flag in OUTPUT and (formats := [flag for flag in _FORMATS if arities.get(flag)]):
@@ -198,16 +169,12 @@ def _arguments(pieces: list[_Piece]) -> list[_Piece]:
     return [piece for piece in pieces if not piece.flag]
 
 
-def _with_units_joined(pieces: list[_Piece]) -> list[_Piece]:
-    """Join what the shell has split: `--for 5 s`."""
-    joined: list[_Piece] = []
-    for piece in pieces:
-        before = joined[-1].values if joined else []
-        if before and _NUMBER.fullmatch(before[-1]) and not piece.flag and is_unit(piece.values[0]):
-            before[-1] += piece.values[0]
-        else:
-            joined.append(piece)
-    return joined
+def _refuse_split_unit(pieces: list[_Piece]) -> None:
+    """The unit of `--for 5 ms` must not become the name of a cluster."""
+    for before, piece in pairwise(pieces):
+        number, unit = "".join(before.values[-1:]), "" if piece.flag else piece.values[0]
+        if unit and _NUMBER.fullmatch(number) and is_unit(unit):
+            raise click.UsageError(f"write {number}{unit}, without a space")
 
 
 def _name_extra(pieces: list[_Piece], count: int, flag: str | None) -> None:

@@ -18,9 +18,8 @@ from cluster import view
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
-from dashboard.cli.common.encoding import needs_ascii
 from dashboard.cli.common.options import ascii_option, cluster_option, json_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import is_unicode, note, print_json
 
 if TYPE_CHECKING:
     from cluster.gateways.services import Health
@@ -72,7 +71,7 @@ def status(
     is stopped or misses records, healthy=all and caughtup=all are not met. A line each says whether
     the schema registry and the Flight gateway answer.
     """
-    options["ascii_only"] = options["ascii_only"] or needs_ascii()
+    options["ascii_only"] = options["ascii_only"] or not is_unicode(sys.__stdout__)
     if watch:
         _watch(cluster, group, **options)
         return

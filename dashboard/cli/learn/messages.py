@@ -15,7 +15,7 @@ from cluster.system.exits import NoClusterError, UsageError
 from cluster.system.kinds.names import DEFAULT_KIND
 from cluster.system.kinds.protocol import NodeKind
 from cluster.system.names import NUMBERED, NodeNames
-from dashboard.cli.common import completers, encoding
+from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note
@@ -173,4 +173,4 @@ def _lines(records: list[MessageRecord], options: dict[str, Any]) -> Iterator[st
             moment = moment.astimezone()
         group = f"group {first.group}: " if first.group and not row.folded else ""
         name = f" ({first.id})" if first.fate == "held" else ""
-        yield encoding.shown(f"{moment:%H:%M:%S.%f}  {group}{row.text}{name}")
+        yield f"{moment:%H:%M:%S.%f}  {group}{row.text}{name}"

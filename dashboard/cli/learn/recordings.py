@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import completers, encoding
+from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, group_option, json_option
 from dashboard.cli.common.output import note, print_json
@@ -54,7 +54,7 @@ def replay(run: str, speed: float, group: int, as_json: bool) -> None:
             _print_summary(recording, [line for _, line in lines])
             return
         for line in _paced(lines, speed):
-            click.echo(encoding.shown(line))
+            click.echo(line)
 
 
 def _print_summary(recording: Recording, lines: list[str]) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 import click
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import encoding, progress
+from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
@@ -99,7 +99,7 @@ def claims_command(
     else:
         width = min(110, max(60, shutil.get_terminal_size().columns))
         show = click.echo if run or markdown else click.echo_via_pager
-        show(encoding.shown(claims_page.as_text(shown, width)))
+        show(claims_page.as_text(shown, width))
     if markdown:
         write_whole(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
     is_complete = all(finding.verdict is not claims.ClaimVerdict.NOT_MEASURED for finding in found)

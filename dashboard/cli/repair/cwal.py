@@ -13,7 +13,6 @@ from typing import Any
 import click
 
 from cluster.system.exits import CommandError, Exit
-from cluster.system.text import why_blank
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import WatchedFilesystem, log_directory, print_document, told
@@ -28,12 +27,10 @@ _FILE: Any = click.Path(exists=True, dir_okay=False)
 
 
 def _check_readable(*paths: str) -> None:
-    """Refuse what has no end or would be waited for: a device, a pipe, or copies that are all blank."""
+    """Refuse what has no end or would be waited for: a device or a pipe."""
     for path in paths:
         if not (os.path.isfile(path) or os.path.isdir(path)):
             raise CommandError(Exit.USAGE, f"{path}: neither a file nor a directory")
-    if all(reasons := [why_blank(path) for path in paths]):
-        raise CommandError(Exit.USAGE, reasons[0])
 
 
 # ---- convert -----------------------------------------------------------------------------------

@@ -32,7 +32,7 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError, UnknownTableError
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
-from cluster.system.text import Decoder, printable
+from cluster.system.text import as_text, printable
 from cluster.view.tables import aligned
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
@@ -273,14 +273,8 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
 
 def _script() -> Iterator[str]:
     """Yield the lines of stdin as they come, so that a program can wait for each answer."""
-    decoder, rest = Decoder("stdin"), ""
-    while True:
-        block = sys.stdin.buffer.readline()
-        *lines, rest = (rest + decoder.decode(block, final=not block)).split("\n")
-        yield from lines
-        if not block:
-            yield rest
-            return
+    with as_text(sys.stdin.buffer, "stdin") as text:
+        yield from (line.removesuffix("\n") for line in text)
 
 
 def _command(warehouse: Warehouse, text: str, form: str) -> None:

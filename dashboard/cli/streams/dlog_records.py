@@ -24,7 +24,7 @@ from cluster.dlog.reader import Entry
 from cluster.dlog.schemas import Registry
 from cluster.dlog.transactional import TransactionalProducer
 from cluster.system.exits import Exit
-from cluster.system.text import PIECE_BYTES, RecordSplitter, TextError, printable
+from cluster.system.text import PIECE_BYTES, RecordSplitter, TextError, as_text, printable
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import (
@@ -180,28 +180,37 @@ def _lines(source: BinaryIO, *, raw: bool) -> Iterator[list[bytes]]:
     splitter = RecordSplitter(source.name, limit=RECORD_BYTES_MAX, raw=raw)
     if source.isatty():
         note("type one record per line; end with Ctrl-D")
-    while True:
-        if not readable([source], 1.0):
-            yield []
-            continue
-        block, was_text = os.read(source.fileno(), PIECE_BYTES), not splitter.binary_from
-        was_recoded = splitter.recoded_from
-        try:
-            records = splitter.split(block)
-        except TextError as error:
-            raise LogError(str(error)) from None
-        if splitter.recoded_from and not was_recoded:
-            note(f"note: the input is read as {splitter.recoded_from}; --raw keeps the bytes")
-        if was_text and splitter.binary_from:
-            note(
-                f"note: line {splitter.binary_from} is not UTF-8 text, so it and all later lines are"
-                " stored byte for byte; save a text as UTF-8, or add --raw for binary data"
-            )
-        yield records
-        if not block:
-            break
+    try:
+        for block in _blocks(source, raw=raw):
+            was_text = not splitter.binary_from
+            records = [] if block is None else splitter.split(block)
+            if was_text and splitter.binary_from:
+                note(
+                    f"note: line {splitter.binary_from} is not UTF-8 text, so it and all later lines are"
+                    " stored byte for byte; save a text as UTF-8, or add --raw for binary data"
+                )
+            yield records
+    except TextError as error:
+        raise LogError(str(error)) from None
     if splitter.blank.count:
         note(f"note: skipped {splitter.blank.describe('without text')}; --raw stores them")
+
+
+def _blocks(source: Any, *, raw: bool) -> Iterator[bytes | None]:
+    """Yield the input as it comes, None for each second without any, and an empty block at its end."""
+    while not readable([source], 1.0):
+        yield None
+    # These two names mean that there is a byte order mark. Without one, the input may be binary.
+    if not raw and (encoding := json.detect_encoding(source.peek(4))) in ("utf-16", "utf-32"):
+        note(f"note: the input is read as {encoding.upper()}; --raw keeps the bytes")
+        with as_text(source, source.name) as text:
+            yield from map(str.encode, iter(lambda: text.readline(PIECE_BYTES), ""))
+    else:
+        while block := source.read1(PIECE_BYTES):
+            yield block
+            while not readable([source], 1.0):
+                yield None
+    yield b""
 
 
 @verb(

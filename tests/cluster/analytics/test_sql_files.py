@@ -245,7 +245,7 @@ def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
 @pytest.mark.parametrize(
     ("content", "name", "message"),
     [
-        (CLEAN.encode("cp1252"), "a.csv", "line 2: .*save it as UTF-8"),
+        (CLEAN.encode("cp1252"), "a.csv", "not text in UTF-8 .*save it as UTF-8"),
         (
             f"{CLEAN}Tea,1,50\n",
             "a.csv",
@@ -393,10 +393,9 @@ def test_a_new_file_in_a_directory_is_read_and_its_missing_column_is_named(tmp_p
         [("a", '"Hi" she said'), ("b", '"open')],
     ],
 )
-def test_a_tsv_file_with_stray_quotes_keeps_all_rows(read, rows):
-    table, warnings = read("x\ty\n" + "".join(f"{x}\t{y}\n" for x, y in rows), "a.tsv")
-    assert list(zip(table["x"], table["y"], strict=True)) == rows
-    assert "line 2 has a stray one" in warnings
+def test_a_tsv_file_with_stray_quotes_is_refused_with_line_and_remedy(read, rows):
+    with pytest.raises(QueryError, match=r'a.tsv: line 2: .*(as ""|put quotes around)'):
+        read("x\ty\n" + "".join(f"{x}\t{y}\n" for x, y in rows), "a.tsv")
 
 
 @pytest.mark.parametrize(

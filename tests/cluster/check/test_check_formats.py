@@ -142,8 +142,8 @@ def test_what_cannot_be_read_names_its_line(text, line, words):
     assert caught.value.line == line
 
 
-def test_bytes_that_are_no_text_name_their_line():
-    with pytest.raises(HistoryError, match="line 2"):
+def test_bytes_that_are_no_text_are_quoted_with_their_neighbours():
+    with pytest.raises(HistoryError, match=r"not text in UTF-8 .*:read\\n\\xff"):
         read_history(b"0 :invoke :read\n\xff\xfe")
 
 

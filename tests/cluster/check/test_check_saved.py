@@ -68,6 +68,7 @@ def test_json_lines_may_begin_with_a_comment():
 def test_a_long_line_is_refused_before_its_end_is_read(monkeypatch, begin):
     monkeypatch.setattr("cluster.check.formats.text._WORD_MAX", 1 << 20)
     stream = io.BytesIO(begin + b"x" * (4 << 20))
+    monkeypatch.setattr(stream, "close", lambda: None)
     with pytest.raises(HistoryError, match=r"line 1: .* limit of 1,048,576 characters"):
         read_history(stream)
     assert stream.tell() < 2 << 20

@@ -122,4 +122,4 @@ def test_bytes_that_are_no_schedule_are_told_by_their_place(
     path = tmp_path / "schedule.json"
     path.write_bytes(b"{\xff")
     assert main(["sim", "replay", str(path)]) == Exit.USAGE
-    assert "byte 1 is not UTF-8" in capfd.readouterr().err
+    assert "is not text in UTF-8" in capfd.readouterr().err

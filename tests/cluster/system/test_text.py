@@ -8,7 +8,6 @@ import pytest
 
 from cluster.system.text import (
     DEPTH_MAX,
-    Decoder,
     RecordSplitter,
     TextError,
     decode_text,
@@ -26,24 +25,26 @@ TEXT = "name = 'Crème 🍕'\n\nnodes = 5\n"
 @pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
 @pytest.mark.parametrize("mark", ["", "\ufeff"])
 @pytest.mark.parametrize("encoding", ["utf-8", "utf-16-le", "utf-16-be", "utf-32-le", "utf-32-be"])
-def test_every_form_gives_the_same_text_whole_and_byte_by_byte(encoding, mark, end):
+def test_every_form_gives_the_same_text_whole_and_in_pieces(monkeypatch, encoding, mark, end):
     content = ((mark + TEXT.replace("\n", end)) * 2).encode(encoding)
     assert decode_text(content, "f") == TEXT * 2
-    decoder = Decoder("f")
-    pieces = [decoder.decode(bytes([byte])) for byte in content]
-    assert "".join(pieces) + decoder.decode(b"", final=True) == TEXT * 2
+    for size in range(2, 30):
+        monkeypatch.setattr("cluster.system.text.PIECE_BYTES", size)
+        assert "".join(pieces_of(io.BytesIO(content), "f")) == TEXT * 2
 
 
 @pytest.mark.parametrize(
-    ("content", "said"),
+    ("content", "near"),
     [
-        ("a\rb\r\nCrème\n".encode("cp1252"), "f: line 3: byte 7 is not UTF-8; .* save it as UTF-8"),
-        ("a\nb".encode("utf-16")[:-1], "f: line 2: byte 6 is not UTF-16"),
-        (gzip.compress(b"a", mtime=0), "f: it is compressed with gzip"),
+        ("a\nCrème\n".encode("cp1252"), r"a\\nCr\\xe8me"),
+        ("a\nb".encode("utf-16")[:-1], "b"),
+        (gzip.compress(b"a", mtime=0), r"\\x1f\\x8b"),
     ],
 )
-def test_other_bytes_are_refused_with_the_place_and_the_remedy(content, said):
-    with pytest.raises(TextError, match=said):
+def test_other_bytes_are_refused_with_the_place_and_the_remedy(content, near):
+    with pytest.raises(
+        TextError, match=rf"f: it is not text in UTF-8 or UTF-16 \(near .{near}.* save it as UTF-8"
+    ):
         list(pieces_of(io.BytesIO(content), "f"))
 
 
@@ -91,8 +92,8 @@ def split(content, size, **options):
 
 
 @pytest.mark.parametrize("size", [1, 1000])
-@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
-@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig", "utf-16", "utf-32"])
+@pytest.mark.parametrize("end", ["\n", "\r\n"])
+@pytest.mark.parametrize("encoding", ["utf-8", "utf-8-sig"])
 def test_records_of_text_are_the_same_in_every_form(encoding, end, size):
     records, splitter = split(
         ("k1,é\n \n" + "k2,b\n" * 20).replace("\n", end).encode(encoding), size
@@ -108,6 +109,11 @@ def test_binary_records_stay_as_they_are(first, size):
     assert (records, splitter.binary_from) == ([b"text", first, b"", b"a\r", b"b\rc"], 2)
 
 
+def test_carriage_returns_end_records_in_a_text_without_newlines():
+    assert split(b"a\rb\r", 1)[0] == [b"a", b"b"]
+    assert split(b"\x80\rb", 1)[0] == [b"\x80\rb"]
+
+
 def test_raw_records_keep_marks_carriage_returns_and_blank_lines():
     assert split(b"\xff\xfea\r\n\n \n", 1, raw=True)[0] == [b"\xff\xfea\r", b"", b" "]
 
@@ -117,10 +123,12 @@ def test_a_record_that_is_too_long_names_its_line():
         split(b"a\n" + b"x" * 100, 7)
 
 
-def test_produce_says_that_it_reads_utf_16(tmp_path, capsys):
+@pytest.mark.parametrize("end", ["\n", "\r\n", "\r"])
+@pytest.mark.parametrize("encoding", ["UTF-16", "UTF-32"])
+def test_produce_recodes_a_marked_input_and_says_so(tmp_path, capsys, encoding, end):
     from dashboard.cli.streams.dlog_records import _lines
 
-    (tmp_path / "in").write_bytes("ab\n".encode("utf-16"))
+    (tmp_path / "in").write_bytes(f"ab{end}c".encode(encoding))
     with (tmp_path / "in").open("rb") as source:
-        assert [x for records in _lines(source, raw=False) for x in records] == [b"ab"]
-    assert capsys.readouterr().err.count("read as UTF-16; --raw keeps the bytes") == 1
+        assert [x for records in _lines(source, raw=False) for x in records] == [b"ab", b"c"]
+    assert capsys.readouterr().err.count(f"read as {encoding}; --raw keeps the bytes") == 1

@@ -1,7 +1,6 @@
 """A first guess works, or its error says what to type instead."""
 
 import contextlib
-import json
 import os
 import sys
 from types import SimpleNamespace
@@ -68,22 +67,6 @@ def test_a_default_verb_takes_the_name_of_a_cluster(call):
     assert code == Exit.NO_CLUSTER
     assert "no running cluster 'deck'" in err
     assert "did you mean: raftdeck leader why" in call("leader whyy")[2]
-
-
-@pytest.mark.parametrize(
-    "options",
-    ["--export edn h.edn", "--export edn --out h.edn", "-o h.edn --export edn", "--export edn --out=h.edn"],
-)  # fmt: skip
-def test_an_export_takes_its_file_from_out(call, tmp_path, monkeypatch, options):
-    monkeypatch.chdir(tmp_path)
-    events = [
-        {"process": 0, "type": kind, "f": f, "value": 1}
-        for f in ("write", "read")
-        for kind in ("invoke", "ok")
-    ]
-    (tmp_path / "h.jsonl").write_text("\n".join(map(json.dumps, events)))
-    assert call(f"check h.jsonl --model register {options}")[0] == 0
-    assert ":write" in (tmp_path / "h.edn").read_text()
 
 
 def test_the_hint_to_end_a_cluster_is_the_shortest_command_that_works(home):

@@ -29,9 +29,11 @@ def test_marks_and_line_ends_change_nothing(tmp_path, kind, encoding, end):
 
 
 @pytest.mark.parametrize("kind", KINDS)
-def test_another_encoding_is_refused_with_file_line_and_remedy(tmp_path, kind):
+def test_another_encoding_is_refused_with_file_place_and_remedy(tmp_path, kind):
     (tmp_path / "mine").write_text("\nCrème", encoding="cp1252")
-    with pytest.raises(CommandError, match=r"mine: .*line 2: .* save it as UTF-8"):
+    with pytest.raises(
+        CommandError, match=r"mine: .*not text in UTF-8 .*Cr.xe8me.* save it as UTF-8"
+    ):
         KINDS[kind][0](tmp_path / "mine")
 
 

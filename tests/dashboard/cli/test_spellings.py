@@ -16,6 +16,7 @@ from cluster.system.exits import CommandError
 from dashboard.cli.common import guesses, spellings
 from dashboard.cli.common.commands import Verb, verb
 from dashboard.cli.common.numbers import unit_of
+from dashboard.cli.common.output import print_json
 from dashboard.cli.common.running import State, run
 from dashboard.cli.common.screens import look_of
 from dashboard.cli.everyday import status
@@ -96,15 +97,6 @@ def test_every_option_has_all_its_spellings(home):
                     assert outcome(path, flag) == outcome(path, own[0]), (path, flag)
 
 
-def test_every_verb_with_a_cluster_as_its_argument_takes_it_as_an_option():
-    paths = {
-        path
-        for path, p in OPTIONS_OF_VERBS
-        if isinstance(p, click.Argument) and p.name in ("run", "cluster", "clusters")
-    }
-    assert paths == {p for p, row in spellings.ARGUMENT_FLAGS.items() if row is spellings.CLUSTER}
-
-
 @pytest.mark.parametrize(
     ("guess", "declared"),
     [
@@ -113,15 +105,13 @@ def test_every_verb_with_a_cluster_as_its_argument_takes_it_as_an_option():
         ("status t --timeout 1m", "status --cluster=t --timeout 60"),
         ("up t -dn5", "up --name t --detach --nodes 5"),
         ("up -c t --heartbeat-ms 0.1s", "up --name t --heartbeat-ms 100"),
-        ("up --cluster ./t --retain-bytes 10 MiB", "up --data ./t --retain-bytes 10485760"),
+        ("up --cluster ./t --retain-bytes 10MiB", "up --data ./t --retain-bytes 10485760"),
         ("replay --plain t", "replay t"),
-        ("replay --name t", "replay t"),
-        ("load --for 5 s --ops 10k --value-bytes 1KiB", "load --seconds 5 --ops 10000 --value-bytes 1024"),
-        ("node pause --seconds 5 s n1", "node pause n1 --for 5s"),
+        ("load --for 5s --ops 10k --value-bytes 1KiB", "load --seconds 5 --ops 10000 --value-bytes 1024"),
+        ("node pause --seconds 5s n1", "node pause n1 --for 5s"),
         ("net partition n1,n2 n3,n4,n5", "net partition n1,n2 --peer n3,n4,n5"),
         ("sql --out a.csv q", "sql --output a.csv q"),
         ("export t --out a.svg", "export t --svg a.svg"),
-        ("snapshot save -o a", "snapshot save a"),
         ("kv get k --mode stale:500ms", "kv get k --mode stale:0.5"),
         ("kv lease grant 2m", "kv lease grant 120"),
         ("bench replication --value-bytes 1KiB,2k", "bench replication --value-bytes 1024,2000"),
@@ -143,6 +133,8 @@ def test_values_that_look_like_spellings_stay_values(home):
         ("down a --cluster b", "unexpected extra argument"),
         ("down --name a --hug", "--hug"),
         ("ls --for 2s", "--for"),
+        ("up --retain-bytes 10 MiB", "write 10MiB"),
+        ("node pause --for 5 ms n1", "write 5ms"),
         ("up 5", "--nodes 5"),
         ("up -n 0 --power-loss false", "--power-loss takes no value"),
         ("status --json No", "--json takes no value"),
@@ -192,13 +184,13 @@ def test_the_options_of_faults_take_units():
 
 
 @pytest.mark.parametrize(
-    ("words", "printed"), [([], b"^ \xe9 - \\u65e5\n"), (["--json"], b"\\u25b2 \xe9 \\u2013 \\u65e5\n")]
+    ("words", "printed"), [([], b"\xe9 \\u65e5\n"), (["--json"], b'{"a": "\\u00e9 \\ud83c\\udf55"}\n')]
 )  # fmt: skip
-def test_latin_1_gets_ascii_signs_and_its_data_loses_nothing(monkeypatch, words, printed):
+def test_latin_1_gets_escapes_and_valid_json(monkeypatch, words, printed):
     @verb("show", example="")
     @click.option("--json", "as_json", is_flag=True)
     def show(as_json):
-        click.echo("▲ é – 日")
+        print_json({"a": "é 🍕"}) if as_json else click.echo("é 日")
 
     monkeypatch.setattr(sys, "stdout", io.TextIOWrapper(io.BytesIO(), encoding="latin-1"))
     assert run(show, words) == 0

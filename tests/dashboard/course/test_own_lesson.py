@@ -108,7 +108,7 @@ def test_a_wrong_command_is_refused_wherever_a_step_has_it(line, words):
 @pytest.mark.parametrize(
     "line",
     [
-        "raftdeck --debug node kill Leader --duration 5 s", "node kill --help", "--version", "node heal",
+        "raftdeck --debug node kill Leader --duration 5s", "node kill --help", "--version", "node heal",
         "net partition n1,2 n3", "node kill leader:0", "node kill app --cluster other", "leader",
         "kv put a --file later.txt", "kv put a -- -1",
     ],

@@ -18,7 +18,7 @@ from cluster.check.budget import OutOfBudgetError
 from cluster.check.formats.values import freeze
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import did_you_mean
-from cluster.system.text import decode_text, encoding_of, printable
+from cluster.system.text import TextError, printable, read_text
 
 MANUAL: Final = "see docs/how-to/own-workload.md"
 FILE_BYTES_MAX: Final = 1 << 20
@@ -136,25 +136,22 @@ def read_workload(path: str) -> WorkloadFile:
     try:
         if not file.is_file():
             raise _mistake(path, None, "no such file; a workload is a name, or a Python file")
-        with file.open("rb") as stream:
-            source = stream.read(FILE_BYTES_MAX + 1)
+        source = read_text(file, limit=FILE_BYTES_MAX)
+    except TextError as error:
+        raise _mistake(path, None, error.reason) from None
     except OSError as error:
         raise _mistake(path, None, f"cannot be read: {error.strerror}") from None
-    if len(source) > FILE_BYTES_MAX:
-        raise _mistake(path, None, f"a workload has at most {FILE_BYTES_MAX:,} bytes")
-    if encoding_of(source) != "utf-8":  # Python reads the others itself
-        source = decode_text(source, path).encode()
     return _compiled(path, source)
 
 
 @lru_cache(maxsize=8)
-def _compiled(path: str, source: bytes) -> WorkloadFile:
+def _compiled(path: str, source: str) -> WorkloadFile:
     try:
         return WorkloadFile(path, compile(source, path, "exec", dont_inherit=True))
     except SyntaxError as error:
         raise _mistake(path, error.lineno, f"{type(error).__name__}: {error.msg}") from None
     except (ValueError, RecursionError, MemoryError) as error:
-        raise _mistake(path, None, f"this is not Python source in UTF-8: {error}") from None
+        raise _mistake(path, None, f"this is not Python source: {error}") from None
 
 
 def _misspelt(wanted: str, names: list[str]) -> str:

@@ -24,7 +24,7 @@ from cluster.system.arguments import check_has, check_type
 from cluster.system.exits import UsageError
 from cluster.system.own_client import CLIENT, client_in
 from cluster.system.scripts import check_scripts, flaw_of
-from cluster.system.text import why_blank
+from cluster.system.text import FILE_BYTES_MAX
 from wal.arguments import expand_home
 
 START_S: Final = 60.0
@@ -150,9 +150,9 @@ def find_client(client: ClientArgument) -> FoundClient:
     if not os.path.isfile(path):
         problem = "is a directory" if os.path.isdir(path) else "there is no such file"
         raise UsageError(f"--client {name}: {problem}; give a .py file or an executable ({MANUAL})")
-    if why := why_blank(path):
-        raise UsageError(f"--client {why}")
     is_python = name.lower().endswith(".py")
+    if is_python and os.path.getsize(path) > FILE_BYTES_MAX:
+        raise UsageError(f"--client {name}: it is too large; the limit is {FILE_BYTES_MAX:,} bytes")
     if not is_python and given.python is not None:
         raise UsageError(f"--client-python is for a .py file, which {name} is not")
     if not is_python and not os.access(path, os.X_OK):
