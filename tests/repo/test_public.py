@@ -74,7 +74,6 @@ def test_a_program_gets_the_names_that_a_type_checker_sees():
     assert set(typed.__all__) == EXPORTED, "run: scripts/setup"
     for name in EXPORTED:
         assert getattr(raftdeck, name) is getattr(typed, name)
-    assert set(import_module("cluster").__all__) <= EXPORTED
     assert not hasattr(raftdeck, "LocalClutser")
 
 

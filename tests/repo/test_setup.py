@@ -155,14 +155,3 @@ def test_a_selection_from_the_lock_has_the_dependencies_of_its_packages():
 
 def test_the_first_installation_knows_every_option_that_the_checkout_gives_pytest():
     assert "pytest-timeout" in _setup.packages_for([])
-
-
-def test_an_update_removes_the_import_hook_of_an_earlier_release(tmp_path, monkeypatch):
-    site = tmp_path / "lib" / PYTHON / "site-packages"
-    site.mkdir(parents=True)
-    for name in ("_raftdeck_extras.pth", "_raftdeck_extras.py", "other.pth"):
-        (site / name).touch()
-    monkeypatch.setattr(_setup, "VENV", tmp_path)
-    monkeypatch.setattr(_setup, "install", lambda *_: None)
-    _setup._install_raftdeck(None)
-    assert [path.name for path in site.iterdir()] == ["other.pth"]

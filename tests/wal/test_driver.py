@@ -26,7 +26,8 @@ from wal import (
     PoisonedLogError,
     SyncPolicy,
 )
-from wal.driver import SyncTimes, ThreadDriver
+from wal.common.quantiles import QuantileWindow
+from wal.driver import ThreadDriver
 from wal.faults.memory_disk import MemoryDisk
 
 
@@ -203,11 +204,11 @@ def test_many_threads_may_submit_at_once() -> None:
 
 
 def test_quantiles_are_of_the_recent_past() -> None:
-    times = SyncTimes(4)
-    assert times.quantiles(0.5) == [0]
+    times = QuantileWindow(4)
+    assert times.quantile(0.5) == 0
     for value in (1000, 1, 2, 3, 4):
         times.add(value)
-    assert times.quantiles(0.0, 0.5, 0.99) == [1, 2, 4]
+    assert [times.quantile(x) for x in (0.0, 0.5, 0.99)] == [1, 2, 4]
 
 
 def test_latencies_are_measured_with_the_given_clock() -> None:

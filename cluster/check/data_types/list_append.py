@@ -44,11 +44,11 @@ from functools import partial
 from itertools import chain, islice, pairwise, zip_longest
 from typing import Any, Final
 
-from cluster.check import finding
 from cluster.check.anomalies import changed_steps, described, with_culprits
 from cluster.check.data_types.cycles import WORDS, Consistency, Edge, Graph, Kind, forbidden_cycles
 from cluster.check.data_types.serial_order import TooHardError
 from cluster.check.data_types.write_conflicts import RivalSearch
+from cluster.check.finding import Anomaly as ReportedAnomaly
 from cluster.check.finding import Dependency, Finding, Verdict
 from cluster.check.history import NEVER, History, HistoryError, Operation, Status
 from cluster.system.text import printable
@@ -138,12 +138,12 @@ class Anomaly:
     operations: tuple[Operation, ...] = field(default=(), kw_only=True)
     cycle: tuple[Dependency, ...] = field(default=(), kw_only=True)
 
-    def for_report(self) -> finding.Anomaly:
+    def for_report(self) -> ReportedAnomaly:
         """Return it without the lines that only repeat an operation or a dependency."""
         repeated = set(map(described, self.operations))
         lines = [text for line in self.lines if (text := line.strip()) not in repeated]
         text = "" if self.cycle else "\n".join(lines)
-        return finding.Anomaly(self.name, text, self.operations, cycle=self.cycle)
+        return ReportedAnomaly(self.name, text, self.operations, cycle=self.cycle)
 
 
 def check_list_append(history: History, consistency: Consistency = Consistency.STRICT) -> Finding:

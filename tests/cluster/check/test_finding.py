@@ -20,7 +20,6 @@ from cluster.check.data_types.set import check_set
 from cluster.check.finding import Anomaly, Culprit, Finding, Verdict
 from cluster.check.history import History
 from cluster.check.judge import JUDGES, Rules, judge
-from cluster.sim.guests.outcome import GuestFailure
 from tests.planted.promises.world import World
 from tests.support.paths import ROOT
 
@@ -83,17 +82,6 @@ def test_the_checks_of_earlier_releases_give_a_program_the_public_classes():
         assert type(judgement.findings[0]) is type(check_set(History())) is raftdeck.Finding
 
 
-def test_a_simulated_failure_keeps_the_fields_of_earlier_releases():
-    failure = dataclasses.replace(GuestFailure("hang", "n1 hangs", 5), text="known")
-    assert (failure.kind, failure.text, failure.at_ns, failure.finding) == (
-        "hang",
-        "known",
-        5,
-        None,
-    )
-    assert GuestFailure(LOST, 5, is_of_history=True).finding == LOST
-
-
 @pytest.mark.parametrize("caller", ["__main__", "cluster.mine", "dashboard.mine"])
 def test_a_check_returns_its_annotated_class_to_every_caller(caller):
     found = eval("check(History())", {"__name__": caller, "check": check_set, "History": History})
@@ -116,7 +104,7 @@ def test_raftdeck_reads_facts_through_typed_attributes():
     readers = {
         x.name for x in paths if re.search(rb'\.facts(\.get\(|\[(?!"hint"))', x.read_bytes())
     }
-    assert readers == {"compat.py", "finding.py"}
+    assert readers == {"stored_findings.py", "finding.py"}
 
 
 def test_stored_and_judged_evidence_has_the_public_class(tmp_path):

@@ -12,7 +12,7 @@ from cluster.client.core import group_of
 from cluster.client.types import DefiniteError, Get, GetResult, Range, RangeResult
 from node.kv import commands, machine
 from node.kv.machine import KeyValueMachine
-from node.kv.model import KeyValue, unpack_read
+from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome, Outcomes
 from node.lanes.client_wire import Status, encode_write_reply
 from node.raft.types import BatchMeta, Index, NodeId, Term
@@ -160,15 +160,6 @@ def check_range_over_groups(keys, groups, limit, start, end):
         assert result.items
         query = Range(got[-1] + b"\0", end, limit)
     assert got == wanted
-
-
-def test_a_query_that_a_node_cannot_decode_names_the_likely_cause():
-    with pytest.raises(ValueError, match="malformed") as raised:
-        unpack_read(b"")
-    cluster = Groups(1, [])
-    cluster.s.read(Range())
-    (completion,) = cluster.s.refuse(*cluster.s.poll(), Status.BAD_REQUEST, text=str(raised.value))
-    assert "an older raftdeck than this client, restart the cluster" in str(completion.error)
 
 
 def test_a_range_fails_with_the_first_group_that_fails():

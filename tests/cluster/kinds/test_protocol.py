@@ -13,7 +13,7 @@ from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.runner import run_scenario
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
-from cluster.check.finding import Finding, Verdict
+from cluster.check.finding import Verdict
 from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME
 from cluster.faults.guests import check_fits
 from cluster.knobs.table import KNOBS
@@ -149,30 +149,3 @@ def test_a_kind_whose_verbs_need_power_loss_mode_must_have_that_setting(tmp_path
     with pytest.raises(UsageError, match='disk-powercut; add "power_loss" to the settings'):
         load_kind("cut")
     del sys.modules["raftdeck_kind_cut"]
-
-
-def test_a_profile_with_the_flat_hooks_of_a_release_changes_only_those():
-    server = load_code(load_kind("server").code.profile)
-    own = replace(server, warnings=lambda _: ["mine"], counts_requests=True, lists_culprits=True)
-    own = replace(own, planner=Planner(), needs_new_nodes=True)
-    assert own.reporter.warnings(None) == own.warnings(None) == ["mine"]
-    assert (own.reporter.counts_requests, own.names_system, own.setup.needs_new_nodes) == (
-        True,
-    ) * 3
-    assert own.settings == server.setup.settings != {}
-    assert (server.counts_requests, server.warnings(None)) == (False, [])
-    with pytest.raises(TypeError, match="count_requests"):
-        replace(server, count_requests=True)
-
-
-def test_a_flat_hook_may_change_a_finding_and_ask_another_profile():
-    usual = load_code(load_kind("built_in").code.profile)
-
-    def excuse(evidence, finding):
-        finding.verdict = Verdict.UNKNOWN
-        finding = usual.excuse(evidence, finding)
-        finding.reason += " in a storm"
-        return finding
-
-    found = replace(usual, excuse=excuse).judge.excuse(None, Finding("x", Verdict.FAIL, "lost"))
-    assert (type(found), found.verdict, found.reason) == (Finding, "unknown", "lost in a storm")

@@ -29,10 +29,6 @@ def test_the_usual_sweep_of_a_knob_is_read_as_it_is_shown(knob):
     assert parse_plan(usual_text(knob)) == parse_plan(knob.label) == read_plan(knob.name)
 
 
-def test_a_sweep_accepts_the_label_that_the_nic_had_in_earlier_releases():
-    assert parse_plan("network card=1MB/s,2MB/s") == parse_plan("nic=1MB/s,2MB/s")
-
-
 @pytest.mark.parametrize(
     ("text", "message"),
     [

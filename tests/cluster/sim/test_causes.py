@@ -11,6 +11,7 @@ from pathlib import Path
 import psutil
 import pytest
 
+from cluster.check.finding import Finding, Verdict
 from cluster.sim.campaigns.interrupt import deferred_interrupt
 from cluster.sim.campaigns.parallel import CHUNK, Task, run_task
 from cluster.sim.campaigns.programs import GuestProfile
@@ -55,7 +56,11 @@ def plan_with(workload, faults):
 def story_of(words, plan):
     with Processes(command_for(words)) as processes:
         run = run_guest(plan, processes, journal=True)
-    return "\n".join(short_story(plan, replace(run, failure=GuestFailure("progress", "", 0))))
+    return "\n".join(
+        short_story(
+            plan, replace(run, failure=GuestFailure(Finding("progress", Verdict.FAIL, ""), 0))
+        )
+    )
 
 
 @contextmanager

@@ -1,4 +1,4 @@
-"""A program for an earlier release may mean something else by a field that raftdeck reads today."""
+"""A correct program whose `voters` are its votes or its peers gets no false verdict."""
 
 import sys
 
@@ -67,12 +67,6 @@ def test_a_node_that_lists_its_own_vote_is_not_excused_by_a_lone_voter(role, vot
     cluster.send(1, role, vote)
     cluster.send(2, "leader", "234", 1, term=2, vote="n2")
     assert list(cluster.rules.breaches) == [LEADER_COMPLETE]
-
-
-def test_votes_and_peers_are_not_shown_as_members():
-    statuses = [(1, "candidate", "1"), (1, "leader", "123"), (1, "follower", "123")]
-    cluster = Statuses()
-    assert {cluster.send(*x) for x in (*statuses, (2, "follower", "1345"))} == {()}
 
 
 @pytest.mark.parametrize("value", [True, False, None, 1, "never", ["n0"]])

@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.check.finding import Finding, Verdict
 from cluster.sim.guests.outcome import GuestFailure, GuestOutcome
 from cluster.sim.guests.story import short_story
 from node.guest.journal import Step
@@ -32,7 +33,9 @@ def test_a_story_quotes_the_place_and_the_reason_once(language):
     steps = [
         Step(x, 1, 1, None, b"", stderr=f"noise\n{REPORTS[language]}\nnoise\n") for x in range(5)
     ]
-    run = GuestOutcome(failure=GuestFailure("progress", "", 5), journal=steps)
+    run = GuestOutcome(
+        failure=GuestFailure(Finding("progress", Verdict.FAIL, ""), 5), journal=steps
+    )
     story = "\n".join(short_story(short("echo"), run))
     assert [story.count(x) for x in ("place", "reason", "noise")] == [1, 1, 0], story
 

@@ -88,7 +88,7 @@ def test_a_correct_raft_breaks_no_rule(tmp_path, node, style):
 
 
 def test_lost_messages_of_one_type_are_told_once():
-    run = GuestOutcome(failure=GuestFailure("lost", "a value is missing", 0))
+    run = GuestOutcome(failure=GuestFailure(Finding("lost", Verdict.FAIL, "a value is missing"), 0))
     for number in range(10):
         sent = Sent(number, number * MS, 1, "n1", "n2", "gossip", b"{}", dropped="the link is cut")
         run.journal.append(Step(sent.at_ns, 1, 1, None, b"", sent=[sent]))
@@ -193,7 +193,7 @@ def test_an_answer_from_a_replaced_entry_names_that_entry(rule):
 def test_appends_of_a_node_to_itself_are_no_replication():
     script = Script()
     script.append("n0", "n0", 1, (0, 0), {})
-    script.run.failure = GuestFailure("progress", "", script.run.virtual_ns)
+    script.run.failure = GuestFailure(Finding("progress", Verdict.FAIL, ""), script.run.virtual_ns)
     assert "leads in term" not in "".join(short_story(CALM, script.run))
 
 
@@ -236,7 +236,7 @@ def test_votes_in_elections_without_a_winner_are_told_once():
     script = Script()
     for term in range(2, 40):
         script.elect("n0", "n1", term, (0, 0))
-    script.run.failure = GuestFailure("protocol", "", script.run.virtual_ns)
+    script.run.failure = GuestFailure(Finding("protocol", Verdict.FAIL, ""), script.run.virtual_ns)
     story = "\n".join(short_story(CALM, script.run))
     assert re.search(
         r"n0 asks for votes in term 1 \(39 times .*\n.* n1 votes for n0 in term 1 \(39", story

@@ -63,15 +63,14 @@ def call(monkeypatch, capsys):
 
 def test_each_group_is_as_its_leader_of_the_highest_term_says(frame):
     assert leaders(frame) == [
-        {"group": 0, "leader": 1, "term": 4, "commit": 120, "quiescent": True, "resting": True},
-        {"group": 1, "leader": 2, "term": 3, "commit": 8, "quiescent": False, "resting": False},
+        {"group": 0, "leader": 1, "term": 4, "commit": 120, "quiescent": True},
+        {"group": 1, "leader": 2, "term": 3, "commit": 8, "quiescent": False},
         {
             "group": 2,
             "leader": None,
             "term": None,
             "commit": None,
             "quiescent": None,
-            "resting": None,
         },
     ]
 

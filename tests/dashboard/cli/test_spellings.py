@@ -106,7 +106,6 @@ def test_every_option_has_all_its_spellings(home):
         ("up t -dn5", "up --name t --detach --nodes 5"),
         ("up -c t --heartbeat-ms 0.1s", "up --name t --heartbeat-ms 100"),
         ("up --cluster ./t --retain-bytes 10MiB", "up --data ./t --retain-bytes 10485760"),
-        ("replay --plain t", "replay t"),
         ("load --for 5s --ops 10k --value-bytes 1KiB", "load --seconds 5 --ops 10000 --value-bytes 1024"),
         ("node pause --seconds 5s n1", "node pause n1 --for 5s"),
         ("net partition n1,n2 n3,n4,n5", "net partition n1,n2 --peer n3,n4,n5"),

@@ -112,7 +112,7 @@ def test_the_prompt_offers_the_next_lesson_that_is_not_finished(done):
     offers = []
 
     class Typist:
-        lines = iter(["", "nothing", "gossip", "4", ""])
+        lines = iter(["", "nothing", "gossip", "group-commit", ""])
 
         def read(self, prompt):
             offers.append(prompt.split()[1])

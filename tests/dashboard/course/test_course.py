@@ -166,13 +166,6 @@ def test_an_explanation_with_a_false_statement_is_never_shown() -> None:
     assert "n2 leads" not in str(audience.say.call_args_list)
 
 
-def test_a_programs_own_audience_needs_only_the_released_methods(tmp_path: Path) -> None:
-    audience = Mock(["say", "show", "show_drawn", "begin", "progress", "predict", "pause"])
-    with Lab(tmp_path) as lab:
-        assert list(play(Lesson("T", "P", "E", (Step(say="First."),)), lab, audience)) == []
-    assert audience.say.call_args.args == ("E",)
-
-
 def test_an_explanation_needs_its_proof_in_the_output(tmp_path: Path, capsys) -> None:
     for pattern, code in (("keys are: b", 0), ("keys are: z", 1)):
         step = f'show = "store"\nthen = "the explanation"\nproof = ["{pattern}"]'

@@ -127,11 +127,9 @@ def test_the_palette_keeps_the_node_for_which_it_was_opened(rig):
     assert rig.runner.did == [("kill", "n2")]
 
 
-def test_the_palette_knows_released_names_and_lines_of_the_command_line(rig):
-    rig.press(*":hold", "enter")
-    assert rig.controller.view.mode == "held"
-    rig.press(*":chord", "enter", "k", *":net loss n2 --messages Vote", "enter")
-    assert rig.runner.did == [("kill", "n2"), ("net-loss", "n2 --messages Vote")]
+def test_the_palette_knows_lines_of_the_command_line(rig):
+    rig.press(*":net loss n2 --messages Vote", "enter")
+    assert rig.runner.did == [("net-loss", "n2 --messages Vote")]
 
 
 def test_undo_ends_one_fault_at_a_time_by_its_number(rig):

@@ -43,27 +43,6 @@ def test_the_key_of_every_page_opens_it_from_every_other(rig):
         assert len(reached) == 1, key.command
 
 
-@pytest.mark.parametrize(
-    ("old", "page", "new", "command"),
-    [
-        ("t", "groups", "a", "time out"),
-        ("d", "keys", "g", "deliver"),
-        ("D", "dlog", "X", "drop"),
-        ("w", "wal", "i", "write"),
-        ("c", "messages", "Y", "duplicate"),
-    ],
-)
-def test_a_key_of_the_messages_says_where_its_action_went(rig, old, page, new, command):
-    deck = rig.controller
-    rig.press("M", old)
-    assert (deck.view.page, rig.runner.did) == (page, [])
-    assert f"; {new} " in deck.view.notice
-    assert [key.command for key in PAGES["messages"].keys if new in key.names] == [command]
-    if page != "messages":
-        rig.press("escape")
-        assert deck.view.page == "messages"
-
-
 def test_a_key_of_another_page_names_that_page(rig):
     rig.press("c")
     assert rig.controller.view.notice == "c (cut power) works on the page Tuning lab, which K opens"

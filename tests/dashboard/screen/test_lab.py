@@ -130,7 +130,7 @@ def test_a_knob_that_the_nodes_lack_says_why(rig):
 
 @pytest.mark.parametrize(
     ("options", "why"),
-    [({"runner": False}, "read-only"), ({"kind": "replay"}, "recording"), ({}, "older raftdeck")],
+    [({"runner": False}, "read-only"), ({"kind": "replay"}, "recording")],
 )
 def test_neither_palette_nor_mouse_turns_a_knob_where_keys_cannot(options, why):
     rig = Rig(**options)

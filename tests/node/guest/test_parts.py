@@ -138,14 +138,21 @@ def test_a_new_vote_is_a_change_of_status_but_no_new_election():
     assert role.group().elections == 2
 
 
-@pytest.mark.parametrize(
-    ("voters", "numbers"),
-    [(["n1", "n0"], (1, 2)), ([], ()), (3, None), ([0, 1], None), (["x"], None), ({"n0": 1}, None)],
-)
-def test_voters_that_are_not_a_list_of_nodes_are_ignored_as_in_earlier_releases(voters, numbers):
+def voters_claimed(voters):
     role = Role(1, {"n0": 2, "n1": 1})
     role.take(message("raftdeck", type="status", role="leader", term=1, voters=voters)[0], 0)
-    assert role.claim(1, 0).voters == numbers
+    return role.claim(1, 0).voters
+
+
+@pytest.mark.parametrize(("voters", "numbers"), [(["n1", "n0"], (1, 2)), ([], ())])
+def test_a_status_names_the_voters(voters, numbers):
+    assert voters_claimed(voters) == numbers
+
+
+@pytest.mark.parametrize("voters", [3, [0, 1], ["x"], {"n0": 1}])
+def test_voters_that_are_not_a_list_of_nodes_are_a_mistake(voters):
+    with pytest.raises(MistakeError, match="sent an invalid status"):
+        voters_claimed(voters)
 
 
 def test_a_request_to_a_node_that_has_just_died_fails_definitely(tmp_path, monkeypatch):

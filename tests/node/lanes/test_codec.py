@@ -106,13 +106,6 @@ def test_every_message_survives_the_wire(number):
         assert (sender.cluster_id, sender.node, sender.incarnation) == (CLUSTER, 2, 7)
 
 
-def test_a_heartbeat_without_a_lease_has_the_fields_that_every_version_reads():
-    frame = encode_control(ME, [BEAT])
-    fields = [BEAT.group, BEAT.term, BEAT.commit, BEAT.round, BEAT.release, BEAT.quiesce]
-    assert document_of(frame)[4] == [[7, *fields]]
-    assert decode_peer_frame(TO, [frame])[1] == [BEAT]
-
-
 def test_a_control_frame_carries_the_messages_of_many_groups_in_order():
     beats = [structs.replace(BEAT, group=GroupId(group)) for group in range(1024)]
     assert decode_peer_frame(TO, [encode_control(ME, beats)])[1] == beats

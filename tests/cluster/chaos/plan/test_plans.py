@@ -97,24 +97,3 @@ def test_a_way_to_start_a_test_keeps_its_plan(line, plan, capsys):
 def test_real_servers_by_default_do_not_replace_the_program_that_a_test_names(capsys):
     line = 'deck(real={}).etcd(bin="program")'
     assert planned(line.format(True), capsys) == planned(line.format(False), capsys)
-
-
-def test_the_planning_functions_of_earlier_releases_still_plan():
-    from cluster.chaos.command.plan import Plan, completed, scenario_for
-
-    from dashboard.cli.common.guests import check_program, scenario_of_flags, with_flags
-
-    scenario = scenario_for(["true"], None)
-    plan = Plan(
-        command=["true"], limit_s=1, scenario=scenario, settings={"etcd": True}, server=None
-    )
-    plan = completed(plan, 5, {"faults": ("kill",)})
-    assert (plan.spec(1, Path()).nodes, plan.scenario.nemesis.interval_s, plan.server) == (
-        5,
-        2,
-        None,
-    )
-    scenario = scenario_of_flags({"program": "program", "size": 3, "kind": "echo"})
-    assert with_flags(scenario, {"concurrency": "2n"}).workload.concurrency == 6
-    with pytest.raises(CommandError, match="needs your own node"):
-        check_program([scenario], None)

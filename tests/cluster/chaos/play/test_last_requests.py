@@ -22,6 +22,7 @@ from cluster.chaos.workloads.own import sending
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
 from cluster.check.formats.detect import read_history
+from cluster.system.exits import UsageError
 from cluster.view.faults import FaultTruth
 
 BUSY = {"type": "error", "code": 11}
@@ -218,10 +219,9 @@ def test_the_reads_of_a_file_are_declared_or_shown_by_its_model_or_named(parts, 
 
 
 @pytest.mark.parametrize("value", ['"peek"', "(int, str)", '{"peek": 1}', "lambda: 1", "None"])
-def test_another_use_of_the_name_read_only_types_gets_a_warning(value, tmp_path, caplog):
-    world = World(file(tmp_path, REGISTER, JUDGE, f"read_only_types = {value}"), store())
-    assert "does not name its reads" in world.workload.why_no_readers
-    assert caplog.text.count("must be a list of types") == 1
+def test_read_only_types_that_are_no_list_of_types_are_refused(value, tmp_path):
+    with pytest.raises(UsageError, match=r"own\.py: read_only_types must be a list of types"):
+        World(file(tmp_path, REGISTER, JUDGE, f"read_only_types = {value}"), store())
 
 
 def test_each_client_has_its_own_limit_of_final_requests(tmp_path, monkeypatch):
