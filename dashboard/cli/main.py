@@ -121,6 +121,4 @@ def main(arguments: list[str] | None = None) -> int:
 
 
 if __name__ == "__main__":
-    # `wal.common.moved` also runs this file for `python -m wal` and `python -m cluster.sim`.
-    _VERB: Final = {"wal": ["wal"], "cluster.sim": ["sim"]}.get(__package__ or "", [])
-    sys.exit(main([*_VERB, *sys.argv[1:]]))
+    sys.exit(main())

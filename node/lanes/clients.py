@@ -94,7 +94,7 @@ class ClientLane:
         """Send one reply.
 
         If the client is gone or too slow, the reply is dropped, and the client asks again. The ROUTER
-        comes from `node.lanes.peers.bind_router`, so it reports when it cannot send.
+        comes from `node.sockets.bind_router`, so it reports when it cannot send.
         """
         size = sum(map(len, parts))
         self.sends += 1

@@ -356,7 +356,7 @@ class WalSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class LaneSnapshot:
-    """Bytes and frames of one channel (`node.config.LANES`), in both directions.
+    """Bytes and frames of one channel (`node.system.lane_paths.LANES`), in both directions.
 
     `frames_in` counts every received frame. The last four fields count those that were dropped.
     """

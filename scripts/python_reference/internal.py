@@ -12,7 +12,7 @@ INTERNAL: Final[dict[str, str]] = {
     "BulkResult": "__init__",
     "ClientFuture": "__init__ complete disown subject deadline node mode",
     "ClusterFrame": "brokers kind names with_events slimmed encode decode",
-    "ClusterSpec": "kind names node_config shared_settings require_local check entry_module entry_paths entry_options",
+    "ClusterSpec": "kind names node_config shared_settings require_local check",
     "CommandError": "encode decode",
     "Deck": "pool",
     "FaultBoard": "emulated emulate armed bites bit_ns has_lied before after room tightest take refuses_files skips_sync freed release",

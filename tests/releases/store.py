@@ -136,8 +136,12 @@ def store_through_ports(cluster):
 
 
 def store_simulator_files():
-    from cluster.sim.plan import draw_plan
-    from cluster.sim.plan_file import encode_plan
+    if find_spec("cluster.sim.world").submodule_search_locations:
+        from cluster.sim.world.plan import draw_plan
+        from cluster.sim.world.plan_file import encode_plan
+    else:
+        from cluster.sim.plan import draw_plan
+        from cluster.sim.plan_file import encode_plan
 
     run = ["sim"] if IS_FIRST else ["sim", "run"]
     raftdeck(*run, "--seeds", "1", "--jobs", "1", "--corpus", "corpus.json")

@@ -383,9 +383,9 @@ def test_each_record_counts_once_while_nodes_are_killed(home):
         for turn, victims in enumerate([[1], [2], [3], [1, 2, 3]]):
             write(admin, orders(300 * turn, 300 * turn + 300))
             for node in victims:
-                cluster.kill(f"n{node}")
+                cluster.node.kill(f"n{node}")
             for node in victims:
-                cluster.start(f"n{node}")
+                cluster.node.start(f"n{node}")
             cluster.wait_ready(WAIT_S)
 
         def have_read_all(_):

@@ -8,7 +8,7 @@ from random import Random
 import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.client import Client
+from cluster.client.api import Client
 from tests.support.hand import PATIENT
 from tests.support.waiting import until
 from wal import SyncPolicy

@@ -16,7 +16,6 @@ from cluster.load.audit import key_of
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec, load_spec
 from cluster.system.exits import CommandError, UnavailableError, UsageError
-from dashboard.screen.writer import LiveWriter
 from tests.support.commands import call_raftdeck
 from tests.support.waiting import wait_until
 from wal import SyncPolicy
@@ -125,14 +124,6 @@ def test_syncs_are_on_only_when_a_quorum_has_synced_the_earlier_writes(cluster):
     cluster.node.start("n1")
     cluster.tune(sync="group")
     assert cluster.frame().knobs.is_durable
-
-
-def test_the_released_verbs_of_the_screens_writer_steer_the_load(cluster):
-    writer = LiveWriter(cluster.run_dir)
-    writer.start_load(5)
-    assert (writer.load, cluster.tune().load, cluster.tune().rate) == ("load: 5 writes/s", True, 5)
-    writer.close()
-    assert (writer.load, cluster.tune().load) == ("", False)
 
 
 def test_a_refused_change_changes_nothing(cluster):

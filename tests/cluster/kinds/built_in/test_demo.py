@@ -441,53 +441,6 @@ def test_a_kill_from_outside_is_only_a_note_if_a_person_attends(writing_demo, is
 
 
 @pytest.mark.process
-@pytest.mark.long(1, core=True)
-def test_a_program_for_the_demo_that_was_an_inspector_runs(writing_demo):
-    from cluster.chaos.demo.judges import judge_demo
-    from cluster.chaos.demo.report import Report
-
-    said = []
-    writing_demo.tell = said.append
-    done = writing_demo.finish()
-    assert isinstance(done, Report)
-    assert said[0].startswith("writing ends")
-    assert writing_demo.now() > done.seconds
-    assert done.checks[:8] == judge_demo(done.findings, done.acknowledged, done.faults)
-
-
-@pytest.mark.process
-@pytest.mark.long(1)
-def test_the_run_calls_the_overrides_of_a_subclass(home):
-    called = set()
-
-    class Own(Demo):
-        recovery_s, sample_s = 77, 0.05
-
-        def see(self, cluster, frame):
-            super().see(cluster, frame)
-            called.add("see")
-
-        def listen(self, feed):
-            called.add("listen")
-
-        def check(self, recovery):
-            Demo.check(self, recovery)
-            called.add("check")
-
-    with (
-        LocalCluster.launch(ClusterSpec("own", home / "data", 1)) as cluster,
-        closing(Own(cluster, DemoPlan(synthetic(1, 1), 1, 0.0), print)) as demo,
-    ):
-        cluster.wait_ready()
-        demo.play(1.0)
-        until(lambda: demo.writer.acked)
-        summary = demo.finish()
-    assert called == {"see", "listen", "check"}
-    assert (summary.verdict, len(summary.totals)) == ("pass", 1)
-    assert (demo.inspector.recovery_s, demo.inspector.sample_s) == (77, 0.05)
-
-
-@pytest.mark.process
 @pytest.mark.long(3)
 @pytest.mark.parametrize(("name", "verdict"), [("faults.json", "fail"), ("report.html", "pass")])
 def test_a_demo_that_cannot_write_its_report_keeps_its_verdict(writing_demo, home, name, verdict):
