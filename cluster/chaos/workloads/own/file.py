@@ -150,7 +150,9 @@ def _compiled(path: str, source: str) -> WorkloadFile:
         return WorkloadFile(path, compile(source, path, "exec", dont_inherit=True))
     except SyntaxError as error:
         raise _mistake(path, error.lineno, f"{type(error).__name__}: {error.msg}") from None
-    except (ValueError, RecursionError, MemoryError) as error:
+    except (RecursionError, MemoryError):
+        raise _mistake(path, None, "an expression is nested too deeply; split it") from None
+    except ValueError as error:
         raise _mistake(path, None, f"this is not Python source: {error}") from None
 
 

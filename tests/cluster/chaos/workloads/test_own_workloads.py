@@ -195,7 +195,8 @@ def modelling(line, head="pass"):
 
 MISTAKES = [
     (SEND + "def judge(:\n", ":3: SyntaxError"),
-    (b"\xff\xfe\x00", ":"),
+    (b"\xff\xfe\x00", ": it is not text in UTF-8 or UTF-16"),
+    ("x = " + "-" * 9_000 + "1", ": an expression is nested too deeply"),
     ("", ": there is no function requests(client)"),
     (SEND.replace("requests", "request") + JUDGE, ": there is no function requests(client) (rename request?)"),
     (SEND, ": there is no class Model and no function judge"),
