@@ -86,8 +86,8 @@ _PROGRESS_S: Final = 2.0
 def produce(name: str, values: Sequence[str], source: BinaryIO | None, **options: Any) -> None:
     """Append records to a log. If there is no such log, it is created.
 
-    Text is stored as UTF-8, without byte order marks, Windows line ends and blank lines. From the
-    first line that is not text, lines are stored byte for byte.
+    Text is stored as UTF-8, without byte order marks, Windows line ends and blank lines. Input in
+    UTF-16 needs a byte order mark. From the first line that is not text, lines are stored byte for byte.
     """
     if values and source:
         raise click.UsageError("give values or --input, not both")
