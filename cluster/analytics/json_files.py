@@ -7,7 +7,7 @@ import json
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
-from itertools import chain
+from itertools import chain, islice
 from pathlib import Path
 from typing import Any, BinaryIO, Final
 
@@ -18,12 +18,22 @@ from cluster.analytics.dates import LOCAL_DATE, conversion
 from cluster.analytics.fields import EXACT_MAX, is_storable, is_unicode, kinds_in, object_of, typed
 from cluster.analytics.listing import Listing, check_keys
 from cluster.analytics.unpack import unpacked_text
-from cluster.system.text import TextError, lines_of
+from cluster.system.text import (
+    DEPTH_MAX,
+    LINE_CHARACTERS_MAX,
+    PIECE_BYTES,
+    TextError,
+    check_depth,
+    lines_of,
+)
 
 _DATE: Final = re.compile(LOCAL_DATE)
 _DATE_SAMPLE: Final = 1_000
 """So many texts of each field are examined."""
 _NEXT: Final = re.compile(r"\S|\Z")
+_DECODER: Final = json.JSONDecoder(strict=False)
+_TOKEN_MAX: Final = 16
+"""A word, a number or an escape that is cut off gives an error within so many characters of the cut."""
 
 
 def convert_json(paths: Listing, target: Path) -> list[str]:
@@ -149,36 +159,84 @@ def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:
         if (fields := object_of(line)) is None or not all(map(is_unicode, fields)):
             reason = "it is not a JSON object; write one object on each line (JSON Lines), or one array of objects"
             raise TextError(path, reason, line=number)
+        if line.count("{") + line.count("[") > DEPTH_MAX:
+            check_depth(fields, path, line=number)
         yield number, line, fields
 
 
 def _items_of(pieces: Iterator[str], path: Path) -> Iterator[tuple[int, str]]:
-    """Yield the first line and the text of each item of an array. The whole text is in memory."""
-    text, decode = "".join(pieces), json.JSONDecoder(strict=False).raw_decode
+    """Yield the first line and the text of each item of an array."""
+    rest = _Rest(pieces, path)
+    rest.take("[")
+    while not rest.take("]"):
+        yield rest.line, rest.value()
+        if rest.next_character() != "]" and not rest.take(","):
+            raise rest.mistake("Expecting ',' or ']'")
+    if rest.next_character():
+        raise rest.mistake("Text follows the array")
 
-    def skip_space(place: int) -> int:
-        return next(_NEXT.finditer(text, place)).start()
 
-    at, line, counted = skip_space(text.index("[") + 1), 1, 0
-    try:
-        while not text.startswith("]", at):
-            line, counted = line + text.count("\n", counted, at), at
-            end = decode(text, at)[1]
-            yield line, text[at:end]
-            at = skip_space(end)
-            if text.startswith(",", at):
-                at = skip_space(at + 1)
-            elif not text.startswith("]", at):
-                raise json.JSONDecodeError("Expecting ',' or ']'", text, at)
-        if (at := skip_space(at + 1)) < len(text):
-            raise json.JSONDecodeError("Text follows the array", text, at)
-    except json.JSONDecodeError as error:
-        reason = f"it is not a JSON array: {error.msg} (column {error.colno})"
-        raise TextError(path, reason, line=error.lineno) from None
-    except (ValueError, RecursionError):
-        raise TextError(
-            path, "an item is nested too deeply, or has a huge number", line=line
-        ) from None
+class _Rest:
+    """The unread part of a JSON array. Only its beginning is in memory."""
+
+    def __init__(self, pieces: Iterator[str], path: Path) -> None:
+        self._pieces, self._path = pieces, path
+        self._text, self._at = "", 0
+        self.line = self._column = 1
+
+    def next_character(self) -> str:
+        """Skip white space, and return the character after it; "" at the end."""
+        while True:
+            found = next(_NEXT.finditer(self._text, self._at))
+            self._advance(found.start())
+            if found[0] or not self._extend():
+                return found[0]
+
+    def take(self, character: str) -> bool:
+        """Skip a character if it comes next."""
+        if is_next := self.next_character() == character:
+            self._advance(self._at + 1)
+        return is_next
+
+    def value(self) -> str:
+        """Take the text of one value."""
+        while True:
+            try:
+                end = _DECODER.raw_decode(self._text, self._at)[1]
+            except json.JSONDecodeError as error:
+                is_cut = "Unterminated" in error.msg or len(self._text) - error.pos < _TOKEN_MAX
+                if is_cut and self._extend():
+                    continue
+                self._advance(error.pos)
+                raise self.mistake(error.msg) from None
+            except (ValueError, RecursionError):
+                reason = "an item is nested too deeply, or has a huge number"
+                raise TextError(self._path, reason, line=self.line) from None
+            value = self._text[self._at : end]
+            self._advance(end)
+            return value
+
+    def mistake(self, what: str) -> TextError:
+        """Return the error for the current place."""
+        reason = f"it is not a JSON array: {what} (column {self._column})"
+        return TextError(self._path, reason, line=self.line)
+
+    def _advance(self, to: int) -> None:
+        if lines := self._text.count("\n", self._at, to):
+            self.line, self._column = self.line + lines, to - self._text.rindex("\n", self._at, to)
+        else:
+            self._column += to - self._at
+        self._at = to
+
+    def _extend(self) -> bool:
+        """Double the unread text, so that parsing it again takes linear time in all."""
+        size = len(self._text) - self._at
+        if size > LINE_CHARACTERS_MAX:
+            reason = f"an item is longer than the limit of {LINE_CHARACTERS_MAX:,} characters"
+            raise TextError(self._path, reason, line=self.line)
+        if more := list(islice(self._pieces, 1 + size // PIECE_BYTES)):
+            self._text, self._at = "".join((self._text[self._at :], *more)), 0
+        return bool(more)
 
 
 def _repeated(line: str) -> list[tuple[str, str]]:

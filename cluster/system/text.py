@@ -226,7 +226,7 @@ def parse_json(text: str, name: object) -> Any:
         raise TextError(name, _TOO_DEEP) from None
     except ValueError as error:  # a repeated field, or a number of thousands of digits
         raise TextError(name, str(error).partition("; use sys.")[0]) from None
-    _check_depth(document, name)
+    check_depth(document, name)
     return document
 
 
@@ -255,7 +255,7 @@ def parse_toml(text: str, name: object) -> dict[str, Any]:
     except ValueError as error:
         reason = str(error).partition("; use sys.")[0]
         raise TextError(name, reason + _paste_hint(text, reason)) from None
-    _check_depth(document, name)
+    check_depth(document, name)
     return document
 
 
@@ -274,14 +274,15 @@ def _paste_hint(text: str, reason: str) -> str:
     return f"; the line has U+{ord(found[0]):04X} ({unicodedata.name(found[0]).lower()}); {remedy}"
 
 
-def _check_depth(document: object, name: object) -> None:
+def check_depth(document: object, name: object, *, line: int = 0) -> None:
+    """Raise TextError if lists and tables have more than `DEPTH_MAX` levels."""
     level = [document]
     for _ in range(DEPTH_MAX + 1):
         inner = [x.values() if isinstance(x, dict) else x for x in level if type(x) in (dict, list)]
         if not inner:
             return
         level = [item for items in inner for item in items]  # type: ignore[attr-defined]  # lists and values of dicts
-    raise TextError(name, _TOO_DEEP)
+    raise TextError(name, _TOO_DEEP, line=line)
 
 
 def read_json(path: Path, *, limit: int = FILE_BYTES_MAX) -> Any:

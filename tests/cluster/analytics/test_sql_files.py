@@ -12,6 +12,7 @@ import random
 import re
 from datetime import date, datetime
 from decimal import Decimal
+from pathlib import Path
 
 import datafusion
 import pyarrow as pa
@@ -20,11 +21,13 @@ import pytest
 
 from cluster.analytics import csv_files
 from cluster.analytics.files import Files
+from cluster.analytics.json_files import _items_of
 from cluster.analytics.warehouse import Warehouse, plan
 from cluster.dlog.errors import QueryError, UnknownTableError
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
 from cluster.system.exits import Exit
+from cluster.system.text import TextError
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from dashboard.presenter.pages.sql import Answer, sql_page
 from dashboard.presenter.text import plain
@@ -260,6 +263,7 @@ def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
         ('[{"a": 1},\n{"a": 2}', "a.json", "line 2: it is not a JSON array"),
         ('[{"a": 1}]\n[{"a": 2}]', "a.json", "line 2: .*Text follows the array"),
         ('{"a": 1}\n{"a": \n', "a.json", "line 2: it is not a JSON object"),
+        ("{}\n" + '{"a":' * 200 + "1" + "}" * 200, "a.json", "a.json: line 2: .*nested too deeply"),
     ],
 )
 def test_a_file_that_cannot_be_read_is_refused_with_its_line(read, content, name, message):
@@ -538,3 +542,15 @@ def test_the_sql_page_offers_telemetry_only_if_its_table_is_unknown(logs):
     answer = Answer(FIRST_QUERY, problem="any words", logs=logs)
     page = "\n".join(map(plain, sql_page(View(), Size(80, 20), answer)))
     assert ("this cluster: orders" in page, "any words" in page) == (bool(logs), not logs)
+
+
+@pytest.mark.parametrize("size", [1, 2, 3, 7])
+def test_a_json_array_may_be_cut_into_pieces_anywhere(size):
+    def items(text):
+        pieces = (text[at : at + size] for at in range(0, len(text), size))
+        return list(_items_of(pieces, Path("a.json")))
+
+    first = r'{"a": [-Infinity, 1.5e-3, true, null], "b": "a long text, with ] and \ud83c\udf55"}'
+    assert items(f" [{first} ,\n\n {{\n}},{{}}]\n") == [(1, first), (3, "{\n}"), (4, "{}")]
+    with pytest.raises(TextError, match=r"line 2: .*Expecting value \(column 11\)"):
+        items(f'[{first},\n{{}}, {{"a": ?}}, {first}]')

@@ -16,8 +16,9 @@ JSON = ("sim", "replay", "{}")
 HISTORY = ("check", "{}", "--model", "register")
 
 
-def sparse(path, size):
+def sparse(path, size, begin=b""):
     with path.open("wb") as file:
+        file.write(begin)
         file.truncate(size)
     return path
 
@@ -41,6 +42,16 @@ def refusal(words, path):
 )
 def test_a_huge_file_is_refused(home, tmp_path, words, cause):
     assert cause in refusal(words, sparse(tmp_path / "huge", HUGE))
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize(
+    ("begin", "cause"),
+    [(b"", "characters"), (b"[", "not a JSON array"), (b'[{"a": "', "characters")],
+)
+def test_a_huge_json_table_is_refused(home, tmp_path, begin, cause):
+    path = sparse(tmp_path / "huge.json", HUGE, begin)
+    assert cause in refusal(("sql", "SELECT * FROM '{}'"), path)
 
 
 DEEP = {
