@@ -162,15 +162,10 @@ def test_help_imports_no_verb_and_nothing_slow():
     loaded = answer.stderr.split()
     assert loaded[0] == "0"
     assert not SLOW & set(loaded)
-    assert {name for name in loaded if name.startswith("wal.")} == {
-        "wal.common",
-    }
+    assert {name for name in loaded if name.startswith("wal.")} == set()
     assert {name for name in loaded if name.startswith("dashboard.cli.")} == {
         "dashboard.cli.common",
-        *(
-            f"dashboard.cli.common.{name}"
-            for name in ("commands", "encoding", "manual", "output", "running")
-        ),
+        *(f"dashboard.cli.common.{name}" for name in ("commands", "manual", "output", "running")),
     }
     assert all(name in answer.stdout for name in VERBS)
 

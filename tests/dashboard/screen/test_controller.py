@@ -202,7 +202,7 @@ def test_the_palette_runs_verbs_on_any_selector_and_every_command(rig):
 def test_no_abbreviation_in_the_palette_runs_a_verb(rig):
     whole = {word for action in ACTIONS for word in (action.name, action.word)}
     parts = {word[:end] for word in whole for end in range(2, len(word))} - whole
-    for typed in ["", " ", "k", "hold", "delay n2", *sorted(parts)]:
+    for typed in ["", " ", "k", "delay n2", *sorted(parts)]:
         rig.press(":", *typed, "enter", "escape", "C")
         assert [verb for verb, _ in rig.runner.did if verb != "mark"] == [], typed
 
