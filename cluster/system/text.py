@@ -66,7 +66,7 @@ class TextError(UsageError):
 @contextmanager
 def as_text(stream: IO[bytes], name: object) -> Iterator[IO[str]]:
     """Read a stream as text, and close it. `name` stands for it in a TextError."""
-    buffered: Any = stream if hasattr(stream, "peek") else io.BufferedReader(stream)  # type: ignore[type-var]  # it needs only `readinto`
+    buffered: Any = stream if hasattr(stream, "peek") else io.BufferedReader(stream)
     try:
         with io.TextIOWrapper(buffered, json.detect_encoding(buffered.peek(4))) as text:
             yield text
