@@ -316,7 +316,7 @@ def _warned(spec: ClusterSpec, evidence: Evidence) -> ClusterSpec:
 
     The two Python warnings are as old as their settings. Any further one would fail a test under `-W error`.
     """
-    if (spec.realistic or spec.failover_ms) and not spec.server:
+    if not spec.server:
         for idle in spec.idle_settings():
             warnings.warn(f"raftdeck: {idle}", stacklevel=4)
     if spec.keeps_timers and (too_short := timer_warning(timers_of(spec), spec.hardware)):

@@ -1,6 +1,6 @@
 """`ClusterSpec`: the settings of a cluster, stored as `CLUSTER.json` in its data directory.
 
-    {"format": 5, "cluster_id": "0f…", "name": "deck", "nodes": 5, "groups": 1,
+    {"format": 7, "cluster_id": "0f…", "name": "deck", "nodes": 5, "groups": 1,
      "members": [1, 2, 3, 5, 6], "leaving": [], "last_node": 6,
      "heartbeat_ms": 50, "election_ms_min": 150, "election_ms_max": 300,
      "wal": {"segment_bytes": 67108864, "fill_step_bytes": 4194304, "prepare": "recycle", …},
@@ -10,8 +10,8 @@
 Cluster id, name, nodes and groups are fixed when the data directory is made, and only `tune` changes the engine.
 The rest may change from one `up` to the next.
 
-Versions 1 to 5 have the same fields. Version 6 adds `learners` and `has_had_learners`, and a restored cluster without
-learners has version 5 again. Releases before 0.4 refuse the key `last_voters`.
+Versions 1 to 5 have the same fields, and version 6 adds `learners`. Up to version 6, the file holds lenient gateway settings
+that nobody had to choose, so those are not read.
 """
 
 from __future__ import annotations
@@ -40,7 +40,6 @@ from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.parts import Part, describe_sizes
 from cluster.system.paths import SPEC_FILE, check_name
 from node.config import ConfigError, NodeConfig, NodeSettings, policy_from
-from node.hardware import notation
 from wal.arguments import expand_home
 from wal.common import extras
 from wal.policy import SyncPolicy
@@ -50,29 +49,23 @@ KEEPERS_S: Final = 80.0
 taken more than 30 s."""
 HOSTS_FILE: Final = "hosts.json"
 """See `cluster.supervisor.hosts.placement`."""
-SPEC_FORMAT: Final = 5
+SPEC_FORMAT: Final = 7
 """The version of the whole data directory. Every release checks it before it starts a node, so it must rise with
 any stored format that an earlier release would misread (`tests/releases/test_mark.py`)."""
-LEARNERS_FORMAT: Final = 6
-"""The version of a directory that has ever had a permanent learner, because its logs keep such memberships."""
 SPEC_BYTES_MAX: Final = 64 << 10
 STOP_TIMEOUT_MS_MAX: Final = 60_000
 RECORDING_BYTES_MAX: Final = 16 << 30
 
-_IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options"})
-"""Earlier versions stored a module here, which was run as a node. It is never run now."""
-_OF_GUESTS: Final = ("guests", "latency_ms", "latency_dist", "workload", "workload_rate")
-"""Stored only for a cluster of guests."""
-_OF_SERVERS: Final = ("server", "start_timeout_ms")
-"""Stored only for real servers. Earlier releases refuse these keys, and so leave such a directory alone."""
-_OF_LEARNERS: Final = ("learners", "has_had_learners")
-"""Stored only in `LEARNERS_FORMAT`."""
-_OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters", *_OF_LEARNERS)
+_IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options", "has_had_learners"})
+"""Earlier versions stored these. The module was run as a node, and is never run now."""
+_LENIENT: Final = ("strict", "realistic", "kafka_dead_brokers")
+"""Not read up to version 6."""
+_OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters", "learners")
 _FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
 _TYPES: Final = (
     (("name", "cluster_id", "compression", "metrics", "workload", "kind_name"), str, "a text"),
     (("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS), bool, "true or false"),
-    ((*SERVICES, "has_had_learners"), bool, "true or false"),
+    (SERVICES, bool, "true or false"),
     (("members", "leaving", "last_voters", "learners"), (tuple, list), "a list of node numbers"),
     (("data_dir",), (str, os.PathLike), "a path"),
     (("wal",), SyncPolicy, "a SyncPolicy"),
@@ -128,9 +121,7 @@ class ClusterSpec(NodeSettings):
     """The voters after the last complete change, with which a new group for logs begins. Empty: the first nodes.
     Only the supervisor writes this."""
     learners: tuple[int, ...] = ()
-    """The members that get the log and do not vote. Only the supervisor writes this and the next."""
-    has_had_learners: bool = False
-    """Whether the directory needs `LEARNERS_FORMAT`."""
+    """The members that get the log and do not vote. Only the supervisor writes this."""
     registry: bool = False
     """Whether the cluster serves Confluent's REST API for its schemas."""
     registry_port: int = SERVICE_PORTS["registry"]
@@ -192,7 +183,6 @@ class ClusterSpec(NodeSettings):
                 "learners: each must be a member, and one member must vote; to add a learner, use"
                 " raftdeck node add --learner (in Python: add_nodes(learner=True))"
             )
-        object.__setattr__(self, "has_had_learners", True)
 
     def _check_services(self) -> None:
         for name in SERVICES:
@@ -235,10 +225,6 @@ class ClusterSpec(NodeSettings):
     def wanted_learners(self) -> tuple[int, ...]:
         """The learners that are not leaving."""
         return tuple(node for node in self.learners if node not in self.leaving)
-
-    @property
-    def _format(self) -> int:
-        return LEARNERS_FORMAT if self.has_had_learners else SPEC_FORMAT
 
     @property
     def apis(self) -> list[Api]:
@@ -296,26 +282,8 @@ class ClusterSpec(NodeSettings):
 
     def to_json(self) -> str:
         """Return the content of `CLUSTER.json`. It does not contain its own place."""
-        document = asdict(self) | {"format": self._format}
-        unused = (() if self.guests else _OF_GUESTS) + (() if self.server else _OF_SERVERS)
-        if not self.has_had_learners:
-            for name in _OF_LEARNERS:
-                del document[name]
-        for name in ("data_dir", "keeps_timers", *unused):
-            del document[name]
-        # Earlier releases refuse this key. They would begin new groups with nodes that have left.
-        if not self.last_voters:
-            del document["last_voters"]
-        for name in ("parts", "declared"):
-            if not document[name]:  # earlier releases refuse this key, and such a recipe
-                del document[name]
-        for name in ("kind_name", *notation.SETTINGS):
-            if not document[name]:
-                del document[name]
-        for service, port in SERVICE_PORTS.items():  # earlier releases refuse these keys
-            for name, default in ((service, False), (f"{service}_port", port)):
-                if document[name] == default:
-                    del document[name]
+        document = asdict(self) | {"format": SPEC_FORMAT}
+        del document["data_dir"], document["keeps_timers"]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod
@@ -326,11 +294,13 @@ class ClusterSpec(NodeSettings):
                 raise ValueError(f"more than {SPEC_BYTES_MAX} bytes")
             document = json.loads(text)
             version = document.pop("format")
-            if type(version) is int and version > LEARNERS_FORMAT:
+            if type(version) is int and version > SPEC_FORMAT:
                 raise UnfitEnvironmentError(
-                    f"format {version} is newer than {LEARNERS_FORMAT}, the newest this version reads;"
+                    f"format {version} is newer than {SPEC_FORMAT}, the newest this version reads;"
                     " update raftdeck",
                 )
+            if type(version) is int and version <= 6:
+                document = {name: x for name, x in document.items() if name not in _LENIENT}
             return cls(data_dir=data_dir, **_typed(document))
         except ConfigError as error:
             raise UsageError(str(error)) from None
@@ -433,10 +403,10 @@ def _store(spec: ClusterSpec, found: ClusterSpec | None) -> None:
     """Write nothing if nothing has changed, so that a cluster can start on a full disk."""
     from node.identity import write_atomically
 
-    # Each start takes the actions from the recipe. Without them, the file of an etcd cluster is as in earlier releases.
+    # Each start takes the actions from the recipe.
     spec = replace(spec, declared=tuple(one for one in spec.declared if not one.is_action))
     path = spec.data_dir / SPEC_FILE
-    if found != spec or json.loads(path.read_bytes())["format"] != spec._format:
+    if found != spec or json.loads(path.read_bytes())["format"] != SPEC_FORMAT:
         write_atomically(path, spec.to_json())
     if found is None and spec.on:  # so a missing file always means a lost one
         write_atomically(spec.data_dir / HOSTS_FILE, "{}\n")

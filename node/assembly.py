@@ -150,7 +150,7 @@ def member_of(config: NodeConfig, life: int) -> Member:
         timers_only=config.slow,
         append_batches=config.append_batches,
         hurries=not (config.slow or config.hold),
-        realistic=config.realistic and (config.etcd or config.kafka),
+        realistic=config.etcd or config.kafka,
         elects_as_etcd=config.elects_as_etcd,
         has_ledger=config.engine == "ledger",
     )

@@ -52,6 +52,8 @@ ETCD_ELECTION_MS: Final = 1_000
 """etcd's `--election-timeout`. A member waits between one and two of them."""
 BROKER_SESSION_MS: Final = 9_000
 """Kafka's `broker.session.timeout.ms`."""
+OWN_BROKER_SESSION_MS: Final = 1_000
+"""The session with `--no-realistic`."""
 FAILOVER_MS_MIN: Final = 100
 APPEND_BATCHES_MAX: Final = 16
 """See `CoreConfig.message_batches_max`."""
@@ -180,18 +182,17 @@ class NodeSettings:
         1, "With --kafka: the partitions of a topic that is created without a number.", "N"
     )
     kafka_dead_brokers: str = _setting(
-        "listed", "With --kafka: whether Metadata lists dead, frozen and cut-off brokers for librdkafka. Kafka omits them, which can hang that client.",
+        "omitted", "With --kafka: whether Metadata omits dead, frozen and cut-off brokers, as Kafka does. `listed` hides a hang of librdkafka.",
         choices=_DEAD_BROKERS,
     )  # fmt: skip
     strict: bool = _setting(
-        False,
-        "With --etcd or --kafka: refuse the requests that the real system refuses by default.",
-    )
+        True, "With --etcd or --kafka: enforce the real server's limits on the size of requests.",
+    )  # fmt: skip
     realistic: bool = _setting(
-        False, "With --etcd or --kafka: fail as the real system does with its defaults. Includes --strict.",
+        True, "With --etcd or --kafka: use the real server's timers. Otherwise raftdeck's own short ones apply.",
     )  # fmt: skip
     failover_ms: int = _setting(
-        0, "With --realistic: shorten etcd's election timeout (1 s) and Kafka's broker session (9 s) to this. 0: do not.", "MS",
+        0, "With --etcd or --kafka: shorten etcd's election timeout (1 s) and Kafka's broker session (9 s) to this. 0: do not.", "MS",
     )  # fmt: skip
     archive: bool = False
     telemetry: bool = False
@@ -226,14 +227,9 @@ class NodeSettings:
         return notation.read_hardware(**notation.texts_of(self))
 
     @property
-    def is_strict(self) -> bool:
-        """Whether the gateways refuse what the real systems refuse."""
-        return self.strict or self.realistic
-
-    @property
     def elects_as_etcd(self) -> bool:
         """Whether only a timeout reveals that the leader of the keys has died."""
-        return self.realistic and self.etcd
+        return self.etcd and (self.realistic or bool(self.failover_ms))
 
     @property
     def timers(self) -> Timers:
@@ -251,21 +247,19 @@ class NodeSettings:
 
     @property
     def broker_session_ms(self) -> int:
-        """For so long a silent broker of Kafka keeps its roles. 0: brokers have no sessions."""
-        has_sessions = self.realistic and self.kafka and not self.server
-        return (self.failover_ms or BROKER_SESSION_MS) if has_sessions else 0
+        """For so long a silent broker of Kafka keeps its roles. 0: the cluster has no Kafka gateway."""
+        usual_ms = BROKER_SESSION_MS if self.realistic else OWN_BROKER_SESSION_MS
+        return (self.failover_ms or usual_ms) if self.kafka and not self.server else 0
 
     def idle_settings(self) -> list[str]:
         """Return a warning for each setting that has no effect."""
-        found = [
-            f"--{name} has no effect without --etcd or --kafka"
-            for name in ("strict", "realistic")
-            if getattr(self, name) and not (self.etcd or self.kafka)
-        ]
-        low = self.timers.election_ms_min
-        if self.failover_ms and not self.realistic:
-            found.append("--failover-ms has no effect without --realistic")
-        elif self.failover_ms not in (0, low) and self.etcd and not self.kafka:
+        if not (self.etcd or self.kafka):
+            given = {
+                "no-strict": not self.strict, "no-realistic": not self.realistic, "failover-ms": self.failover_ms,
+            }  # fmt: skip
+            return [f"--{x} has no effect without --etcd or --kafka" for x in given if given[x]]
+        found, low = [], self.timers.election_ms_min
+        if self.failover_ms not in (0, low) and self.etcd and not self.kafka:
             found.append(f"--failover-ms has no effect: the election timeout stays {low} ms")
         if self.elects_as_etcd and self.preferred_leader:
             found.append("with --realistic, etcd's leader does not hand over to --preferred-leader")

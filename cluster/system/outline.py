@@ -14,7 +14,7 @@ class Outline(msgspec.Struct, frozen=True):
     cluster_id: str
     groups: int = 1
     slow: bool = False
-    realistic: bool = False
+    realistic: bool = True
     failover_ms: int = 0
     registry: bool = False
     flight: bool = False

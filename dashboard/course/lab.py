@@ -90,7 +90,7 @@ class LessonCluster(Struct, frozen=True, forbid_unknown_fields=True):
     segment_kib: SegmentKib | None = None
     """Without it, the log has the defaults of `raftdeck up`."""
     history_kib: HistoryKib = 0
-    realistic: bool = False
+    realistic: bool = True
     failover_ms: int = 0
     hardware: str = ""
     disk: str = ""

@@ -304,7 +304,7 @@ def membership_in(body: Buffer) -> Membership:
 def pack_membership(membership: Membership) -> bytes:
     """Return a membership as bytes: three times a u16 count and u32 node numbers.
 
-    A fourth part follows only if there are permanent learners (`cluster.spec.LEARNERS_FORMAT`).
+    A fourth part follows only if there are permanent learners.
     """
     parts = [membership.voters, membership.outgoing, membership.incoming]
     if membership.permanent_learners:

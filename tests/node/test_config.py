@@ -159,12 +159,14 @@ def test_endpoints_and_directories_follow_the_architecture():
         ({"etcd": True, "kafka": True, "failover_ms": 120}, (40, 120, 240), 120, ""),
         ({"etcd": True, "kafka": True, "failover_ms": 3_000}, (50, 1_000, 2_000), 3_000, ""),
         ({"etcd": True, "election_ms_max": 400, "failover_ms": 500}, (50, 150, 400), 0, "150 ms"),
-        ({}, (50, 150, 300), 0, "without --etcd"),
-        ({"kafka": True, "realistic": False, "failover_ms": 500}, (50, 150, 300), 0, "--realistic"),
+        ({}, (50, 150, 300), 0, ""),
+        ({"realistic": False}, (50, 150, 300), 0, "without --etcd"),
+        ({"etcd": True, "kafka": True, "realistic": False}, (50, 150, 300), 1_000, ""),
+        ({"kafka": True, "realistic": False, "failover_ms": 500}, (50, 150, 300), 500, ""),
     ],
 )
-def test_realistic_sets_the_time_of_a_failover(given, timers, session_ms, warning):
-    found = config(**{"realistic": True} | given)
+def test_a_gateway_sets_the_time_of_a_failover(given, timers, session_ms, warning):
+    found = config(**given)
     assert (found.timers, found.broker_session_ms) == (timers, session_ms)
     assert [warning in x for x in found.idle_settings()] == [True] * bool(warning)
 

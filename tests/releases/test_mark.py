@@ -41,6 +41,7 @@ STORED[3] = STORED[2] | {part: f"{STORED[2][part]} Access:2" for part in ("reque
 STORED[3]["logs"] = STORED[2]["logs"].replace("Head:10", "Head:11")
 STORED[4] = STORED[3] | {"flags of each opcode": [4, 2, 1, 1, 2, 0, 1, 256, 4]}
 STORED[5] = STORED[4] | {"logs": f"{STORED[4]['logs']} Placement:3"}
+STORED[7] = STORED[6] = STORED[5]
 
 
 def decodable_flags(opcode):
@@ -84,6 +85,7 @@ def test_a_start_marks_the_directory_although_no_setting_changes(release, tmp_pa
     assert before == 5 if release in since("aaf4771") else before < 5
     assert version_of(data) == SPEC_FORMAT
     assert load_spec(data) == spec
+    assert (spec.realistic, spec.strict, spec.kafka_dead_brokers) == (True, True, "omitted")
 
 
 def test_a_directory_that_cannot_be_marked_is_refused(tmp_path, heeds_permissions):

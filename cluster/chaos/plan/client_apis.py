@@ -13,10 +13,8 @@ from cluster.system.exits import UsageError
 def check_apis(scenario: Scenario) -> None:
     """Raise `UsageError` unless `workload.api` fits. A running cluster may serve other APIs, and checks itself."""
     shape = scenario.cluster
-    if shape.realistic and scenario.workload.api not in APIS:
-        raise UsageError(f'{scenario.name}: realistic needs workload.api = "etcd" or "kafka"')
-    if shape.failover_ms and not shape.realistic:
-        raise UsageError(f"{scenario.name}: cluster.failover_ms needs cluster.realistic = true")
+    if shape.failover_ms and scenario.workload.api not in APIS:
+        raise UsageError(f'{scenario.name}: failover_ms needs workload.api = "etcd" or "kafka"')
     lines = [(f"step {n}", step.do) for n, step in enumerate(scenario.step, 1) if step.fault]
     lines += [("mix", line) for line in scenario.mix if is_fault(line)]
     lines += [(f"nemesis {x}", sample_command(x, scenario.kind)) for x in scenario.nemesis.faults]

@@ -101,7 +101,7 @@ class ScenarioCluster(_Table, frozen=True):
     latency_ms: Annotated[int, Meta(ge=0, le=60_000)] = 0
     """The mean delay of a message between a user's nodes."""
     latency_dist: LatencyDist = "constant"
-    realistic: bool = False
+    realistic: bool = True
     failover_ms: Annotated[int, Meta(ge=0, le=BROKER_SESSION_MS)] = 0
     """Both are as for `raftdeck up`, and need `workload.api`."""
     server: str = ""

@@ -53,7 +53,7 @@ class EtcdServer:
         down_since_ns: int = 0,
     ) -> None:
         self._member = member
-        self._services = Services(member, run_dir, strict=spec.is_strict, realistic=spec.realistic)
+        self._services = Services(member, run_dir, strict=spec.strict, realistic=spec.realistic)
         self._options = (*SERVER_OPTIONS, *(ETCD_PINGS if spec.realistic else ANY_PINGS))
         calls, own = self._services.calls, Loopback(self._services, member)
         calls.add(HEALTH, GrpcHealth())

@@ -107,7 +107,7 @@ class ConfigRequests:
             def change(log: LogSpec) -> LogSpec:
                 given = edit(configs.own(log), resource.configs)
                 return configs.configured(
-                    log, given, strict=self._topics.spec.is_strict, table=self._topics.configs
+                    log, given, strict=self._topics.spec.strict, table=self._topics.configs
                 )
 
             self._topics.update(resource.resource_name, change, is_trial=request.validate_only)

@@ -47,7 +47,7 @@ class Groups:
         delay_ms = min(INITIAL_DELAY_MS, spec.failover_ms / 3 or INITIAL_DELAY_MS)
         self.coordinator = Coordinator(admin, brokers, delay_ms / 1000 if spec.realistic else 0.0)
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
-        self._session_ms = STRICT_SESSION_MS if spec.is_strict else SESSION_MS
+        self._session_ms = STRICT_SESSION_MS if spec.strict else SESSION_MS
 
     def natives(self, name: str) -> dict[str, str]:
         """Return the members that are a `GroupConsumer`, each with its log. Raises `ClientError`."""

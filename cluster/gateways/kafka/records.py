@@ -159,7 +159,7 @@ class Records:
                 return _Batch(name, part.index, {"error_code": error_code}, successor)
             log, payload = self._topics.log(name, part.index), pack(records)
             self._topics.check_writable(log)
-            if self._topics.spec.is_strict:
+            if self._topics.spec.strict:
                 _check_request(request, header)
                 _check_topic(log, len(part.records), records)
             if len(payload) > PAYLOAD_BYTES_MAX:

@@ -218,12 +218,12 @@ class Topics:
         except LogError:
             text = "a topic's name must have 1 to 249 letters, digits, '.', '_' or '-'"
             raise CodeError(errors.InvalidTopicError, text) from None
-        if self.spec.is_strict and name in (".", ".."):
+        if self.spec.strict and name in (".", ".."):
             raise CodeError(errors.InvalidTopicError, "a topic cannot be named '.' or '..'")
 
     def _check_new_name(self, name: str) -> None:
         self.check_name(name)
-        for other in self.by_name if self.spec.is_strict else ():
+        for other in self.by_name if self.spec.strict else ():
             if other != name and other.replace(".", "_") == name.replace(".", "_"):
                 text = f"Topic '{name}' collides with existing topic: {other}"
                 raise CodeError(errors.InvalidTopicError, text)
@@ -313,7 +313,7 @@ class Topics:
         if copies != -1 and not 1 <= copies <= most:
             text = f"the replication factor must be from 1 to {most}"
             raise CodeError(errors.InvalidReplicationFactorError, text)
-        if self.spec.is_strict and (empty := [x.name for x in topic.configs if x.value is None]):
+        if self.spec.strict and (empty := [x.name for x in topic.configs if x.value is None]):
             text = f"Null value not supported for topic configs: {empty[0]}"
             raise CodeError(errors.InvalidConfigurationError, text)
         how = self._admin.replication(n=self.default_replicas() if copies == -1 else copies)
@@ -321,7 +321,7 @@ class Topics:
             LogSpec(topic.name, replication=how, assigned=assigned), count, self._new_id(topic.name)
         )
         values = {x.name: x.value for x in topic.configs if x.value is not None}
-        return configs.configured(log, values, strict=self.spec.is_strict, table=self.configs)
+        return configs.configured(log, values, strict=self.spec.strict, table=self.configs)
 
     def _assigned(self, assignments: Sequence[Any], copies: int) -> tuple[Nodes, ...]:
         members, found = self._admin.members(), tuple(tuple(x.broker_ids) for x in assignments)
@@ -409,7 +409,7 @@ class Topics:
                 roles = self.roles(log.partitions[number].id)
                 if roles and roles.leader != self.brokers.node:
                     raise CodeError(errors.NotLeaderForPartitionError)
-                if self.spec.is_strict and "delete" not in configs.value(log, "cleanup.policy"):
+                if self.spec.strict and "delete" not in configs.value(log, "cleanup.policy"):
                     raise CodeError(errors.PolicyViolationError)
                 end = self._admin.offsets(log, [number])[number].stop
                 if not -1 <= offset <= end:

@@ -81,7 +81,6 @@ def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> Clus
         cluster_id=secrets.token_hex(16),
         members=members,
         learners=members[nodes:],
-        has_had_learners=False,
         last_voters=(),
         leaving=(),
         last_node=0,

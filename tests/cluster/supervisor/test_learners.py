@@ -1,6 +1,5 @@
 """Permanent learners: their formats, their regions, and their life in a real cluster."""
 
-import json
 import shutil
 import time
 from dataclasses import replace
@@ -52,13 +51,6 @@ def test_a_membership_has_a_fourth_part_only_with_learners():
     plain, learning = Membership((1,)), Membership((1,), permanent_learners=(2,))
     assert pack_membership(plain) == bytes.fromhex("0100 01000000 0000 0000")
     assert unpack_membership(pack_membership(learning)) == learning
-
-
-def test_a_directory_has_format_6_from_its_first_learner_on(mixed, tmp_path):
-    promoted = ClusterSpec.from_json(replace(mixed, learners=()).to_json(), tmp_path)
-    restored = new_cluster(promoted, "new", tmp_path, 3)
-    assert [json.loads(x.to_json())["format"] for x in (mixed, promoted, restored)] == [6, 6, 5]
-    assert "learners" not in restored.to_json()
 
 
 @pytest.mark.parametrize("learners", [1, (3,), (1, 2, 4, 5)])

@@ -43,11 +43,11 @@ def test_a_fault_of_clients_is_refused_before_a_cluster_without_its_api_starts(
 
 
 @pytest.mark.parametrize(
-    ("flags", "warns"), [(["--strict"], True), (["--strict", "--etcd"], False), ([], False)]
+    ("flags", "warns"), [(["--no-strict"], True), (["--no-strict", "--etcd"], False), ([], False)]
 )
-def test_strict_without_an_api_gets_a_warning(tmp_path, monkeypatch, capfd, flags, warns):
+def test_no_strict_without_an_api_gets_a_warning(tmp_path, monkeypatch, capfd, flags, warns):
     monkeypatch.setenv("XDG_RUNTIME_DIR", str(tmp_path))
     assert main(["up", "--data", str(tmp_path / "data"), *flags]) == Exit.USAGE
     printed = capfd.readouterr().err
     assert "it would start" in printed
-    assert ("--strict has no effect" in printed) is warns
+    assert ("--no-strict has no effect" in printed) is warns

@@ -176,13 +176,13 @@ def test_a_new_batch_does_not_overtake_those_that_wait_for_their_next_attempt(de
 def test_only_a_strict_broker_refuses_what_kafka_refuses(desk, batch, fields, settings, kind):
     desk.configure(**settings)
     assert desk.send(plain(**batch), **fields)["error_code"] == OK
-    desk.spec.is_strict = True
+    desk.spec.strict = True
     assert desk.send(plain(**batch), **fields)["error_code"] == kind.errno
     assert len(desk.stored) == 1
 
 
 def test_a_strict_broker_takes_what_kafka_takes(desk):
-    desk.spec.is_strict = True
+    desk.spec.strict = True
     assert desk.send(plain(bytes(2_000_000), codec=1))["error_code"] == OK
     assert desk.send(plain(magic=0), version=0)["error_code"] == OK
     desk.configure(configs=(("max.message.bytes", "3000000"), ("min.insync.replicas", "4")))
@@ -190,7 +190,7 @@ def test_a_strict_broker_takes_what_kafka_takes(desk):
 
 
 def test_a_refusal_names_the_records_without_a_key(desk):
-    desk.spec.is_strict = True
+    desk.spec.strict = True
     desk.configure(compact=True)
     found = desk.send(plain(keys=[b"", None, b"key", None]))["record_errors"]
     assert [each["batch_index"] for each in found] == [1, 3]
