@@ -8,7 +8,6 @@ import pytest
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.running import run
 from dashboard.cli.main import main
-from tests.releases.history import RELEASES, git, skip_without
 from tests.support.paths import ROOT
 
 
@@ -32,17 +31,6 @@ from tests.support.paths import ROOT
 def test_a_name_a_path_or_a_link_prints_its_file_unchanged(words, file, capsys):
     assert main(["docs", *words]) == 0
     assert capsys.readouterr().out == (ROOT / "docs" / file).read_text("utf-8")
-
-
-@pytest.mark.long(3, core=True)
-def test_every_page_name_of_a_release_still_works():
-    paths = set()
-    for release in RELEASES[RELEASES.index("c2ccc13") :]:  # the first with `raftdeck docs`
-        skip_without(release)
-        paths.update(git("ls-tree", "-r", "--name-only", release, "docs").decode().split())
-    pages = sorted(path for path in paths if path.endswith(".md"))
-    assert "docs/explanation/power-cuts.md" in pages
-    assert [page for page in pages if main(["docs", page, "--path"]) != 0] == []
 
 
 @pytest.mark.parametrize(

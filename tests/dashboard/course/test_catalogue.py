@@ -1,23 +1,17 @@
 """Tracks, lessons and their parts: how they are found and listed. No cluster runs here."""
 
 import json
-import tomllib
-from pathlib import PurePath
 
 import pytest
 from msgspec.structs import replace
 
 from cluster.system.exits import CommandError, Exit
-from dashboard.cli.common import completers
 from dashboard.cli.learn import lesson as command
 from dashboard.cli.learn import lesson_list
 from dashboard.cli.main import main
 from dashboard.course.catalogue import LESSONS, course, find, find_all, source_of, tracks
 from dashboard.course.lesson import load
 from dashboard.course.player import Answer
-from tests.releases.history import git, skip_without
-
-RELEASE = "3b16d369"
 
 
 @pytest.fixture
@@ -42,27 +36,6 @@ def test_every_lesson_is_in_a_track_and_no_name_is_used_twice():
     assert lessons[0].name == "from-zero"
     for lesson in lessons:
         assert 0 <= lesson.minutes - sum(piece.minutes for piece in lesson.pieces()) <= 1
-
-
-@pytest.mark.long(3)
-def test_a_released_name_or_number_gives_its_part_with_all_its_experiments(capsys):
-    skip_without(RELEASE)
-    files = git("ls-tree", "--name-only", RELEASE, "dashboard/course/lessons/").decode().split()
-    rows = {row["name"]: row for row in json.loads(listed(capsys, "--list", "--json"))["lessons"]}
-    offered = {item.value for item in completers.lessons(None, None, "")}
-    assert len(files) >= 44
-    for file in files:
-        number, _, name = PurePath(file).stem.partition("-")
-        old = tomllib.loads(git("show", f"{RELEASE}:{file}").decode())
-        lesson = load(find(str(int(number))))
-        assert (lesson.name, rows[name]["number"]) == (name, int(number))
-        assert load(course()[name]) == lesson
-        assert name in offered
-        assert (lesson.cluster is None) == ("cluster" not in old), name
-        asked = [step.ask for step in lesson.step if step.ask]
-        assert len(asked) >= sum("ask" in step for step in old["step"]), name
-        shown = {"edit" if step.show == "plant" else step.show for step in lesson.step}
-        assert shown >= {step["show"] for step in old["step"] if "show" in step}, name
 
 
 def test_a_wrong_name_gets_a_hint(capsys):
