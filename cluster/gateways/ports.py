@@ -54,7 +54,7 @@ class Port:
     """For its clients. They reach the other nodes only through `node`."""
     faults: PortFaults
     frame: ClusterFrame
-    """The last one with news: of processes, leaders, voters, health or hardware. Its counters may be old."""
+    """The last one with news: of processes, leaders, voters, health, timers or hardware. Its counters may be old."""
     numbers: dict[int, int]
     """The port of each node, also of a dead one."""
     down_since_ns: int = 0

@@ -18,7 +18,7 @@ log = logging.getLogger(__name__)
 @pytest.fixture
 def cluster(raftdeck):
     """Start three members that fail as etcd does."""
-    with raftdeck.etcd(3, realistic=True) as cluster:
+    with raftdeck.etcd(3) as cluster:
         yield cluster
 
 

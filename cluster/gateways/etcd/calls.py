@@ -77,25 +77,19 @@ class Guard(Protocol):
 
 
 class Calls:
-    """The methods of one port. With `strict`, requests have etcd's limits.
+    """The methods of one port. With `strict`, messages have etcd's size limit.
 
-    With `restricts_learner`, a learner serves only what etcd's learner serves.
+    A learner serves only what etcd's learner serves, unless the port is its own client (`is_loopback`).
     """
 
-    def __init__(self, member: Member, *, strict: bool, restricts_learner: bool = False) -> None:
+    def __init__(self, member: Member, *, strict: bool, is_loopback: bool = False) -> None:
         self.methods: dict[str, Method] = {}
         """By gRPC's path, such as "/etcdserverpb.KV/Put"."""
         self.around: Callable[[Call, Answer], Awaitable[Any]] = lambda call, answer: answer(call)
         """Wraps every call, for faults. It may raise `CallError`, or pass on a changed call."""
         self.guard: Guard | None = None
         self._member = member
-        self._restricts_learner = restricts_learner
-        self.strict = strict
-
-    @property
-    def is_realistic(self) -> bool:
-        """Whether the port runs with `--realistic`."""
-        return self._member.is_realistic
+        self._strict, self._is_loopback = strict, is_loopback
 
     def add(self, service: Any, handlers: object) -> None:
         """Serve a protobuf `ServiceDescriptor` with the methods of `handlers` that have its names."""
@@ -156,13 +150,13 @@ class Calls:
 
     async def _handle(self, call: Call) -> Any:
         method, request, guard = call.method, call.request, self.guard
-        if self.strict and method.takes_stream:
+        if self._strict and method.takes_stream:
             call = replace(call, request=_checked(request))
-        elif self.strict:
+        elif self._strict:
             limits.check_message(request)
-        if self._restricts_learner and self._member.is_learner and not _is_for_learner(call):
+        if not self._is_loopback and self._member.is_learner and not _is_for_learner(call):
             raise CallError(StatusCode.FAILED_PRECONDITION, "rpc not supported for learner")
-        if call.requires_leader and not await self._member.finds_leader():
+        if call.requires_leader and not self._member.has_leader:
             raise CallError(StatusCode.UNAVAILABLE, "no leader")
         # A stream may still be open when authentication is enabled.
         if guard is not None and (method.gives_stream or not guard.is_disabled()):

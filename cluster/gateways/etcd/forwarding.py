@@ -1,4 +1,4 @@
-"""How a member reaches its leader with `--realistic`: as etcd does, which hides no failover from its clients.
+"""How a member reaches its leader: as etcd does, which hides no failover from its clients.
 
 etcd's member (etcdserver/v3_server.go) has three ways, and each has its own errors:
 
@@ -18,11 +18,13 @@ from typing import Final, TypeVar
 
 from grpc import StatusCode
 
+from cluster.client.api import SLOW_TIMEOUT_S, TIMEOUT_S
 from cluster.client.in_loop import InLoopClient
 from cluster.client.types import ClientError, DefiniteError
 from cluster.gateways.etcd.messages import CallError
-from cluster.gateways.etcd.peers import Peers
+from cluster.gateways.etcd.peers import Peers, election_s
 from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import Knobs
 from node.kv.commands import Operation
 from node.kv.outcomes import Outcome
 from node.lanes.client_wire import Status
@@ -37,12 +39,11 @@ _LEADER_GONE: Final = (Status.UNREACHABLE, Status.NOT_LEADER, Status.LEAD_LOST)
 class Forwarder:
     """Its methods raise `CallError`, `ClientError` and TimeoutError. For one event loop."""
 
-    def __init__(
-        self, node: NodeId, client: InLoopClient, election_s: float, timeout_s: float
-    ) -> None:
-        self.peers = Peers(node, election_s)
-        self._node, self._client = node, client
-        self._election_s, self._timeout_s = election_s, timeout_s
+    def __init__(self, node: NodeId, client: InLoopClient) -> None:
+        self.peers = Peers(node)
+        self.timeout_s = 0.0
+        """etcd's request timeout. Like `_election_s`, it follows the timers in the frames."""
+        self._node, self._client, self._election_s = node, client, 0.0
         self._now = asyncio.get_running_loop().time
         self._has_leader = asyncio.Event()
         self._term, self._leader = 0, NO_NODE
@@ -50,6 +51,9 @@ class Forwarder:
 
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest state of the cluster."""
+        knobs = frame.knobs or Knobs()
+        self._election_s = election_s(frame)
+        self.timeout_s = (SLOW_TIMEOUT_S if knobs.slow else TIMEOUT_S) + 2 * self._election_s
         self.peers.see(frame, self._now())
         state = frame.node(self._node).group()
         if state is None or state.term < self._term:
@@ -67,7 +71,7 @@ class Forwarder:
     async def propose(self, operation: Operation) -> Outcome:
         """Send a write to one leader."""
         began = self._now()
-        deadline = began + self._timeout_s
+        deadline = began + self.timeout_s
         await self._require_leader(deadline)
         term, sent = self._term, self._now()
         while isinstance(answer := await self._send(operation, deadline), ClientError):
@@ -82,7 +86,7 @@ class Forwarder:
     async def as_proposal(self, read: Callable[[], Awaitable[T]]) -> T:
         """Return the result of a linearizable read, or fail as a write would."""
         began = self._now()
-        deadline = began + self._timeout_s
+        deadline = began + self.timeout_s
         await self._require_leader(deadline)
         term = self._term
         with contextlib.suppress(CallError, ClientError, TimeoutError):
@@ -93,7 +97,7 @@ class Forwarder:
 
     async def ask_leader(self, operation: Operation) -> Outcome:
         """Send a request about a lease, which may be applied twice, until a leader answers."""
-        deadline = self._now() + self._timeout_s
+        deadline = self._now() + self.timeout_s
         while self._now() < deadline and await self._finds_leader(deadline):
             if not isinstance(answer := await self._send(operation, deadline), ClientError):
                 return answer

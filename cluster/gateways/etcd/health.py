@@ -16,10 +16,9 @@ from cluster.gateways.etcd.protos import HEALTH, message_class
 
 PROBES: Final = {
     "livez": ("serializable_read",),
-    "readyz": ("data_corruption", "serializable_read", "linearizable_read"),
+    "readyz": ("data_corruption", "serializable_read", "linearizable_read", "non_learner"),
 }
 """The checks of each probe."""
-REALISTIC_PROBES: Final = {**PROBES, "readyz": (*PROBES["readyz"], "non_learner")}
 _SERVING: Final = 1
 _SERVICE_UNKNOWN: Final = 3
 

@@ -1,6 +1,6 @@
 """etcd's JSON gateway: POST /v3/… runs the same methods as gRPC.
 
-The shapes are those of grpc-gateway 1, which etcd 3.5 uses. Bytes are base64, 64-bit numbers are strings, and
+The shapes are those of grpc-gateway 2, which etcd 3.6 uses. Bytes are base64, 64-bit numbers are strings, and
 fields with their default value are left out. A stream is a sequence of JSON objects in each direction.
 """
 
@@ -19,7 +19,7 @@ from google.protobuf import json_format
 from grpc import StatusCode
 
 from cluster.gateways.etcd.calls import Call, Calls, Method
-from cluster.gateways.etcd.json_requests import RequestReader
+from cluster.gateways.etcd.json_requests import DECODER, message_of
 from cluster.gateways.etcd.messages import CallError
 from node.limits import VALUE_BYTES_MAX
 
@@ -76,7 +76,7 @@ def encoded(value: object) -> bytes:
 
 async def answer(calls: Calls, method: Method, request: web.BaseRequest) -> web.StreamResponse:
     """Run a call, and return or stream its response."""
-    exchange = _Exchange(method, request, realistic=calls.is_realistic)
+    exchange = _Exchange(method, request)
     try:
         try:
             return await exchange.run(calls)
@@ -89,8 +89,7 @@ async def answer(calls: Calls, method: Method, request: web.BaseRequest) -> web.
 class _Exchange:
     """One request and its response."""
 
-    def __init__(self, method: Method, request: web.BaseRequest, *, realistic: bool) -> None:
-        self._realistic = realistic
+    def __init__(self, method: Method, request: web.BaseRequest) -> None:
         self._method = method
         self._request = request
         self._stream: web.StreamResponse | None = None
@@ -99,8 +98,7 @@ class _Exchange:
     async def run(self, calls: Calls) -> web.StreamResponse:
         """Raises `CallError`."""
         requires_leader = self._request.headers.get("Grpc-Metadata-Hasleader") == "true"
-        reader = RequestReader(strict=calls.strict, realistic=calls.is_realistic)
-        timeout_s, messages = self._timeout_s(), self._messages(reader)
+        timeout_s, messages = self._timeout_s(), self._messages()
         first = await anext(messages, None)
         if self._method.takes_stream:
             sent = _chain(first, messages)
@@ -122,16 +120,13 @@ class _Exchange:
 
     async def fail(self, error: CallError) -> web.StreamResponse:
         """Return the response that reports an error."""
-        code, text, status = error.code.value[0], error.details, _HTTP_STATUS.get(error.code, 500)
+        fields = {"code": error.code.value[0], "message": error.details}
+        status = _HTTP_STATUS.get(error.code, 500)
         if self._stream is None:
-            body = encoded({"error": text, "code": code, "message": text})
-            return web.Response(status=status, body=body, headers=_JSON)
+            return web.Response(status=status, body=encoded(fields), headers=_JSON)
         if not self._stream.prepared:
             self._stream.set_status(status)
-        fields = {"grpc_code": code, "http_code": status, "message": text}
-        if self._realistic:  # the name in etcd 3.6
-            fields["code"] = code
-        await self._send(encoded({"error": {**fields, "http_status": HTTPStatus(status).phrase}}))
+        await self._send(encoded({"error": fields}))
         return self._stream
 
     def _timeout_s(self) -> float | None:
@@ -150,10 +145,10 @@ class _Exchange:
         await self._stream.prepare(self._request)
         await self._stream.write(chunk)
 
-    async def _messages(self, reader: RequestReader) -> AsyncIterator[Any]:
+    async def _messages(self) -> AsyncIterator[Any]:
         try:
-            async for value in _values(self._request.content.iter_any(), reader.decoder):
-                yield reader.message(self._method.request_type, value)
+            async for value in _values(self._request.content.iter_any()):
+                yield message_of(self._method.request_type, value)
         except (ValueError, RecursionError) as error:
             streams = self._method.takes_stream
             code = StatusCode.UNKNOWN if streams else StatusCode.INVALID_ARGUMENT
@@ -167,14 +162,14 @@ async def _chain(first: Any, rest: AsyncIterator[Any]) -> AsyncIterator[Any]:
         yield message
 
 
-async def _values(chunks: AsyncIterator[bytes], decoder: json.JSONDecoder) -> AsyncIterator[object]:
+async def _values(chunks: AsyncIterator[bytes]) -> AsyncIterator[object]:
     """Yield each JSON value of a body as soon as it is complete. Raises ValueError and `CallError`."""
     utf8, text = codecs.getincrementaldecoder("utf-8")(), ""
     async for chunk in chunks:
         text += utf8.decode(chunk)
         while b"}" in chunk and (text := text.lstrip()):
             try:
-                value, end = decoder.raw_decode(text)
+                value, end = DECODER.raw_decode(text)
             except json.JSONDecodeError:
                 break  # the rest may still come
             text = text[end:]
@@ -183,7 +178,7 @@ async def _values(chunks: AsyncIterator[bytes], decoder: json.JSONDecoder) -> As
             reason = f"received message larger than max ({MESSAGE_CHARS_MAX} characters of JSON)"
             raise _error(StatusCode.RESOURCE_EXHAUSTED, reason)
     if text.strip():
-        yield decoder.decode(text)
+        yield DECODER.decode(text)
 
 
 def _error(code: StatusCode, text: str) -> CallError:

@@ -1,4 +1,4 @@
-"""The limits of an etcd with its default flags. A port applies them with `--strict`."""
+"""The limits of an etcd with its default flags. `--no-strict` lifts those in bytes."""
 
 from __future__ import annotations
 
@@ -48,7 +48,7 @@ def check_operations(step: Step, room: int = OPERATIONS_MAX) -> None:
 
 
 def check_sorting(request: Any) -> None:
-    """Raise `CallError` for a RangeRequest with an unknown order or target. Only a realistic port checks this."""
+    """Raise `CallError` for a RangeRequest with an unknown order or target."""
     if not (
         0 <= request.sort_order <= request.DESCEND and 0 <= request.sort_target <= request.VALUE
     ):

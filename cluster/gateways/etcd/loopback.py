@@ -23,7 +23,7 @@ class Loopback:
 
     def __init__(self, services: Services, member: Member, guard: Guard | None = None) -> None:
         self.member = member
-        self._calls = Calls(member, strict=False)
+        self._calls = Calls(member, strict=False, is_loopback=True)
         self._calls.guard = guard
         for service in rpc_pb2.DESCRIPTOR.services_by_name.values():
             self._calls.add(service, services)

@@ -13,13 +13,14 @@ from typing import Final, TypeVar
 
 from grpc import StatusCode
 
-from cluster.client.api import TIMEOUT_S, set_timeout
+from cluster.client.api import set_timeout
 from cluster.client.in_loop import InLoopClient
 from cluster.client.paging import read_all
-from cluster.client.types import FOLLOWER, LOCAL, ClientError, ModelQuery, ReadMode
+from cluster.client.types import FOLLOWER, ClientError, ModelQuery, ReadMode
 from cluster.gateways.etcd.forwarding import Forwarder
 from cluster.gateways.etcd.isolation import user_query, user_result, user_write
 from cluster.gateways.etcd.messages import CallError, Fields
+from cluster.gateways.etcd.peers import election_s
 from cluster.view.frames import ClusterFrame
 from node.kv.model import (
     KeepAlive,
@@ -39,55 +40,38 @@ from node.raft.types import NodeId
 
 T = TypeVar("T")
 
-LEADERLESS_MS: Final = 3_000
-"""After this time, open streams that require a leader end. etcd waits for 3 election timeouts of 1 s."""
-ELECTION_MS: Final = 2_000
-"""So long a follower of etcd can believe in a dead leader. A node learns of the death at once."""
+LEADERLESS_ELECTIONS: Final = 3
+"""After so many election timeouts, open streams that require a leader end."""
 _RETRY_S: Final = 0.05
 
 
 class Member:
     """Its methods raise `RefusedError`, `CallError`, `ClientError` and TimeoutError. For one event loop."""
 
-    def __init__(
-        self,
-        node: int,
-        client: InLoopClient,
-        frame: ClusterFrame,
-        *,
-        timeout_s: float = TIMEOUT_S,
-        election_ms: int = 0,
-    ) -> None:
-        """A request waits `timeout_s` for a leader. With `election_ms`, failovers are as visible as in etcd."""
-        self._usual_s = self._timeout_s = timeout_s
+    def __init__(self, node: int, client: InLoopClient, frame: ClusterFrame) -> None:
         self.margin_s: Callable[[], int] = lambda: 0
-        """What the present hardware adds to that. The `forwarder` keeps etcd's own timeout."""
+        """What the present hardware adds to the timeout of a read. The `forwarder` keeps etcd's own timeout."""
         self.node = NodeId(node)
-        self.forwarder = (
-            Forwarder(self.node, client, election_ms / 1000, timeout_s) if election_ms else None
-        )
-        self.is_realistic = bool(election_ms)
-        self._leaderless_ms = 3 * election_ms or LEADERLESS_MS
+        self.forwarder = Forwarder(self.node, client)
         self.frame = frame
         self.revision = 0
         """The highest revision that this port has reported."""
         self._client = client
         self._cluster_id = int(frame.cluster_id[:16], 16)
-        self._term = 0
+        self._term, self._timeout_s = 0, 0.0
         self._has_leader = asyncio.Event()
         self._leaderless_since_ms: int | None = None
         self._leaderless = asyncio.Event()
-        self._decided = asyncio.Event()
+        self.see(frame)
 
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest state of the cluster. Of leaders, only what the node itself has reported counts."""
         self.frame, state = frame, frame.node(self.node).group()
-        if (timeout_s := self._usual_s + self.margin_s()) != self._timeout_s:
+        self.forwarder.see(frame)
+        if (timeout_s := self.forwarder.timeout_s + self.margin_s()) != self._timeout_s:
             self._timeout_s = timeout_s
             set_timeout(self._client, timeout_s)
         self._term = state.term if state else self._term
-        if self.forwarder:
-            self.forwarder.see(frame)
         if state and state.leader:
             self._has_leader.set()
             self._leaderless_since_ms = None
@@ -96,14 +80,11 @@ class Member:
             if self._leaderless_since_ms is None:
                 self._leaderless_since_ms = frame.unix_ms
         since_ms = self._leaderless_since_ms
-        if since_ms is not None and frame.unix_ms - since_ms >= self._leaderless_ms:
+        wait_ms = 1000 * LEADERLESS_ELECTIONS * election_s(frame)
+        if since_ms is not None and frame.unix_ms - since_ms >= wait_ms:
             self._leaderless.set()
         else:
             self._leaderless.clear()
-        if since_ms is None or frame.unix_ms - since_ms >= ELECTION_MS:
-            self._decided.set()
-        else:
-            self._decided.clear()
 
     async def catch_up(self) -> None:
         """Wait until the node has applied all that was acknowledged before this call, however long that takes."""
@@ -119,26 +100,15 @@ class Member:
         """Wait until the node has known no leader for a while."""
         await self._leaderless.wait()
 
-    async def finds_leader(self) -> bool:
-        """Whether the node has a leader. Just after it has lost one, a gentle member waits for the election."""
-        while not self.forwarder and not self._decided.is_set():
-            await self._decided.wait()
-        return self.has_leader
-
     @property
     def has_leader(self) -> bool:
         """Whether the node knows a leader now."""
-        return self.forwarder.has_leader() if self.forwarder else self._has_leader.is_set()
+        return self.forwarder.has_leader()
 
     @property
     def is_learner(self) -> bool:
         """Whether the node is a permanent learner. A new voter that is still catching up is none, as in etcd."""
         return self.node in self.frame.learners()
-
-    @property
-    def freshest(self) -> ReadMode:
-        """The best mode of a read that must also work without a leader."""
-        return FOLLOWER if self._has_leader.is_set() else LOCAL
 
     def header(self, revision: int = 0) -> Fields:
         """Return the header of a response. The id of a member is the number of its node."""
@@ -153,10 +123,7 @@ class Member:
     async def write(self, request: Write) -> StoreResult:
         """Apply a request, at most once."""
         operation = user_write(request)
-        if self.forwarder is None:
-            await self._leader()
-            outcome = await self._client.submit(operation)
-        elif isinstance(request, (KeepAlive, TimeToLive)):
+        if isinstance(request, (KeepAlive, TimeToLive)):
             outcome = await self.forwarder.ask_leader(operation)
         else:
             outcome = await self.forwarder.propose(operation)
@@ -178,22 +145,18 @@ class Member:
 
     async def as_proposal(self, read: Callable[[], Awaitable[T]]) -> T:
         """Run a linearizable read in place of a request that etcd sends through its log."""
-        return await (self.forwarder.as_proposal(read) if self.forwarder else read())
+        return await self.forwarder.as_proposal(read)
 
     async def read(self, request: Select | Read, mode: ReadMode = FOLLOWER) -> StoreResult:
         """Read from the node: linearizably, or with `LOCAL` from what it has applied."""
-        if mode is FOLLOWER and self.forwarder:
+        if mode is FOLLOWER:
             return await self.forwarder.read(self._read(request, mode))
         return await self._read(request, mode)
 
     async def _read(self, request: Select | Read, mode: ReadMode) -> StoreResult:
-        if mode is FOLLOWER:
-            await self._leader()
-        return await read_all(request, lambda query: self._ask(query, mode))
-
-    async def _leader(self) -> None:
-        if not self._has_leader.is_set():
+        if mode is FOLLOWER and not self._has_leader.is_set():
             await asyncio.wait_for(self._has_leader.wait(), self._timeout_s)
+        return await read_all(request, lambda query: self._ask(query, mode))
 
     async def _ask(self, query: Read, mode: ReadMode) -> StoreResult:
         subject = ModelQuery(pack(user_query(query)))

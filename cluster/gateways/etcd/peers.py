@@ -5,21 +5,30 @@ from __future__ import annotations
 from typing import Final
 
 from cluster.view.frames import ClusterFrame
+from cluster.view.knobs import Knobs
+from node.config import SLOW_PACE
 
 STEADY_ELECTIONS: Final = 5
 """A connection counts after so many election timeouts: etcd's `HealthInterval` of 5 s."""
 
 
+def election_s(frame: ClusterFrame) -> float:
+    """Return the cluster's current election timeout, from which etcd derives its other times."""
+    knobs = frame.knobs or Knobs()
+    return knobs.election_ms_min * (SLOW_PACE if knobs.slow else 1) / 1000
+
+
 class Peers:
     """Times are seconds of one monotonic clock. The rules are those of etcd's `--strict-reconfig-check`."""
 
-    def __init__(self, node: int, election_s: float) -> None:
-        self._node, self._steady_s = node, STEADY_ELECTIONS * election_s
+    def __init__(self, node: int) -> None:
+        self._node, self._steady_s = node, 0.0
         self._voters: set[int] = set()
         self._since: dict[int, float] = {}
 
     def see(self, frame: ClusterFrame, now: float) -> None:
         """Take the newest state of the cluster."""
+        self._steady_s = STEADY_ELECTIONS * election_s(frame)
         self._voters, serving = set(frame.voters()), frame.in_service()
         members = self._voters.union(frame.learners())
         serving = tuple(node for node in serving if node in members)

@@ -30,14 +30,11 @@ SERVER_OPTIONS: Final = (
     ("grpc.max_receive_message_length", 2 * VALUE_BYTES_MAX),
     ("grpc.server.max_pending_requests", 1 << 14),  # by default, gRPC cancels the 1,001st call
     ("grpc.server.max_pending_requests_hard_limit", 1 << 14),
-)
-ANY_PINGS: Final = (("grpc.keepalive_permit_without_calls", 1), ("grpc.http2.max_ping_strikes", 0))
-ETCD_PINGS: Final = (
     ("grpc.keepalive_permit_without_calls", 0),
     ("grpc.http2.min_ping_interval_without_data_ms", 5_000),  # --grpc-keepalive-min-time
     ("grpc.http2.max_ping_strikes", 2),
 )
-"""The third ping that comes too early, or without an open call, gets GOAWAY with "too_many_pings"."""
+"""As in etcd, the third ping that comes too early, or without an open call, gets GOAWAY with "too_many_pings"."""
 
 
 class EtcdServer:
@@ -53,8 +50,7 @@ class EtcdServer:
         down_since_ns: int = 0,
     ) -> None:
         self._member = member
-        self._services = Services(member, run_dir, strict=spec.strict, realistic=spec.realistic)
-        self._options = (*SERVER_OPTIONS, *(ETCD_PINGS if spec.realistic else ANY_PINGS))
+        self._services = Services(member, run_dir, strict=spec.strict)
         calls, own = self._services.calls, Loopback(self._services, member)
         calls.add(HEALTH, GrpcHealth())
         add_auth(calls, member, run_dir, faults, down_since_ns=down_since_ns)
@@ -79,7 +75,7 @@ class EtcdServer:
 
     async def start(self, port: int) -> None:
         """Listen. Raises OSError."""
-        self._grpc = grpc.aio.server(options=self._options)
+        self._grpc = grpc.aio.server(options=SERVER_OPTIONS)
         self._services.calls.add_to(self._grpc)
         self._grpc.add_insecure_port(f"unix:{quote(os.fsencode(self._grpc_path))}")
         await self._grpc.start()

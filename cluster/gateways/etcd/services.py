@@ -15,7 +15,7 @@ from grpc import StatusCode
 
 from cluster.client.api import TIMEOUT_S
 from cluster.client.paging import ALL
-from cluster.client.types import FOLLOWER, LOCAL, ReadMode
+from cluster.client.types import FOLLOWER, LOCAL
 from cluster.gateways.etcd import limits
 from cluster.gateways.etcd.calls import Calls, Send, beside
 from cluster.gateways.etcd.member import Member
@@ -56,12 +56,10 @@ _LOOK_S: Final = 0.1
 class Services:
     """The handlers of KV, Watch, Lease, Cluster and Maintenance."""
 
-    def __init__(
-        self, member: Member, run_dir: Path, *, strict: bool, realistic: bool = False
-    ) -> None:
-        self._strict, self._realistic = strict, realistic
-        self.watches = Watches(member, realistic=realistic)
-        self.calls = Calls(member, strict=strict, restricts_learner=realistic)
+    def __init__(self, member: Member, run_dir: Path, *, strict: bool) -> None:
+        self._strict = strict
+        self.watches = Watches(member)
+        self.calls = Calls(member, strict=strict)
         self._member = member
         self._run_dir = run_dir
         for service in pb.DESCRIPTOR.services_by_name.values():
@@ -71,8 +69,7 @@ class Services:
 
     async def _step(self, request: Any) -> Fields:
         step = step_of(request)
-        if self._strict:
-            limits.check_operations(step)
+        limits.check_operations(step)
         if isinstance(step, Select):
             result = await self._member.read(step, LOCAL if request.serializable else FOLLOWER)
         elif isinstance(step, model.Txn) and is_read_only(request):
@@ -86,8 +83,7 @@ class Services:
 
     async def Range(self, request: Any) -> Any:
         """Read keys."""
-        if self._realistic:
-            limits.check_sorting(request)
+        limits.check_sorting(request)
         return pb.RangeResponse(**await self._step(request))
 
     async def Put(self, request: Any) -> Any:
@@ -100,8 +96,7 @@ class Services:
 
     async def Txn(self, request: Any) -> Any:
         """Run a transaction."""
-        if self._realistic:
-            limits.check_sorting_within(request)
+        limits.check_sorting_within(request)
         return pb.TxnResponse(**await self._step(request))
 
     async def Compact(self, request: Any) -> Any:
@@ -171,7 +166,7 @@ class Services:
 
     async def LeaseLeases(self, request: Any) -> Any:
         """List the leases."""
-        result = await self._member.read(ReadSummary(leases=True), self._own_mode())
+        result = await self._member.read(ReadSummary(leases=True), LOCAL)
         leases = [{"ID": lease} for lease in result.leases]
         return pb.LeaseLeasesResponse(header=self._header(result), leases=leases)
 
@@ -186,10 +181,9 @@ class Services:
 
     async def MemberAdd(self, request: Any) -> Any:
         """Start a new node, and wait until it votes, or as a learner until it has the data. The URLs of the request are not used."""
-        if self._strict:
-            limits.check_peer_urls(request.peerURLs)
+        limits.check_peer_urls(request.peerURLs)
         await self._check_health(Peers.allows_adding)
-        if self._realistic and request.isLearner:
+        if request.isLearner:
             frame = await self._with_cluster(LocalCluster.frame)
             if len(frame.learners()) >= LEARNERS_MAX:
                 raise CallError(
@@ -231,11 +225,10 @@ class Services:
         return pb.MemberPromoteResponse(header=self._member.header(), members=members)
 
     async def _check_health(self, allows: Callable[[Peers, float], bool]) -> None:
-        """With `--realistic`, refuse a change of members that endangers the quorum, or that finds none."""
-        if forwarder := self._member.forwarder:
-            if not allows(forwarder.peers, asyncio.get_running_loop().time()):
-                raise CallError(StatusCode.UNAVAILABLE, "unhealthy cluster")
-            await self._member.read(ReadSummary())
+        """Refuse a change of members that endangers the quorum, or that finds none."""
+        if not allows(self._member.forwarder.peers, asyncio.get_running_loop().time()):
+            raise CallError(StatusCode.UNAVAILABLE, "unhealthy cluster")
+        await self._member.read(ReadSummary())
 
     async def _has_left(self) -> bool:
         frame = await self._with_cluster(LocalCluster.frame)
@@ -308,7 +301,7 @@ class Services:
         return pb.HashResponse(header=self._header(summary), hash=crc)
 
     async def _checksum(self, revision: int) -> tuple[StoreResult, int]:
-        summary = await self._member.read(ReadSummary(), self._own_mode())
+        summary = await self._member.read(ReadSummary(), LOCAL)
         key, crc = b"\0", 0
         while key:
             query = ReadPage(key, model.TO_THE_END, revision or summary.revision, ALL)
@@ -347,10 +340,6 @@ class Services:
     async def Defragment(self, request: Any) -> Any:
         """Do nothing. There is no quota, and an engine uses its free space again by itself."""
         return pb.DefragmentResponse()
-
-    def _own_mode(self) -> ReadMode:
-        """Return the mode of the reads that a member of etcd answers from its own state."""
-        return LOCAL if self._realistic else self._member.freshest
 
     def _header(self, result: StoreResult) -> Fields:
         return self._member.header(result.revision)

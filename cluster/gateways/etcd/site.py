@@ -14,7 +14,7 @@ from aiohttp import web
 
 from cluster.gateways.etcd import json_gateway
 from cluster.gateways.etcd.calls import Calls
-from cluster.gateways.etcd.health import PROBES, REALISTIC_PROBES, failure_of, illness_of
+from cluster.gateways.etcd.health import PROBES, failure_of, illness_of
 from cluster.gateways.etcd.json_gateway import ROUTES, encoded
 from cluster.gateways.etcd.loopback import Loopback
 from cluster.gateways.etcd.protos import HEALTH
@@ -35,7 +35,7 @@ class Site:
 
     def __init__(self, calls: Calls, own: Loopback, node: int, run_dir: Path) -> None:
         self._calls, self._own, self._node, self._run_dir = calls, own, node, run_dir
-        probes = (REALISTIC_PROBES if calls.is_realistic else PROBES).items()
+        probes = PROBES.items()
         self._checks_by_path = {
             **{f"/{probe}": checks for probe, checks in probes},
             **{f"/{probe}/{check}": (check,) for probe, checks in probes for check in checks},

@@ -5,10 +5,10 @@ read, which the node parks until it has an event for them. A watch that is behin
 when it has caught up. A stream whose client reads slowly is left out. Its events stay in the history of the node,
 until they are compacted.
 
-Progress is as in etcd 3.5.13, because Kubernetes serves consistent lists from its cache by it. A revision is
+Progress is as in etcd, because Kubernetes serves consistent lists from its cache by it. A revision is
 reported only when every watch of the stream has got exactly the events up to it, and none starts after it.
 
-With `--realistic`, the messages are those of etcd too (mvcc/watchable_store.go). A synced watch gets one for each
+The messages are those of etcd too (mvcc/watchable_store.go). A synced watch gets one for each
 revision. A watch that is behind gets 1,000 revisions in one, however large, and its header has the newest revision
 of the store, even if more events follow. A request for the progress that cannot be answered at once is dropped.
 """
@@ -46,14 +46,12 @@ from node.kv.model import (
 )
 from node.limits import KEY_BYTES_MAX, MIB
 
-PROGRESS_S: Final = 5.0
-"""A quiet watch with `progress_notify` is told the revision so often. kubeadm sets etcd to the same."""
+PROGRESS_S: Final = 600.0
+"""A quiet watch with `progress_notify` is told the revision so often."""
 QUEUED_BYTES_MAX: Final = 4 * MIB
-"""While so much waits for a client, its stream gets nothing new."""
-FRAGMENT_BYTES: Final = 1 * MIB
-ETCD_PROGRESS_S: Final = 600.0
-ETCD_BACKLOG_REVISIONS: Final = 1_000
-ETCD_QUEUED_RESPONSES: Final = 128
+"""While so much waits for a client in `QUEUED_RESPONSES` or more, its stream gets nothing new."""
+BACKLOG_REVISIONS: Final = 1_000
+QUEUED_RESPONSES: Final = 128
 """A stream of etcd has room for so many responses of any size."""
 BACKLOG_BYTES_MAX: Final = 64 * MIB
 """Bounds a message and a queue where etcd has no bound: the default size of the whole history."""
@@ -132,7 +130,7 @@ class Stream:
             case "cancel_request" if request.cancel_request.watch_id in self._compacted:
                 self._compacted.remove(request.cancel_request.watch_id)
                 self._send(now, request.cancel_request.watch_id, canceled=True)
-            case "progress_request" if not self._feed.realistic or self._is_synced(now):
+            case "progress_request" if self._is_synced(now):
                 self._progress_from = now
                 self.tell_progress()
                 if any(watch.revision <= now for watch in self.watches.values()):
@@ -157,18 +155,18 @@ class Stream:
         """Send a watch its share of all events up to revision `through`. The node has the revision `newest`."""
         if through < watch.revision - 1:
             return
-        revisions, realistic = watch.revisions_in(events), self._feed.realistic
-        if realistic and watch.is_synced:
+        revisions = watch.revisions_in(events)
+        if watch.is_synced:
             for same in revisions:
                 self._send_events(watch, [same], same[0].item.mod_revision)
         elif revisions:
-            if realistic and len(revisions) > ETCD_BACKLOG_REVISIONS:
-                del revisions[ETCD_BACKLOG_REVISIONS:]
+            if len(revisions) > BACKLOG_REVISIONS:
+                del revisions[BACKLOG_REVISIONS:]
                 through = revisions[-1][0].item.mod_revision
-            self._send_events(watch, revisions, newest if realistic else through)
+            self._send_events(watch, revisions, newest)
         watch.revision, watch.is_synced = through + 1, watch.is_synced or through == newest
         request, now = watch.request, time.monotonic()
-        is_due = now > watch.told_s + (ETCD_PROGRESS_S if realistic else PROGRESS_S)
+        is_due = now > watch.told_s + PROGRESS_S
         if (
             is_due
             and request.progress_notify
@@ -184,8 +182,7 @@ class Stream:
         if not events:
             return
         watch.told_s = time.monotonic()
-        bytes_max = MESSAGE_BYTES_MAX if self._feed.realistic else FRAGMENT_BYTES
-        parts = list(_fragments(events, bytes_max)) if request.fragment else [events]
+        parts = list(_fragments(events)) if request.fragment else [events]
         for part in parts:
             fields = [
                 event_of(x, with_previous=request.prev_kv and x.item.mod_revision > watch.oldest)
@@ -219,7 +216,6 @@ class Stream:
             self._send(now, _WHOLE_STREAM, created=True, canceled=True, cancel_reason=reason)
             return
         number = request.watch_id or next(n for n in self._ids if not self._is_taken(n))
-        self._compacted.discard(number)
         first = request.start_revision or now + 1
         watch = _Watch(
             self, number, request, key, bound, first, time.monotonic(), first > now, oldest
@@ -240,11 +236,11 @@ class Stream:
             self.has_room.clear()
 
     def _is_full(self) -> bool:
-        is_short = self._feed.realistic and self._queue.qsize() < ETCD_QUEUED_RESPONSES
+        is_short = self._queue.qsize() < QUEUED_RESPONSES
         return self._queued_bytes >= (BACKLOG_BYTES_MAX if is_short else QUEUED_BYTES_MAX)
 
     def _is_taken(self, number: int) -> bool:
-        return number in self.watches or (self._feed.realistic and number in self._compacted)
+        return number in self.watches or number in self._compacted
 
     def _is_synced(self, now: int) -> bool:
         watches = self.watches.values()
@@ -256,8 +252,7 @@ class Stream:
 class Watches:
     """Serves the `streams` of a member while `run` runs."""
 
-    def __init__(self, member: Member, *, realistic: bool = False) -> None:
-        self.realistic = realistic
+    def __init__(self, member: Member) -> None:
         self.streams: set[Stream] = set()
         self._member = member
         self._reader = secrets.randbits(62) + 1
@@ -333,7 +328,7 @@ class Watches:
     async def _serve(self, query: ReadEvents, watches: list[_Watch] | None) -> None:
         """Read for some watches; None: for those that are synced when the answer comes."""
         try:
-            if self.realistic and watches and not watches[0].is_synced:
+            if watches and not watches[0].is_synced:
                 result = await self._read_backlog(query, watches)
             else:
                 result = await self._member.read(query, LOCAL)
@@ -369,16 +364,16 @@ class Watches:
             size += sum(map(event_bytes, page.events))
             found = {x: n + len(x.revisions_in(page.events)) for x, n in found.items()}
             query = replace(query, revision=page.next_event[0])
-            is_enough = min(found.values()) >= ETCD_BACKLOG_REVISIONS or size >= BACKLOG_BYTES_MAX
+            is_enough = min(found.values()) >= BACKLOG_REVISIONS or size >= BACKLOG_BYTES_MAX
             if is_enough or query.revision > summary.revision:
                 return replace(page, events=events)
 
 
-def _fragments(events: list[KeyEvent], bytes_max: int) -> Iterator[list[KeyEvent]]:
+def _fragments(events: list[KeyEvent]) -> Iterator[list[KeyEvent]]:
     """Cut events into parts. Only a part with a single event may exceed the limit."""
     start = size = 0
     for index, event in enumerate(events):
-        if size and size + event_bytes(event) > bytes_max:
+        if size and size + event_bytes(event) > MESSAGE_BYTES_MAX:
             yield events[start:index]
             start, size = index, 0
         size += event_bytes(event)

@@ -3,14 +3,24 @@
 import asyncio
 from types import SimpleNamespace
 
+import pytest
+
 from cluster.client.types import LOCAL
-from cluster.gateways.etcd.member import ELECTION_MS, LEADERLESS_MS, Member
+from cluster.gateways.etcd.member import Member
+from cluster.view.knobs import Knobs
 from node.kv.model import Put, ReadSummary
 
 
-def frame_at(unix_ms, leader):
+def frame_at(unix_ms, leader, **knobs):
     part = SimpleNamespace(group=lambda: SimpleNamespace(term=1, leader=leader))
-    return SimpleNamespace(unix_ms=unix_ms, cluster_id="0" * 32, node=lambda _: part)
+    return SimpleNamespace(
+        unix_ms=unix_ms, cluster_id="0" * 32, node=lambda _: part, knobs=Knobs(**knobs),
+        voters=tuple, learners=tuple, in_service=tuple,
+    )  # fmt: skip
+
+
+def client_with(submit=None):
+    return SimpleNamespace(submit=submit, last_origin=lambda _: None, _engine=SimpleNamespace())
 
 
 async def settle():
@@ -18,18 +28,19 @@ async def settle():
         await asyncio.sleep(0)
 
 
-def test_streams_end_only_when_the_node_has_reported_no_leader_for_a_while():
+@pytest.mark.parametrize("election_ms", [1_000, 200])
+def test_streams_end_after_three_election_timeouts_without_a_leader(election_ms):
     async def story():
-        member = Member(2, None, frame_at(0, leader=1))
+        member = Member(2, client_with(), frame_at(0, leader=1))
         for unix_ms, leader, ends in (
             (0, 1, False),
             (120_000, 0, False),  # the time in which the port was frozen does not count
-            (120_000 + LEADERLESS_MS - 1, 0, False),
-            (120_000 + LEADERLESS_MS, 0, True),
+            (120_000 + 3 * election_ms - 1, 0, False),
+            (120_000 + 3 * election_ms, 0, True),
             (130_000, 3, False),
             (130_001, 0, False),
         ):
-            member.see(frame_at(unix_ms, leader))
+            member.see(frame_at(unix_ms, leader, election_ms_min=election_ms))
             waiting = asyncio.create_task(member.until_leaderless())
             await settle()
             assert (member.has_leader, waiting.done()) == (bool(leader), ends), unix_ms
@@ -37,16 +48,13 @@ def test_streams_end_only_when_the_node_has_reported_no_leader_for_a_while():
     asyncio.run(story())
 
 
-def test_a_call_that_requires_a_leader_waits_for_a_short_election():
+def test_the_timeout_of_a_request_follows_the_timers():
     async def story():
-        member = Member(2, None, frame_at(0, leader=1))
-        for lost_ms, later_ms, leader in ((10, 30, 3), (1_000, 1_000 + ELECTION_MS, 0)):
-            member.see(frame_at(lost_ms, 0))
-            finding = asyncio.create_task(member.finds_leader())
-            await settle()
-            assert not finding.done()
-            member.see(frame_at(later_ms, leader))
-            assert await finding == bool(leader)
+        member = Member(2, client := client_with(), frame_at(0, 1, election_ms_min=1_000))
+        assert member.forwarder.timeout_s == client._engine.timeout_s == 7
+        for knobs, timeout_s in (({"election_ms_min": 3_000}, 11), ({"slow": True}, 36)):
+            member.see(frame_at(1, 1, **knobs))
+            assert member.forwarder.timeout_s == client._engine.timeout_s == timeout_s
 
     asyncio.run(story())
 
@@ -59,7 +67,7 @@ def test_only_a_local_read_is_sent_without_a_leader():
         return asyncio.Future()
 
     async def story():
-        member = Member(2, SimpleNamespace(submit=submit), frame_at(0, leader=0))
+        member = Member(2, client_with(submit), frame_at(0, leader=0))
         calls = asyncio.gather(
             member.write(Put(b"k")), member.read(ReadSummary()), member.read(ReadSummary(), LOCAL)
         )

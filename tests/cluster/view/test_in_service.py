@@ -35,7 +35,7 @@ def test_a_late_status_moves_no_role(late):
     frame = cluster(late, silence_ms=3_000)
     assert frame.able_brokers() == ALL
     assert select("leader", frame).nodes == (1,)
-    controller, peers = Controller(3_000), Peers(1, election_s=1)
+    controller, peers = Controller(3_000), Peers(1)
     for now, each in enumerate((cluster(), *10 * [frame])):
         sessions = controller.marked(each, now).brokers
         peers.see(each, now)

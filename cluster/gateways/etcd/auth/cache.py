@@ -29,8 +29,7 @@ from node.kv.model import Access, ReadAccess, pack
 MARKS: Final = 1 << 16
 """After so many changes in one run of a cluster, every call needs a read."""
 _UNREAD: Final = -1
-_GENTLE_WAIT_S: Final = 2.0
-_REALISTIC_WAIT_S: Final = 0.25
+_WAIT_S: Final = 0.25
 
 
 class AccountCache:
@@ -62,9 +61,8 @@ class AccountCache:
         """
         await self.current(LOCAL)
         if self.may_be_stale() and self._member.has_leader:
-            wait_s = _REALISTIC_WAIT_S if self._member.is_realistic else _GENTLE_WAIT_S
             with contextlib.suppress(CallError, ClientError, TimeoutError):
-                await asyncio.wait_for(self.read(), wait_s)
+                await asyncio.wait_for(self.read(), _WAIT_S)
         return self.accounts
 
     async def current(self, mode: ReadMode) -> Accounts:

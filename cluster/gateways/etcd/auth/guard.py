@@ -23,7 +23,7 @@ from cluster.client.types import FOLLOWER
 from cluster.faults.client_rules import ClientRule
 from cluster.gateways.etcd.auth.accounts import Accounts
 from cluster.gateways.etcd.auth.cache import AccountCache
-from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
+from cluster.gateways.etcd.auth.errors import AuthError, Reason
 from cluster.gateways.etcd.auth.rules import Rules
 from cluster.gateways.etcd.auth.service import AuthService
 from cluster.gateways.etcd.auth.tokens import Tokens
@@ -37,8 +37,6 @@ from cluster.proxy.faults import PortFaults
 from node.kv import model
 
 _STEPS: Final = frozenset({"Range", "Put", "DeleteRange", "Txn"})
-_OF_THE_FILE: Final = frozenset({"Defragment", "Snapshot", "Hash", "HashKV"})
-"""etcd 3.5.13 gives their refusals no code."""
 _PROPOSED: Final = (
     "Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke", "Alarm", "Auth", "User", "Role", "Lock",
 )  # fmt: skip
@@ -75,7 +73,7 @@ class _Guard:
         token = _token_of(call)
         if service in (LOCK.full_name, ELECTION.full_name):
             return await self._contend(call, handler, token)
-        if service == HEALTH.full_name or self._rules.ignores_token(name, call.request):
+        if service == HEALTH.full_name or name == "Authenticate":
             return await handler(call)
         if name == "Watch":
             return await handler(self._with_checked_watches(call, token))
@@ -106,35 +104,29 @@ class _Guard:
                 await self._check_proposal(name, request, token)
             else:
                 await self._check_with(await self._cache.without_quorum(), name, request, token)
-        except AuthError as error:
+        except AuthError:
             if name in _STEPS:  # etcd reports a malformed request first
                 model.unpack_write(model.pack(step_of(request)))
             if name == "MemberAdd":
                 check_peer_urls(request.peerURLs)
-            if name in _OF_THE_FILE and not self._member.is_realistic:
-                raise untranslated(str(error)) from None
             raise
 
     async def _check_read(self, name: str, request: Any, token: str | None) -> None:
         try:
             await self._check_with(await self._cache.current(FOLLOWER), name, request, token)
         except AuthError:
-            if self._member.is_realistic:
-                await self._cache.read()
+            await self._cache.read()
             raise
 
     async def _check_proposal(self, name: str, request: Any, token: str | None) -> None:
-        if self._member.is_realistic:
-            if (accounts := await self._cache.without_quorum()).secret:
-                self._rules.check_caller(accounts, self._user(accounts, token), name, request)
-            if self._cache.may_be_stale() or not self._member.has_leader:
-                await self._member.as_proposal(self._cache.read)
-                newest = self._cache.accounts
-                is_overtaken = (
-                    accounts.secret and newest.secret and newest.revision > accounts.revision
-                )
-                if is_overtaken and token and name in _STEPS:
-                    raise AuthError(Reason.OLD_REVISION)
+        if (accounts := await self._cache.without_quorum()).secret:
+            self._rules.check_caller(accounts, self._user(accounts, token), name, request)
+        if self._cache.may_be_stale() or not self._member.has_leader:
+            await self._member.as_proposal(self._cache.read)
+            newest = self._cache.accounts
+            is_overtaken = accounts.secret and newest.secret and newest.revision > accounts.revision
+            if is_overtaken and token and name in _STEPS:
+                raise AuthError(Reason.OLD_REVISION)
         await self._check_with(await self._cache.current(FOLLOWER), name, request, token)
 
     async def _check_with(

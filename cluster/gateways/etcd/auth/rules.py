@@ -1,8 +1,4 @@
-"""What each request needs from a user without the role root.
-
-A realistic port has the rules of etcd 3.6.17. A gentle one has those of 3.5.13, where most requests about leases,
-members, alarms and compaction need no token. Both check nested transactions, which 3.5.13 fails to do.
-"""
+"""What each request needs from a user without the role root, by the rules of etcd 3.6.17."""
 
 from __future__ import annotations
 
@@ -20,9 +16,6 @@ from node.kv import model
 Need = tuple[int, bytes, bytes]
 """`READ` or `WRITE`, a key, and the end of its range."""
 
-_GENTLY_OPEN: Final = frozenset({
-    "LeaseKeepAlive", "LeaseLeases", "MemberList", "Status", "MoveLeader", "Downgrade",
-})  # fmt: skip
 _FOR_USERS: Final = frozenset({
     "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive", "LeaseTimeToLive", "LeaseLeases", "MemberList", "Status", "Alarm",
 })  # fmt: skip
@@ -35,14 +28,9 @@ class Rules:
     def __init__(self, member: Member) -> None:
         self._member = member
 
-    def ignores_token(self, name: str, request: Any) -> bool:
-        """Tell whether a request passes even with an invalid token."""
-        is_open = name in _GENTLY_OPEN or (name == "LeaseTimeToLive" and not request.keys)
-        return name == "Authenticate" or (is_open and not self._member.is_realistic)
-
     def check_caller(self, accounts: Accounts, user: str, name: str, request: Any) -> None:
         """Check what a member of etcd checks before it proposes a request."""
-        if not self._member.is_realistic or accounts.has_role(user, ROOT):
+        if accounts.has_role(user, ROOT):
             return
         needs_root = name == "Compact" or (name == "Alarm" and request.action != request.GET)
         if needs_root or (name in _FOR_USERS and not user):
@@ -61,10 +49,9 @@ class Rules:
         match name:
             case "Range" | "DeleteRange" | "Txn" | "Put":
                 require(_needs(step := step_of(request)))
-                if name == "Put" or self._member.is_realistic:
-                    puts = [x for x in model.leaves_of(step) if isinstance(x, model.Put)]
-                    require((READ, put.key, b"") for put in puts if put.previous)
-                    require(await self._on_leases(WRITE, {put.lease for put in puts}))
+                puts = [x for x in model.leaves_of(step) if isinstance(x, model.Put)]
+                require((READ, put.key, b"") for put in puts if put.previous)
+                require(await self._on_leases(WRITE, {put.lease for put in puts}))
             case "Watch":
                 require([(READ, request.key or b"\0", request.range_end)])
             case "Lock" | "Observe":  # in etcd, their first request reads the queue

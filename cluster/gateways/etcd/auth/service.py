@@ -103,7 +103,7 @@ class AuthService:
         """List the permissions of a role."""
         header, accounts = await self._read()
         granted = accounts.role(request.role)
-        if request.role == ROOT and self._member.is_realistic:
+        if request.role == ROOT:
             granted = [Permission(READ_WRITE, b"", b"\0")]
         listed = [{"permType": one.kind, "key": one.key, "range_end": one.end} for one in granted]
         return pb.AuthRoleGetResponse(header=header, perm=listed)
@@ -133,7 +133,7 @@ class AuthService:
         return pb.AuthRoleRevokePermissionResponse(header=header)
 
     async def _hash(self, password: str) -> bytes:
-        if self._member.is_realistic and len(password.encode()) > BCRYPT_BYTES_MAX:
+        if len(password.encode()) > BCRYPT_BYTES_MAX:
             text = f"password length exceeds {BCRYPT_BYTES_MAX} bytes"
             raise CallError(StatusCode.UNKNOWN, text, prefix="bcrypt: ")
         return await hash_password(password)

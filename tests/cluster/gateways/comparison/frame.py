@@ -1,4 +1,4 @@
-"""Plays the same seeded episode on a realistic port and on the real server, and compares their answers.
+"""Plays the same seeded episode on a port and on the real server, and compares their answers.
 
 An episode is a generator. It gets a cluster and a `Random`, sends requests, injects faults, and yields a label and an
 answer for each observation. It names nodes by their roles, and leaves ids, addresses and times out of both.
@@ -128,7 +128,7 @@ def compare(system, name, seed, home):
 
     with ThreadPoolExecutor() as pool:
         real = pool.submit(observe, "real", real=True, **episode.real_settings)
-        port = pool.submit(observe, "port", realistic=True, **episode.port_settings)
+        port = pool.submit(observe, "port", **episode.port_settings)
     sides = real.result(), port.result()
     reached = min(map(len, sides)) if errors else None
     return judge(*(side[:reached] for side in sides), system.known) + Outcome(errors=errors)

@@ -111,12 +111,11 @@ def test_a_python_client_of_etcd_works_on_every_port(cluster):
 def test_a_watch_filters_tells_its_progress_and_meets_a_compaction(cluster, channel, store):
     first = store.do(Put(b"w", b"1")).revision
     last = stubs.KVStub(channel).DeleteRange(pb.DeleteRangeRequest(key=b"w")).header.revision
-    progress = pb.WatchRequest(progress_request={})
-    responses = watching(
-        channel, progress, key=b"w", start_revision=first, filters=["NOPUT"], prev_kv=True
-    )
+    responses = watching(channel, key=b"w", start_revision=first, filters=["NOPUT"], prev_kv=True)
     assert [(x.type, x.prev_kv.value) for x in next(responses).events] == [(1, b"1")]
-    assert next(responses).header.revision >= last
+    synced = watching(channel, pb.WatchRequest(progress_request={}), key=b"w")
+    assert next(synced).header.revision >= last
+    synced.cancel()
     cluster.wait_for(lambda frame: frame.node(2).snapshot.map.watchers == 1, WAIT_S)
     store.do(Compact(last))
     with pytest.raises(grpc.RpcError, match="OUT_OF_RANGE"):
@@ -222,12 +221,9 @@ def test_a_waiter_whose_lease_ends_does_not_get_the_lock(store):
 
 @pytest.mark.long(10)
 def test_a_slow_watcher_delays_nobody_and_misses_nothing(channel, store):
-    slow, quiet = (
-        watching(channel, key=b"big"),
-        watching(channel, key=b"none", progress_notify=True),
-    )
+    slow, prompt = watching(channel, key=b"big"), watching(channel, key=b"after")
     revisions = [store.do(Put(b"big", bytes(1 << 20))).revision for _ in range(25)]
-    assert any(response.header.revision >= revisions[-1] for response in quiet)
+    assert store.do(Put(b"after")).revision == next(prompt).header.revision
     seen = (event.kv.mod_revision for response in slow for event in response.events)
     assert [next(seen) for _ in revisions] == revisions
 
@@ -242,9 +238,10 @@ def test_the_port_of_a_node_that_is_cut_off_gives_only_serializable_reads(cluste
         next(responses)
     store.do(Put(b"cut", b"new"))
     assert kv.Range(pb.RangeRequest(key=b"cut", serializable=True)).kvs[0].value == b"old"
-    for call, request in ((kv.Range, pb.RangeRequest), (kv.Put, pb.PutRequest)):
-        with pytest.raises(grpc.RpcError, match="request timed out"):
-            call(request(key=b"cut"))
+    with pytest.raises(grpc.RpcError, match="request timed out"):
+        kv.Range(pb.RangeRequest(key=b"cut"))
+    with pytest.raises(grpc.RpcError, match="context deadline exceeded"):
+        kv.Put(pb.PutRequest(key=b"cut"))
     cluster.act("heal", "all")
     cluster.wait_ready(WAIT_S)
 

@@ -80,9 +80,7 @@ class Side:
 
 @pytest.fixture(params=ENGINES)
 def both(request, home, pinned_etcd):
-    spec = ClusterSpec(
-        "same", home / "data", etcd=True, etcd_port=0, engine=request.param, strict=True
-    )
+    spec = ClusterSpec("same", home / "data", etcd=True, etcd_port=0, engine=request.param)
     with (
         LocalCluster.launch(spec) as cluster,
         PeerSide(Product(pinned_etcd), home / "etcd") as real,

@@ -17,7 +17,7 @@ def test_a_fault_of_etcds_watch_spares_the_watch_of_the_health_service(tmp_path)
     async def answer(*_):
         return "answered"
 
-    faults, calls = PortFaults(tmp_path, 1), Calls(None, strict=False)
+    faults, calls = PortFaults(tmp_path, 1), Calls(SimpleNamespace(is_learner=False), strict=False)
     for service in (HEALTH, ELECTION):
         calls.add(service, SimpleNamespace(Watch=answer, Observe=answer))
     apply_faults(faults, calls, SimpleNamespace(open=list), None)

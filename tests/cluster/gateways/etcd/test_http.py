@@ -1,4 +1,4 @@
-"""HTTP on an etcd port, and the services beside KV. The expected shapes are those of etcd 3.5."""
+"""HTTP on an etcd port, and the services beside KV. The expected shapes are those of etcd 3.6."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class Port:
 
 @pytest.fixture(scope="module")
 def cluster(module_home):
-    spec = ClusterSpec("http", module_home / "data", 1, etcd=True, etcd_port=0, strict=True)
+    spec = ClusterSpec("http", module_home / "data", 1, etcd=True, etcd_port=0)
     with LocalCluster.launch(spec) as running:
         running.wait_ready(WAIT_S)
         yield running
@@ -83,7 +83,7 @@ def channel(port):
 
 
 def error(code, text):
-    return {"error": text, "code": code, "message": text}
+    return {"code": code, "message": text}
 
 
 def result(response):
@@ -100,7 +100,7 @@ def test_a_healthy_member_passes_every_probe(port, channel):
     assert port.get("/health") == (200, '{"health":"true","reason":""}')
     assert port.get("/version") == (200, f'{{"etcdserver":"{VERSION}","etcdcluster":"3.5.0"}}')
     assert port.get("/livez") == port.get("/readyz/linearizable_read") == (200, "ok\n")
-    verbose = "[+]serializable_read ok\n[+]linearizable_read ok\nok\n"
+    verbose = "[+]serializable_read ok\n[+]linearizable_read ok\n[+]non_learner ok\nok\n"
     assert port.get("/readyz?verbose&exclude=data_corruption") == (200, verbose)
     assert "\netcd_server_has_leader 1.0\n" in port.get("/metrics")[1]
     check = channel.unary_unary("/grpc.health.v1.Health/Check")
@@ -207,12 +207,7 @@ def test_a_stream_answers_each_request_as_it_comes_and_reports_a_bad_one(port):
     send(": 9}")
     assert result(response).keys() == {"header", "ID"}
     send('{"ID": "x"}')
-    assert json.load(response)["error"].keys() == {
-        "grpc_code",
-        "http_code",
-        "message",
-        "http_status",
-    }
+    assert json.load(response)["error"].keys() == {"code", "message"}
 
 
 @pytest.mark.long(1)
@@ -304,10 +299,9 @@ def test_a_member_without_a_quorum_is_alive_and_not_ready(home):
         ).getresponse()
         assert result(watch)["created"]
         cluster.act("kill", "n2,n3")
-        fields = {"message": "etcdserver: no leader", "http_status": "Service Unavailable"}
-        assert json.load(watch) == {"error": {"grpc_code": 14, "http_code": 503, **fields}}
+        assert json.load(watch) == {"error": error(14, "etcdserver: no leader")}
         assert port.get("/health") == (503, '{"health":"false","reason":"RAFT NO LEADER"}\n')
         assert port.get("/health?serializable=true")[0] == port.get("/livez")[0] == 200
         status, report = port.get("/readyz")
-        assert (status, report.count("[+]")) == (503, 2)
+        assert (status, report.count("[+]")) == (503, 3)
         assert "[-]linearizable_read failed" in report

@@ -49,7 +49,7 @@ def test_kubernetes_loses_nothing_while_nodes_are_killed_frozen_and_cut_off(
     engine, raftdeck, tmp_path
 ):
     with (
-        raftdeck.etcd(3, strict=True, engine=engine) as cluster,
+        raftdeck.etcd(3, engine=engine) as cluster,
         ApiServer(cluster.etcd_endpoints().values(), tmp_path / "api") as server,
         Traffic(server, WRITES_PER_S) as traffic,
     ):

@@ -8,6 +8,7 @@ from raftdeck import ClusterSpec, LocalCluster
 
 from tests.cluster.gateways.comparison.etcd.gateway import fetch
 from tests.cluster.gateways.requests import WAIT_S, proof, put, version
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 SILENCE_S = 1
@@ -15,7 +16,7 @@ SILENCE_S = 1
 
 @pytest.fixture
 def cluster(home):
-    spec = ClusterSpec("members", home / "data", 3, etcd=True, etcd_port=0)
+    spec = ClusterSpec("members", home / "data", 3, etcd=True, etcd_port=0, failover_ms=300)
     with LocalCluster.launch(spec) as running:
         running.wait_ready(WAIT_S)
         running.node.lead("n1")
@@ -25,6 +26,20 @@ def cluster(home):
 def connect(cluster, node):
     options = [("grpc.use_local_subchannel_pool", 1)]
     return grpc.insecure_channel(cluster.etcd_endpoints()[node], options)
+
+
+def when_healthy(call, request):
+    """The members may change only when they have been connected for five election timeouts."""
+
+    def attempt():
+        try:
+            return call(request, timeout=WAIT_S)
+        except grpc.RpcError as error:
+            if "unhealthy cluster" not in error.details():
+                raise
+            return None
+
+    return until(attempt)
 
 
 def test_a_restarted_member_answers_only_when_it_has_caught_up(cluster):
@@ -76,12 +91,12 @@ def test_a_member_without_descriptors_is_unavailable(cluster):
 def test_a_member_answers_the_request_that_removes_it(cluster, node):
     with connect(cluster, node) as channel:
         request = pb.MemberRemoveRequest(ID=node)
-        left = stubs.ClusterStub(channel).MemberRemove(request, timeout=WAIT_S).members
+        left = when_healthy(stubs.ClusterStub(channel).MemberRemove, request).members
     assert {member.ID for member in left} == set(cluster.frame().voters()) == {1, 2, 3} - {node}
     cluster.wait_for(lambda frame: len(frame.nodes) == 2, WAIT_S)
 
 
-def test_a_learner_is_listed_serves_reads_and_is_promoted_only_in_sync(cluster):
+def test_a_learner_is_listed_serves_stale_reads_and_is_promoted_only_in_sync(cluster):
     def learners(answer):
         return [member.ID for member in answer.members if member.isLearner]
 
@@ -89,11 +104,12 @@ def test_a_learner_is_listed_serves_reads_and_is_promoted_only_in_sync(cluster):
         put(channel, b"key")
         stub, promotion = stubs.ClusterStub(channel), pb.MemberPromoteRequest(ID=4)
         request = pb.MemberAddRequest(peerURLs=["unix://new:0"], isLearner=True)
-        assert learners(stub.MemberAdd(request, timeout=WAIT_S)) == [4]
+        assert learners(when_healthy(stub.MemberAdd, request)) == [4]
         assert learners(stub.MemberList(pb.MemberListRequest(), timeout=WAIT_S)) == [4]
         with connect(cluster, 4) as own:
-            assert stubs.KVStub(own).Range(pb.RangeRequest(key=b"key"), timeout=WAIT_S).count == 1
-        assert fetch(cluster.etcd_endpoints()[4], "/readyz")[0] == 200
+            stale = pb.RangeRequest(key=b"key", serializable=True)
+            assert stubs.KVStub(own).Range(stale, timeout=WAIT_S).count == 1
+        assert fetch(cluster.etcd_endpoints()[4], "/readyz")[0] == 503
         cluster.node.kill(4)
         with pytest.raises(grpc.RpcError, match="in sync with leader"):
             stub.MemberPromote(promotion, timeout=WAIT_S)

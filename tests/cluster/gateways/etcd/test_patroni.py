@@ -111,7 +111,7 @@ def await_contact(member, after):
 
 def test_patroni_elects_a_primary_and_keeps_it_when_the_leader_dies(raftdeck, patroni):
     with (
-        raftdeck.etcd(3, strict=True) as cluster,
+        raftdeck.etcd(3) as cluster,
         patroni("a", cluster) as a,
         patroni("b", cluster) as b,
     ):

@@ -1,4 +1,4 @@
-"""What a port accepts and refuses, with and without `--strict`. No process runs: the member is a machine in memory."""
+"""What a port accepts and refuses, and what `--no-strict` lifts. No process runs: the member is a machine in memory."""
 
 from __future__ import annotations
 
@@ -23,6 +23,7 @@ class Machine:
     """Stands in for a `Member`."""
 
     ask_about_lease = Member.ask_about_lease
+    is_learner = False
 
     def __init__(self) -> None:
         self.replicas = Replicas()
@@ -33,9 +34,6 @@ class Machine:
 
     def header(self, revision=0):
         return {"revision": revision}
-
-    async def finds_leader(self):
-        return self.has_leader
 
     async def write(self, request):
         if not self.has_leader:
@@ -75,14 +73,26 @@ def nest(*ops):
     [
         ("KV/Put", {"key": b"k", "value": bytes(1_572_864)}, "INVALID_ARGUMENT", "etcdserver: request is too large"),
         ("KV/Put", {"key": b"k", "value": bytes(3 << 20)}, "RESOURCE_EXHAUSTED", "grpc: received message larger than max (3145736 vs. 2097152)"),
-        ("KV/Txn", {"success": [*[GET] * 63, nest(*[GET] * 65)]}, "INVALID_ARGUMENT", "etcdserver: too many operations in txn request"),
     ],
 )  # fmt: skip
-def test_only_a_strict_port_has_the_limits_of_etcd(ask, path, request_, code, details):
+def test_only_a_strict_port_has_the_size_limits_of_etcd(ask, path, request_, code, details):
     with pytest.raises(CallError) as caught:
         ask(path, request_)
     assert (caught.value.code.name, caught.value.details) == (code, details)
     assert ask(path, request_, strict=False).header.revision
+
+
+@pytest.mark.parametrize(
+    ("path", "request_", "details"),
+    [
+        ("KV/Txn", {"success": [*[GET] * 63, nest(*[GET] * 65)]}, "too many operations"),
+        ("KV/Range", {"key": b"k", "sort_order": 7}, "invalid sort option"),
+        ("Cluster/MemberAdd", {"peerURLs": ["n4"]}, "member URLs are invalid"),
+    ],
+)
+def test_no_strict_lifts_no_other_refusal(ask, path, request_, details):
+    with pytest.raises(CallError, match=details):
+        ask(path, request_, strict=False)
 
 
 def test_a_transaction_is_decoded_to_the_depth_that_the_manual_names(ask):

@@ -136,8 +136,10 @@ async def test_progress_follows_other_keys_and_comes_after_the_events_of_every_w
     await port.progress()
     assert await port.told() == [(-1, 2, [])]
     await port.create(b"first", start_revision=1)
+    await port.progress()  # dropped, because a watch is behind
+    assert await port.told() == [(1, 2, [1])]
     await port.progress()
-    assert await port.told() == [(1, 2, [1]), (-1, 2, [])]
+    assert await port.told() == [(-1, 2, [])]
 
 
 @on_a_port
@@ -181,8 +183,7 @@ async def test_cancelling_a_compacted_watch_is_confirmed_once(port):
 
 
 @on_a_port
-async def test_a_realistic_watch_gets_its_backlog_by_thousands_and_then_each_revision_alone(port):
-    port.watches.realistic = True
+async def test_a_watch_gets_its_backlog_by_thousands_and_then_each_revision_alone(port):
     for _ in range(1_001):
         port.put(b"first")
     await port.create(b"first", start_revision=1)
@@ -193,8 +194,8 @@ async def test_a_realistic_watch_gets_its_backlog_by_thousands_and_then_each_rev
 
 
 @on_a_port
-async def test_a_large_realistic_backlog_is_split_only_on_request(port):
-    port.watches.realistic, port.machine.state.history.bytes_max = True, 64 << 20
+async def test_a_large_backlog_is_split_only_on_request(port):
+    port.machine.state.history.bytes_max = 64 << 20
     for number in range(7):
         port.do(commands.put(b"k%d" % number, bytes(10**6)))
     for fragment, parts in ((False, [(7, False)]), (True, [*[(2, True)] * 3, (1, False)])):
@@ -203,8 +204,7 @@ async def test_a_large_realistic_backlog_is_split_only_on_request(port):
 
 
 @on_a_port
-async def test_a_compaction_ends_a_realistic_watch_that_is_behind_at_once(port):
-    port.watches.realistic = True
+async def test_a_compaction_ends_a_watch_that_is_behind_at_once(port):
     port.put(b"first")
     await port.create(b"first", start_revision=1)
     port.do(commands.request(Compact(2)))
@@ -212,12 +212,11 @@ async def test_a_compaction_ends_a_realistic_watch_that_is_behind_at_once(port):
 
 
 @on_a_port
-async def test_realistic_progress_is_rare_and_needs_synced_watches(port):
-    port.watches.realistic = True
+async def test_progress_is_rare_and_needs_synced_watches(port):
     await port.progress()
     assert await port.told() == []
     await port.create(b"first", progress_notify=True)
-    for quiet_s, notes in ((watches.PROGRESS_S, []), (watches.ETCD_PROGRESS_S, [(0, 1, [])])):
+    for quiet_s, notes in ((500, []), (100, [(0, 1, [])])):
         port.watches.open()[0].told_s -= quiet_s
         port.watches.hurry()
         assert await port.told() == notes

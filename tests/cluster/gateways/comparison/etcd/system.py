@@ -41,9 +41,6 @@ KNOWN = [
           "^learners: promote a dead learner", "promoted", "in sync with leader"),
     Known("Leases are listed by id. etcd's leader lists them by expiry.",
           "^watches: the order of leases", "2, 1", "1, 2"),
-    Known("Errors over HTTP keep the fields of etcd 3.5: `error`, or in a stream `grpc_code`, `http_code` and "
-          "`http_status`. etcd 3.6 sends only `code` and `message`.",
-          "^http: fields of the error", r"^\['code', 'message'\]", "'code', '(error|grpc_code)'"),
     _other("reports the version 3.5.13", "^http: GET /version", port="3.5.13"),
     _other("refuses JSON that only etcd 3.6 accepts", f"^http: status of .*({_LOOSE_JSON})", "200", "400"),
     _other("a wrong path or method in plain text", "^http: GET /v3/", "404|501", "404|405"),

@@ -17,7 +17,7 @@ pytestmark = [
 
 @pytest.fixture
 def both(home, pinned_etcd):
-    spec = ClusterSpec("users", home / "data", 1, etcd=True, etcd_port=0, realistic=True)
+    spec = ClusterSpec("users", home / "data", 1, etcd=True, etcd_port=0)
     with (
         PeerSide(Product(pinned_etcd), home / "etcd", 1) as real,
         LocalCluster.launch(spec) as cluster,

@@ -92,7 +92,7 @@ def test_all_ports_share_the_users_but_each_forgets_tokens_by_itself(home):
 
 @pytest.mark.long(10)
 def test_a_port_needs_no_leader_for_the_users_that_its_node_has_applied(home):
-    with running(spec_in(home, 3, realistic=True)) as (cluster, *ports):
+    with running(spec_in(home, 3)) as (cluster, *ports):
         leader = cluster.wait_ready(WAIT_S).leader()
         idle = ports[leader % 3]
         assert not idle("AuthStatus").enabled
@@ -105,19 +105,19 @@ def test_a_port_needs_no_leader_for_the_users_that_its_node_has_applied(home):
 
 
 @pytest.mark.long(10)
-def test_a_gentle_port_needs_no_token_for_leases_and_no_quorum_for_stale_reads(home):
-    with running(spec_in(home, 3)) as (cluster, first, second, _):
+def test_leases_need_a_token_and_stale_reads_need_no_quorum(home):
+    with running(spec_in(home, 3, realistic=False)) as (cluster, first, second, _):
         token = first.enable()
-        assert second("LeaseGrant", ID=7, TTL=600).TTL == second("LeaseKeepAlive", ID=7).TTL
+        assert second("LeaseGrant", token, ID=7, TTL=600).TTL == 600
         for method in (
+            "LeaseKeepAlive",
             "LeaseTimeToLive",
             "LeaseLeases",
             "MemberList",
             "Status",
             "Alarm",
-            "Compact",
         ):
-            assert second(method).header
+            assert second(method) == NO_TOKEN
         cluster.net.isolate("n2", seconds=600)
         until(lambda: "exists" in str(first("RoleAdd", token, name="new")))
         assert second("Range", token, key=b"k", serializable=True).header

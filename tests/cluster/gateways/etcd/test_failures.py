@@ -1,4 +1,4 @@
-"""A realistic port: what it sends again, which changes of members it allows, and how many pings."""
+"""What a port sends again, which changes of members it allows, and how many pings."""
 
 import asyncio
 import socket
@@ -17,16 +17,18 @@ from cluster.gateways.etcd.calls import Call, Calls
 from cluster.gateways.etcd.forwarding import Forwarder
 from cluster.gateways.etcd.messages import CallError
 from cluster.gateways.etcd.peers import Peers
+from cluster.view.knobs import Knobs
 from node.lanes.client_wire import ReplyOrigin, Status
 
 WAIT_S = 60
 
 
-def frame_of(leader=1, present=(1, 2, 3), voters=(1, 2, 3), term=1):
+def frame_of(leader=1, present=(1, 2, 3), voters=(1, 2, 3), term=1, election_ms=1_000):
     part = SimpleNamespace(group=lambda: SimpleNamespace(term=term, leader=leader))
     return SimpleNamespace(
-        node=lambda _: part, in_service=lambda: present, learners=tuple, voters=lambda: voters
-    )
+        node=lambda _: part, in_service=lambda: present, learners=tuple, voters=lambda: voters,
+        knobs=Knobs(election_ms_min=election_ms),
+    )  # fmt: skip
 
 
 class Failover:
@@ -46,8 +48,9 @@ class Failover:
 
     def run(self, call, timeout_s=WAIT_S, leader=1):
         async def story():
-            forwarder = Forwarder(2, self, WAIT_S, timeout_s)
-            forwarder.see(frame_of(leader))
+            forwarder = Forwarder(2, self)
+            forwarder.see(frame_of(leader, election_ms=1000 * WAIT_S))
+            forwarder.timeout_s = timeout_s
             return await call(forwarder)
 
         return asyncio.run(story())
@@ -114,7 +117,7 @@ def test_a_late_frame_from_the_election_does_not_hide_the_change_of_leader():
      (2, 2, 5, True, [1, 2]), (5, 4, 5, True, [1, 2, 3, 4, 5]), (5, 3, 5, False, [4, 5])],
 )  # fmt: skip
 def test_members_change_only_among_steady_peers(voters, present, now, adds, removes):
-    peers, nodes = Peers(1, election_s=1), range(1, voters + 1)
+    peers, nodes = Peers(1), range(1, voters + 1)
     peers.see(frame_of(present=nodes[:present], voters=nodes), 0)
     assert peers.allows_adding(now) == adds
     assert [node for node in nodes if peers.allows_removing(node, now)] == removes
@@ -129,7 +132,7 @@ def test_a_learner_serves_only_its_status_snapshots_and_serializable_reads(name,
     async def serve(*_):
         return "served"
 
-    calls = Calls(SimpleNamespace(is_learner=True), strict=False, restricts_learner=True)
+    calls = Calls(SimpleNamespace(is_learner=True), strict=False)
     for service in pb.DESCRIPTOR.services_by_name.values():
         calls.add(service, SimpleNamespace(**{name: serve}))
     (method,) = (one for one in calls.methods.values() if one.name == name)
@@ -140,7 +143,7 @@ def test_a_learner_serves_only_its_status_snapshots_and_serializable_reads(name,
 @pytest.mark.process
 @pytest.mark.long(3)
 def test_a_port_refuses_foreign_hosts_and_frequent_pings_and_does_not_split_a_backlog(home):
-    spec = ClusterSpec("harsh", home / "data", 1, etcd=True, etcd_port=0, realistic=True)
+    spec = ClusterSpec("harsh", home / "data", 1, etcd=True, etcd_port=0)
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready(WAIT_S)
         address = cluster.etcd_endpoints()[1]
