@@ -15,7 +15,7 @@ WAIT_S = 60
 @pytest.fixture
 def cluster(raftdeck):
     """Start three brokers that fail as Kafka does. The topic `orders` has one record."""
-    with raftdeck.kafka(3, realistic=True) as cluster:
+    with raftdeck.kafka(3) as cluster:
         assert send(producer_of(cluster), "orders", b"pizza").result(0) is None
         yield cluster
 

@@ -1,4 +1,4 @@
-"""`acks=1` and `acks=0` with `--realistic`: the leader answers alone, and its records are lost with it.
+"""`acks=1` and `acks=0`: the leader answers alone, and its records are lost with it.
 
 The port of the leader keeps each batch in the *backlog* of its partition until the batch has its write quorum. It
 answers as soon as the sequencer has given the batch an offset. If no sequencer does, because the broker is cut off,
@@ -207,10 +207,9 @@ class _Backlog:
     def _is_stalled(self) -> bool:
         brokers, waited = self._port.brokers, self._loop.now - self._progress_at
         sessions = brokers.sessions
-        if sessions and not sessions.silent and set(brokers.members) <= set(sessions.registered):
+        if not sessions.silent and set(brokers.members) <= set(sessions.registered):
             return False  # a sequencer will come, and only it knows the end
-        is_cut_off = sessions is not None and brokers.node in sessions.silent
-        return waited >= (_CUT_OFF_NS if is_cut_off else _STALL_NS)
+        return waited >= (_CUT_OFF_NS if brokers.node in sessions.silent else _STALL_NS)
 
     async def _released(self) -> int | None:
         """Return the end that the node knows, with markers and the records of earlier leaders. None if it hangs."""

@@ -3,14 +3,23 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any
+from typing import Any, Final
 
 from kafka import errors
 
 from cluster.gateways.kafka.wire import CodeError, Fields
+from cluster.spec import ClusterSpec
 from cluster.system.endpoints import HOST
 from cluster.view.brokers import BrokerSessions, coordinator
 from cluster.view.frames import ClusterFrame
+
+_SESSION_MS: Final = 9_000
+"""Kafka's `broker.session.timeout.ms`."""
+
+
+def scaled_ms(spec: ClusterSpec, kafkas_ms: int) -> int:
+    """Return one of Kafka's default times, shortened as much as the cluster shortens the brokers' sessions."""
+    return kafkas_ms * min(spec.broker_session_ms, _SESSION_MS) // _SESSION_MS
 
 
 class Brokers:
@@ -29,7 +38,7 @@ class Brokers:
         self.regions: dict[int, str] = {}
         self.able = [node]
         """See `ClusterFrame.able_brokers`. It is never empty."""
-        self.sessions: BrokerSessions | None = None
+        self.sessions = BrokerSessions((node,))
         self.on_change: Callable[[BrokerSessions, BrokerSessions], object] = lambda _old, _new: None
 
     def see(self, frame: ClusterFrame, numbers: Mapping[int, int]) -> None:
@@ -38,16 +47,15 @@ class Brokers:
         self.members = {part.node: numbers[part.node] for part in parts}
         self.regions = frame.hardware.regions_of(self.members)
         self.able = [node for node in frame.able_brokers() if node in numbers] or [self.node]
+        assert frame.brokers is not None
         before, self.sessions = self.sessions, frame.brokers
-        named = self.able if self.sessions else [x.node for x in parts if x.process.state.alive]
-        self.ports = {node: port for node, port in self.members.items() if node in named}
-        if before and self.sessions and before != self.sessions:
+        self.ports = {node: port for node, port in self.members.items() if node in self.able}
+        if before != self.sessions:
             self.on_change(before, self.sessions)
 
     def reaches(self, node: int) -> bool:
         """Tell whether neither this broker nor another one is known to be dead, frozen or cut off."""
-        silent = self.sessions.silent if self.sessions else ()
-        return all(x in self.able and x not in silent for x in (self.node, node))
+        return all(x in self.able and x not in self.sessions.silent for x in (self.node, node))
 
     def coordinator(self, name: str) -> int:
         """Return the node for a name."""

@@ -73,8 +73,7 @@ class Commits:
         def store_all() -> None:
             seat, is_member = self._coordinator.seat(request.group_id), caller.generation >= 0
             seat.tenure.admit(arrived_after)
-            is_realistic = self._topics.spec.realistic
-            if is_realistic and is_member and not self._coordinator.knows(request.group_id):
+            if is_member and not self._coordinator.knows(request.group_id):
                 is_new = request.version >= _NOT_FOUND_SINCE
                 raise CodeError(
                     errors.GroupIdNotFoundError if is_new else errors.IllegalGenerationError
@@ -87,7 +86,7 @@ class Commits:
             generation = caller.generation if is_member else None
             store(seat, Progress(request.group_id, generation, offsets))
 
-        later = errors.RequestTimedOutError if self._topics.spec.realistic else LOADING
+        later = errors.RequestTimedOutError
         status = status_of(partial(self._prepare, request.group_id), later)
         topics = by_partition(
             request.topics, lambda name, part: status or status_of(partial(take, name, part))
@@ -102,12 +101,9 @@ class Commits:
         self._topics.brokers.require(checked(group))
         self._topics.refresh()  # another broker may have replaced a topic
 
-    def fetch(self, request: Any, *, is_librdkafka: bool = False) -> Fields:
+    def fetch(self, request: Any) -> Fields:
         """Answer OffsetFetch. From version 8 on, it has several groups."""
-        # After NOT_COORDINATOR, librdkafka never reads the partitions (its issue 5586). Without sessions,
-        # coordinators move far more often than Kafka's. So any broker answers it, from the replicated map.
-        any_group = is_librdkafka and not self._topics.spec.realistic
-        fetch = partial(self._fetch, require_stable=request.require_stable, any_group=any_group)
+        fetch = partial(self._fetch, require_stable=request.require_stable)
         if request.version >= 8:
             groups = [
                 {"group_id": x.group_id, "topics": []} | status_of(partial(fetch, x))
@@ -128,12 +124,8 @@ class Commits:
         ]
         return answer | {"topics": topics}
 
-    def _fetch(self, request: Any, *, require_stable: bool, any_group: bool) -> Fields:
-        group = checked(request.group_id)
-        if any_group:
-            self._topics.refresh()
-        else:
-            self._prepare(group)
+    def _fetch(self, request: Any, *, require_stable: bool) -> Fields:
+        self._prepare(group := request.group_id)
         logs = {log.name: log.partitions for log in self._topics.logs}
         if request.topics is None:
             wanted = {name: range(len(partitions)) for name, partitions in logs.items()}

@@ -98,9 +98,7 @@ class _Part:
 class Fetcher:
     """For one connection."""
 
-    def __init__(
-        self, admin: Admin, topics: Topics, leaders: Leaders, backlogs: Backlogs | None = None
-    ) -> None:
+    def __init__(self, admin: Admin, topics: Topics, leaders: Leaders, backlogs: Backlogs) -> None:
         self._backlogs = backlogs
         self._admin, self._topics, self._leaders = admin, topics, leaders
         self._cursors: dict[tuple[int, bool], Cursor] = {}
@@ -147,8 +145,7 @@ class Fetcher:
         topics = self._topics
         if version < _TOPIC_IDS_SINCE:
             log = topics.log(topic.topic, number)
-            lacks_zstd = topics.spec.realistic and version < _ZSTD_SINCE
-            if lacks_zstd and configs.value(log, "compression.type") == "zstd":
+            if version < _ZSTD_SINCE and configs.value(log, "compression.type") == "zstd":
                 raise CodeError(errors.UnsupportedCompressionTypeError)
             return log
         if topic.topic_id not in self._names:
@@ -207,7 +204,7 @@ class Fetcher:
 
     def _end(self, part: _Part, ends: Ends) -> int:
         """Return the end of the leader's log. With acks=1, it can be beyond the high watermark."""
-        return max(ends.released, self._backlogs.end(part.id) if self._backlogs else 0)
+        return max(ends.released, self._backlogs.end(part.id))
 
     def _watch(self, part: _Part) -> Future[Any]:
         cursor, ends = part.cursor, part.ends

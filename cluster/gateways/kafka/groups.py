@@ -13,7 +13,7 @@ from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError
 from cluster.dlog.groups import KAFKA
-from cluster.gateways.kafka.brokers import Brokers
+from cluster.gateways.kafka.brokers import Brokers, scaled_ms
 from cluster.gateways.kafka.coordinator import Coordinator
 from cluster.gateways.kafka.membership import Caller, Group, Profile
 from cluster.gateways.kafka.tenures import LOADING
@@ -21,11 +21,10 @@ from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from cluster.spec import ClusterSpec
 from cluster.system.endpoints import HOST
 
-SESSION_MS: Final = range(1_000, 1_800_001)
-"""Tests want to wait less than Kafka allows."""
-STRICT_SESSION_MS: Final = range(6_000, 1_800_001)
+SESSION_MS_MIN, SESSION_MS_MAX = 6_000, 1_800_000
+"""Kafka's `group.min.session.timeout.ms` and `group.max.session.timeout.ms`."""
 INITIAL_DELAY_MS: Final = 3_000
-"""Kafka's `group.initial.rebalance.delay.ms`: a third of its broker session, which `failover_ms` replaces."""
+"""Kafka's `group.initial.rebalance.delay.ms`."""
 
 
 def status_of(work: Callable[[], Fields | None], later: Any = LOADING) -> Fields:
@@ -44,10 +43,9 @@ class Groups:
     """Any thread may use it."""
 
     def __init__(self, admin: Admin, brokers: Brokers, spec: ClusterSpec) -> None:
-        delay_ms = min(INITIAL_DELAY_MS, spec.failover_ms / 3 or INITIAL_DELAY_MS)
-        self.coordinator = Coordinator(admin, brokers, delay_ms / 1000 if spec.realistic else 0.0)
+        self.coordinator = Coordinator(admin, brokers, scaled_ms(spec, INITIAL_DELAY_MS) / 1000)
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
-        self._session_ms = STRICT_SESSION_MS if spec.strict else SESSION_MS
+        self._session_ms = range(scaled_ms(spec, SESSION_MS_MIN), SESSION_MS_MAX + 1)
 
     def natives(self, name: str) -> dict[str, str]:
         """Return the members that are a `GroupConsumer`, each with its log. Raises `ClientError`."""

@@ -1,10 +1,8 @@
 """Whether this broker leads a partition, and in which leader epoch.
 
-A broker leads the partitions whose sequencer runs on its own node, so it asks only that node. The leader epoch is
-the Raft term of the sequencer, which is also the epoch in the heads of its batches.
-
-In a realistic cluster the sessions decide who leads (`cluster.view.brokers`). After a fault the sequencer may run on
-another node, and the leader passes its requests on.
+The sessions decide who leads (`cluster.view.brokers`). The sequencer usually runs on the leader's own node. After a
+fault it may run on another one, and the leader passes its requests on. The leader epoch is the Raft term of the
+sequencer, which is also the epoch in the heads of its batches.
 """
 
 from __future__ import annotations
@@ -19,7 +17,7 @@ from cluster.dlog.session import Session
 from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError
-from cluster.view.brokers import Roles
+from cluster.view.brokers import NO_LEADER, Roles
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
 from node.dlog.messages import (
@@ -79,7 +77,7 @@ class Leaders:
         """Ask the sequencer once. NOT_SEQUENCER means that this broker does not lead the partition."""
         loop, partition = self._session.router.loop, request.partition
         roles, sessions = self._topics.roles(partition), self._topics.brokers.sessions
-        if roles is None or sessions is None:
+        if roles is None:  # the node knows better whether it was removed
             return loop.ask(self._node, request, timeout)
         result, node = Later[Reply](), self._elsewhere.get(partition, self._node)
         if node not in sessions.registered:  # it may be frozen
@@ -105,11 +103,10 @@ class Leaders:
         router = self._session.router
         router.sequencers.pop(partition, None)
         reply = await router.ask(Inspect(partition), router.loop.now, _HINT_NS)
-        if not isinstance(reply, PartitionReport):
-            return None
         roles = self._topics.roles(partition)
-        leader = roles.leader if roles else reply.now.sequencer
-        return (leader, reply.now.term) if leader in self._topics.brokers.ports else None
+        if isinstance(reply, PartitionReport) and roles and roles.leader != NO_LEADER:
+            return roles.leader, reply.now.term
+        return None
 
     def require_in_sync(self, log: LogSpec, partition: int) -> None:
         """Before a batch with acks=all: raise `CodeError` if `min.insync.replicas` forbids it."""
@@ -126,8 +123,7 @@ class Leaders:
         topics = self._topics
 
         def can_write() -> bool:
-            sessions = topics.brokers.sessions
-            return sessions is None or self._node not in sessions.stalled
+            return self._node not in topics.brokers.sessions.stalled
 
         if can_write() or ((roles := topics.roles(partition)) and roles.leader != self._node):
             return
@@ -141,7 +137,7 @@ class Leaders:
 
         def is_complete() -> bool:
             roles, sessions = topics.roles(partition), topics.brokers.sessions
-            if roles is None or sessions is None:
+            if roles is None:
                 return True
             return _has_enough(log, roles) and set(sessions.silent).isdisjoint(roles.in_sync)
 

@@ -103,8 +103,7 @@ class Producers:
         deadline = self._admin.deadline()
 
         def describe(topic: str, number: int) -> Fields:
-            if self._topics.spec.realistic:
-                self._topics.check_name(topic)
+            self._topics.check_name(topic)
             asking = ListProducers(self._topics.id_of(topic, number))
             roles = self._topics.roles(asking.partition)
             if roles and self._topics.brokers.node not in roles.replicas:

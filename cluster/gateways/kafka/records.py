@@ -1,8 +1,8 @@
 """Produce.
 
 A batch of Kafka becomes one batch of the log, with the same producer id, epoch and sequence. So the
-sequencer recognises a retry, also if it comes through another broker. A broker gives batches only to its own
-node, which refuses them unless it leads the partition.
+sequencer recognises a retry, also if it comes through another broker. A broker refuses a batch unless it
+leads the partition.
 
 That works only while the producer keeps its epoch. After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka takes a new
 epoch and sends all unacknowledged records of all partitions again, including those that are stored. A broker of
@@ -11,15 +11,12 @@ batch, so the next one may arrive without its predecessor. Such a batch gets the
 
 While the batches of a partition succeed, the next one is sent *ahead*, before the last one has its quorum. After
 a failure they go one at a time, until one succeeds. Batches without a producer id have no sequence that keeps
-their order, so the broker numbers them (`LinkedAppend`).
-
-With `--realistic`, such batches go one at a time, as in Kafka. With `acks=1` or `acks=0` they do not wait for their
+their order, so they always go one at a time, as in Kafka. With `acks=1` or `acks=0` they do not wait for their
 quorum: see `backlog`.
 """
 
 from __future__ import annotations
 
-import secrets
 import time
 from collections.abc import Sequence
 from concurrent.futures import Future
@@ -43,7 +40,7 @@ from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from node.dlog.catalog import LogSpec
 from node.dlog.loop import Later
-from node.dlog.messages import Append, Done, Failed, LinkedAppend, Locate, Place, Reply
+from node.dlog.messages import Append, Done, Failed, Locate, Place, Reply
 from node.dlog.records import PAYLOAD_BYTES_MAX, SEQUENCES, Origin, Record, pack
 from node.dlog.refusals import Problem
 from wal.checksum import crc32c
@@ -111,7 +108,6 @@ class _Lane:
         """Of the newest batch."""
         self.sent.set(None)
         self.ended.set(None)
-        self.link = secrets.randbits(52)
         self.is_smooth = False
         """Whether a batch may go ahead."""
         self.ahead: list[_Attempt] = []
@@ -129,12 +125,10 @@ class _RecordsError(CodeError):
 
 
 class Records:
-    """For one connection. With `--strict`, it also refuses the batches that only Kafka cannot take."""
+    """For one connection."""
 
-    def __init__(self, admin: Admin, topics: Topics, backlogs: Backlogs | None = None) -> None:
-        """Only a realistic cluster has `backlogs`."""
+    def __init__(self, admin: Admin, topics: Topics, backlogs: Backlogs) -> None:
         self._admin, self._topics, self._backlogs = admin, topics, backlogs
-        self._may_link = backlogs is None
         self._leaders = Leaders(admin.session, topics)
         self._lanes: dict[tuple[str, int], _Lane] = {}
         """By topic and partition. They belong to the thread of the session."""
@@ -159,28 +153,31 @@ class Records:
                 return _Batch(name, part.index, {"error_code": error_code}, successor)
             log, payload = self._topics.log(name, part.index), pack(records)
             self._topics.check_writable(log)
-            if self._topics.spec.strict:
-                _check_request(request, header)
-                _check_topic(log, len(part.records), records)
+            _check_request(request, header)
+            self._check_size(log, len(part.records))
+            _check_keys(log, records)
             if len(payload) > PAYLOAD_BYTES_MAX:
                 raise CodeError(errors.MessageSizeTooLargeError)
+            _check_times(log, records)
+            if header.is_transactional and origin.producer != producer_of(request.transactional_id):
+                raise CodeError(errors.InvalidProducerIdMappingError)
+            if (codec := configs.codec(log, header.codec)) != header.codec:
+                self._check_size(log, encoded_size(records, codec))
+            # A single replica of Kafka shows a record at once, and keeps it when its process is killed.
+            is_early = request.acks != -1 and not origin.producer and log.replication.n > 1
             append = Append(log.partitions[part.index].id, origin, crc32c(payload), payload)
-            if self._backlogs is not None:
-                _check_times(log, records)
-                if header.is_transactional and origin.producer != producer_of(
-                    request.transactional_id
-                ):
-                    raise CodeError(errors.InvalidProducerIdMappingError)
-                if (codec := configs.codec(log, header.codec)) != header.codec:
-                    _check_topic(log, encoded_size(records, codec), records)
-                # A single replica of Kafka shows a record at once, and keeps it when its process is killed.
-                is_early = request.acks != -1 and not origin.producer and log.replication.n > 1
-                append = replace(append, codec=codec, is_early=is_early)
+            append = replace(append, codec=codec, is_early=is_early)
             return _Batch(
                 name, part.index, append, successor, header.is_transactional, log, len(records)
             )
         except ClientError as error:
             return _Batch(name, part.index, _refusal(error), successor)
+
+    def _check_size(self, log: LogSpec, size: int) -> None:
+        """`size` is that on the wire."""
+        if self._topics.spec.strict and size > (most := configs.number(log, "max.message.bytes")):
+            text = f"the batch has {size} bytes, and max.message.bytes of {log.name} is {most}"
+            raise CodeError(errors.MessageSizeTooLargeError, text)
 
     async def _store(self, request: Any, batches: list[_Batch]) -> Fields:
         loop = self._admin.session.router.loop
@@ -221,15 +218,9 @@ class Records:
                     work = await self._in_transaction(work)
                 await self._admit(batch, work, timeout, acks)
                 # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
-                if acks and (work.origin.producer or self._may_link) and lane.is_smooth:
-                    first, lane.link = work, lane.link + 1
-                    if not work.origin.producer:
-                        first = LinkedAppend(
-                            work.partition, work.origin, work.crc, work.payload,
-                            link=lane.link, follows=not last_ended.done,
-                        )  # fmt: skip
+                if acks and work.origin.producer and lane.is_smooth:
                     wait = timeout * (1 + len(lane.ahead))
-                    lane.ahead.append(ahead := self._attempt(first, batch.records, wait))
+                    lane.ahead.append(ahead := self._attempt(work, batch.records, wait))
                     sent.set(None)
                 await last_ended
                 partition = work.partition
@@ -262,11 +253,10 @@ class Records:
             await self._make_way(request.partition, timeout)
 
     async def _make_way(self, partition: int, timeout: int) -> None:
-        if self._backlogs is not None and not await self._backlogs.make_way(partition, timeout):
+        if not await self._backlogs.make_way(partition, timeout):
             raise CodeError(errors.RequestTimedOutError, "earlier batches are not replicated")
 
     async def _append_early(self, request: Append, records: int, timeout: int) -> Fields:
-        assert self._backlogs is not None
         place = self._leaders.ask(Locate(request.partition, is_producer=True), SECOND)
         taken = await self._backlogs.add(request, records, timeout)
         if isinstance(taken, Failed):
@@ -286,8 +276,7 @@ class Records:
     def _attempt(self, request: Append, records: int, timeout: int) -> _Attempt:
         # Without a producer id, only the client may decide to try again.
         appended = self._leaders.ask(request, SECOND if request.origin.producer else timeout)
-        if self._backlogs is not None:
-            self._backlogs.track(request, records, appended)
+        self._backlogs.track(request, records, appended)
         return _Attempt(
             appended, self._leaders.ask(Locate(request.partition, is_producer=True), SECOND)
         )
@@ -313,8 +302,6 @@ class Records:
             is_final = reply.problem in _REFUSALS or loop.now >= deadline
             if is_gap and attempt is ahead:  # its predecessor may have been stored since
                 is_final = False
-            if reply.problem is Problem.BAD_REQUEST and attempt is ahead and not has_id:
-                self._may_link = is_final = False
             if is_final or (in_doubt and not has_id):
                 kind = _REFUSALS.get(reply.problem, _NOT_LEADER)
                 if is_gap and missing:
@@ -359,11 +346,7 @@ def _check_request(request: Any, header: Header) -> None:
         )
 
 
-def _check_topic(log: LogSpec, size: int, records: list[Record]) -> None:
-    """Raise `CodeError` for what the configs of a topic forbid. `size` is that on the wire."""
-    if size > (most := configs.number(log, "max.message.bytes")):
-        text = f"the batch has {size} bytes, and max.message.bytes of {log.name} is {most}"
-        raise CodeError(errors.MessageSizeTooLargeError, text)
+def _check_keys(log: LogSpec, records: list[Record]) -> None:
     if log.compact and (places := [n for n, x in enumerate(records) if x.key is None]):
         raise _RecordsError(f"a record needs a key, because {log.name} is compacted", places)
 

@@ -4,21 +4,16 @@ These responses differ from Kafka's, besides those in docs/reference/kafka-api.m
 
 - For the logs of a view, Produce and DeleteTopics fail with INVALID_TOPIC_EXCEPTION, and other harmful changes with
   POLICY_VIOLATION.
-- With `--realistic` and `acks=1`, a Produce response may lack the log start offset, and DescribeProducers lists the
-  extra producer of `backlog`.
-- Any broker answers DeleteRecords and DescribeProducers. With `--realistic`, only the leader deletes, and only replicas
-  describe. A producer's last timestamp and coordinator epoch are -1.
+- With `acks=1`, a Produce response may lack the log start offset, and DescribeProducers lists the extra producer of
+  `backlog`.
+- In DescribeProducers, a producer's last timestamp and coordinator epoch are -1.
 - DescribeGroups omits the authorized operations. A rebalance does not wait for a client after MEMBER_ID_REQUIRED.
 - An expired transaction is aborted when a client next meets it, or within about 10 s if it has written records.
 - EndTxn returns when the markers are durable. If the coordinator moves within the next second, the state shows as
-  PrepareCommit or PrepareAbort until the id is used again. Without `--realistic`, repeating the last outcome succeeds
-  even after InitProducerId.
-- Without `--realistic`, a broker with a full or stalled disk gives up its groups, and one that is cut off still names
-  the partition leaders. A planned change of leader waits up to an election timeout for the batches in flight.
+  PrepareCommit or PrepareAbort until the id is used again.
+- A planned change of leader waits up to an election timeout for the batches in flight.
 - A busy broker keeps its roles, however late its status is. If no fault explains why the leader of group 0 does not
   hear a running node, the node counts as cut off only after 9 s.
-- With `--realistic`, topics have Kafka 4.3's configs: `segment.bytes` is at least 1 MiB, a timestamp may be one hour
-  ahead, and the configs that Kafka 4 has removed are unknown.
 - A log from `raftdeck dlog create --compact` has no segments until a Kafka client changes one of its compaction configs.
 """
 
@@ -27,7 +22,6 @@ from __future__ import annotations
 import struct
 import sys
 from collections.abc import Callable
-from dataclasses import replace
 from typing import Any, NamedTuple
 
 from kafka import errors
@@ -73,11 +67,7 @@ class Broker:
     def __init__(self, admin: Admin, node: int, spec: ClusterSpec) -> None:
         self.admin, self.brokers = admin, Brokers(node)
         self.topics = Topics(admin, self.brokers, spec)
-
-        def connect() -> Admin:
-            return Admin(replace(admin.endpoints, via=None))
-
-        self.metadata = Metadata(admin, self.topics, connect)
+        self.metadata = Metadata(admin, self.topics)
         self.groups = Groups(admin, self.brokers, spec)
         self.commits = Commits(admin, self.topics, self.groups)
         self.transactions = Transactions(admin, self.topics, self.commits)
@@ -92,7 +82,7 @@ class Broker:
 class Connection:
     """Answers the requests of one client."""
 
-    def __init__(self, broker: Broker, backlogs: Backlogs | None = None) -> None:
+    def __init__(self, broker: Broker, backlogs: Backlogs) -> None:
         self.quiet_at = 0.0
         """When no request was last seen waiting on this connection (monotonic s). The next one came later."""
         self._is_librdkafka = False
@@ -139,12 +129,7 @@ class Connection:
             _Api(c.HeartbeatRequest, 0, 4, groups.heartbeat),
             _Api(c.LeaveGroupRequest, 0, 5, groups.leave),
             _Api(c.OffsetCommitRequest, 1, 9, dated(commits.commit)),
-            _Api(
-                c.OffsetFetchRequest,
-                1,
-                9,
-                lambda x: commits.fetch(x, is_librdkafka=self._is_librdkafka),
-            ),
+            _Api(c.OffsetFetchRequest, 1, 9, commits.fetch),
             _Api(c.OffsetDeleteRequest, 0, 0, dated(commits.delete)),
             _Api(a.ListGroupsRequest, 0, 5, groups.listing),
             _Api(a.DescribeGroupsRequest, 0, 5, groups.describe),

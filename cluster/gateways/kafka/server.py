@@ -130,11 +130,9 @@ class KafkaServer:
         self._port = port
         self._broker = Broker(Admin(port.endpoints, TIMEOUT_S), port.node, port.spec)
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, "kafka")
-        self._backlogs: Backlogs | None = None
-        if port.spec.realistic:
-            session, topics = self._broker.admin.session, self._broker.topics
-            leaders, acks = Leaders(session, topics), EarlyAcks(port.run_dir, port.node)
-            self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
+        session, topics = self._broker.admin.session, self._broker.topics
+        leaders, acks = Leaders(session, topics), EarlyAcks(port.run_dir, port.node)
+        self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
         self._connections = 0
         self._door = Door(
             port.faults, lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve)

@@ -16,10 +16,11 @@ from cluster.dlog.changes import NoSuchLogError
 from cluster.dlog.errors import LogError, MarkerError
 from cluster.dlog.groups import Progress, checked
 from cluster.dlog.transactions import SPARE_BITS, TIMEOUT_MS_MAX, Holder, producer_of
+from cluster.gateways.kafka.brokers import scaled_ms
 from cluster.gateways.kafka.commits import Commits
 from cluster.gateways.kafka.coordinator import Seat
 from cluster.gateways.kafka.membership import Caller
-from cluster.gateways.kafka.tenures import LOADING, Tenures
+from cluster.gateways.kafka.tenures import Tenures
 from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of, fields_of, holder_of
 from cluster.system.timeline import timeline_of
@@ -54,8 +55,7 @@ class Transactions:
         )
         self._sequencers = admin.session.router.sequencers
         self._topics, self._commits = topics, commits
-        self._is_realistic = topics.spec.realistic
-        self._sweep_ms = SWEEP_MS if self._is_realistic and not topics.spec.failover_ms else 0
+        self._sweep_ms = scaled_ms(topics.spec, SWEEP_MS)
 
     def _answer(
         self,
@@ -77,7 +77,7 @@ class Transactions:
         except MarkerError:
             code = errors.ConcurrentTransactionsError.errno
         except ClientError as error:
-            later = errors.CoordinatorNotAvailableError if self._is_realistic else LOADING
+            later = errors.CoordinatorNotAvailableError
             code = code_of(error, wrong=errors.InvalidTxnStateError, later=later)
         is_fenced = knows_fenced and code == errors.InvalidProducerEpochError.errno
         return {"error_code": errors.ProducerFencedError.errno if is_fenced else code}
@@ -93,8 +93,8 @@ class Transactions:
         def start(transactions: stored.Transactions) -> Fields:
             if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
                 raise CodeError(errors.InvalidTransactionTimeoutError)
-            before = self._run(transactions.state, name) if self._is_realistic else None
-            is_new = request.producer_id < 0 or (self._is_realistic and before is None)
+            before = self._run(transactions.state, name)
+            is_new = request.producer_id < 0 or before is None
             try:
                 epoch = 0 if is_new else _holder_in(request).epoch
             except CodeError:

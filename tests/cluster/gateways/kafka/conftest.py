@@ -1,7 +1,11 @@
 """The fixture `home` checks the answers of its clusters. Those of the fixture `raftdeck` keep their logs elsewhere."""
 
+import contextlib
+
 import pytest
 
+from cluster.system.early_acks import EarlyAcks
+from tests.cluster.gateways.kafka.desk import Desk
 from tests.support.homes import wrong_answers
 
 
@@ -9,6 +13,12 @@ from tests.support.homes import wrong_answers
 def raftdeck(raftdeck):
     yield raftdeck
     assert not [line for result in raftdeck.results for line in wrong_answers(result.directory)]
+
+
+@pytest.fixture
+def desk(tmp_path):
+    with contextlib.closing(EarlyAcks(tmp_path, 1)) as acks:
+        yield Desk(acks)
 
 
 @pytest.fixture

@@ -17,6 +17,7 @@ from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.leaders import Leaders
 from cluster.gateways.kafka.records import Records
 from cluster.gateways.kafka.wire import built
+from cluster.view.brokers import BrokerSessions
 from node.dlog.catalog import LogSpec, Partition
 from node.dlog.copysets import NO_REGIONS
 from node.dlog.host import Known
@@ -46,11 +47,11 @@ TIMED_OUT = errors.RequestTimedOutError.errno
 class Desk:
     """One partition, with the host of its sequencer, and the session and topics of a gateway."""
 
-    node, members, sessions = 1, (1, 2, 3), None
+    node, members, sessions = 1, (1, 2, 3), BrokerSessions((1, 2))
     regions, round_trip_ns = NO_REGIONS, 0
 
-    def __init__(self, acks=None):
-        """With `EarlyAcks`, it is realistic."""
+    def __init__(self, acks):
+        """`acks` are the `EarlyAcks` of the broker."""
         self.replicates, self.copies = True, {}
         """`copies` are the requests that the storage nodes have taken, by offset."""
         self.loop = Loop(self._send)
@@ -58,12 +59,12 @@ class Desk:
         self.known = Known(LogSpec("log", (Partition(0, 0, 1),)), 0)
         self.partitions = {0: self.known}
         self.refusal, self.answers, self.leads, self.has_catalog = None, True, True, True
-        self.brokers, self.spec = self, SimpleNamespace(is_strict=False)
+        self.brokers, self.spec = self, SimpleNamespace(strict=True)
         self.refusals, self.stored, self.start = [], [], 0
         """`refusals` are for the next appends, one each."""
         self.sequencer = Sequencer(self, self.known, 1)
         self.roles_changed = Signal()
-        self.backlogs = acks and Backlogs(self.loop, Leaders(self, self), self, acks)
+        self.backlogs = Backlogs(self.loop, Leaders(self, self), self, acks)
         self.connect()
         self.run_until(lambda: self.sequencer.is_ready)
 

@@ -1,30 +1,23 @@
-"""Produce in a realistic cluster, in virtual time: `acks=1`, and the codec of a batch."""
+"""Produce in virtual time: `acks=1`, and the codec of a batch."""
 
 from __future__ import annotations
 
-import contextlib
 import random
 
 import pytest
 from kafka import errors
 
 from cluster.gateways.kafka import backlog
-from cluster.system.early_acks import EarlyAcks, end_early_acks, read_early_acks, records_written
+from cluster.system.early_acks import end_early_acks, read_early_acks, records_written
 from cluster.view.brokers import BrokerSessions
 from node.dlog.messages import Append
 from node.dlog.producers import ProducerState, Written
 from node.dlog.records import SEQUENCES, Origin, Record, pack, unpack_records
 from node.dlog.refusals import Problem
 from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
-from tests.cluster.gateways.kafka.desk import OK, TIMED_OUT, Desk
+from tests.cluster.gateways.kafka.desk import OK, TIMED_OUT
 from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
-
-
-@pytest.fixture
-def desk(tmp_path):
-    with contextlib.closing(EarlyAcks(tmp_path, 1)) as acks:
-        yield Desk(acks)
 
 
 def offset_of(desk, number, acks=1):

@@ -11,15 +11,10 @@ from kafka import errors
 
 from node.dlog.refusals import Problem
 from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
-from tests.cluster.gateways.kafka.desk import COUNT, OK, TIMED_OUT, Desk, numbered
+from tests.cluster.gateways.kafka.desk import COUNT, OK, TIMED_OUT, numbered
 from wal.common.quantities import MS
 
 OUT_OF_ORDER = errors.OutOfOrderSequenceNumberError.errno
-
-
-@pytest.fixture
-def desk():
-    return Desk()
 
 
 @pytest.mark.parametrize(
@@ -104,11 +99,10 @@ def test_an_injected_failure_opens_no_gap(desk, first):
     assert desk.stored == [b"0", b"1", b"2"]
 
 
-@pytest.mark.parametrize("make", [numbered, lambda n: plain(b"%d" % n)])
-def test_batches_do_not_wait_for_the_quorum_of_earlier_ones(desk, make):
+def test_batches_do_not_wait_for_the_quorum_of_earlier_ones(desk):
     assert desk.produce(0) == OK
     began = desk.loop.now
-    assert desk.in_flight(map(make, (1, 2, 3))) == [OK] * 3
+    assert desk.in_flight(map(numbered, (1, 2, 3))) == [OK] * 3
     assert desk.loop.now - began < 20 * MS
 
 
@@ -131,12 +125,6 @@ def test_batches_that_went_ahead_share_the_fate_of_their_predecessor(desk, probl
         (1, [None, Problem.NOT_SEQUENCER], [OK, NOT_LEADER, OK], b"02"),
         (1, [None, Problem.NOT_READY, Problem.NOT_READY], [OK, OK, OK], b"012"),
         (1, [None, None, Problem.BUSY], [OK, OK, OK], b"012"),
-        (
-            1,
-            [None, *[Problem.BAD_REQUEST] * 2],
-            [OK, OK, OK],
-            b"012",
-        ),  # a node without `LinkedAppend`
         (0, [None, Problem.BUSY], [OK, OK, OK], b"012"),
     ],
 )
@@ -173,16 +161,16 @@ def test_a_new_batch_does_not_overtake_those_that_wait_for_their_next_attempt(de
         ({"magic": 1}, {"version": 3}, {}, errors.InvalidRecordError),
     ],
 )
-def test_only_a_strict_broker_refuses_what_kafka_refuses(desk, batch, fields, settings, kind):
+def test_only_size_limits_depend_on_strict(desk, batch, fields, settings, kind):
     desk.configure(**settings)
-    assert desk.send(plain(**batch), **fields)["error_code"] == OK
-    desk.spec.strict = True
     assert desk.send(plain(**batch), **fields)["error_code"] == kind.errno
-    assert len(desk.stored) == 1
+    assert not desk.stored
+    desk.spec.strict = False
+    code = OK if kind is errors.MessageSizeTooLargeError else kind.errno
+    assert desk.send(plain(**batch), **fields)["error_code"] == code
 
 
-def test_a_strict_broker_takes_what_kafka_takes(desk):
-    desk.spec.strict = True
+def test_a_broker_takes_what_kafka_takes(desk):
     assert desk.send(plain(bytes(2_000_000), codec=1))["error_code"] == OK
     assert desk.send(plain(magic=0), version=0)["error_code"] == OK
     desk.configure(configs=(("max.message.bytes", "3000000"), ("min.insync.replicas", "4")))
@@ -190,7 +178,6 @@ def test_a_strict_broker_takes_what_kafka_takes(desk):
 
 
 def test_a_refusal_names_the_records_without_a_key(desk):
-    desk.spec.strict = True
     desk.configure(compact=True)
     found = desk.send(plain(keys=[b"", None, b"key", None]))["record_errors"]
     assert [each["batch_index"] for each in found] == [1, 3]
@@ -206,5 +193,5 @@ def test_an_old_client_gets_no_code_that_it_does_not_know(desk, version, code):
 
 def test_only_acks_all_is_told_of_too_few_replicas(desk):
     desk.refusal = Problem.NO_QUORUM
-    codes = [desk.send(plain(), acks=acks)["error_code"] for acks in (-1, 1)]
+    codes = [desk.send(numbered(0), acks=acks)["error_code"] for acks in (-1, 1)]
     assert codes == [errors.NotEnoughReplicasError.errno, TIMED_OUT]
