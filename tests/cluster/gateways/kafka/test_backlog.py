@@ -198,6 +198,7 @@ def test_the_count_of_records_survives_the_wrap_of_the_sequence():
 def test_a_batch_has_the_codec_of_its_topic_or_else_of_its_producer(desk, magic, config, codec):
     desk.configure(configs=(("compression.type", config),))
     desk.send(plain(bytes(500), magic=magic, codec=2))
+    desk.run_until(lambda: desk.copies)
     assert desk.copies[0].head.codec == codec
 
 
