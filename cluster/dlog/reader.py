@@ -67,11 +67,11 @@ def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
 class _Ahead:
     """The batches that a reader has found, in order, and which of them it skips."""
 
-    def __init__(self, *, committed: bool) -> None:
+    def __init__(self, *, committed: bool, markers: bool) -> None:
         self.batches: deque[Found] = deque()
         self.epochs: dict[int, Epoch] = {}
         """Those of the batches, by their numbers."""
-        self._committed = committed
+        self._committed, self._markers = committed, markers
         self._open: dict[int, list[Head]] = {}
         """By producer: the batches of the transaction whose end was not seen yet."""
         self._undecided: set[int] = set()
@@ -90,7 +90,7 @@ class _Ahead:
         for found in batches:
             self.batches.append(found)
             head, origin = found.head, found.head.origin
-            if origin.marker:
+            if origin.marker and not self._markers:
                 self._skipped.add(head.offset)
             if not (self._committed and origin.transaction):
                 continue
@@ -134,8 +134,13 @@ class Reader:
         number: int,
         offset: int,
         transactions: Transactions | None = None,
+        *,
+        markers: bool = False,
     ) -> None:
-        """With `transactions`, it reads only committed records. It also ends abandoned transactions."""
+        """With `transactions`, it reads only committed records. It also ends abandoned transactions.
+
+        With `markers`, it also returns the batches that end transactions.
+        """
         self.offset = offset
         self.has_ended = False
         """Whether it has read all of a partition that was split or merged."""
@@ -143,8 +148,8 @@ class Reader:
         """What it has last heard about the partition."""
         self._router, self._loop, self._transactions = router, router.loop, transactions
         self._number, self._id, self._copies = number, log.partitions[number].id, log.replication.r
-        self._committed = transactions is not None
-        self._ahead = _Ahead(committed=self._committed)
+        self._committed, self._markers = transactions is not None, markers
+        self._ahead = _Ahead(committed=self._committed, markers=markers)
         # It starts wide, because no heartbeat waits behind a first fetch that is too large.
         self._window = Window(16 * KIB, SECOND, copies.READ_BYTES)
         self._fetch_ns = 0
@@ -201,7 +206,7 @@ class Reader:
         return batches
 
     def _move_to(self, offset: int) -> None:
-        self.offset, self._ahead = offset, _Ahead(committed=self._committed)
+        self.offset, self._ahead = offset, _Ahead(committed=self._committed, markers=self._markers)
 
     async def _has_news(self, deadline: int) -> bool:
         """Wait a while for a record that may be read."""

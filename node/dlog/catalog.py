@@ -56,11 +56,18 @@ class Segments(msgspec.Struct, frozen=True):
     """A pass begins when more than this share of its bytes is new to it."""
 
 
+def retention_s(time_ms: int) -> int:
+    """Return `LogSpec.retain_s` for a value of Kafka's `retention.ms`."""
+    return 0 if time_ms < 0 else max(1, -(-time_ms // 1000))
+
+
 class _Topic(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of `LogSpec` that Kafka's requests set."""
 
     configs: tuple[tuple[str, str], ...] = ()
-    """Names and values, for DescribeConfigs. Nodes only look at the other fields."""
+    """Names and values, for DescribeConfigs. Nodes look only at `retention.ms`, in `LogSpec.is_dated`."""
+    default_retention_ms: int = -1
+    """It counts while `configs` has no `retention.ms`."""
     segments: Segments | None = None
     """None: compaction does not wait."""
     assigned: tuple[Nodes, ...] = ()
@@ -82,6 +89,12 @@ class LogSpec(_Topic, frozen=True):
     """For each partition. 0 means no limit, also for `retain_s`."""
     compact: bool = False
     """Whether a record may be removed when a later one has the same key."""
+
+    @property
+    def is_dated(self) -> bool:
+        """Whether `retain_s` comes from Kafka's `retention.ms`, and so counts from the times in the records."""
+        text = dict(self.configs).get("retention.ms", str(self.default_retention_ms))
+        return text.isdecimal() and self.retain_s == retention_s(int(text))
 
     def candidates(self, members: Nodes, sequencer: int) -> Nodes:
         """Return the nodes from which a sequencer chooses the node set."""

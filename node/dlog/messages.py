@@ -21,7 +21,7 @@ from node.raft.types import Buffer
 HEADS_MAX: Final = 512
 """In the answer to `Describe` or `Read`."""
 WAIT_MS_MAX: Final = 10_000
-Total = Literal["size", "appended_ms", "time_ms"]
+Total = Literal["size", "appended_ms", "time_ms", "dated_ms"]
 
 
 class Request(Value, frozen=True, tag=True):
@@ -47,7 +47,7 @@ class Append(Request, frozen=True):
     """If an earlier try may be in the log: an offset below which it cannot be."""
     is_next: bool = False
     """The sender knows that no earlier batch is on its way. Then an unknown producer may have any sequence."""
-    codec: Annotated[int, msgspec.Meta(ge=0, le=4)] = 0
+    codec: Annotated[int, msgspec.Meta(ge=0, le=12)] = 0
     """See `Head.codec`."""
     is_early: bool = False
     """The sender does not wait for the write quorum, so the reply may be `Numbered`."""
@@ -92,6 +92,8 @@ class FindTime(Request, frozen=True):
     """`Done` has an offset before which all records are older."""
 
     time_ms: Natural
+    with_markers: bool = False
+    """Whether the markers before it must be older too. A marker has the time of its append."""
 
 
 class Trim(Request, frozen=True):
@@ -257,7 +259,7 @@ class Ends(Reply, frozen=True):
     oldest: Open | None
     """The oldest open transaction."""
     time_ms: int
-    """The highest time that a record has had. That record may be trimmed."""
+    """No record or marker has had a higher time. The one with this time may be trimmed."""
     epochs: tuple[tuple[int, int], ...]
     """Number and first offset of the epochs that have records. The last one is always `term`."""
 

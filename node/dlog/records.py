@@ -5,7 +5,7 @@ change the order of their fields; only add fields that have a default.
 
     payload    u32 length · msgpack [record, …]        nil stands for a record that compaction has removed
 
-Heads from before version 3 of `CLUSTER.json` lack `codec`.
+Heads from before version 3 of `CLUSTER.json` lack `codec`, and totals from before version 7 lack `behind_ms`.
 """
 
 from __future__ import annotations
@@ -73,6 +73,13 @@ class Totals(Value, frozen=True):
     """Unix time of the last append, by the clocks of the sequencers."""
     time_ms: int = 0
     """The highest time of a record."""
+    behind_ms: int = 0
+    """How far `dated_ms` is behind `appended_ms`. Unlike the others, it may fall."""
+
+    @property
+    def dated_ms(self) -> int:
+        """The highest time of a record or a marker. A batch that lacks `behind_ms` counts with its arrival."""
+        return self.appended_ms - self.behind_ms
 
 
 class Head(Value, frozen=True):
@@ -92,7 +99,7 @@ class Head(Value, frozen=True):
     crc: int
     """CRC-32C of the payload, which has `size` bytes."""
     codec: int = 0
-    """Kafka's number for the compression in which its consumers get the batch. The payload is not compressed."""
+    """Kafka's attributes for its consumers: the compression, plus 8 for LogAppendTime. The payload is not compressed."""
 
     @property
     def end(self) -> int:

@@ -2,6 +2,8 @@
 
 A transaction expires with its marker. Otherwise a long one would lose its first records before any consumer
 of committed records could read them.
+
+A log counts the age of a batch from its arrival, and a topic of Kafka from the times in its records.
 """
 
 from __future__ import annotations
@@ -20,6 +22,8 @@ _LOOKS: Final = 100
 """A search asks other nodes. So there are at most so many in the time for which records are kept."""
 _PAUSE_S_MAX: Final = 300
 """Kafka's `log.retention.check.interval.ms`."""
+_GRACE_S_MAX: Final = 30
+"""Kafka's `log.initial.task.delay.ms`. As there, a record that arrives expired can be read for a moment."""
 
 
 class Trimmable(Protocol):
@@ -49,7 +53,7 @@ class Retention:
         self._host, self._known, self._sequencer = host, known, sequencer
         self._expired = 0
         """The settings `_searched` allow a trim up to this offset."""
-        self._searched, self._searched_size = (0, 0), 0
+        self._searched, self._searched_size = (0, 0, False), 0
         self._silent: set[int] = set()
 
     @property
@@ -80,8 +84,9 @@ class Retention:
                 pause = min(known.log.retain_s // _LOOKS, _PAUSE_S_MAX) * SECOND
                 await host.loop.until(self._has_news, known.changed, pause)
 
-    def _settings(self) -> tuple[int, int]:
-        return self._known.log.retain_s, self._known.log.retain_bytes
+    def _settings(self) -> tuple[int, int, bool]:
+        log = self._known.log
+        return log.retain_s, log.retain_bytes, log.is_dated
 
     def _has_work(self) -> bool:
         log = self._known.log
@@ -95,13 +100,17 @@ class Retention:
         has_grown = size > self._searched_size and 0 < self._known.log.retain_bytes < size
         return has_grown or self._settings() != self._searched
 
-    async def _find_expired(self, retain_s: int, retain_bytes: int) -> int:
+    async def _find_expired(self, retain_s: int, retain_bytes: int, is_dated: bool) -> int:
         sequencer, offset = self._sequencer, 0
         if 0 < retain_bytes < sequencer.totals.size:
             offset = await sequencer.search("size", sequencer.totals.size - retain_bytes + 1)
         if retain_s:
-            oldest_ms = max(0, self._host.wall_ms() - 1000 * retain_s)
-            offset = max(offset, await sequencer.search("appended_ms", oldest_ms))
+            now_ms, grace_s = self._host.wall_ms(), min(retain_s // _LOOKS, _GRACE_S_MAX)
+            arrived_ms = now_ms - 1000 * (grace_s if is_dated else retain_s)
+            end = await sequencer.search("appended_ms", max(0, arrived_ms))
+            if is_dated:
+                end = min(end, await sequencer.search("dated_ms", max(0, now_ms - 1000 * retain_s)))
+            offset = max(offset, end)
         return offset
 
     async def _stable_at(self, end: int) -> int:

@@ -206,7 +206,7 @@ class Sequencer:
         epochs = [(epoch.number, epoch.start) for epoch in state.epochs]
         if not epochs or epochs[-1][0] != self.term:  # it has ended, or lacks nodes
             epochs.append((self.term, self.released))
-        newest_ms = self.totals.time_ms
+        newest_ms = max(self.totals.time_ms, self.totals.dated_ms)
         return Ends(self.term, state.start, self.released, self.oldest, newest_ms, tuple(epochs))
 
     def note_missed(self) -> None:
@@ -499,7 +499,8 @@ class Sequencer:
             raise RefusalError(Problem.NO_QUORUM, f"{names(set(placement.nodes) - up)} down")
         before = self._window[-1].head.totals if self._window else self.totals
         now_ms = max(before.appended_ms, self._host.wall_ms())
-        time_ms = max(before.time_ms, *times, 0 if all(times) else now_ms)
+        newest_ms = max(*times, 0 if all(times) else now_ms)
+        dated_ms = max(before.dated_ms, now_ms if request.origin.marker else newest_ms)
         return Head(
             self._id,
             self.term,
@@ -507,7 +508,7 @@ class Sequencer:
             len(times),
             copyset,
             self.syncs.durable(self.released),
-            Totals(before.size + size, now_ms, time_ms),
+            Totals(before.size + size, now_ms, max(before.time_ms, newest_ms), now_ms - dated_ms),
             request.origin,
             size,
             request.crc,

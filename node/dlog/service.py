@@ -523,6 +523,8 @@ class Dlog:
         known = self.partitions[request.partition]
         if isinstance(request, m.FindTime):
             found = await sequencer.search("time_ms", request.time_ms)
+            if request.with_markers:
+                found = min(found, await sequencer.search("dated_ms", request.time_ms))
             await sequencer.syncs.require(found)
             return m.Done(found)
         if isinstance(request, m.ListProducers):

@@ -1,6 +1,7 @@
 """Lets earlier commits store data, and keeps the result as samples.
 
     python -m tests.releases.history COMMIT      writes samples/COMMIT.tar.xz
+    python -m tests.releases.history COMMIT-topics      writes a sample with only Kafka's topics
 
 Add a sample with each release. It needs Go for BadgerDB, and network namespaces for a cluster on packets.
 Never write an existing one again: it stands for data that people have.
@@ -86,10 +87,11 @@ def _anonymous(member):
     return None if Path(member.name).name in _LEFT_OUT else member
 
 
-def write_sample(commit):
+def write_sample(name):
+    commit, _, part = name.partition("-")
     with tempfile.TemporaryDirectory(prefix="rd-") as directory:
-        store_with(commit, directory, "sample")
-        with tarfile.open(HERE / "samples" / f"{commit}.tar.xz", "x:xz") as archive:
+        store_with(commit, directory, part or "sample")
+        with tarfile.open(HERE / "samples" / f"{name}.tar.xz", "x:xz") as archive:
             for path in sorted(Path(directory).iterdir()):
                 archive.add(path, path.name, filter=_anonymous)
 

@@ -244,7 +244,29 @@ def store_search():
     raftdeck("test", "--search", "40s", "-n", "3", "-w", "set", "--seed", "1", "--out", "searches")
 
 
+def store_topics():
+    """Each topic has a record of 1970. Only releases up to 0.17 accept the configs of `odd`."""
+    from kafka import KafkaAdminClient, KafkaProducer
+
+    odd = {"mine": "1", "segment.bytes": "14", "unclean.leader.election.enable": "true"}
+    topics = {
+        "forty-years": {"retention.ms": str(40 * 365 * 86_400_000)},
+        "default": {},
+        "odd": odd | {"cleanup.policy": "compact", "delete.retention.ms": "1"},
+        "half-a-minute": {"retention.ms": "30000"},
+    }
+    with cluster_with_keys("topics", nodes=1, kafka=True, kafka_port=0) as cluster:
+        servers = {"bootstrap_servers": cluster.kafka_bootstrap()}
+        with KafkaAdminClient(**servers) as admin, KafkaProducer(**servers) as producer:
+            for name, configs in topics.items():
+                admin.create_topics({name: {"num_partitions": 1, "configs": configs}})
+                producer.send(name, b"1", b"key", timestamp_ms=1_000).get(60)
+
+
 def main():
+    if sys.argv[1:] == ["topics"]:
+        store_topics()
+        return
     if sys.argv[1:] == ["keys"]:
         with cluster_with_keys("memory", nodes=1):
             return

@@ -41,7 +41,8 @@ STORED[3] = STORED[2] | {part: f"{STORED[2][part]} Access:2" for part in ("reque
 STORED[3]["logs"] = STORED[2]["logs"].replace("Head:10", "Head:11")
 STORED[4] = STORED[3] | {"flags of each opcode": [4, 2, 1, 1, 2, 0, 1, 256, 4]}
 STORED[5] = STORED[4] | {"logs": f"{STORED[4]['logs']} Placement:3"}
-STORED[7] = STORED[6] = STORED[5]
+STORED[6] = STORED[5]
+STORED[7] = STORED[6] | {"logs": STORED[6]["logs"].replace("Totals:3", "Totals:4")}
 
 
 def decodable_flags(opcode):

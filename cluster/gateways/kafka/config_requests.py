@@ -20,6 +20,28 @@ _TOPIC, _BROKER = 2, 4
 _SET, _DELETE, _APPEND, _SUBTRACT = range(4)
 _STATIC: Final = 4
 _DEFAULT: Final = 5
+_FIXED: Final[dict[str, tuple[Kind, str | None]]] = {
+    "auto.create.topics.enable": (Kind.BOOLEAN, "true"),
+    "auto.leader.rebalance.enable": (Kind.BOOLEAN, "true"),
+    "delete.topic.enable": (Kind.BOOLEAN, "true"),
+    "fetch.max.bytes": (Kind.INT, "57671680"),
+    "group.max.session.timeout.ms": (Kind.INT, "1800000"),
+    "group.min.session.timeout.ms": (Kind.INT, "6000"),
+    "log.cleaner.enable": (Kind.BOOLEAN, "true"),
+    "log.flush.interval.ms": (Kind.LONG, None),
+    "log.retention.check.interval.ms": (Kind.LONG, "300000"),
+    "log.retention.hours": (Kind.INT, "168"),
+    "log.retention.minutes": (Kind.INT, None),
+    "log.retention.ms": (Kind.LONG, None),
+    "log.roll.hours": (Kind.INT, "168"),
+    "log.roll.jitter.hours": (Kind.INT, "0"),
+    "log.roll.jitter.ms": (Kind.LONG, None),
+    "log.roll.ms": (Kind.LONG, None),
+    "offset.metadata.max.bytes": (Kind.INT, "4096"),
+    "socket.request.max.bytes": (Kind.INT, "104857600"),
+    "transaction.max.timeout.ms": (Kind.INT, "900000"),
+}
+"""Kafka's defaults for the configs of a broker. Of one setting in several units, only one has a value."""
 _Edit = Callable[[dict[str, str], Sequence[Any]], dict[str, str]]
 
 
@@ -39,14 +61,14 @@ class ConfigRequests:
             failure = error
 
         def describe(resource: Any) -> Fields:
-            if resource.resource_type == _TOPIC and self._topics.spec.realistic:
+            if resource.resource_type == _TOPIC:
                 self._topics.check_name(resource.resource_name)
             if resource.resource_type != _TOPIC:
                 found = self._of_broker(resource)
             elif failure is not None and resource.resource_name not in self._topics.by_name:
                 raise CodeError(errors.UnknownTopicOrPartitionError, str(failure))
             else:
-                found = described(self._topics.log(resource.resource_name), self._topics.configs)
+                found = described(self._topics.log(resource.resource_name))
             keys = resource.configuration_keys
             hidden: Fields = {} if request.include_synonyms else {"synonyms": []}
             return {"configs": [x | hidden for x in found if not keys or x["name"] in keys]}
@@ -66,18 +88,16 @@ class ConfigRequests:
         address = f"PLAINTEXT://{HOST}:{brokers.members[brokers.node]}"
         static = {
             "advertised.listeners": (Kind.STRING, address),
-            "auto.create.topics.enable": (Kind.BOOLEAN, "true"),
             "broker.id": (Kind.INT, name),
+            "broker.session.timeout.ms": (Kind.INT, self._topics.spec.broker_session_ms),
             "default.replication.factor": (Kind.INT, self._topics.default_replicas()),
-            "delete.topic.enable": (Kind.BOOLEAN, "true"),
             "listeners": (Kind.STRING, address),
-            "log.cleaner.enable": (Kind.BOOLEAN, "true"),
             "node.id": (Kind.INT, name),
             "num.partitions": (Kind.INT, self._topics.spec.kafka_partitions),
         }
         found = [entry(kind, (key, str(x), _STATIC)) for key, (kind, x) in static.items()]
-        defaults = (x for x in self._topics.configs.values() if x.of_broker)
-        found += [entry(x.kind, (x.of_broker, x.default, _DEFAULT)) for x in defaults]
+        defaults = {x.of_broker: (x.kind, x.default) for x in CONFIGS.values() if x.of_broker}
+        found += [entry(kind, (key, x, _DEFAULT)) for key, (kind, x) in (defaults | _FIXED).items()]
         return [each | {"read_only": True} for each in found]
 
     def replace(self, request: Any) -> Fields:
@@ -101,14 +121,10 @@ class ConfigRequests:
                 raise CodeError(errors.InvalidRequestError, "the request names this topic twice")
             if len({each.name for each in resource.configs}) < len(resource.configs):
                 raise CodeError(errors.InvalidRequestError, "the request names a config twice")
-            if self._topics.spec.realistic:
-                self._check(resource, edit)
+            self._check(resource, edit)
 
             def change(log: LogSpec) -> LogSpec:
-                given = edit(configs.own(log), resource.configs)
-                return configs.configured(
-                    log, given, strict=self._topics.spec.strict, table=self._topics.configs
-                )
+                return configs.configured(log, edit(configs.own(log), resource.configs))
 
             self._topics.update(resource.resource_name, change, is_trial=request.validate_only)
 
@@ -123,9 +139,7 @@ class ConfigRequests:
             raise CodeError(errors.InvalidRequestError, "a config has no value")
         topics.check_name(name)
         if name not in topics.by_name:
-            configs.configured(
-                LogSpec(name), edit({}, resource.configs), strict=True, table=topics.configs
-            )
+            configs.configured(LogSpec(name), edit({}, resource.configs))
 
 
 def named(resource: Any) -> Fields:

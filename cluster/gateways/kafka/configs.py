@@ -12,13 +12,17 @@ from kafka import errors
 from msgspec.structs import replace
 
 from cluster.gateways.kafka.wire import CodeError
-from node.dlog.catalog import LogSpec, Segments
+from node.dlog.catalog import LogSpec, Segments, retention_s
+from node.dlog.records import PAYLOAD_BYTES_MAX
 
 _INT_MAX: Final = (1 << 31) - 1
 _LONG_MAX: Final = (1 << 63) - 1
-_WEEK_MS: Final = 604_800_000
+_DAY_MS: Final = 86_400_000
+_WEEK_MS: Final = 7 * _DAY_MS
+_BATCH_BYTES_MIN: Final = 68
 _CODECS: Final = ("uncompressed", "gzip", "snappy", "lz4", "zstd")
 """By their numbers in a batch."""
+_USE_KAFKA: Final = "; leave it out, or test with: raftdeck run --server kafka"
 _REPLICAS: Final = re.compile(r"\*|([0-9]+:[0-9]+(,[0-9]+:[0-9]+)*)?")
 
 
@@ -62,7 +66,7 @@ CONFIGS: Final = {
         choices=("uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"),
     ),
     "compression.zstd.level": _int(3, "compression.zstd.level", -131_072, 22),
-    "delete.retention.ms": _long(86_400_000, "log.cleaner.delete.retention.ms"),
+    "delete.retention.ms": _long(_DAY_MS, "log.cleaner.delete.retention.ms"),
     "file.delete.delay.ms": _long(60_000, "log.segment.delete.delay.ms"),
     "flush.messages": _long(_LONG_MAX, "log.flush.interval.messages", 1),
     "flush.ms": _long(_LONG_MAX, "log.flush.interval.ms"),
@@ -72,12 +76,10 @@ CONFIGS: Final = {
     "local.retention.bytes": _long(-2, "log.local.retention.bytes", -2),
     "local.retention.ms": _long(-2, "log.local.retention.ms", -2),
     "max.compaction.lag.ms": _long(_LONG_MAX, "log.cleaner.max.compaction.lag.ms", 1),
+    "max.decompressed.message.bytes": _int(_INT_MAX - 8, "max.decompressed.message.bytes", 1, _INT_MAX - 8),
     "max.message.bytes": _int(1_048_588, "message.max.bytes", 0),
-    "message.downconversion.enable": Config(Kind.BOOLEAN, "true", "log.message.downconversion.enable"),
-    "message.format.version": Config(Kind.STRING, "3.0-IV1", "log.message.format.version"),
-    "message.timestamp.after.max.ms": _long(_LONG_MAX, "log.message.timestamp.after.max.ms"),
+    "message.timestamp.after.max.ms": _long(3_600_000, "log.message.timestamp.after.max.ms"),
     "message.timestamp.before.max.ms": _long(_LONG_MAX, "log.message.timestamp.before.max.ms"),
-    "message.timestamp.difference.max.ms": _long(_LONG_MAX, "log.message.timestamp.difference.max.ms"),
     "message.timestamp.type": Config(
         Kind.STRING, "CreateTime", "log.message.timestamp.type", choices=("CreateTime", "LogAppendTime")
     ),
@@ -89,32 +91,23 @@ CONFIGS: Final = {
     "remote.log.delete.on.disable": Config(Kind.BOOLEAN, "false"),
     "remote.storage.enable": Config(Kind.BOOLEAN, "false"),
     "retention.bytes": Config(Kind.LONG, "-1", "log.retention.bytes"),
-    "retention.ms": _long(-1, "log.retention.ms", -1),
-    "segment.bytes": _int(1 << 30, "log.segment.bytes", 14),
+    "retention.ms": _long(_WEEK_MS, "log.retention.ms", -1),
+    "segment.bytes": _int(1 << 30, "log.segment.bytes", 1 << 20),
     "segment.index.bytes": _int(10_485_760, "log.index.size.max.bytes", 4),
     "segment.jitter.ms": _long(0, "log.roll.jitter.ms"),
     "segment.ms": _long(_WEEK_MS, "log.roll.ms", 1),
     "unclean.leader.election.enable": Config(Kind.BOOLEAN, "false", "unclean.leader.election.enable"),
 }  # fmt: skip
-"""Those of Kafka 3.9. Only the default of `retention.ms` differs: records stay for ever."""
-_REMOVED_IN_4: Final = (
-    "message.downconversion.enable",
-    "message.format.version",
-    "message.timestamp.difference.max.ms",
-)
-CONFIGS_OF_4: Final = {name: x for name, x in CONFIGS.items() if name not in _REMOVED_IN_4} | {
-    "message.timestamp.after.max.ms": _long(3_600_000, "log.message.timestamp.after.max.ms"),
-    "segment.bytes": _int(1 << 30, "log.segment.bytes", 1 << 20),
-}
-"""Those of Kafka 4, for a realistic cluster."""
-DEFAULTS_OF_4: Final = {name: x.default for name, x in CONFIGS_OF_4.items()}
-_ONLY_WITHOUT_STRICT: Final = {
+"""Those of Kafka 4.3."""
+_DEFAULTS: Final = {name: x.default for name, x in CONFIGS.items()}
+_REFUSED: Final = {
     ("compression.gzip.level", "0"): "it must be from 1 to 9, or -1",
     ("remote.storage.enable", "true"): "the brokers have no tiered storage",
-}
+    ("unclean.leader.election.enable", "true"): "raftdeck never elects a replica that lacks records" + _USE_KAFKA,
+}  # fmt: skip
 _OF_COMPACTION: Final = (
     "cleanup.policy", "segment.bytes", "segment.ms", "min.compaction.lag.ms", "max.compaction.lag.ms",
-    "min.cleanable.dirty.ratio",
+    "min.cleanable.dirty.ratio", "segment.index.bytes", "index.interval.bytes",
 )  # fmt: skip
 
 
@@ -123,17 +116,27 @@ def items(text: str) -> list[str]:
     return [each.strip() for each in text.split(",")] if text.strip() else []
 
 
+def new_log(name: str, **settings: Any) -> LogSpec:
+    """Return the log of a new topic. Any other log keeps its records unless it has a `retention.ms`."""
+    return LogSpec(name, retain_s=retention_s(_WEEK_MS), default_retention_ms=_WEEK_MS, **settings)
+
+
+def defaults(log: LogSpec) -> dict[str, str]:
+    """Return the values of the configs that are not set."""
+    return _DEFAULTS | {"retention.ms": str(log.default_retention_ms)}
+
+
 def own(log: LogSpec) -> dict[str, str]:
     """Return the configs that are set for a topic, including what `raftdeck dlog` has set."""
     found = dict(log.configs)
-    stored = _retention(found)
+    stored = _retention(defaults(log) | found)
     if (log.compact, log.retain_s, log.retain_bytes) != stored:
         deletes = log.retain_s or log.retain_bytes or not log.compact
         if log.compact or stored[0]:
             found["cleanup.policy"] = ",".join(
                 ["compact"] * log.compact + ["delete"] * bool(deletes)
             )
-        _, retain_s, retain_bytes = _retention(found)
+        _, retain_s, retain_bytes = _retention(defaults(log) | found)
         if log.retain_s != retain_s:
             found["retention.ms"] = str(min(1000 * log.retain_s, _LONG_MAX) or -1)
         if log.retain_bytes != retain_bytes:
@@ -145,7 +148,7 @@ def own(log: LogSpec) -> dict[str, str]:
 
 def value(log: LogSpec, name: str) -> str:
     """Return a config of a topic, or its default."""
-    return _text(own(log), name)
+    return (defaults(log) | own(log))[name]
 
 
 def number(log: LogSpec, name: str) -> int:
@@ -159,63 +162,64 @@ def codec(log: LogSpec, of_producer: int) -> int:
     return _CODECS.index(name) if name in _CODECS else of_producer
 
 
-def configured(
-    log: LogSpec, given: Mapping[str, str], *, strict: bool, table: Mapping[str, Config] = CONFIGS
-) -> LogSpec:
+def configured(log: LogSpec, given: Mapping[str, str]) -> LogSpec:
     """Return a log that has exactly these configs. Raises `CodeError`.
 
     A setting of the log changes only with its config, so a log of `raftdeck dlog` keeps its own.
-    Only new values must fit `table`, so a topic from another mode or release can still be changed.
+    Only new values are checked, so a topic from an earlier release can still be changed.
     """
     old = own(log)
-    new = {
-        name: _checked(name, text, CONFIGS if old.get(name) == text else table, strict=strict)
-        for name, text in given.items()
-    }
-    for name, text in new.items():
-        if strict and (why := _ONLY_WITHOUT_STRICT.get((name, text))):
-            raise _invalid(name, text, why)
-    lag_ms, most_ms = (int(_text(new, f"{x}.compaction.lag.ms")) for x in ("min", "max"))
+    new = {name: x if old.get(name) == x else _checked(name, x) for name, x in given.items()}
+    changed = {name for name in old | new if old.get(name) != new.get(name)}
+    values = defaults(log) | new
+    for name in sorted(changed):
+        if why := _REFUSED.get((name, new.get(name, ""))):
+            raise _invalid(name, new[name], why)
+    lag_ms, most_ms = (int(values[f"{x}.compaction.lag.ms"]) for x in ("min", "max"))
     if lag_ms > most_ms:
         raise _invalid("min.compaction.lag.ms", lag_ms, "it exceeds max.compaction.lag.ms")
-    changes: dict[str, Any] = {"configs": tuple(sorted(new.items()))}
-    changes["compact"], changes["retain_s"], changes["retain_bytes"] = _retention(new)
-    if old.get("min.insync.replicas") != new.get("min.insync.replicas"):
+    compact, retain_s, retain_bytes = _retention(values)
+    for name, least, why in (
+        ("delete.retention.ms", _DAY_MS * compact, "raftdeck never removes tombstones"),
+        ("max.decompressed.message.bytes", PAYLOAD_BYTES_MAX, "raftdeck limits only whole batches"),
+    ):
+        if int(values[name]) < least and (name in changed or compact > log.compact):
+            raise _invalid(name, values[name], f"{why}, so the minimum is {least}{_USE_KAFKA}")
+    if 0 < retain_s == log.retain_s and not log.is_dated:  # it still counts from the arrival
+        new.pop("retention.ms", None)
+    if "min.insync.replicas" in changed:
         # With less than a majority, no new leader could take over from a dead one.
-        copies, least = log.replication.n, int(_text(new, "min.insync.replicas"))
+        copies, least = log.replication.n, int(values["min.insync.replicas"])
         quorum = min(copies, max(least, copies // 2 + 1))
-        changes["replication"] = replace(log.replication, w=quorum)
-    if any(old.get(name) != new.get(name) for name in _OF_COMPACTION):
-        changes["segments"] = Segments(
-            int(_text(new, "segment.bytes")),
-            min(int(_text(new, "segment.ms")), most_ms),
+        log = replace(log, replication=replace(log.replication, w=quorum))
+    if changed.intersection(_OF_COMPACTION):
+        # A full index ends a segment too. An entry has 8 bytes, and stands for at least one batch.
+        entries, step = int(values["segment.index.bytes"]) // 8, int(values["index.interval.bytes"])
+        segments = Segments(
+            min(int(values["segment.bytes"]), entries * max(step, _BATCH_BYTES_MIN)),
+            min(int(values["segment.ms"]), most_ms),
             lag_ms,
-            float(_text(new, "min.cleanable.dirty.ratio")) if most_ms == _LONG_MAX else 0.0,
+            float(values["min.cleanable.dirty.ratio"]) if most_ms == _LONG_MAX else 0.0,
         )
-    return replace(log, **changes)
+        log = replace(log, segments=segments)
+    log = replace(log, compact=compact, retain_s=retain_s, retain_bytes=retain_bytes)
+    return replace(log, configs=tuple(sorted(new.items())))
 
 
-def _text(configs: Mapping[str, str], name: str) -> str:
-    return configs.get(name, CONFIGS[name].default)
-
-
-def _retention(configs: Mapping[str, str]) -> tuple[bool, int, int]:
+def _retention(values: Mapping[str, str]) -> tuple[bool, int, int]:
     """Return `compact`, `retain_s` and `retain_bytes` of a log."""
-    policy = items(_text(configs, "cleanup.policy"))
-    time_ms, size = int(_text(configs, "retention.ms")), int(_text(configs, "retention.bytes"))
+    policy = items(values["cleanup.policy"])
+    time_ms, size = int(values["retention.ms"]), int(values["retention.bytes"])
     if "delete" not in policy:
         time_ms = size = -1
-    retain_s = 0 if time_ms < 0 else max(1, -(-time_ms // 1000))
-    return "compact" in policy, retain_s, 0 if size < 0 else max(1, size)
+    return "compact" in policy, retention_s(time_ms), 0 if size < 0 else max(1, size)
 
 
-def _checked(name: str, given: str, table: Mapping[str, Config], *, strict: bool) -> str:
+def _checked(name: str, given: str) -> str:
     """Return a value as DescribeConfigs shows it."""
-    config, text = table.get(name), given.strip()
+    config, text = CONFIGS.get(name), given.strip()
     if config is None:
-        if strict:
-            raise CodeError(errors.InvalidConfigurationError, f"Unknown topic config name: {name}")
-        return given
+        raise CodeError(errors.InvalidConfigurationError, f"Unknown topic config name: {name}")
     if config.kind is Kind.BOOLEAN:
         if text.lower() not in ("true", "false"):
             raise _invalid(name, given, "it must be true or false")

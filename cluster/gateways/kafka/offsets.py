@@ -9,6 +9,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from kafka import errors
+from msgspec.structs import replace
 
 from cluster.client.types import ClientError
 from cluster.dlog.admin import Admin
@@ -113,7 +114,8 @@ class Offsets:
         return {"offset": entry.offset, "timestamp": entry.time_ms, "leader_epoch": entry.epoch}
 
     def _first(self, log: LogSpec, number: int, time_ms: int, ends: Ends) -> Entry | None:
-        session, request = self._admin.session, FindTime(log.partitions[number].id, time_ms)
+        session = self._admin.session
+        request = FindTime(log.partitions[number].id, time_ms, with_markers=True)
         reply = session.run(session.router.ask, request, self._admin.deadline())
         if isinstance(reply, Failed):
             raise error_of(reply, number)
@@ -122,12 +124,16 @@ class Offsets:
         return next((entry for entry in entries if entry.time_ms >= time_ms), None)
 
     def _entries(self, log: LogSpec, number: int, start: int, end: int) -> Iterator[Entry]:
+        """As in Kafka, a marker counts as a record with the time of its append."""
         session = self._admin.session
-        reader = Reader(session.router, log, number, start)
+        reader = Reader(session.router, log, number, start, markers=True)
         while (offset := reader.offset) < end:
             with contextlib.suppress(TrimmedError):  # the reader continues at the new start
                 for batch in session.run(reader.read, self._admin.deadline()):
-                    yield from (x for x in entries_of(batch, number, offset) if x.offset < end)
+                    found = (x for x in entries_of(batch, number, offset) if x.offset < end)
+                    if batch.head.origin.marker:
+                        found = (replace(x, time_ms=batch.head.totals.appended_ms) for x in found)
+                    yield from found
 
     # ---- OffsetForLeaderEpoch -------------------------------------------------------------
 

@@ -91,6 +91,8 @@ class _Batch(NamedTuple):
     is_transactional: bool = False
     log: LogSpec | None = None
     records: int = 0
+    stamp_ms: int = -1
+    """See `_stamp`."""
 
 
 class _Attempt(NamedTuple):
@@ -151,14 +153,15 @@ class Records:
                 successor = replace(origin, sequence=(origin.sequence + len(records)) % SEQUENCES)
             if error_code:
                 return _Batch(name, part.index, {"error_code": error_code}, successor)
-            log, payload = self._topics.log(name, part.index), pack(records)
+            log = self._topics.log(name, part.index)
             self._topics.check_writable(log)
             _check_request(request, header)
             self._check_size(log, len(part.records))
             _check_keys(log, records)
-            if len(payload) > PAYLOAD_BYTES_MAX:
+            if (stamp_ms := _stamp(log, records)) >= 0:
+                records = [replace(each, time_ms=stamp_ms) for each in records]
+            if len(payload := pack(records)) > PAYLOAD_BYTES_MAX:
                 raise CodeError(errors.MessageSizeTooLargeError)
-            _check_times(log, records)
             if header.is_transactional and origin.producer != producer_of(request.transactional_id):
                 raise CodeError(errors.InvalidProducerIdMappingError)
             if (codec := configs.codec(log, header.codec)) != header.codec:
@@ -166,10 +169,11 @@ class Records:
             # A single replica of Kafka shows a record at once, and keeps it when its process is killed.
             is_early = request.acks != -1 and not origin.producer and log.replication.n > 1
             append = Append(log.partitions[part.index].id, origin, crc32c(payload), payload)
+            codec |= Format.TIMESTAMP_TYPE_MASK if stamp_ms >= 0 else 0
             append = replace(append, codec=codec, is_early=is_early)
             return _Batch(
-                name, part.index, append, successor, header.is_transactional, log, len(records)
-            )
+                name, part.index, append, successor, header.is_transactional, log, len(records), stamp_ms
+            )  # fmt: skip
         except ClientError as error:
             return _Batch(name, part.index, _refusal(error), successor)
 
@@ -189,7 +193,9 @@ class Records:
         for batch, fields in zip(batches, found, strict=True):
             part = {"index": batch.number, "base_offset": -1, "record_errors": []} | fields
             topics.setdefault(batch.topic, []).append(part)
-            if "error_code" in fields and isinstance(batch.work, Append):
+            if "error_code" not in fields:
+                part["log_append_time_ms"] = batch.stamp_ms
+            elif isinstance(batch.work, Append):
                 part["error_code"] = _code_for(request, fields["error_code"])
                 if part["error_code"] == _NOT_LEADER.errno and request.version >= _LEADER_SINCE:
                     misled.append((batch.work.partition, part))
@@ -351,17 +357,17 @@ def _check_keys(log: LogSpec, records: list[Record]) -> None:
         raise _RecordsError(f"a record needs a key, because {log.name} is compacted", places)
 
 
-def _check_times(log: LogSpec, records: list[Record]) -> None:
-    """Raise `CodeError` if a timestamp is too far from the broker's clock."""
-    values = configs.DEFAULTS_OF_4 | configs.own(log)
-    times = [x.time_ms for x in records if x.time_ms]
-    if not times or values["message.timestamp.type"] != "CreateTime":
-        return
-    now_ms = time.time_ns() // MS
+def _stamp(log: LogSpec, records: list[Record]) -> int:
+    """Return the time for LogAppendTime, or -1. Raises `CodeError` if a time that stays is too far from now."""
+    values, now_ms = configs.defaults(log) | configs.own(log), time.time_ns() // MS
+    if values["message.timestamp.type"] == "LogAppendTime":
+        return now_ms
+    times = [x.time_ms for x in records if x.time_ms] or [now_ms]
     for side, distance in ("before", now_ms - min(times)), ("after", max(times) - now_ms):
         if distance > int(values[name := f"message.timestamp.{side}.max.ms"]):
             text = f"a timestamp is {distance} ms {side} now, and {name} of {log.name} is {values[name]}"
             raise CodeError(errors.InvalidTimestampError, text)
+    return -1
 
 
 def _refusal(error: ClientError) -> Fields:

@@ -6,7 +6,7 @@ import contextlib
 import time
 import uuid
 from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
 
 from kafka import errors
@@ -22,7 +22,7 @@ from cluster.dlog.map import decoded
 from cluster.dlog.reserved import Guard, may_be_reserved
 from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.brokers import Brokers
-from cluster.gateways.kafka.configs import CONFIGS, CONFIGS_OF_4, Config, Kind
+from cluster.gateways.kafka.configs import CONFIGS, Kind
 from cluster.gateways.kafka.wire import CodeError, Fields, by_partition, code_of
 from cluster.spec import ClusterSpec
 from cluster.view.brokers import BrokerSessions, Roles
@@ -41,6 +41,7 @@ _OF_TOPIC: Final = 1
 _DEFAULT: Final = 5
 """Sources of a config."""
 _TWICE: Final = "the request names this topic twice"
+_METADATA_TOPIC: Final = "__cluster_metadata"
 _HANDOVER_S: Final = 2.0
 """An idle group moves to its preferred node within a few heartbeats. A busy one does not move."""
 _LOOK_S: Final = 0.02
@@ -51,7 +52,6 @@ class Topics:
 
     def __init__(self, admin: Admin, brokers: Brokers, spec: ClusterSpec) -> None:
         self.brokers, self.spec = brokers, spec
-        self.configs = CONFIGS_OF_4 if spec.realistic else CONFIGS
         self.by_name: dict[str, LogSpec] = {}
         """It is replaced, and never changed."""
         self._admin, self._map = admin, admin.session.map_of(admin.map)
@@ -156,12 +156,12 @@ class Topics:
             self._admin.update(name, change)
             self.refresh()
 
-    # ---- replicas in a realistic cluster --------------------------------------------------
+    # ---- replicas -------------------------------------------------------------------------
 
     def roles(self, partition: int) -> Roles | None:
-        """Return the brokers of a partition; None if they have no sessions, or if it was removed."""
-        sessions, place = self.brokers.sessions, self._places.get(partition)
-        return sessions.roles(partition, self.replicas(*place)) if sessions and place else None
+        """Return the brokers of a partition; None if it was removed."""
+        place = self._places.get(partition)
+        return self.brokers.sessions.roles(partition, self.replicas(*place)) if place else None
 
     def replicas(self, log: LogSpec, number: int) -> Nodes:
         """See `LogSpec.replicas`. While all is well, the first one also runs the sequencer."""
@@ -174,8 +174,6 @@ class Topics:
 
     def _pinned(self, log: LogSpec, since: int = 0) -> LogSpec:
         """Store the replicas, so that new nodes change nothing. From `since` on, avoid fenced brokers."""
-        if self.brokers.sessions is None:
-            return log
         assigned, able = [], self.brokers.able
         for number in range(len(log.partitions)):
             nodes = self.replicas(log, number)
@@ -218,21 +216,23 @@ class Topics:
         except LogError:
             text = "a topic's name must have 1 to 249 letters, digits, '.', '_' or '-'"
             raise CodeError(errors.InvalidTopicError, text) from None
-        if self.spec.strict and name in (".", ".."):
+        if name in (".", ".."):
             raise CodeError(errors.InvalidTopicError, "a topic cannot be named '.' or '..'")
 
     def _check_new_name(self, name: str) -> None:
         self.check_name(name)
-        for other in self.by_name if self.spec.strict else ():
+        for other in self.by_name:
             if other != name and other.replace(".", "_") == name.replace(".", "_"):
                 text = f"Topic '{name}' collides with existing topic: {other}"
                 raise CodeError(errors.InvalidTopicError, text)
 
     def create_missing(self, name: str) -> None:
         """Create a topic with the defaults, because a client asks for it. Raises `ClientError`."""
+        if name == _METADATA_TOPIC:
+            raise CodeError(errors.UnknownTopicOrPartitionError)
         self._check_new_name(name)
         with contextlib.suppress(LogExistsError):
-            log = LogSpec(name, replication=self._admin.replication())
+            log = configs.new_log(name, replication=self._admin.replication())
             self._add(changes.divided(log, self.spec.kafka_partitions, self._new_id(name)))
 
     def _new_id(self, name: str) -> int:
@@ -273,6 +273,9 @@ class Topics:
         def create(topic: Any) -> Fields:
             if named[topic.name] > 1:
                 raise CodeError(errors.InvalidRequestError, _TWICE)
+            if topic.name == _METADATA_TOPIC:
+                text = f"Creation of internal topic {topic.name} is prohibited."
+                raise CodeError(errors.InvalidRequestError, text)
             self.refresh()
             if topic.name in self.by_name:
                 raise LogExistsError(f"Topic '{topic.name}' already exists.")
@@ -286,7 +289,7 @@ class Topics:
                 "topic_id": None if request.validate_only else topic_id(log),
                 "num_partitions": len(log.partitions),
                 "replication_factor": log.replication.n,
-                "configs": [{key: x[key] for key in shown} for x in described(log, self.configs)],
+                "configs": [{key: x[key] for key in shown} for x in described(log)],
             }
 
         topics = {topic.name: topic for topic in request.topics}
@@ -313,15 +316,13 @@ class Topics:
         if copies != -1 and not 1 <= copies <= most:
             text = f"the replication factor must be from 1 to {most}"
             raise CodeError(errors.InvalidReplicationFactorError, text)
-        if self.spec.strict and (empty := [x.name for x in topic.configs if x.value is None]):
+        if empty := [x.name for x in topic.configs if x.value is None]:
             text = f"Null value not supported for topic configs: {empty[0]}"
             raise CodeError(errors.InvalidConfigurationError, text)
         how = self._admin.replication(n=self.default_replicas() if copies == -1 else copies)
-        log = changes.divided(
-            LogSpec(topic.name, replication=how, assigned=assigned), count, self._new_id(topic.name)
-        )
-        values = {x.name: x.value for x in topic.configs if x.value is not None}
-        return configs.configured(log, values, strict=self.spec.strict, table=self.configs)
+        log = configs.new_log(topic.name, replication=how, assigned=assigned)
+        log = changes.divided(log, count, self._new_id(topic.name))
+        return configs.configured(log, {x.name: x.value for x in topic.configs})
 
     def _assigned(self, assignments: Sequence[Any], copies: int) -> tuple[Nodes, ...]:
         members, found = self._admin.members(), tuple(tuple(x.broker_ids) for x in assignments)
@@ -329,7 +330,7 @@ class Topics:
             if not 0 < copies == len(nodes) == len(set(nodes) & set(members)):
                 text = f"each partition needs {max(1, copies)} different brokers of {members}"
                 raise CodeError(errors.InvalidReplicationAssignmentError, text)
-            if self.spec.realistic and set(nodes).isdisjoint(self.brokers.able):
+            if set(nodes).isdisjoint(self.brokers.able):
                 text = f"all brokers of the assignment {list(nodes)} are fenced"
                 raise CodeError(errors.InvalidReplicationAssignmentError, text)
         return found
@@ -368,7 +369,7 @@ class Topics:
 
         def delete(topic: Fields) -> Fields:
             key = topic["name"] if topic["name"] is not None else topic["topic_id"]
-            if self.spec.realistic and (key is None or named[key] > 1):
+            if key is None or named[key] > 1:
                 raise CodeError(errors.InvalidRequestError, "give each topic's name or id once")
             if (name := topic["name"]) is None:
                 name = self._remove_by_id(topic["topic_id"])
@@ -409,7 +410,7 @@ class Topics:
                 roles = self.roles(log.partitions[number].id)
                 if roles and roles.leader != self.brokers.node:
                     raise CodeError(errors.NotLeaderForPartitionError)
-                if self.spec.strict and "delete" not in configs.value(log, "cleanup.policy"):
+                if "delete" not in configs.value(log, "cleanup.policy"):
                     raise CodeError(errors.PolicyViolationError)
                 end = self._admin.offsets(log, [number])[number].stop
                 if not -1 <= offset <= end:
@@ -456,18 +457,18 @@ def _code(error: ClientError) -> int:
     return code_of(error, wrong=errors.InvalidRequestError, later=errors.RequestTimedOutError)
 
 
-def described(log: LogSpec, table: Mapping[str, Config] = CONFIGS) -> list[Fields]:
+def described(log: LogSpec) -> list[Fields]:
     """Return all configs of a topic, as DescribeConfigs lists them."""
-    own, found = configs.own(log), []
-    for name in sorted(table.keys() | own.keys()):
-        config = table.get(name)
+    own, defaults, found = configs.own(log), configs.defaults(log), []
+    for name in sorted(CONFIGS.keys() | own.keys()):
+        config = CONFIGS.get(name)
         values = [(name, own[name], _OF_TOPIC)] if name in own else []
-        values += [(config.of_broker or name, config.default, _DEFAULT)] if config else []
+        values += [(config.of_broker or name, defaults[name], _DEFAULT)] if config else []
         found.append(entry(config.kind if config else Kind.STRING, *values) | {"name": name})
     return found
 
 
-def entry(kind: Kind, *values: tuple[str, str, int]) -> Fields:
+def entry(kind: Kind, *values: tuple[str, str | None, int]) -> Fields:
     """Describe a config. Each value comes with its name and its source; the first one is in force."""
     name, value, source = values[0]
     return {

@@ -82,6 +82,7 @@ def test_configs_are_stored_shown_and_take_effect(client, admin, name):
     assert edit(client, "missing", "SET", "segment.ms", "1") == "UNKNOWN_TOPIC_OR_PART"
     of_broker = result(client.describe_configs([ca.ConfigResource("broker", "2")]))
     assert [of_broker[x].value for x in ("broker.id", "num.partitions")] == ["2", "2"]
+    assert [of_broker[f"log.retention.{x}"].value for x in ("hours", "ms")] == ["168", None]
 
 
 @pytest.mark.long(1, core=True)
@@ -100,7 +101,8 @@ def test_partitions_are_added_where_they_are_assigned(client, admin, name):
 
 
 @pytest.mark.long(1)
-def test_strict_refuses_what_kafka_refuses(client, name):
+def test_what_kafka_refuses_is_refused(client, name):
+    assert create(client, "__cluster_metadata", 1) == "INVALID_REQUEST"
     config = {"cleanup.policy": "compact", "min.insync.replicas": "2"}
     assert create(client, f"{name}.a", 1, 1, config=config) is None
     assert {create(client, x, 1) for x in (".", "..", f"{name}_a")} == {"TOPIC_EXCEPTION"}
@@ -185,7 +187,12 @@ def test_compaction_spares_the_active_segment_and_young_ones(shared, client, adm
     """A node looks at the topics in their order. So it has seen the first two when it compacts the last."""
     rolled = {"cleanup.policy": "compact", "segment.ms": "1000"}
     # With the default ratio, a pass before the last record would leave too little for another one.
-    by_size = {"cleanup.policy": "compact", "segment.bytes": "14", "min.cleanable.dirty.ratio": "0"}
+    by_size = {
+        "cleanup.policy": "compact",
+        "segment.index.bytes": "8",
+        "index.interval.bytes": "0",
+        "min.cleanable.dirty.ratio": "0",
+    }
     topics = {
         f"{name}-active": {"cleanup.policy": "compact"},
         f"{name}-young": rolled | {"min.compaction.lag.ms": "3600000"},

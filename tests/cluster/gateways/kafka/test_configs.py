@@ -8,13 +8,10 @@ from msgspec.structs import replace
 from cluster.dlog import changes
 from cluster.dlog.errors import LogError
 from cluster.gateways.kafka import configs
+from cluster.gateways.kafka.configs import configured
 from cluster.gateways.kafka.wire import CodeError
 from node.dlog.catalog import HASHES, Catalog, LogSpec, Segments
 from node.dlog.quorums import Replication
-
-
-def configured(log, given):
-    return configs.configured(log, given, strict=False)
 
 
 @pytest.mark.parametrize(
@@ -26,6 +23,11 @@ def configured(log, given):
         ("retention.ms", ""),
         ("retention.ms", str(1 << 63)),
         ("segment.bytes", str(1 << 31)),
+        ("segment.bytes", "1048575"),
+        ("remote.storage.enable", "true"),
+        ("compression.gzip.level", "0"),
+        ("unclean.leader.election.enable", "TRUE"),
+        ("max.decompressed.message.bytes", "1000"),
         ("min.insync.replicas", "0"),
         ("min.cleanable.dirty.ratio", "nan"),
         ("min.cleanable.dirty.ratio", "1.1"),
@@ -42,24 +44,53 @@ def test_a_bad_value_is_refused(name, text):
 
 def test_every_default_is_a_valid_value_and_changes_nothing():
     defaults = {name: config.default for name, config in configs.CONFIGS.items()}
-    log = configured(LogSpec("log"), defaults)
+    log = configured(configs.new_log("log"), defaults)
     assert configs.own(log) == defaults
-    assert replace(log, configs=(), segments=None) == LogSpec("log")
+    assert replace(log, configs=(), segments=None) == configs.new_log("log")
 
 
-def test_only_strict_refuses_an_unknown_config():
-    assert configs.own(configured(LogSpec("log"), {"mine": "1"})) == {"mine": "1"}
-    with pytest.raises(CodeError, match="Unknown topic config name: mine"):
-        configs.configured(LogSpec("log"), {"mine": "1"}, strict=True)
+@pytest.mark.parametrize("name", ["mine", "message.format.version"])
+def test_an_unknown_config_is_refused(name):
+    with pytest.raises(CodeError, match=f"Unknown topic config name: {name}"):
+        configured(LogSpec("log"), {name: "1"})
+
+
+def test_tombstones_cannot_have_a_short_life():
+    brief = {"delete.retention.ms": "100"}
+    for log in LogSpec("log", compact=True), configured(LogSpec("log"), brief):
+        with pytest.raises(CodeError, match="never removes tombstones"):
+            configured(log, brief | {"cleanup.policy": "compact"})
 
 
 @pytest.mark.parametrize(
-    "given", [{"remote.storage.enable": "true"}, {"compression.gzip.level": "0"}]
+    "given",
+    [
+        {"cleanup.policy": "delete", "segment.bytes": "52428800", "retention.ms": "-1"},
+        {"cleanup.policy": "compact", "message.timestamp.type": "CreateTime"},
+        {"cleanup.policy": "compact,delete", "retention.ms": "86460000"},
+        {"cleanup.policy": "compact", "min.compaction.lag.ms": "86460000"},
+        {"cleanup.policy": "compact", "unclean.leader.election.enable": "false"},
+    ],
 )
-def test_only_strict_refuses_tiered_storage_and_gzip_without_compression(given):
-    assert configs.own(configured(LogSpec("log"), given)) == given
-    with pytest.raises(CodeError, match=f"for configuration {next(iter(given))}"):
-        configs.configured(LogSpec("log"), given, strict=True)
+def test_the_internal_topics_of_streams_and_connect_are_accepted(given):
+    assert configs.own(configured(configs.new_log("log"), given)) == given
+
+
+def test_only_a_retention_from_kafka_counts_from_the_times_of_records():
+    topic = configs.new_log("log")
+    assert (topic.retain_s, topic.is_dated) == (604_800, True)
+    assert configured(LogSpec("log", retain_s=5), {"retention.ms": "0"}).is_dated
+    assert not replace(topic, retain_s=5).is_dated
+    assert not LogSpec("log", retain_s=604_800).is_dated
+
+
+def test_only_a_new_topic_has_the_default_retention_of_a_week():
+    for log, retain_s in (configs.new_log("log"), 604_800), (LogSpec("log"), 0):
+        assert configured(configured(log, {"retention.ms": "1"}), {}).retain_s == retain_s
+
+
+def test_a_full_index_ends_a_segment():
+    assert configured(LogSpec("log"), {"segment.index.bytes": "80"}).segments.size == 40_960
 
 
 def test_retention_applies_only_if_the_policy_deletes():
@@ -80,7 +111,9 @@ def test_a_native_log_shows_its_settings_and_keeps_them_when_another_config_chan
     log = LogSpec("log", replication=Replication(3, 1), retain_s=5, compact=True)
     shown = configs.own(log)
     assert shown == {"cleanup.policy": "compact,delete", "retention.ms": "5000"}
-    assert replace(configured(log, shown | {"flush.ms": "1"}), configs=()) == log
+    changed = configured(log, shown | {"flush.ms": "1"})
+    assert (replace(changed, configs=()), changed.is_dated) == (log, False)
+    assert configs.own(changed) == shown | {"flush.ms": "1"}
 
 
 def test_a_config_follows_what_dlog_alter_has_changed():

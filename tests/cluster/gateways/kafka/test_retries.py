@@ -100,7 +100,7 @@ def test_a_new_config_neither_repeats_nor_reorders_the_records_of_a_default_prod
                 return False
             if value := next(changes, None):
                 values = {"min.insync.replicas": value}
-                admin.update("log", lambda log: configs.configured(log, values, strict=True))
+                admin.update("log", lambda log: configs.configured(log, values))
             return value is None
 
         sent = stream_until(producer, 0, change)

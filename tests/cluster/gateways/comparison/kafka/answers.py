@@ -14,8 +14,13 @@ _OWN = {
 """Texts, addresses, times and identifiers. The stories test the identifiers by sending them back."""
 
 
+def _time(time_ms):
+    """The stories' own times are within a second of `TIME_MS`. Later ones come from a broker's clock."""
+    return "now" if time_ms > TIME_MS + 1_000 else time_ms
+
+
 def _records(part, offset):
-    """Return the records that a consumer would deliver, each with its codec."""
+    """Return the records that a consumer would deliver, each with its codec and its type of time."""
     aborts = {(x["producer_id"], x["first_offset"]) for x in part["aborted_transactions"] or ()}
     found, aborting = [], set()
     for batch in MemoryRecords(bytes(part["records"] or b"")):
@@ -24,8 +29,9 @@ def _records(part, offset):
         if batch.is_control_batch:
             aborting.discard(batch.producer_id)
         elif batch.producer_id not in aborting:
+            kind = batch.compression_type, batch.timestamp_type
             found += [
-                repr((x.offset, x.timestamp, x.key, x.value, x.headers, batch.compression_type))
+                repr((x.offset, _time(x.timestamp), x.key, x.value, x.headers, *kind))
                 for x in batch
                 if x.offset >= offset
             ]
@@ -45,6 +51,8 @@ def reduced(answer, offset=0):
     if "log_append_time_ms" in answer:  # for a duplicate, Kafka returns the batch's own time here
         found["log_append_time_ms"] = answer["log_append_time_ms"] > TIME_MS + 1_000
         found.pop("log_start_offset", None)
+    if "timestamp" in answer:
+        found["timestamp"] = _time(answer["timestamp"])
     found.pop("node_endpoints", None)  # the port gives these two hints only if it has them at once
     if "records" in answer:
         found["records"] = _records(answer, offset)

@@ -1,15 +1,22 @@
 """Stories about topics and records in a healthy cluster."""
 
 import struct
+import time
 import uuid
 
 from cluster.gateways.kafka.configs import CONFIGS
 from tests.cluster.gateways.comparison.kafka import calls as c
-from tests.cluster.gateways.comparison.kafka.client import GROUP, field, has, succeeds
+from tests.cluster.gateways.comparison.kafka.client import GROUP, TRANSACTION, field, has, succeeds
 from tests.cluster.gateways.kafka.batches import plain
 from wal.checksum import crc32c
 
 NO_ID = uuid.UUID(int=77)
+_OF_BROKER = (
+    "auto.create.topics.enable auto.leader.rebalance.enable delete.topic.enable fetch.max.bytes log.cleaner.enable"
+    " group.max.session.timeout.ms group.min.session.timeout.ms log.retention.check.interval.ms log.retention.hours"
+    " log.retention.minutes log.roll.hours log.roll.jitter.hours offset.metadata.max.bytes socket.request.max.bytes"
+    " transaction.max.timeout.ms"
+)
 
 
 def topics(k):
@@ -50,6 +57,10 @@ def topics(k):
         "controllers": c.call("DescribeCluster", 1, 1, endpoint_type=2),
         "unknown endpoints": c.call("DescribeCluster", 1, 1, endpoint_type=9),
         "created on demand": c.metadata("on-demand").but(allow_auto_topic_creation=True),
+        "metadata log": c.create("__cluster_metadata"),
+        "metadata log on demand": c.metadata("__cluster_metadata").but(
+            allow_auto_topic_creation=True
+        ),
         "internal topic": c.produce("__consumer_offsets"),
     }.items():
         k.compare(label, call)
@@ -83,6 +94,13 @@ def configs(k):
     )
     for broker in "1", "2", "x":
         k.compare(f"broker {broker}", c.describe_configs(broker, "node.id", kind=c.BROKER))
+    for name in _OF_BROKER.split():
+        k.compare(name, c.describe_configs("1", name, kind=c.BROKER))
+    k.wait(1, c.create("defaults", [1]))
+    found = field(k.wait(1, c.describe_configs("defaults")), "configs")
+    assert {x["name"]: x["value"] for x in found} == {x: y.default for x, y in CONFIGS.items()}
+    brief = {"cleanup.policy": "compact", "delete.retention.ms": "1000"}
+    k.compare("brief tombstones", c.create("brief", configs=brief))
 
 
 def _patched(at, layout, value):
@@ -120,8 +138,6 @@ def bad_batches(k):
     k.compare_all("compacted", c.produce(compacted, key=None), c.delete_records(compacted, 0))
     recent = k.topic("recent", configs={"message.timestamp.before.max.ms": "1000"})
     k.compare("too old", c.produce(recent))
-    stamped = k.topic("stamped", configs={"message.timestamp.type": "LogAppendTime"})
-    k.compare("LogAppendTime", c.produce(stamped))
     k.compare(
         "more in sync than exist", c.produce(k.topic("few", [1], {"min.insync.replicas": "2"}))
     )
@@ -175,6 +191,33 @@ def reads(k):
     k.compare_all(
         "trimmed", c.fetch(topic, 2), c.list_offsets(topic, -2), c.delete_records(topic, 1)
     )
+
+
+def timestamps(k):
+    limited = {"message.timestamp.type": "LogAppendTime", "message.timestamp.before.max.ms": "1000"}
+    topic = k.topic("stamped", configs=limited)
+    for codec in 0, 1:
+        k.compare("LogAppendTime", c.produce(topic, b"a", b"b", codec=codec))
+    k.compare_all("stamped", c.fetch(topic), c.list_offsets(topic, c.TIME_MS + 5_000))
+    topic, holder = k.topic("marked"), k.producer(k.name_at("marked", TRANSACTION))
+    for sequence, outcome in enumerate(("commit", "abort")):
+        k.wait(1, c.add_partitions(holder, topic))
+        k.wait(1, c.produce(topic, by=holder, sequence=sequence))
+        k.end(outcome, holder, outcome)
+        k.wait(1, c.list_offsets(topic), has(offset=2 * sequence + 2))
+        for time_ms in c.TIME_MS, c.TIME_MS + 1, -3, 2 * c.TIME_MS:
+            k.compare(f"{outcome} marker, time {time_ms}", c.list_offsets(topic, time_ms))
+
+
+def retention(k):
+    """When `old` has lost its record, the one in `ahead` has been stored for longer than its retention."""
+    ahead = k.topic("ahead", configs={"retention.ms": "1"})
+    k.wait(1, c.produce(ahead, time_ms=time.time_ns() // 1_000_000 + 1_800_000))
+    old = k.topic("old", configs={"retention.ms": "1000000"})
+    k.wait(1, c.produce(old))
+    k.ask(1, c.list_offsets(old, -2), has(offset=1))
+    for topic in old, ahead:
+        k.compare(topic, c.list_offsets(topic, -2))
 
 
 def random_records(k):

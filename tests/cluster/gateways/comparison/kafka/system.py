@@ -12,7 +12,7 @@ from tests.cluster.gateways.comparison.kafka.client import Client, field
 from tests.support.pinned import kafka_home
 
 
-def _episode(*stories):
+def _episode(*stories, **settings):
     """The stories share a cluster. Each error of either side must be in the table of errors."""
 
     def play(cluster, draw):
@@ -25,21 +25,24 @@ def _episode(*stories):
                 name = f"{story.__name__}: {label}: {call.kind} v{call.versions[0]}"
                 yield name, reduced(answer, field(call.fields, "fetch_offset"))
 
-    return Episode(play)
+    return Episode(play, **settings)
 
 
+_FREQUENT_CHECKS = {"log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 500}
 EPISODES = {
     "healthy": _episode(
         records.topics,
         records.configs,
         records.bad_batches,
         records.reads,
+        records.timestamps,
         records.random_records,
         coordinators.offsets,
         coordinators.groups,
         coordinators.transactions,
         coordinators.random_transactions,
     ),
+    "retention": _episode(records.retention, real_settings={"properties": _FREQUENT_CHECKS}),
     "offline": _episode(coordinators.late, coordinators.expired, faults.offline),
     "lagging": _episode(faults.slow, faults.lagging),
     "short-cut": _episode(faults.short_cut),
@@ -79,12 +82,6 @@ KNOWN = [
         r"offset': \d",
     ),
     Known(
-        "`message.timestamp.type=LogAppendTime` leaves the producer's timestamps in place.",
-        "LogAppendTime",
-        "ms': True",
-        "ms': False",
-    ),
-    Known(
         "Old versions of requests work, such as Produce 2. Kafka 4 closes the connection.",
         "version of Kafka 0.10",
         "closed",
@@ -101,6 +98,12 @@ KNOWN = [
         "(_cut|lagging): (pending: [FL]|acknowledged offset|at once|(pending, )?acks=all)",
         "",
         f"{_NOT_LEADER}|NOT_ENOUGH_REPLICAS",
+    ),
+    _other(
+        "the values that raftdeck cannot honour",
+        "unclean.leader.election.enable=true|max.decompressed.message.bytes=1000|brief tombstones",
+        _OK,
+        "INVALID_CONFIG",
     ),
     _other("Followers serve no Fetch", "from a follower", _OK, _NOT_LEADER),
     _other("the later commit wins", "overlapping transactions", "offset': 30", "offset': 20"),
