@@ -37,6 +37,11 @@ def remedy(
         return ""
     if options.workload == "txn-list-append":
         return ""
+    if culprit and is_mismatch(culprit) and has_codes:
+        return (
+            "Answer a `cas` with error 20 or 22 only if the key did not hold `from`. A node that may have an"
+            " old copy must answer with error 11, and one that met a conflict with error 30."
+        )
     if culprit and is_mismatch(culprit):
         return (
             "Either the server compared with an old copy, or the client reports another failure as a mismatch."

@@ -44,8 +44,7 @@ class LinKv(MessageWorkload):
     requests = "`read {key}` → `{value}`, `write {key, value}`, `cas {key, from, to}`"
     promise = (
         "Each key is linearizable. Error 20: no such key; 22: another value. A refused `cas` must have no "
-        "effect. With `--client`, the key must not have held `from`; with `--bin`, as in Maelstrom, the reason "
-        "is not checked."
+        "effect, and the key must not have held `from`."
     )
 
     def __init__(self, options: Options, recorder: HistoryRecorder) -> None:
@@ -160,6 +159,6 @@ class LinKv(MessageWorkload):
     def _outcome(self, request: Request, reply: Body | None) -> Outcome:
         outcome = outcome_of(request, reply)
         code = reply["code"] if reply and outcome.is_definite else None
-        if self.delivery.is_strict and request.body["type"] == "cas" and code in _MISMATCHES:
+        if request.body["type"] == "cas" and code in _MISMATCHES:
             return Outcome(error=compared(outcome.error or ""), is_definite=True)
         return Outcome() if request.is_read and code == ErrorCode.KEY_DOES_NOT_EXIST else outcome

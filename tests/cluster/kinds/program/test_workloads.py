@@ -182,6 +182,28 @@ def test_a_register_that_forgets_its_keys_fails():
     assert judged(*answered_by(answer, "lin-kv"))[1]["linearizable"].verdict == "fail"
 
 
+@pytest.mark.parametrize(
+    ("code", "verdict"), [(20, "fail"), (22, "fail"), (11, "pass"), (30, "pass")]
+)
+def test_a_node_may_refuse_a_valid_cas_but_not_as_a_mismatch(code, verdict):
+    values, valid = {}, itertools.count()
+
+    def answer(body):
+        kind, key = body["type"], body["key"]
+        if kind == "read":
+            return {"type": "read_ok", "value": values[key]} if key in values else error(20)(body)
+        if kind == "cas" and values.get(key) != body["from"]:
+            return error(22)(body)
+        if kind == "cas" and next(valid) % 2:
+            return error(code)(body)
+        values[key] = body.get("to", body.get("value"))
+        return {"type": f"{kind}_ok"}
+
+    found, findings = judged(*answered_by(answer, "lin-kv", 100))
+    assert found == verdict
+    assert ("wrong refusal" in findings["linearizable"].reason) == (verdict == "fail")
+
+
 @pytest.mark.parametrize(("demanded", "verdict"), [(None, "pass"), (0.75, "pass"), (1.0, "fail")])
 def test_availability_is_the_share_of_served_requests(demanded, verdict):
     ids = itertools.count()
