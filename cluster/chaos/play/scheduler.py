@@ -165,6 +165,7 @@ class Scheduler:
     def ending(self, tell: Callable[[str], None], limit_s: float = math.inf) -> Iterator[Phase]:
         """Yield the phases that follow `work` and the end of all faults. Add their findings to the evidence.
 
+        Nodes that agree at once get the time to settle too, because a late repair may still lose data.
         No final request begins more than `limit_s` after the first.
         """
         found = self._evidence.found
@@ -177,17 +178,13 @@ class Scheduler:
             return
         yield self.set_up
         problem = self.problem
-        workload = self._workload
-        probed = (
-            workload if isinstance(workload, Converging) and workload.delivery.may_lag else None
-        )
-        if workload.has_final_phase and not probed:
+        if self._workload.has_final_phase:
             tell(f"The nodes get {self.traffic.settle_s:g} s to converge before the final reads.")
             yield lambda _: self._wait(self.traffic.settle_s)
         if not self._has_given_up:
             self._evidence.final_s = self._now()
-            if probed:
-                yield from self._converge(probed, tell)
+            if isinstance(self._workload, Converging) and self._workload.delivery.may_lag:
+                yield from self._converge(self._workload, tell)
             self._final_end_s = self._now() + limit_s
             yield lambda client: self._bounded(self._read_finally(client), limit_s)
             found += (
@@ -231,16 +228,16 @@ class Scheduler:
         )
 
     def _converge(self, workload: Converging, tell: Callable[[str], None]) -> Iterator[Phase]:
-        """Read until the nodes agree. After the time to settle, give up if no answer has changed for twice as long.
+        """Read until the nodes agree, or until no answer has changed for twice the time to settle.
 
         A real server may call itself ready while a replica still lags, or cannot serve reads.
         """
         seen: set[Hashable] = set()
-        changed_s = self._now() + self.traffic.settle_s
-        for number in range(PROBES_MAX + round(self.traffic.settle_s)):
+        changed_s = self._now()
+        for number in range(PROBES_MAX):
             yield workload.probe
             answers = {(name, hash(x)) for name, x in workload.probes.items() if x is not None}
-            changed_s = changed_s if seen.issuperset(answers) else max(changed_s, self._now())
+            changed_s = changed_s if seen.issuperset(answers) else self._now()
             seen |= answers
             patience_s = max(2 * self.traffic.settle_s, LAG_S_MIN if answers else STEP_TIMEOUT_S)
             if (

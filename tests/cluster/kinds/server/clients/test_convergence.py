@@ -22,7 +22,7 @@ from cluster.kinds.server.clients.transport import ClientTransport
 SETTLE_S = 10
 
 
-def judged(kind, lag_s=0.0, serves=lambda node, now_s: True):
+def judged(kind, lag_s=0.0, serves=lambda node, now_s: True, loses_s=math.inf):
     """n2 shows each write `lag_s` late. The writes take 100 s. Return the judgement, the notes and the time."""
     shape, traffic = (
         ScenarioCluster(2, server="toy"),
@@ -44,6 +44,7 @@ def judged(kind, lag_s=0.0, serves=lambda node, now_s: True):
             return {"type": "add_ok"}
         if not serves(node, now[0]):
             return {"type": "error", "code": 11}
+        del writes[5 if now[0] >= loses_s else len(writes) :]
         shown = [value for at, value in writes if node == "n1" or at + lag_s <= now[0]]
         return {"type": "read_ok", "value": shown if kind == "g-set" else sum(shown)}
 
@@ -64,10 +65,15 @@ def test_a_replica_may_lag_while_it_makes_progress(kind):
     assert judged(kind, lag_s=9 * SETTLE_S)[0].verdict is Verdict.PASS
 
 
-def test_nodes_that_agree_are_read_at_once():
+def test_nodes_that_agree_are_read_after_the_time_to_settle():
     judgement, notes, seconds = judged("g-set")
     assert (judgement.verdict, notes) == (Verdict.PASS, [])
-    assert seconds < 1
+    assert seconds <= 2 * SETTLE_S
+
+
+@pytest.mark.parametrize("kind", ["g-set", "g-counter"])
+def test_a_loss_fails_although_the_nodes_had_agreed_before_it(kind):
+    assert judged(kind, loses_s=100 + SETTLE_S / 2)[0].verdict is Verdict.FAIL
 
 
 def test_a_replica_that_stands_still_fails_with_a_hint():
@@ -83,7 +89,7 @@ def test_a_replica_that_serves_no_reads_is_left_out_and_named():
 
 
 def test_a_replica_that_comes_back_late_is_judged():
-    judgement, _, _ = judged("g-set", math.inf, lambda node, at: node == "n1" or not 99 < at < 128)
+    judgement, _, _ = judged("g-set", math.inf, lambda node, at: node == "n1" or not 99 < at < 130)
     assert judgement.verdict is Verdict.FAIL
 
 
