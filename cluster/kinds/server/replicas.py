@@ -75,9 +75,9 @@ def compare_digests(read: Callable[[], Mapping[str, str]], still_s: float) -> Fi
         try:
             digests = read()
         except ValueError as error:
-            return not_compared(f"[digest] has failed: {error}")
+            return _undecided(f"[digest] has failed: {error}")
         if not any(digests.values()):
-            return not_compared("[digest] has printed nothing")
+            return _undecided("[digest] has printed nothing")
         if len(set(digests.values())) == 1:
             return Finding(NAME, Verdict.PASS, f"{len(digests)} replicas have the same digest")
         if digests != last:
@@ -92,4 +92,10 @@ def compare_digests(read: Callable[[], Mapping[str, str]], still_s: float) -> Fi
             ]
             return diverged(f"their digests differ, and have not changed for {still_s:g} s", lines)
         time.sleep(_PAUSE_S)
-    return not_compared("the digests kept changing")
+    return _undecided("the digests kept changing")
+
+
+def _undecided(why: str) -> Finding:
+    """A recipe with a `[digest]` promises equal replicas, so a run cannot pass without the comparison."""
+    advice = "Let [digest] print only the replicated data, or remove it from the recipe."
+    return Finding(NAME, Verdict.UNKNOWN, f"the replicas were not compared: {why}", advice=advice)

@@ -77,12 +77,18 @@ def fast_clock(monkeypatch):
 
 @pytest.mark.usefixtures("fast_clock")
 @pytest.mark.parametrize(
-    ("late", "said"), [("000000111111x", "same digest"), ("01" * 30, "kept changing")]
+    ("late", "verdict", "said"),
+    [("000000111111x", "pass", "same digest"), ("01" * 30, "unknown", "kept changing")],
 )
-def test_a_digest_that_lags_or_keeps_changing_passes(late, said):
+def test_a_digest_may_lag_but_must_come_to_rest(late, verdict, said):
     digests = iter(late)
     found = replicas.compare_digests(lambda: {"n1": "x", "n2": next(digests)}, 10)
-    assert (found.verdict, said in repr(found)) == ("pass", True)
+    assert (found.verdict, said in repr(found)) == (verdict, True)
+
+
+@pytest.mark.parametrize("read", [lambda: {"n1": "", "n2": ""}, lambda: int("no digest")])
+def test_a_digest_that_gives_nothing_to_compare_does_not_pass(read):
+    assert replicas.compare_digests(read, 10).verdict == "unknown"
 
 
 @pytest.mark.long(3)
