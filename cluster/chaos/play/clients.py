@@ -181,7 +181,7 @@ class Clients(Closing):
         self._abandon_if(has_failed)
         if self.is_broken:
             self.scheduler.abandon()
-        evidence = self._evidence
+        evidence, every = self._evidence, None
         evidence.notes += self._readers.notes() if self._readers else []
         if evidence.scope and evidence.scope.healed_s is not None and self.scheduler.clients:
             faults = list(map(Exposure(evidence, ()).span, [*evidence.faults.values()]))
@@ -192,14 +192,15 @@ class Clients(Closing):
             if last.excuse:
                 evidence.scope.are_writes_over = True
                 evidence.notes.append(f"no write succeeded after the last fault: {last.excuse}")
-            self._await_every_node()
+            every = self._await_every_node()
             self._abandon_if(has_failed)
         limit_s = FINAL_S + 2 * evidence.seconds + 3 * evidence.scenario.workload.settle_s
-        limit_s += 2 * (evidence.scenario.workload.redelivery_s or 0)
+        limit_s += self._workload.final_wait_s
         self._transport.begin_final()
         for phase in self.scheduler.ending(tell, limit_s):
             self._begin(phase)
             self._join()
+        evidence.found += every.judge_final_reads() if every else ()
 
     def read_across(self, crash: Callable[[], bool]) -> None:
         """After `finish`, repeat the reads of a user's workload across a crash. That tells whether the nodes run again."""
@@ -232,14 +233,16 @@ class Clients(Closing):
             self.scheduler.abandon()
             self._evidence.notes.append("not checked: the final reads, because the run had failed")
 
-    def _await_every_node(self) -> None:
+    def _await_every_node(self) -> EveryNode | None:
         """With the other workloads, the inspector asks each node for its state."""
-        if isinstance(self._workload, MessageWorkload):
-            every = EveryNode(self._evidence, self.scheduler, self._workload, self._attempts)
-            self._begin(every.work)
-            self._join()
-            self._evidence.found += every.judge()
-            self._evidence.notes += every.notes()
+        if not isinstance(self._workload, MessageWorkload):
+            return None
+        every = EveryNode(self._evidence, self.scheduler, self._workload, self._attempts)
+        self._begin(every.work)
+        self._join()
+        self._evidence.found += every.judge()
+        self._evidence.notes += every.notes()
+        return every
 
     def _begin(self, phase: Phase) -> None:
         self._threads = [self._pool.submit(self._drive, phase, x) for x in self.scheduler.clients]

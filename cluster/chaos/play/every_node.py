@@ -1,6 +1,7 @@
 """After the last fault, the workload goes on until as many nodes serve as before (`evidence.service`).
 
 A correct design may keep a node out of service until an operator acts. So fewer nodes fail only if the scenario says so.
+But a set or a counter promises the same data on every node, so without their final reads its verdict is unknown.
 """
 
 from __future__ import annotations
@@ -16,7 +17,9 @@ from cluster.chaos.evidence.service import is_served, usual_servers
 from cluster.chaos.play.last_writes import RESUME_ADVICE, RESUME_S
 from cluster.chaos.play.scheduler import Scheduler
 from cluster.chaos.workloads.base import POLL_S, Client, Exchange, Pause
+from cluster.chaos.workloads.last_reads import LAST_READS
 from cluster.chaos.workloads.messages import MessageWorkload, without_code
+from cluster.chaos.workloads.simple import Converging
 from cluster.check.finding import Finding, Topic, Verdict
 from cluster.system.declared import DECLARED
 
@@ -76,6 +79,27 @@ class EveryNode:
         """Fail the nodes that were asked in vain while others served, if the scenario demands that they serve."""
         if self._is_promised:
             yield from self._problems()
+            silent = {node for sort in self._owed for node in self._silent(sort)} - self._spared
+            if silent and self._scope.are_writes_over:
+                reason = (
+                    f"the writes had ended, and {','.join(sorted(silent))} had not served again"
+                )
+                yield Finding(EVERY_NODE, Verdict.UNKNOWN, reason, advice=RESUME_ADVICE)
+
+    def judge_final_reads(self) -> Iterator[Finding]:
+        """After the final reads of a set or a counter, doubt the data of nodes that have stopped answering reads."""
+        workload = self._workload
+        if not isinstance(workload, Converging) or self._scheduler.has_given_up:
+            return
+        unserved = workload.unserved
+        served = {one.node for one in workload.clients if one not in unserved}
+        owed = self._owed[_ANY]
+        if len(served) < len(owed) and (silent := owed - served - self._spared):
+            reason = (
+                f"{','.join(sorted(silent))} served before the faults, but answered no read at the end,"
+                " so their data was not checked"
+            )
+            yield Finding(LAST_READS, Verdict.UNKNOWN, reason, advice=RESUME_ADVICE)
 
     def _problems(self) -> Iterator[Finding]:
         for sort in self._owed:

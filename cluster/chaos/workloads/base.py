@@ -70,7 +70,7 @@ class Delivery(NamedTuple):
     restart_note: str = ""
     """Advice if data is missing after a restart."""
     is_strict: bool = False
-    """Refused compare-and-sets and a counter's early reads are judged, which Maelstrom leaves open."""
+    """A counter's early reads are judged, which Maelstrom leaves open, and a timeout is followed by a `cas`."""
     pair_every: int = 0
     """One in so many operations is due together with the one before. Fast answers would rarely overlap otherwise."""
 
@@ -169,6 +169,11 @@ class Workload(ABC):
     def last_writers(self) -> list[Client]:
         """The clients that go on after the last fault. Any node may be the only one that takes writes."""
         return self.clients
+
+    @property
+    def final_wait_s(self) -> float:
+        """How long `final` may have to wait for timers of the nodes."""
+        return 0
 
     def spare_written(self) -> None:
         """Turn to new keys, so that further writes cannot hide a lost one from the final reads."""

@@ -6,8 +6,8 @@
     list_committed_offsets  [key …]             → {key: offset}
 
 Offsets may be sparse, a poll may return any run that begins at its offset, and nothing has to be
-recent. So a record that no poll shows is not known to be lost, and makes the verdict unknown. The
-model `log` is stricter, since raftdeck's own log has dense offsets.
+recent. So a record that no poll shows is not known to be lost, and makes the verdict unknown. So
+do commits of which none is ever listed. The model `log` is stricter, since raftdeck's own log has dense offsets.
 """
 
 from __future__ import annotations
@@ -39,13 +39,15 @@ def check_polled_log(history: History) -> Finding:
         return Finding(NAME, Verdict.UNKNOWN, reason, [str(op) for op in unseen[:5]], facts)
     if not logs.acknowledged:
         return Finding(NAME, Verdict.UNKNOWN, "no send was acknowledged", [], facts)
+    if _lists_no_commit(history):
+        reason = "list_committed_offsets never returned a commit, so the nodes may not store them"
+        return Finding(NAME, Verdict.UNKNOWN, reason, [], facts)
     reason = f"all {len(logs.acknowledged):,} acknowledged messages were polled, in order and without gaps"
-    warnings = _unlisted_commits(history)
-    return Finding(NAME, Verdict.PASS, reason, warnings, facts, notes=warnings)
+    return Finding(NAME, Verdict.PASS, reason, [], facts)
 
 
-def _unlisted_commits(history: History) -> list[str]:
-    """Warn if commits seem to have no effect. Listed offsets may lag, so that is no anomaly."""
+def _lists_no_commit(history: History) -> bool:
+    """Tell whether commits seem to have no effect. Listed offsets may lag, so that is no anomaly."""
     committed: dict[Hashable, int] = {}
     missed = 0
     for op in history.operations:
@@ -55,11 +57,10 @@ def _unlisted_commits(history: History) -> list[str]:
                     committed.setdefault(key, op.ret)
         elif op.status is Status.OK and op.f == "list_committed_offsets":
             if any(offset > 0 for offset in _offsets(op, op.result).values()):
-                return []
+                return False
             keys = op.argument if isinstance(op.argument, tuple) else ()
             missed += any(committed.get(key, op.call) < op.call for key in keys)
-    text = "warning: list_committed_offsets never returned a commit; do the nodes store them?"
-    return [text] if missed else []
+    return bool(missed)
 
 
 def _offset(op: Operation, value: object) -> int:

@@ -67,8 +67,10 @@ def test_lists_are_shown_in_brackets(checked):
     assert "read → {5: [[true], []]}" in found["checks"][0]["reason"]
 
 
-@pytest.mark.parametrize(("listed", "warnings"), [("{}", 1), ("{5 0}", 1), ("{5 3}", 0)])
-def test_commits_that_are_never_listed_get_a_warning(checked, listed, warnings):
+@pytest.mark.parametrize(
+    ("listed", "verdict"), [("{}", "unknown"), ("{5 0}", "unknown"), ("{5 3}", "pass")]
+)
+def test_commits_that_are_never_listed_do_not_pass(checked, listed, verdict):
     before = "send 7 :key 5>3; poll {5 0}>{5 [[3 7]]}; commit_offsets {5 3}"
     (found,) = checked("kafka", f"{before}; list_committed_offsets [5]>{listed}")["checks"]
-    assert (found["verdict"], len(found["lines"])) == ("pass", warnings)
+    assert found["verdict"] == verdict

@@ -115,12 +115,15 @@ class Logs(Service):
         return {"msgs": runs}
 
     def commit_offsets(self, offsets):
-        self.state.update({("committed", key): offset for key, offset in offsets.items()})
+        if "discards_commits" not in self.flaws:
+            self.state.update({("committed", key): offset for key, offset in offsets.items()})
         return {}
 
     def list_committed_offsets(self, keys):
         if "lists_the_end" in self.flaws:
             return {"offsets": {x: self.state[x][-1][0] for x in keys if x in self.state}}
+        keys = keys if self.now >= self.flaws.get("lists_from_s", 0) else ()  # which is allowed
+        keys = [x for x in keys if x == self.flaws.get("lists_only", x)]
         known = (x for x in keys if ("committed", x) in self.state)
         return {"offsets": {x: self.state["committed", x] for x in known}}
 

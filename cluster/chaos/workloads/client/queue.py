@@ -3,12 +3,13 @@
 A value may be delivered more than once. The clients keep a backlog, so that each fault finds values to lose.
 
 A fault rarely falls between a delivery and its `ack`, so at the end one consumer crashes there. A right queue may then
-hold that value and others back for any time. So this probe is not in the history, and its result is only a note,
-unless the user has declared `redelivery_s`.
+hold that value and others back for any time. So this probe is not in the history, and a value that stays away
+makes the verdict unknown. It is a failure only if the user has declared `redelivery_s`.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
@@ -18,13 +19,15 @@ from cluster.chaos.workloads.options import Options
 from cluster.check.finding import Finding, Verdict
 from cluster.check.history import FINAL
 from cluster.check.recorder import HistoryRecorder
-from node.guest.services import Body, ErrorCode
+from node.guest.services import ErrorCode
 
 REDELIVERY_S: Final = 30.0
 """JetStream and SQS wait this long by default before they deliver a message again."""
 _BACKLOG_MIN: Final = 10
 _DEQUEUE_SHARE: Final = 0.4
 _IDLE_S: Final = 0.25
+_SLACK_S: Final = 2.0
+"""The probe gets this long for its own requests."""
 
 
 def _value(value: Any) -> int | None:
@@ -46,10 +49,9 @@ class Queue(ClientWorkload):
         self._progress_s = 0.0
         self._has_ack: bool | None = None
         """None until the client has shown it."""
-        self._has_error = False
-        """Whether a request has had an unknown outcome since the first `ack`."""
         self._draining: set[str] = set()
         self._has_probe = False
+        self._probe_end_s = math.inf
         self._abandoned: set[int] = set()
         self._is_redelivered = self._is_overdue = False
         self._taken_s = 0.0
@@ -64,6 +66,11 @@ class Queue(ClientWorkload):
     def reads(self) -> Sequence[str]:
         """See `Workload.reads`. An empty answer does not show that the server takes writes."""
         return "dequeue", "ack"
+
+    @property
+    def final_wait_s(self) -> float:
+        """See `Workload.final_wait_s`: one redelivery to empty the queue, and the probe."""
+        return self._wait_s + self._probe_s
 
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`."""
@@ -84,19 +91,19 @@ class Queue(ClientWorkload):
 
         Only the request after that wait tells the judge that the queue is empty.
         """
-        self._progress_s = began_s = self.now()
+        self._progress_s = self.now()
         self._draining.add(client.name)
         while self._missing:
             is_last = self.now() > self._progress_s + self._wait_s + self.settle_s
             outcome = yield from self._dequeue(client, FINAL if is_last else None)
             if is_last and self.now() > self._progress_s + self._wait_s:
-                return
+                break
             if outcome.value is None:
                 yield Pause(_IDLE_S)
         self._draining.discard(client.name)
-        end_s = began_s + REDELIVERY_S + 2 * (self.redelivery_s or 0) + self.settle_s
-        while self._needs_probe and self.now() < end_s:
+        while self._needs_probe and self.now() < self._probe_end_s:
             if not self._draining:
+                self._probe_end_s = min(self._probe_end_s, self.now() + self._probe_s)
                 yield from self._probe(client)
             yield Pause(_IDLE_S)
 
@@ -112,20 +119,25 @@ class Queue(ClientWorkload):
             advice = "If the queue may take longer, raise workload.redelivery_s."
             yield Finding("redelivery", Verdict.FAIL, reason, advice=advice)
         elif self._needs_probe:
-            why = "one did not come back in time" if self._abandoned else "no consumer got one"
-            note = f"not shown: that a value without an ack is delivered again; {why} (see workload.redelivery_s)"
-            yield Finding("redelivery", Verdict.PASS, "not checked", notes=[note])
-        elif not self._missing:
-            how = "set workload.redelivery_s" if self._has_ack else "give the client a method `ack`"
-            note = (
-                f"not checked: that a value without an ack is delivered again; to check it, {how}"
+            why = (
+                f"a consumer ended before its ack, and the value did not come back in {self._probe_s:g} s"
+                if self._abandoned
+                else "no consumer got the value that was to test a redelivery"
             )
-            yield Finding("redelivery", Verdict.PASS, "not checked", notes=[note])
+            advice = (
+                "Declare how long the queue may take in a scenario, as in:"
+                ' workload = { kind = "queue", redelivery_s = 300 }'
+            )
+            yield Finding("redelivery", Verdict.UNKNOWN, why, advice=advice)
 
     @property
     def _needs_probe(self) -> bool:
-        is_wanted = self._has_error or bool(self._has_ack and self.redelivery_s is not None)
-        return is_wanted and not (self._missing or self._is_redelivered)
+        """Without `ack`, a `dequeue` removes the value, so no redelivery is promised."""
+        return bool(self._has_ack) and not (self._missing or self._is_redelivered)
+
+    @property
+    def _probe_s(self) -> float:
+        return self._wait_s + (self.redelivery_s or 0) + self.settle_s + _SLACK_S
 
     @property
     def _wait_s(self) -> float:
@@ -155,11 +167,6 @@ class Queue(ClientWorkload):
                     yield from self._call(client, Request({"type": "ack", "value": value}))
                 return
             self._abandoned.add(value)
-
-    def _answer(self, client: Client, request: Request, reply: Body | None) -> Outcome:
-        outcome = super()._answer(client, request, reply)
-        self._has_error |= bool(self._has_ack and outcome.error and not outcome.is_definite)
-        return outcome
 
     def _dequeue(self, client: Client, argument: str | None) -> Routine[Outcome]:
         # Where only `ack` removes a value, a dequeue without an answer has no lasting effect.

@@ -49,7 +49,7 @@ class Kafka(MessageWorkload):
     )
     promise = (
         "No record is lost, skipped or reordered. If no final poll returns a record, the verdict"
-        " is `unknown`. Committed offsets may lag; if none is ever listed, there is a warning."
+        " is `unknown`. Committed offsets may lag, but if no node lists them at the end, the verdict is `unknown`."
     )
     has_final_phase = True
 
@@ -58,6 +58,10 @@ class Kafka(MessageWorkload):
         self._keys = Keys(options.key_count or _KEYS, options.max_writes_per_key)
         self._unread: dict[str, int] = {}
         """The highest acknowledged offset of each key that no final poll has reached."""
+        self._lowest: dict[str, int] = {}
+        """The lowest offset of each key that a commit may have stored. A later commit may replace a higher one."""
+        self._unlisted: set[str] = set()
+        """The keys with an acknowledged commit that no final request has listed."""
 
     def operate(self, client: Client) -> Exchange:
         """See `Workload.operate`. A poll that returns records is followed by their commit."""
@@ -66,7 +70,7 @@ class Kafka(MessageWorkload):
         elif client.rng.getrandbits(1):
             yield from self._send(client)
         elif last := (yield from self._poll(client, client.offsets)):
-            yield from self._ask(client, Request({"type": "commit_offsets", "offsets": last}, last))
+            yield from self._commit(client, last)
 
     @property
     def kinds(self) -> Sequence[str]:
@@ -91,13 +95,26 @@ class Kafka(MessageWorkload):
         if outcome.error is None:
             self._unread[key] = max(outcome.value, self._unread.get(key, outcome.value))
 
+    def _commit(self, client: Client, offsets: dict[str, int]) -> Exchange:
+        request = Request({"type": "commit_offsets", "offsets": offsets}, offsets)
+        outcome = yield from self._ask(client, request)
+        if not outcome.is_definite:
+            self._lowest |= {key: min(x, self._lowest.get(key, x)) for key, x in offsets.items()}
+        if outcome.error is None:
+            self._unlisted.update(offsets)
+
+    def _list(self, client: Client, keys: list[str]) -> Routine[dict[str, int] | None]:
+        """Return the committed offsets; None on an error."""
+        body = {"type": "list_committed_offsets", "keys": keys}
+        request = Request(body, keys, result="offsets", check=_offsets, is_read=True)
+        listed: dict[str, int] | None = (yield from self._ask(client, request)).value
+        return listed
+
     def _assign(self, client: Client) -> Exchange:
         """Choose keys. Like a consumer that has restarted, resume them at their committed offsets."""
         count = client.rng.randint(1, _POLLED_MAX)
         keys = sorted({str(self._keys.recent(client.rng)) for _ in range(count)})
-        body = {"type": "list_committed_offsets", "keys": keys}
-        request = Request(body, keys, result="offsets", check=_offsets, is_read=True)
-        listed = (yield from self._ask(client, request)).value or {}
+        listed = (yield from self._list(client, keys)) or {}
         client.offsets = {key: max(0, listed.get(key, 0)) for key in keys}
 
     def _poll(self, client: Client, offsets: dict[str, int]) -> Routine[dict[str, int] | None]:
@@ -114,7 +131,28 @@ class Kafka(MessageWorkload):
         return last
 
     def final(self, client: Client) -> Exchange:
-        """Read from the beginning every key that no other client has read to its end meanwhile."""
+        """Read the records, and then the committed offsets."""
+        if (yield from self._poll_finally(client)):
+            yield from self._list_finally(client)
+
+    def _list_finally(self, client: Client) -> Exchange:
+        """List the commits that no other client has been shown meanwhile. A missing offset means 0."""
+        keys = sorted(self._unlisted)
+        for first in range(0, len(keys), _POLLED_MAX):
+            if not (
+                asked := sorted(self._unlisted.intersection(keys[first : first + _POLLED_MAX]))
+            ):
+                continue
+            for _ in range(FINAL_TRIES):
+                if (listed := (yield from self._list(client, asked))) is not None:
+                    break
+            else:
+                return
+            shown = (key for key in asked if max(0, listed.get(key, 0)) >= self._lowest[key])
+            self._unlisted.difference_update(shown)
+
+    def _poll_finally(self, client: Client) -> Routine[bool]:
+        """Read from the beginning every key that no other client has read to its end meanwhile. Tell whether the node answers."""
         keys = sorted(self._unread)
         client.rng.shuffle(keys)
         errors = 0
@@ -125,11 +163,17 @@ class Kafka(MessageWorkload):
                 idle = 0 if last else idle + 1
                 errors = errors + 1 if last is None else 0
                 if errors >= FINAL_TRIES:
-                    return
+                    return False
+        return True
 
     def unconfirmed(self) -> str:
         """See `Workload.unconfirmed`. The judge is content with a poll from before the last fault."""
-        return unread_keys(self._unread)
+        if self._unread or not self._unlisted:
+            return unread_keys(self._unread)
+        return (
+            f"no node listed the committed offsets of {len(self._unlisted):,} keys, such as"
+            f" {min(self._unlisted)!r}, so they may be lost"
+        )
 
     def _behind(self, offsets: dict[str, int]) -> dict[str, int]:
         """Note which keys have been read to their end, and return the others."""

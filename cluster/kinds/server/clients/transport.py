@@ -148,6 +148,8 @@ class ClientTransport(Transport):
             if call is None or not call.is_optional:
                 raise
             self._lacking.add(kind)
+            if kind == "commit_offsets":  # the server has none to list
+                self._lacking.add("list_committed_offsets")
         if kind == "ack":  # the workload must know whether `dequeue` removes the value
             return error_body(ErrorCode.NOT_SUPPORTED, "")
         if kind == "list_committed_offsets":

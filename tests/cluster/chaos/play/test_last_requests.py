@@ -17,7 +17,7 @@ from cluster.chaos.play.scheduler import Scheduler, recorder_for
 from cluster.chaos.scenario.script import Invariants, Nemesis, Scenario, ScenarioCluster, Traffic
 from cluster.chaos.scenario.traffic import options_of
 from cluster.chaos.workloads import WORKLOADS
-from cluster.chaos.workloads.base import Pause
+from cluster.chaos.workloads.base import Delivery, Pause
 from cluster.chaos.workloads.own import sending
 from cluster.chaos.workloads.verdicts import judge_workload
 from cluster.check.budget import Budget
@@ -392,3 +392,48 @@ def test_a_node_may_stay_read_only_after_a_fault_of_its_storage(verb):
     world.play(every.work)
     assert list(every.judge()) == []
     assert every.notes() == ["not checked: whether n1 can serve again after the faults"]
+
+
+@pytest.mark.long(1)
+@pytest.mark.parametrize(
+    ("serves", "verdicts"),
+    [
+        (lambda s, node: s < 4 or node == "n0", ["unknown"]),
+        (lambda s, node: not 4 < s < 36 or node == "n0", []),
+        (lambda s, node: (s < 4) == (node == "n0"), []),
+        (lambda _, node: node == "n0", []),
+    ],
+    ids=["silent", "slow", "failover", "standby"],
+)
+def test_a_set_needs_the_final_reads_of_as_many_nodes_as_had_served(serves, verdicts):
+    def answer(world, node, request):
+        if not serves(world.now, node):
+            return BUSY
+        if is_read(request):
+            return {"type": "read_ok", "value": [*elements]}
+        elements.append(request["element"])
+        return {"type": "add_ok"}
+
+    elements = []
+    world = World("g-set", answer).work(5)
+    world.workload.delivery = Delivery(may_lag=True)
+    world.evidence.faults[1] = FaultTruth(1, "net-isolate", (1,), "", 4_000, 5_000, None, 1, "")
+    world.evidence.scope.healed_s = world.now
+    every = EveryNode(world.evidence, world.scheduler, world.workload, world.attempts)
+    world.play(every.work)
+    for phase in world.scheduler.ending(lambda _: None):
+        world.play(phase)
+    assert [one.verdict for one in every.judge_final_reads()] == verdicts
+
+
+@pytest.mark.parametrize(("last_node", "verdicts"), [("n1", []), ("n0", ["unknown"])])
+def test_the_end_of_the_writes_does_not_waive_the_promise_of_every_node(last_node, verdicts):
+    def answer(world, node, request, working=store()):  # noqa: B008
+        return working(world, node, request) if world.now < 4 or node <= last_node else BUSY
+
+    world = World("lin-kv", answer).work(8)
+    promise_every_node(world, True)
+    world.evidence.faults[1] = FaultTruth(1, "net-isolate", (1,), "", 4_000, 5_000, None, 1, "")
+    world.evidence.scope.healed_s, world.evidence.scope.are_writes_over = 5, True
+    every = EveryNode(world.evidence, world.scheduler, world.workload, world.attempts)
+    assert [one.verdict for one in every.judge()] == verdicts

@@ -41,11 +41,32 @@ def test_a_loss_in_the_last_crash_says_how_to_allow_data_that_expires(name, tmp_
     ],
     ids=str,
 )
-def test_a_queue_that_does_not_deliver_again_in_time_passes_with_a_note(design):
-    world = World("client queue", 1, SECONDS, **design)
+def test_a_queue_passes_only_if_it_delivers_again_in_time(design):
+    assert problems("client queue", **design) == [("redelivery", "unknown")] * bool(design)
+
+
+def test_a_queue_without_ack_owes_no_redelivery():
+    assert calm_queue(acks=False) == []
+
+
+def test_a_queue_may_take_the_usual_time_to_deliver_again_without_any_time_to_settle():
+    world = World("client queue", 1, SECONDS, one_at_a_time=True)
+    old = world.evidence.scenario
+    world.evidence.scenario = replace(old, workload=replace(old.workload, settle_s=0))
     assert world.play() == []
-    (found,) = (one for one in world.evidence.found if one.judge == "redelivery")
-    assert ["did not come back" in note for note in found.notes] == ([True] if design else [])
+
+
+@pytest.mark.parametrize(
+    ("design", "judges"),
+    [
+        ({"lists_from_s": SECONDS + 8}, []),
+        ({"discards_commits": True}, ["kafka", "last reads"]),
+        ({"lists_only": "3"}, ["last reads"]),
+    ],
+    ids=str,
+)
+def test_commits_may_lag_but_must_be_listed_at_the_end(design, judges):
+    assert problems("kafka", **design) == [(judge, "unknown") for judge in judges]
 
 
 @pytest.mark.parametrize(
@@ -151,12 +172,16 @@ def test_a_judge_that_allows_a_loss_in_an_outage_gets_a_warning(tmp_path):
     assert "warning: after one more crash" in found.notes[0]
 
 
-def test_a_queue_that_met_no_error_says_that_redelivery_was_not_checked():
+def calm_queue(**design):
     def calm():
         yield 3
         world.clients.scheduler.stop()
 
-    world = World("client queue", 1, SECONDS, delivers_once=True)
+    world = World("client queue", 1, SECONDS, **design)
     world._faults = calm
-    assert world.play() == []
-    assert any("set workload.redelivery_s" in x for one in world.evidence.found for x in one.notes)
+    return [(one.judge, one.verdict) for one in world.play()]
+
+
+def test_redelivery_is_tested_in_a_run_without_errors():
+    assert calm_queue() == []
+    assert calm_queue(delivers_once=True) == [("redelivery", "unknown")]
