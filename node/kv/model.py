@@ -261,9 +261,11 @@ class ReadEvents(Value, frozen=True, tag=2):
 
 
 class ReadSummary(Value, frozen=True, tag=3):
-    """Ask for revisions and alarms, and perhaps for the ids of all leases."""
+    """Ask for revisions, alarms, the size and the applied index, and perhaps for the ids of all leases."""
 
     leases: bool = False
+    by_expiry: bool = False
+    """List the leases in the order in which they end, and not by id."""
 
 
 class ReadProof(Value, frozen=True, tag=4):
@@ -317,6 +319,10 @@ class StoreResult(msgspec.Struct, frozen=True, omit_defaults=True, gc=False):
     proof: Proof | None = None
     refused: Why | None = None
     access: Access | None = None
+    item_bytes: int = 0
+    """The size of all keys and values."""
+    applied: int = 0
+    """The index of the last log entry that the answering node has applied."""
 
     def accepted(self) -> StoreResult:
         """Return this result. Raises `RefusedError` if it is a refusal."""

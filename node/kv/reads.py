@@ -69,10 +69,12 @@ def answer_read(state: State, query: Read) -> StoreResult:
                 return StoreResult(state.revision, access=state.access if is_newer else None)
             case ReadSummary():
                 leases = sorted(state.leases) if query.leases else []
-                oldest = state.history.oldest
+                if query.by_expiry:
+                    leases.sort(key=lambda lease: state.leases[lease].deadline_ms)
                 return StoreResult(
-                    state.revision, oldest=oldest, leases=leases, alarms=state.alarms
-                )
+                    state.revision, oldest=state.history.oldest, leases=leases, alarms=state.alarms,
+                    item_bytes=state.item_bytes, applied=state.index,
+                )  # fmt: skip
     except RefusedError as error:
         return StoreResult(state.revision, refused=error.why, oldest=error.oldest)
 

@@ -16,7 +16,7 @@ from grpc import StatusCode
 from cluster.client.api import set_timeout
 from cluster.client.in_loop import InLoopClient
 from cluster.client.paging import read_all
-from cluster.client.types import FOLLOWER, ClientError, ModelQuery, ReadMode
+from cluster.client.types import FOLLOWER, LOCAL, ClientError, ModelQuery, ReadMode
 from cluster.gateways.etcd.forwarding import Forwarder
 from cluster.gateways.etcd.isolation import user_query, user_result, user_write
 from cluster.gateways.etcd.messages import CallError, Fields
@@ -58,7 +58,7 @@ class Member:
         """The highest revision that this port has reported."""
         self._client = client
         self._cluster_id = int(frame.cluster_id[:16], 16)
-        self._term, self._timeout_s = 0, 0.0
+        self._term, self._applied, self._timeout_s = 0, 0, 0.0
         self._has_leader = asyncio.Event()
         self._leaderless_since_ms: int | None = None
         self._leaderless = asyncio.Event()
@@ -95,6 +95,13 @@ class Member:
                 await asyncio.sleep(_RETRY_S)
             else:
                 return
+
+    async def until_applied(self, index: int) -> None:
+        """Wait until the node has applied the log up to an index, however long that takes."""
+        while self._applied < index:
+            self._applied = (await self.read(ReadSummary(), LOCAL)).applied
+            if self._applied < index:
+                await asyncio.sleep(_RETRY_S)
 
     async def until_leaderless(self) -> None:
         """Wait until the node has known no leader for a while."""

@@ -17,6 +17,7 @@ from cluster.client.api import TIMEOUT_S
 from cluster.client.paging import ALL
 from cluster.client.types import FOLLOWER, LOCAL
 from cluster.gateways.etcd import limits
+from cluster.gateways.etcd.alarms import Alarms
 from cluster.gateways.etcd.calls import Calls, Send, beside
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import (
@@ -57,7 +58,7 @@ class Services:
     """The handlers of KV, Watch, Lease, Cluster and Maintenance."""
 
     def __init__(self, member: Member, run_dir: Path, *, strict: bool) -> None:
-        self._strict = strict
+        self._strict, self._writes = strict, Alarms(member, strict=strict)
         self.watches = Watches(member)
         self.calls = Calls(member, strict=strict)
         self._member = member
@@ -76,10 +77,14 @@ class Services:
             mode = LOCAL if is_serializable(request) else FOLLOWER
             result = await read_txn(self._member, step, mode)
         else:
-            if self._strict:
-                limits.check_proposal(request)
-            result = await self._member.write(step)
+            result = await self._write(step, request)
         return {"header": self._header(result), **response_of(request, result)}
+
+    async def _write(self, write: model.Write, request: Any) -> StoreResult:
+        if self._strict:
+            limits.check_proposal(request)
+        await self._writes.check(write, request.ByteSize())
+        return await self._member.write(write)
 
     async def Range(self, request: Any) -> Any:
         """Read keys."""
@@ -101,7 +106,7 @@ class Services:
 
     async def Compact(self, request: Any) -> Any:
         """Forget history."""
-        result = await self._member.write(model.Compact(request.revision))
+        result = await self._write(model.Compact(request.revision), request)
         return pb.CompactionResponse(header=self._header(result))
 
     async def Watch(self, requests: Any, send: Send) -> None:
@@ -126,12 +131,12 @@ class Services:
 
     async def LeaseGrant(self, request: Any) -> Any:
         """Create a lease."""
-        result = await self._member.write(model.Grant(request.TTL, request.ID))
+        result = await self._write(model.Grant(request.TTL, request.ID), request)
         return pb.LeaseGrantResponse(header=self._header(result), ID=result.lease, TTL=result.ttl_s)
 
     async def LeaseRevoke(self, request: Any) -> Any:
         """End a lease."""
-        result = await self._member.write(model.Revoke(request.ID))
+        result = await self._write(model.Revoke(request.ID), request)
         return pb.LeaseRevokeResponse(header=self._header(result))
 
     async def LeaseKeepAlive(self, requests: Any, send: Send) -> None:
@@ -165,8 +170,8 @@ class Services:
         )  # fmt: skip
 
     async def LeaseLeases(self, request: Any) -> Any:
-        """List the leases."""
-        result = await self._member.read(ReadSummary(leases=True), LOCAL)
+        """List the leases, beginning with the one that ends first."""
+        result = await self._member.read(ReadSummary(leases=True, by_expiry=True), LOCAL)
         leases = [{"ID": lease} for lease in result.leases]
         return pb.LeaseLeasesResponse(header=self._header(result), leases=leases)
 
@@ -258,14 +263,13 @@ class Services:
         """Describe the node. The size is that of its keys and values."""
         result = await self._member.read(ReadSummary(), LOCAL)
         frame, node = await self._with_cluster(LocalCluster.frame), self._member.node
-        status, state = frame.node(node).snapshot, frame.node(node).group()
-        if status is None or state is None:
+        if (state := frame.node(node).group()) is None:
             raise TimeoutError
         errors = [] if state.leader else ["etcdserver: no leader"]
         errors += [f"memberID:{one.member} alarm:{one.kind} " for one in self._alarms(result)]
         return pb.StatusResponse(
             header=self._header(result), version=VERSION, leader=state.leader, errors=errors,
-            dbSize=status.map.item_bytes, dbSizeInUse=status.map.item_bytes, raftTerm=state.term,
+            dbSize=result.item_bytes, dbSizeInUse=result.item_bytes, raftTerm=state.term,
             raftIndex=state.commit, raftAppliedIndex=state.applied, isLearner=node not in state.voters,
         )  # fmt: skip
 
@@ -338,7 +342,7 @@ class Services:
         return pb.MoveLeaderResponse()
 
     async def Defragment(self, request: Any) -> Any:
-        """Do nothing. There is no quota, and an engine uses its free space again by itself."""
+        """Do nothing. The quota counts no free space, and an engine uses it again by itself."""
         return pb.DefragmentResponse()
 
     def _header(self, result: StoreResult) -> Fields:

@@ -26,7 +26,7 @@ from cluster.gateways.etcd.auth.cache import AccountCache
 from cluster.gateways.etcd.auth.errors import AuthError, Reason
 from cluster.gateways.etcd.auth.rules import Rules
 from cluster.gateways.etcd.auth.service import AuthService
-from cluster.gateways.etcd.auth.tokens import Tokens
+from cluster.gateways.etcd.auth.tokens import Tokens, index_of
 from cluster.gateways.etcd.calls import Answer, Call, Calls
 from cluster.gateways.etcd.limits import check_peer_urls
 from cluster.gateways.etcd.member import Member
@@ -120,7 +120,7 @@ class _Guard:
 
     async def _check_proposal(self, name: str, request: Any, token: str | None) -> None:
         if (accounts := await self._cache.without_quorum()).secret:
-            self._rules.check_caller(accounts, self._user(accounts, token), name, request)
+            self._rules.check_caller(accounts, await self._user(accounts, token), name, request)
         if self._cache.may_be_stale() or not self._member.has_leader:
             await self._member.as_proposal(self._cache.read)
             newest = self._cache.accounts
@@ -133,10 +133,14 @@ class _Guard:
         self, accounts: Accounts, name: str, request: Any, token: str | None
     ) -> None:
         if accounts.secret:
-            await self._rules.check(accounts, self._user(accounts, token), name, request)
+            await self._rules.check(accounts, await self._user(accounts, token), name, request)
 
-    def _user(self, accounts: Accounts, token: str | None) -> str:
-        return "" if token is None else self._tokens.user_of(accounts, token)
+    async def _user(self, accounts: Accounts, token: str | None) -> str:
+        if token is None:
+            return ""
+        user = self._tokens.user_of(accounts, token)
+        await self._member.until_applied(index_of(token))
+        return user
 
     async def _checked_renewals(self, call: Call, token: str | None) -> AsyncIterator[Any]:
         async for request in call.request:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import secrets
 from collections.abc import Callable
 from typing import Any, Final
@@ -9,6 +10,7 @@ from typing import Any, Final
 from aetcd.rpc import rpc_pb2 as pb
 from grpc import StatusCode
 
+from cluster.client.types import LOCAL, DefiniteError
 from cluster.gateways.etcd.auth.accounts import READ_WRITE, ROOT, Accounts, Permission
 from cluster.gateways.etcd.auth.cache import AccountCache
 from cluster.gateways.etcd.auth.errors import AuthError, Reason, untranslated
@@ -16,6 +18,7 @@ from cluster.gateways.etcd.auth.passwords import hash_password, matches
 from cluster.gateways.etcd.auth.tokens import Tokens
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError, Fields
+from node.kv.model import ReadSummary, Txn
 
 BCRYPT_BYTES_MAX: Final = 72
 
@@ -52,7 +55,11 @@ class AuthService:
             raise untranslated("authentication failed, password was given for no password user")
         if not await matches(request.password, user.password):
             raise AuthError(Reason.LOGIN_FAILED)
-        token = self._tokens.issue(accounts, request.name)
+        # As in etcd, a login is an entry of the log. A full disk must not lock the readers out.
+        with contextlib.suppress(DefiniteError):
+            await self._member.write(Txn())
+        index = (await self._member.read(ReadSummary(), LOCAL)).applied
+        token = self._tokens.issue(accounts, request.name, index)
         return pb.AuthenticateResponse(header=header, token=token)
 
     async def UserAdd(self, request: Any) -> Any:

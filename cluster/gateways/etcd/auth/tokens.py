@@ -4,8 +4,8 @@ Every member accepts a new token, also one that was down, because in etcd a logi
 forgets it when it has not seen it for five minutes, and when its process ends. A new password, the deletion of the user
 and `auth disable` end it everywhere.
 
-A token names its user and its time of issue, and is signed. So no token is stored, and a port only remembers when it
-last saw each one. All ports run on one machine, and share its clock.
+A token names its user, its time of issue and the log index of its login, and is signed. So no token is stored, and a
+port only remembers when it last saw each one. All ports run on one machine, and share its clock.
 """
 
 from __future__ import annotations
@@ -38,19 +38,19 @@ class Tokens:
         self._seen_ns: OrderedDict[str, int] = OrderedDict()
         """The least recently used token comes first."""
 
-    def issue(self, accounts: Accounts, user: str) -> str:
-        """Return a new token."""
+    def issue(self, accounts: Accounts, user: str, index: int) -> str:
+        """Return a new token, for a login that the log holds at or before `index`."""
         now_ns = self._now_ns()
-        token = _signed(accounts, user, now_ns)
+        token = _signed(accounts, user, now_ns, index)
         self._remember(token, now_ns)
         return token
 
     def user_of(self, accounts: Accounts, token: str) -> str:
         """Return the user of a valid token, and extend its life. Raises `AuthError`."""
         try:
-            name, issued, _ = token.split(".")
+            name, issued, index, _ = token.split(".")
             user, issued_ns = bytes.fromhex(name).decode(), int(issued)
-            expected = _signed(accounts, user, issued_ns)
+            expected = _signed(accounts, user, issued_ns, int(index))
         except (ValueError, KeyError):
             raise AuthError(Reason.INVALID_TOKEN) from None
         now_ns = self._now_ns()
@@ -75,7 +75,12 @@ class Tokens:
             self._seen_ns.popitem(last=False)
 
 
-def _signed(accounts: Accounts, user: str, issued_ns: int) -> str:
-    claim = f"{user.encode().hex()}.{issued_ns}"
+def index_of(token: str) -> int:
+    """Return the index that a member must have applied before it accepts a valid token."""
+    return int(token.split(".")[2])
+
+
+def _signed(accounts: Accounts, user: str, issued_ns: int, index: int) -> str:
+    claim = f"{user.encode().hex()}.{issued_ns}.{index}"
     key = accounts.secret + (accounts.users[user].password or b"")
     return f"{claim}.{hmac.digest(key, claim.encode(), 'sha256')[:16].hex()}"

@@ -8,6 +8,7 @@ import pytest
 from aetcd.rpc import rpc_pb2 as pb
 
 from cluster.client.types import FOLLOWER
+from cluster.gateways.etcd import alarms
 from cluster.gateways.etcd.calls import Call
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CallError
@@ -23,7 +24,7 @@ class Machine:
     """Stands in for a `Member`."""
 
     ask_about_lease = Member.ask_about_lease
-    is_learner = False
+    is_learner, node = False, 1
 
     def __init__(self) -> None:
         self.replicas = Replicas()
@@ -34,6 +35,9 @@ class Machine:
 
     def header(self, revision=0):
         return {"revision": revision}
+
+    async def as_proposal(self, read):
+        return await read()
 
     async def write(self, request):
         if not self.has_leader:
@@ -93,6 +97,43 @@ def test_only_a_strict_port_has_the_size_limits_of_etcd(ask, path, request_, cod
 def test_no_strict_lifts_no_other_refusal(ask, path, request_, details):
     with pytest.raises(CallError, match=details):
         ask(path, request_, strict=False)
+
+
+def test_a_put_above_the_quota_raises_an_alarm_that_outlasts_a_delete(ask, monkeypatch):
+    monkeypatch.setattr(alarms, "QUOTA_BYTES", 1_000)
+    ask("KV/Put", {"key": b"a", "value": bytes(600)})
+    ask("KV/Put", {"key": b"b", "value": bytes(600)}, strict=False)
+    for _ in range(2):
+        with pytest.raises(CallError, match="database space exceeded"):
+            ask("KV/Put", {"key": b"c"})
+        ask("KV/DeleteRange", {"key": b"b"})
+    ask("Maintenance/Alarm", {"action": "DEACTIVATE", "memberID": 1, "alarm": "NOSPACE"})
+    assert ask("KV/Put", {"key": b"c"}).header.revision
+
+
+@pytest.mark.parametrize(
+    ("path", "request_"),
+    [
+        ("KV/DeleteRange", {"key": b"k"}),
+        ("KV/Txn", {"success": [{"request_delete_range": {"key": b"k"}}]}),
+        ("KV/Compact", {"revision": 1}),
+        ("Lease/LeaseRevoke", {"ID": 7}),
+    ],
+)
+def test_the_alarm_corrupt_blocks_the_writes_that_nospace_allows(ask, path, request_):
+    ask("Lease/LeaseGrant", {"ID": 7, "TTL": 60})
+    for kind in ("NOSPACE", "CORRUPT"):
+        ask("Maintenance/Alarm", {"action": "ACTIVATE", "alarm": kind})
+    with pytest.raises(CallError, match="corrupt cluster"):
+        ask(path, request_)
+    ask("Maintenance/Alarm", {"action": "DEACTIVATE", "alarm": "CORRUPT"})
+    assert ask(path, request_).header.revision
+
+
+def test_leases_are_listed_by_expiry(ask):
+    for lease, ttl_s in ((1, 60), (2, 20), (3, 40)):
+        ask("Lease/LeaseGrant", {"ID": lease, "TTL": ttl_s})
+    assert [one.ID for one in ask("Lease/LeaseLeases", {}).leases] == [2, 3, 1]
 
 
 def test_a_transaction_is_decoded_to_the_depth_that_the_manual_names(ask):

@@ -145,9 +145,12 @@ def alarms(cluster, rng):
 
 
 def quota(cluster, rng):
-    """The real etcd has a quota of 1 MiB here, in place of 2 GiB."""
+    """The real etcd has a quota of 1 MiB here, in place of 2 GiB. Only the old revisions of one key exceed it."""
     with connected(cluster) as members:
-        yield "a put above it", members[1].ask("Put", key=b"k", value=bytes(1_200_000))
+        for _ in range(15):
+            members[1].must("Defragment")  # etcd measures its file only when it has saved it
+            answer = members[1].ask("Put", key=b"k", value=bytes(100_000))
+        yield "a put without a compaction", answer
         for one in members[1].must("Alarm").alarms:  # with an alarm, the member has not recovered
             members[1].must("Alarm", action="DEACTIVATE", memberID=one.memberID, alarm=one.alarm)
 

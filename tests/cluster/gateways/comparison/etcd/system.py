@@ -28,19 +28,17 @@ EPISODES = {
 _other = partial(Known, passes_wrongly=False)
 _LOOSE_JSON = r'"?1[.e]0"?}|memberID": "-0|sort_target": "(?!KEY)|range_end": "(.{2,3}|-_8=)"'
 KNOWN = [
-    Known("There is no quota. etcd refuses puts when its database reaches 2 GiB.",
+    Known("Old revisions do not count toward the quota of 2 GiB, so a program that never compacts runs forever. etcd "
+          "keeps them until its database is full. raftdeck holds them in memory, and so has to compact them by itself. "
+          "To test your program's reaction, inject the error with `raftdeck client fail all Put --error ErrNoSpace`.",
           "^quota:", "database space exceeded", "revision"),
-    Known("A CORRUPT alarm does not block deletes, compaction or the revocation of leases.",
-          "^alarms: ACTIVATE CORRUPT: (DeleteRange|LeaseRevoke|Compact)", "corrupt cluster"),
-    Known("A member that is cut off accepts a token that was issued after the cut. In etcd, the call hangs.",
-          "^lagging: a token that it has not heard of", "False", "True"),
-    Known("`member add` starts the new member. With etcd, you must start it yourself.",
+    Known("`member add` starts the new member. With etcd, you must start it yourself. An etcd process cannot join "
+          "raftdeck's nodes, because they use another protocol between them.",
           "^members: the new member has started", "False", "True"),
-    Known("`member promote` refuses a learner that is down or lags. etcd promotes any learner that has 90 % of the "
-          "log, even a dead one, which can cost the cluster its quorum.",
+    Known("`member promote` refuses a learner that is down or lags. etcd promotes any learner that has 90 % of the log,"
+          " even a dead one, which can cost the cluster its quorum. raftdeck's Raft gives a vote only to a node that "
+          "has caught up. To test the result, promote the learner and then kill it.",
           "^learners: promote a dead learner", "promoted", "in sync with leader"),
-    Known("Leases are listed by id. etcd's leader lists them by expiry.",
-          "^watches: the order of leases", "2, 1", "1, 2"),
     _other("reports the version 3.5.13", "^http: GET /version", port="3.5.13"),
     _other("refuses JSON that only etcd 3.6 accepts", f"^http: status of .*({_LOOSE_JSON})", "200", "400"),
     _other("a wrong path or method in plain text", "^http: GET /v3/", "404|501", "404|405"),

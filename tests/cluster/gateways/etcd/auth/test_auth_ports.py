@@ -84,6 +84,8 @@ def test_all_ports_share_the_users_but_each_forgets_tokens_by_itself(home):
         assert first("Put", token, key=b"k").header.revision == 2
         cluster.net.isolate("n1", seconds=600)
         until(lambda: cluster.frame().leader() in (2, 3))
+        # A read that spans the election fails with "leader changed".
+        until(lambda: second("Range", key=b"k") == third("Range", key=b"k") == NO_TOKEN)
         assert second("AuthDisable", third.login()).header
         assert third("Put", "ignored", key=b"k").header.revision == 3
         assert first("Range", key=b"k", serializable=True) == NO_TOKEN
