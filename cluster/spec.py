@@ -130,8 +130,6 @@ class ClusterSpec(NodeSettings):
     """Whether the cluster serves Arrow Flight for its logs and for queries."""
     flight_port: int = SERVICE_PORTS["flight"]
     """Its port on 127.0.0.1; 0: any free port."""
-    keeps_timers: bool = field(default=False, repr=False, compare=False)
-    """Whether the election timeouts count although they are the defaults, which otherwise follow the hardware. Not stored."""
 
     def __post_init__(self) -> None:
         """Check every field. The first wrong one raises `UsageError`."""
@@ -283,7 +281,7 @@ class ClusterSpec(NodeSettings):
     def to_json(self) -> str:
         """Return the content of `CLUSTER.json`. It does not contain its own place."""
         document = asdict(self) | {"format": SPEC_FORMAT}
-        del document["data_dir"], document["keeps_timers"]
+        del document["data_dir"]
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod

@@ -1,6 +1,6 @@
 """The verbs with which the supervisor asks and steers a node. They run on the main thread, between turns.
 
-They include `status`, `stop`, `transfer`, `stay`, `members`, `begin` (the first voters of new groups), `snapshot`,
+They include `status`, `stop`, `transfer`, `members`, `begin` (the first voters of new groups), `snapshot`,
 `hand` (for held messages), `fault` (for the disk) and `rules` (read `rules.json` again). `node.lanes.admin` has the
 layout. The supervisor's control socket uses it too, and a request there may also name the `supervisor` that it is
 meant for.
@@ -79,7 +79,6 @@ class AdminVerbs:
             "members": self._members,
             "begin": self._begin,
             "transfer": self._transfer,
-            "stay": self._stay,
             "snapshot": self._snapshot,
             "ledger": self._ledger,
             "traces": parts.node.meter.tracer.serve,
@@ -158,14 +157,6 @@ class AdminVerbs:
                 elif refusal not in (None, TransferRefusal.LEADS_ALREADY):
                     raise AdminError(f"transfer of group {number} to n{target}: {refusal.value}")
         return answer
-
-    def _stay(self, args: Mapping[str, Any], _: int) -> str:
-        """Keep the lead of `group` from its preferred node, or with a false `stays` give it back."""
-        group = self._node.groups.get(args.get("group", -1))
-        if group is None:
-            raise AdminError("stay: expected a group number")
-        group.stay(self._clock.now_ns(), stays=bool(args.get("stays")))
-        return "noted"
 
     def _snapshot(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
         """Take a snapshot of `group`, unless the latest one has all entries up to `index`.

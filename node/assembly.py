@@ -82,7 +82,7 @@ class Member:
     append_batches: int = field(default=APPEND_BATCHES_MAX, kw_only=True)
     hurries: bool = field(default=False, kw_only=True)
     """Whether the first timeout of a new cluster is short. There is no leader yet that it could disturb."""
-    realistic: bool = field(default=False, kw_only=True)
+    has_gateway: bool = field(default=False, kw_only=True)
     """Whether the timers may be long. With `hurries`, every new group begins as with the default ones."""
     elects_as_etcd: bool = field(default=False, kw_only=True)
     """`timers_only` for group 0."""
@@ -115,6 +115,7 @@ class Member:
             announces_commit=self.announces_commit and group == 0,
             pre_vote=self.pre_vote,
             timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
+            keeps_leader=self.timers_only,
             message_batches_max=self.append_batches,
             leader_nodes=(self.preferred_leader,) if is_chosen and group < self.groups else (),
             is_chosen=is_chosen and group < self.groups,
@@ -150,7 +151,7 @@ def member_of(config: NodeConfig, life: int) -> Member:
         timers_only=config.slow,
         append_batches=config.append_batches,
         hurries=not (config.slow or config.hold),
-        realistic=config.etcd or config.kafka,
+        has_gateway=config.etcd or config.kafka,
         elects_as_etcd=config.elects_as_etcd,
         has_ledger=config.engine == "ledger",
     )
@@ -196,7 +197,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         core.arrivals = arrivals
         core.keep_earlier_promise(now)
         hurries = member.hurries and not found.hard_state.term
-        if hurries and member.realistic and member.election_ms_min > ELECTION_MS[0]:
+        if hurries and member.has_gateway and member.election_ms_min > ELECTION_MS[0]:
             timeout = core.next_deadline - now
             core.postpone(timeout * ELECTION_MS[1] // member.election_ms_max - timeout)
         elif hurries and group < member.groups:

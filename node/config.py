@@ -132,6 +132,8 @@ class NodeSettings:
     heartbeat_ms: int = _setting(50, "Heartbeat interval.", "MS")
     election_ms_min: int = _setting(ELECTION_MS[0], "Shortest election timeout.", "MS")
     election_ms_max: int = _setting(ELECTION_MS[1], "Longest election timeout.", "MS")
+    keeps_timers: bool = False
+    """Whether the election timeouts count although they are the defaults, which otherwise follow the hardware and `etcd`."""
     slow: bool = _setting(
         False, "Run at a pace that people can follow: messages take 0.5 s, timers are 20 times as long, and only timers start elections.",
     )  # fmt: skip
@@ -229,7 +231,7 @@ class NodeSettings:
     @property
     def elects_as_etcd(self) -> bool:
         """Whether only a timeout reveals that the leader of the keys has died."""
-        return self.etcd and (self.realistic or bool(self.failover_ms))
+        return self.etcd and not self.server
 
     @property
     def timers(self) -> Timers:
@@ -237,10 +239,12 @@ class NodeSettings:
         return self.timers_at(slow=self.slow)
 
     def timers_at(self, *, slow: bool) -> Timers:
-        """Return the timers of a pace. Election timeouts other than the default ones also count with `realistic`."""
+        """Return the timers of a pace. Beside etcd's gateways, the default election timeouts become those of etcd."""
         beat, low, high = self.heartbeat_ms, self.election_ms_min, self.election_ms_max
-        if self.elects_as_etcd and (low, high) == ELECTION_MS and not slow:
-            low = min(self.failover_ms or ETCD_ELECTION_MS, ETCD_ELECTION_MS)
+        is_chosen = slow or self.slow or self.keeps_timers or (low, high) != ELECTION_MS
+        if self.elects_as_etcd and not is_chosen:
+            usual_ms = ETCD_ELECTION_MS if self.realistic else low
+            low = min(self.failover_ms or usual_ms, ETCD_ELECTION_MS)
             return Timers(min(beat, low // 3), low, 2 * low)
         pace = SLOW_PACE if slow else 1
         return Timers(beat * pace, low * pace, high * pace)
@@ -251,6 +255,16 @@ class NodeSettings:
         usual_ms = BROKER_SESSION_MS if self.realistic else OWN_BROKER_SESSION_MS
         return (self.failover_ms or usual_ms) if self.kafka and not self.server else 0
 
+    def relaxed_settings(self) -> list[str]:
+        """Return the options that make this cluster's gateways more forgiving than the real server."""
+        if self.server or not (self.etcd or self.kafka):
+            return []
+        given = {
+            "--no-realistic": not self.realistic, "--no-strict": not self.strict,
+            "--kafka-dead-brokers listed": self.kafka and self.kafka_dead_brokers == "listed",
+        }  # fmt: skip
+        return [option for option, is_given in given.items() if is_given]
+
     def idle_settings(self) -> list[str]:
         """Return a warning for each setting that has no effect."""
         if not (self.etcd or self.kafka):
@@ -258,12 +272,9 @@ class NodeSettings:
                 "no-strict": not self.strict, "no-realistic": not self.realistic, "failover-ms": self.failover_ms,
             }  # fmt: skip
             return [f"--{x} has no effect without --etcd or --kafka" for x in given if given[x]]
-        found, low = [], self.timers.election_ms_min
-        if self.failover_ms not in (0, low) and self.etcd and not self.kafka:
-            found.append(f"--failover-ms has no effect: the election timeout stays {low} ms")
-        if self.elects_as_etcd and self.preferred_leader:
-            found.append("with --realistic, etcd's leader does not hand over to --preferred-leader")
-        return found
+        if self.failover_ms in (0, low := self.timers.election_ms_min) or self.kafka:
+            return []
+        return [f"--failover-ms has no effect: the election timeout stays {low} ms"]
 
     def check(self) -> None:
         """Check every field. Raises `ConfigError` for the first wrong one."""
@@ -273,7 +284,7 @@ class NodeSettings:
         _check_log_policy(self.wal, self._shortest_timeout_ms())
         self._check_guests()
         self._check_hardware()
-        for name in ("slow", "hold", "pre_vote", "guests", "realistic"):
+        for name in ("slow", "hold", "pre_vote", "guests", "realistic", "keeps_timers"):
             if type(value := getattr(self, name)) is not bool:
                 raise ConfigError(f"{name}: {value!r} is not true or false")
         _require_int("append_batches", self.append_batches, 1, APPEND_BATCHES_MAX)
@@ -444,6 +455,7 @@ class NodeConfig(NodeSettings):
         }
         for name in (
             "server",
+            "keeps_timers",
             "sync_delay_us",
             "tempo",
             "tuned_timers",

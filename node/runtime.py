@@ -224,12 +224,6 @@ class GroupRuntime:
         self.attention[self._group] = self
         return self.policy.transfer(target, reason, now)
 
-    def stay(self, now: int, *, stays: bool) -> None:
-        """Set `Policy.stays`. A quiescent leader wakes up, so that it can hand over."""
-        self.attention[self._group] = self
-        self.policy.stays = stays
-        self.core.wake(now)
-
     def campaign_again(self, now: int) -> None:
         """See `Core.campaign_again`."""
         self.attention[self._group] = self

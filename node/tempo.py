@@ -70,6 +70,7 @@ def _retimed(
         election_ns_min=timers.election_ms_min * MS,
         election_ns_max=timers.election_ms_max * MS,
         timers_only=tempo != "fast" or (elects_as_etcd and config.group == 0),
+        keeps_leader=tempo != "fast",
         stretches=rules.stretches,
         silent_bytes_max=rules.silent_bytes_max,
         leader_nodes=rules.leader_nodes or ((config.preferred,) if config.is_chosen else ()),

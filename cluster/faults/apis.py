@@ -133,7 +133,7 @@ def realistic_error(requests: str, error: object = None) -> str:
     possible = [name for name in first if all(name in its for its in others)]
     if error is not None and error not in possible:
         raise UsageError(
-            f"--error: Kafka never answers {requests} with {error}, and this cluster is realistic;"
+            f"--error: Kafka never answers {requests} with {error};"
             f" choose from: {', '.join(possible)}"
         )
     return str(error or possible[0])

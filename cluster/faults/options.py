@@ -121,7 +121,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "effect": Option("ACTION", "WORD", "What happens at that point.", words=(*WORDS["effect"], "powercut")),
     "restart": Option("--restart", "FLAG", "Kill and restart the node first, so that the fault also covers its recovery."),
     "requests": Option("KIND", "WORDS", "The kinds of requests, separated by commas.", words=sum(REQUESTS.values(), ())),
-    "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: {ERRORS['kafka'][0]}, or with --realistic one that fits the request]", words=sum(ERRORS.values(), ())),
+    "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: one that fits the request]", words=sum(ERRORS.values(), ())),
     "api": Option("--api", "WORD", "Only the endpoints of this API. [all]", words=tuple(REQUESTS)),
     "only": Option("--only", "WORD", "Only this direction of the connections. With it, cut resets a connection when bytes come in that direction. [both]", words=DIRECTIONS),
     "key": Option("--key", "TEXT", "Only the requests, watches or leases of keys with this prefix. [all]", (1, 1_024)),

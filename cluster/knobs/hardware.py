@@ -168,6 +168,8 @@ def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
 
 def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
     """Give a stored cluster the default timers back, if its hardware has chosen them."""
+    if spec.keeps_timers:
+        return spec
     return replace(spec, **refitted(timers_of(spec), spec.hardware, Hardware())._asdict())
 
 

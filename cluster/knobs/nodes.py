@@ -10,7 +10,7 @@ from cluster.knobs.hardware import hardware_of, merged
 from cluster.knobs.placement import crowding
 from cluster.knobs.presets import preset_of
 from cluster.knobs.table import KNOBS, Changes, Value
-from cluster.knobs.timers import check_timers, following, refitted, timers_of
+from cluster.knobs.timers import OWN_TIMERS, check_timers, following, refitted, timers_of
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.view.frames import ClusterFrame
@@ -45,8 +45,11 @@ def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
     return _read(f"{knobs.wal},{own}{'' if wait_us else ',gather_bytes=0'}", _usual(first))
 
 
-def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
-    """Return the knobs after a change. A preset in `wal` and a timer turn other knobs too. Raises `UsageError`."""
+def changed(knobs: Knobs, changes: Changes, first: SyncPolicy, usual: Timers = OWN_TIMERS) -> Knobs:
+    """Return the knobs after a change. A preset in `wal` and a timer turn other knobs too. Raises `UsageError`.
+
+    `usual` are the default timers without emulated hardware.
+    """
     values: dict[str, Any] = dict(changes)
     if (text := values.pop("wal", None)) is not None:
         policy = _read(text, policy_of(replace(knobs, wal=""), first))
@@ -57,7 +60,7 @@ def changed(knobs: Knobs, changes: Changes, first: SyncPolicy) -> Knobs:
         knobs = with_policy(knobs, policy)
     if not OF_HARDWARE.isdisjoint(values):
         after = with_texts(knobs, merged(texts_of(knobs), values))
-        timers = refitted(timers_of(knobs), hardware_of(knobs), hardware_of(after))
+        timers = refitted(timers_of(knobs), hardware_of(knobs), hardware_of(after), usual)
         knobs = replace(after, **timers._asdict())
         values = {name: value for name, value in values.items() if name not in OF_HARDWARE}
     check_timers(timers := following(timers_of(knobs), values))

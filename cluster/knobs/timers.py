@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import replace
 from typing import Any, Final
 
 from cluster.system.exits import UsageError
@@ -19,6 +20,7 @@ _VOTES: Final = 3
 _QUEUE_BYTES: Final = 64 << 10
 """What a vote may find ahead of it, at a busy card and at a busy disk."""
 _STEP_MS: Final = 50
+OWN_TIMERS: Final = NodeSettings().timers
 
 
 def timers_of(settings: Knobs | NodeSettings) -> Timers:
@@ -55,16 +57,26 @@ def with_fitting_timers(
     return {**given, **following(before, given)._asdict()}
 
 
-def fitting_timers(hardware: Hardware) -> Timers:
-    """Return the default timers for emulated machines."""
+def usual_timers(settings: NodeSettings, *, slow: bool = False) -> Timers:
+    """Return the default timers of a cluster without emulated hardware. Slow motion stretches raftdeck's own, not etcd's."""
+    plain = NodeSettings(**settings.shared_settings())
+    return replace(plain, slow=slow, **OWN_TIMERS._asdict()).timers_at(slow=False)
+
+
+def fitting_timers(hardware: Hardware, usual: Timers = OWN_TIMERS) -> Timers:
+    """Return the default timers for emulated machines: the `usual` ones, unless the machines need longer ones."""
     needed_ns = _VOTES * (vote_ns(hardware) + _queue_ns(hardware))
-    low = max(ELECTION_MS[0], -(-needed_ns // (_STEP_MS * MS)) * _STEP_MS)
+    low = -(-needed_ns // (_STEP_MS * MS)) * _STEP_MS
+    if low <= max(ELECTION_MS[0], usual.election_ms_min):
+        return usual
     return Timers(max(Knobs().heartbeat_ms, low // 6), low, 2 * low)
 
 
-def refitted(timers: Timers, before: Hardware, after: Hardware) -> Timers:
+def refitted(
+    timers: Timers, before: Hardware, after: Hardware, usual: Timers = OWN_TIMERS
+) -> Timers:
     """Return the timers on other hardware. Default timeouts become its defaults, and so does a default heartbeat."""
-    old, new = fitting_timers(before), fitting_timers(after)
+    old, new = fitting_timers(before, usual), fitting_timers(after, usual)
     if timers._replace(heartbeat_ms=old.heartbeat_ms) != old:
         return timers
     is_chosen = old.heartbeat_ms != timers.heartbeat_ms < new.election_ms_min

@@ -1,6 +1,6 @@
 """The process that starts the nodes of a cluster, watches them, and publishes what it sees.
 
-The main thread watches the processes, answers commands and publishes frames; with `--realistic`, it also acts as
+The main thread watches the processes, answers commands and publishes frames; with `--kafka`, it also acts as
 Kafka's controller. The recorder has its own thread, so that a hanging disk delays nothing else. So has each remote
 node, for its calls through Ray. Another thread refuses new connections before file descriptors run out.
 

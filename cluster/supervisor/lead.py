@@ -107,7 +107,7 @@ def _why_not(frame: ClusterFrame, node: int, group: int) -> str:
 
 
 def _preference(frame: ClusterFrame, spec: ClusterSpec, node: int) -> str:
-    if frame.knobs is None or frame.knobs.slow or spec.elects_as_etcd:
+    if frame.knobs is None or frame.knobs.slow:
         return ""
     voters, how = frame.voters(), "; to keep it here: raftdeck tune --leader-region none"
     if not (preferred := leader_nodes(frame.knobs, voters)):

@@ -43,7 +43,7 @@ from cluster.knobs.table import (
     read_changes,
     with_watching,
 )
-from cluster.knobs.timers import timers_of
+from cluster.knobs.timers import timers_of, usual_timers
 from cluster.spec import ClusterSpec, require_extra
 from cluster.supervisor.arguments import integer, options, step
 from cluster.supervisor.children.starter import Starter
@@ -259,10 +259,6 @@ class Tuning:
             check_load_regions(after)
         if changes.get("leader_region"):
             check_leader_region(after, self._members.wanted)
-            if self._first.elects_as_etcd:
-                raise UsageError(
-                    "leader region: with --realistic, etcd's leader does not move by itself; use: raftdeck node lead"
-                )
         if after.writes_records and not self._first.dlog_groups:
             raise UsageError("load type: this cluster has no groups for logs (up --dlog-groups)")
         if self._knobs.is_durable and not after.is_durable and args.get("unsafe") is not True:
@@ -271,10 +267,13 @@ class Tuning:
 
     def _changed(self, changes: Changes) -> Knobs:
         first = self._first
-        has_fixed_timers = first.elects_as_etcd or not first.kind.runs_raft
-        if has_fixed_timers and not OF_HARDWARE.isdisjoint(changes):
+        if not first.kind.runs_raft and not OF_HARDWARE.isdisjoint(changes):
             changes = {**timers_of(self._knobs)._asdict(), **changes}
-        return changed(self.knobs, changes, first.wal)
+        knobs = self.knobs
+        usual = usual_timers(first, slow=bool(changes.get("slow", knobs.slow)))
+        if timers_of(knobs) == usual_timers(first, slow=knobs.slow):
+            knobs = replace(knobs, **usual._asdict())
+        return changed(knobs, changes, first.wal, usual)
 
     def _select(self, selector: str) -> tuple[int, ...]:
         return select(selector, self._operations.observer.newest_frame(os.getpid())).nodes
@@ -385,16 +384,12 @@ class Tuning:
     def _spec_of(self, knobs: Knobs) -> ClusterSpec:
         """Raises `CommandError` if nodes could not run with these knobs."""
         first = self._first
-        timers, timeout_ms = timers_of(first), min(first.election_ms_min, knobs.election_ms_min)
+        timers = timers_of(first)
         if timers_of(knobs) != self._first_timers:
-            if first.elects_as_etcd:
-                raise UsageError(
-                    "timers: with --realistic, the etcd gateways depend on the first ones; give them to: raftdeck up"
-                )
             # The supervisor's waits must cover a promise of the first length too.
-            timers, timeout_ms = timers.bridge_to(timers_of(knobs)), knobs.election_ms_min
+            timers = self._first_timers.bridge_to(timers_of(knobs))
         if first.kind.runs_raft:
-            check_vote_delay(knobs, timeout_ms)
+            check_vote_delay(knobs, knobs.election_ms_min)
         if knobs.slow and first.kafka:
             raise UsageError("slow motion: Kafka's requests would time out; use: up --no-kafka")
         if knobs.engine != self._knobs.engine:

@@ -35,7 +35,7 @@ The run directory holds:
     nI.start                                   with a bootstrap in [[start]]: a node's rank, or that it runs
     step-X.code                                the exit code of a running command of a declared fault
     nI.grpc                                    with --etcd: the socket of the gRPC server behind a node's etcd gateway
-    nI.acks                                    with --realistic: counts of records that a Kafka gateway acknowledged early (`early_acks`)
+    nI.acks                                    counts of records that a Kafka gateway acknowledged early (`early_acks`)
     accounts.marks                             with --etcd: which versions of etcd's users may be outdated
     rules.json                                 the active network and clock faults (`node.fault_rules`)
     hardware.json                              with emulated hardware: its settings, for clients, proxies and the switch

@@ -1,4 +1,4 @@
-"""The roles of Kafka's brokers in a realistic cluster. They follow from the sessions, so all readers agree."""
+"""The roles of Kafka's brokers. They follow from the sessions, so all readers agree."""
 
 from __future__ import annotations
 

@@ -36,7 +36,6 @@ from cluster.view.knobs import Knobs, LoadFigures
 from cluster.view.nodes import FRESH_MS, NodeFrame
 from cluster.view.obstacles import FAR_BEHIND_ENTRIES, STALLED_NS, Obstacle
 from cluster.view.spreads import MachineLoad
-from cluster.view.states import ProcessState
 from cluster.view.sweeps import Sweep
 from cluster.view.traffic import ClientFigures
 from cluster.view.write_time import WriteTime
@@ -81,7 +80,7 @@ class ClusterFrame:
     guests: bool = field(default=False, kw_only=True)
     """Whether the nodes run a user's program. Such a node has a group only once its status or its messages show a role."""
     brokers: BrokerSessions | None = field(default=None, kw_only=True)
-    """Only a realistic cluster with Kafka's API has them."""
+    """Only a cluster with Kafka's gateways has them."""
     knobs: Knobs | None = field(default=None, kw_only=True)
     """The live settings in force. Recordings of earlier releases have none."""
     load: LoadFigures | None = field(default=None, kw_only=True)
@@ -294,23 +293,8 @@ class ClusterFrame:
         return last._connected(0, tuple(x for x in running if x not in unheard), running)
 
     def able_brokers(self) -> tuple[int, ...]:
-        """Return the brokers of Kafka that may have roles. Without sessions, they are the voters `in_service`."""
-        if self.brokers is not None:
-            return self.brokers.registered
-        serving = self.in_service()
-        voters = self.deciding(0, serving)
-        running = (x.node for x in self.nodes if x.process.state is ProcessState.RUNNING)
-        able = tuple(node for node in serving if node in voters) or tuple(running)
-        # A broker acknowledges a commit only when its own disk has it, so it needs that disk to coordinate.
-        storing = tuple(node for node in able if not self._has_failed_disk(node))
-        return storing if storing != able and self._margin(0, storing) >= 0 else able
-
-    def _has_failed_disk(self, node: int) -> bool:
-        """A stall counts only under its fault, so that a busy disk moves no role."""
-        if (status := self.node(node).snapshot) is None:
-            return False
-        has_fault = any(x.action == "disk-stall" and node in x.nodes for x in self.faults)
-        return status.wal.disk_full or (has_fault and status.wal.stalled_ns > STALLED_NS)
+        """Return the brokers of Kafka that may have roles."""
+        return self.brokers.registered if self.brokers else ()
 
     def late_brokers(self) -> tuple[int, ...]:
         """Return the nodes that have a process, but no session of a broker that it renews."""

@@ -67,7 +67,7 @@ def aligned(
 
 
 def missing_brokers(frame: ClusterFrame) -> list[str]:
-    """Name the silent and the fenced brokers of a realistic cluster."""
+    """Name the silent and the fenced brokers."""
     if (sessions := frame.brokers) is None:
         return []
     fenced = tuple(x.node for x in frame.nodes if x.node not in sessions.registered)

@@ -72,6 +72,7 @@ class Policy(PolicyState):
         tenure = self.tenure
         for peer in tenure.peers.values():
             peer.check_storing(tenure.checked_end)
+        tenure.was_idle = tenure.checked_end == self.core.log.last_index
         tenure.checked_end = self.core.log.last_index
         aside.check(self, now)
 

@@ -26,7 +26,7 @@ def heir(state: PolicyState, now: int) -> NodeId | None:
     Under load, a node must have been ready for `transfer_ns`. So one that keeps failing costs no pause.
     """
     core = state.core
-    if not (core.quiescent or _moves_under_load(state)) or state.stays or state.is_preferred_unfit:
+    if not (core.quiescent or _moves_under_load(state)) or state.is_preferred_unfit:
         return None
     preferred = state.preferred_nodes
     if not preferred or core.config.node in preferred or (core.quiescent and core.is_busy):
@@ -44,10 +44,15 @@ def heir(state: PolicyState, now: int) -> NodeId | None:
 def _moves_under_load(state: PolicyState) -> bool:
     """A requested leader gives way to `--preferred-leader` only when the group is idle."""
     config = state.core.config
-    if not config.leader_nodes or config.timers_only or state.core.membership.outgoing:
+    if not config.leader_nodes or config.keeps_leader or state.core.membership.outgoing:
         return False
     is_default = config.is_chosen and state.preferred_nodes == (config.preferred,)
-    return not (is_default and state.tenure.is_requested)
+    return not (is_default and state.tenure.is_requested) or _idles_without_quiescence(state)
+
+
+def _idles_without_quiescence(state: PolicyState) -> bool:
+    core, tenure = state.core, state.tenure
+    return core.config.timers_only and tenure.was_idle and tenure.checked_end == core.log.last_index
 
 
 def _is_fit(state: PolicyState, node: NodeId, now: int) -> bool:

@@ -73,6 +73,8 @@ class Tenure:
     """Where the log ended at the latest quorum check."""
     level_at: int
     """When our disk was last seen to be no slower than a quorum of the others."""
+    was_idle: bool = field(default=False, kw_only=True)
+    """Whether the log did not grow between the last two quorum checks."""
     only_full_at: int = FOREVER
     """Since when our disk is full while a quorum of the others has space."""
     checks_in_the_way: int = 0
@@ -135,8 +137,6 @@ class PolicyState:
         """How far the state machine is."""
         self.own_lags = OwnLags()
         """All groups of a node share this."""
-        self.stays = False
-        """While true, a leader does not hand over to the preferred node."""
         self.is_preferred_unfit = False
         """Whether the preferred node has given the group to us because it could not serve. The caller clears this."""
 

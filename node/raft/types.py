@@ -188,8 +188,10 @@ class CoreConfig:
     pre_vote: bool = field(default=True, kw_only=True)
     """False: elections as in the Raft paper, without PreVote and leader stickiness."""
     timers_only: bool = field(default=False, kw_only=True)
-    """Whether the timers always run, and nothing else starts an election: no quiescence, so no handover to the
-    preferred node, and no campaign because a connection broke."""
+    """Whether the timers always run, and nothing else starts an election: no quiescence, and no campaign because a
+    connection broke."""
+    keeps_leader: bool = field(default=False, kw_only=True)
+    """Whether a leader never hands over to a preferred node, as in slow motion."""
     stretches: bool = field(default=True, kw_only=True)
     """Whether the election timeouts grow while the caller's loop is slow (`election.timeouts_in_force`)."""
     silent_bytes_max: int = field(default=HOLD_BYTES_MAX, kw_only=True)

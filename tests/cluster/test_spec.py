@@ -34,7 +34,7 @@ def test_a_spec_survives_its_file_and_a_move_of_its_directory(tmp_path):
     [
         {},
         {"groups": 4, "slow": True},
-        {"etcd": True, "realistic": True, "failover_ms": 500},
+        {"etcd": True, "realistic": False, "failover_ms": 500, "keeps_timers": True},
         {"registry": True, "flight": True},
         {"guests": True},
         {"server": "etcd"},

@@ -22,6 +22,6 @@ def test_only_the_first_timeout_of_a_new_node_is_short():
     assert first_timeout_ns(node, True) == first_timeout_ns(node, False)
 
 
-def test_long_timers_do_not_delay_the_start_of_a_realistic_cluster():
+def test_long_timers_do_not_delay_the_start_of_a_cluster_with_a_gateway():
     timers = {"election_ms_min": 9_000, "election_ms_max": 18_000}
-    assert first_timeout_ns(Node(), True, realistic=True, **timers) <= 300 * MS
+    assert first_timeout_ns(Node(), True, has_gateway=True, **timers) <= 300 * MS

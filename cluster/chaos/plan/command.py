@@ -21,6 +21,7 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import APIS, Api
 from cluster.system.exits import UsageError
 from cluster.system.scripts import check_scripts
+from node.config import ELECTION_MS, OWN_BROKER_SESSION_MS
 
 _INTERVAL_S_MIN: Final = 2
 _TITLE: Final = "The verdict covers the command and the cluster."
@@ -50,7 +51,8 @@ def service_of(
     failover_ms = given.get("failover_ms", scenario.cluster.failover_ms)
     if program or (given.get("realistic", scenario.cluster.realistic) and not failover_ms):
         return Service(apis, True, _FAILOVER_S[stand_in(apis).api])
-    return Service(apis, False, 1 + 2 * failover_ms / 1000)
+    own_ms = OWN_BROKER_SESSION_MS if "kafka" in apis else ELECTION_MS[0]
+    return Service(apis, False, 1 + 2 * (failover_ms or own_ms) / 1000)
 
 
 def stand_in(apis: Sequence[Api | None]) -> Traffic:

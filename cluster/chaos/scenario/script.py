@@ -48,6 +48,7 @@ from cluster.system.suggestions import choices
 from node.config import (
     APPEND_BATCHES_MAX,
     BROKER_SESSION_MS,
+    ELECTION_MS,
     ENGINES,
     GROUPS_MAX,
     GUESTS_MAX,
@@ -87,7 +88,8 @@ class ScenarioCluster(_Table, frozen=True):
     nodes: Annotated[int, Meta(ge=1, le=GUESTS_MAX)] = 5
     nodes_min: Annotated[int, Meta(ge=1, le=NODES_MAX)] = 1
     groups: Annotated[int, Meta(ge=1, le=GROUPS_MAX)] = 1
-    election_ms: ElectionMs = 150
+    election_ms: ElectionMs | None = None
+    """Without it and the two ends below, the timeouts follow the hardware and the API."""
     segment_kib: SegmentKib = 1_024
     """Small, so that a short run has new segments and snapshots."""
     engine: str = "memory"
@@ -131,13 +133,17 @@ class ScenarioCluster(_Table, frozen=True):
     @property
     def timers(self) -> Timers:
         """The heartbeat and the range of the election timeout."""
-        low = self.election_ms_min or self.election_ms
+        low = self.election_ms_min or self.election_ms or ELECTION_MS[0]
         return Timers(min(50, low // 3), low, self.election_ms_max or min(2 * low, TIMER_MS_MAX))
 
     @property
     def has_own_timeouts(self) -> bool:
-        """Whether the election timeouts are chosen, and so do not follow the hardware."""
-        return bool(self.election_ms_min) or self.timers != ScenarioCluster().timers
+        """Whether the election timeouts are chosen, and so follow neither the hardware nor the API."""
+        if self.hardware or any(
+            texts_of(self).values()
+        ):  # stored runs name the default `election_ms`
+            return bool(self.election_ms_min) or self.timers != ScenarioCluster().timers
+        return bool(self.election_ms or self.election_ms_min or self.election_ms_max)
 
     def settings(self) -> dict[str, Any]:
         """Return the fields of `ClusterSpec` that the keys choose for each node. A lesson uses this too."""

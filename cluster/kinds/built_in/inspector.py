@@ -98,7 +98,7 @@ class BuiltInInspector(Inspector):
         began = self.now()
         heal_all(self.cluster)  # another check asks why a node was down
         await_all(self.cluster, self.recovery_s)
-        if self.clients is not None and self.cluster.spec.broker_session_ms:
+        if self.clients is not None and self.cluster.spec.kafka:
             self.cluster.wait_ready(self.recovery_s)  # the last requests need the brokers
         return f"all nodes had caught up after the faults; the run waited {self.now() - began:.1f} s for that"
 

@@ -184,7 +184,7 @@ def _empty(cluster: LocalCluster) -> str:
         if store.do(ReadAccess()).access is not None:
             return "a test created users or roles of etcd"
         # A broker that has been away would get no roles in the next test.
-        sessions = cluster.spec.broker_session_ms and cluster.wait_ready(RECOVERY_S).brokers
+        sessions = cluster.spec.kafka and cluster.wait_ready(RECOVERY_S).brokers
         was_away = sessions and sessions.absences
         if was_away or store.do(Select(*with_prefix(TENURES), count_only=True)).count:
             cluster.node.restart("all")  # Kafka's coordinators also keep their groups in memory

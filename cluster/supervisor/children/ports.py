@@ -354,7 +354,7 @@ class Ports:
         self._uptimes = uptimes
         parts = [_essence(part) for part in frame.nodes]
         timing = frame.hardware, frame.knobs and (frame.knobs.election_ms_min, frame.knobs.slow)
-        essence = parts, frame.in_service(), frame.able_brokers(), frame.brokers, timing
+        essence = parts, frame.in_service(), frame.brokers, timing
         alive = sum(part.process.state.alive for part in frame.nodes)
         is_expiring = frame.brokers is not None and frame.brokers.silent
         if (

@@ -5,11 +5,10 @@ Leases, history, groups, transactions and partitions belong to the whole cluster
 
 from __future__ import annotations
 
-import contextlib
 import random
 import threading
 import time
-from collections.abc import Callable, Sequence
+from collections.abc import Callable
 from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
@@ -17,14 +16,12 @@ from typing import TYPE_CHECKING, Final
 from cluster.faults.apis import ERRORS, apis_for, realistic_error
 from cluster.faults.client_rules import MARKER_KEY, ClientRule, Tally
 from cluster.supervisor.inject.faults import Faults, Procedure, Running
-from cluster.supervisor.lead import LEAD_TIMEOUT_S
-from cluster.supervisor.operations import Operation, together
+from cluster.supervisor.operations import Operation
 from cluster.system.exits import OperationFailedError, UsageError
 
 if TYPE_CHECKING:
     from cluster.client.store import Store
     from cluster.dlog.admin import Admin
-    from cluster.view.brokers import BrokerSessions
     from node.dlog.status import PartitionSnapshot
 
 _AFTER_APPEND: Final = "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
@@ -65,7 +62,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
             f" raftdeck up {flags}; in a test: {fixtures}; in a scenario: workload.api = {scenario}"
         )
     error = str(given.get("error", ERRORS[api][0])) if "error" in verb.options else ""
-    if error and api == "kafka" and faults.operations.spec.realistic:
+    if error and api == "kafka":
         error = realistic_error(requests, given.get("error"))
     return ClientRule(
         fault=fault.number,
@@ -173,48 +170,11 @@ def _expire_transactions(faults: Faults, fault: Running) -> Operation:
 
 
 def _move_leaders(faults: Faults, fault: Running) -> Operation:
-    """Transfer the Raft groups of the partitions. Until the end, they do not return to their preferred nodes."""
-    operations, draws = faults.operations, random.Random(fault.seed)
-    spec = operations.spec
-    found = yield from _as_admin(faults, fault, lambda admin: _partitions(admin, fault))
-    frame = yield from operations.fresh_frame()
-    if frame.brokers is not None:
-        yield from _elect_other_replicas(faults, fault, found, frame.brokers)
-        return
-    able = frame.able_brokers()
-    chosen = [row for row in found if row.sequencer in fault.nodes]
-    moves: dict[int, tuple[int, int]] = {}
-    for row in chosen:
-        others = [node for node in able if node != row.sequencer]
-        draws.shuffle(others)
-        if not others:
-            raise OperationFailedError(
-                f"{fault.verb.command}: no other node can lead; see: raftdeck status"
-            )
-        target = min(others, key=lambda node: (node in fault.nodes, node not in row.nodes))
-        moves[spec.groups + row.id % spec.dlog_groups] = row.sequencer, target
-
-    def move(group: int, leader: int, target: int) -> Operation:
-        yield from operations.tell(target, "stay", {"group": group, "stays": True})
-        yield from operations.tell(leader, "transfer", {"groups": [group], "to": target})
-
-    yield from together([move(group, *nodes) for group, nodes in moves.items()])
-    limit_s = LEAD_TIMEOUT_S + spec.timers.election_ms_max / 1000
-    moved = yield from _as_admin(faults, fault, lambda admin: _moved(admin, chosen, limit_s))
-    fault.struck(len(moved))
-    fault.notes += moved[:_NOTES_MAX]
-    if moved:
-        fault.last_from(time.monotonic_ns())
-        yield from fault.hold()
-    ends = [(target, {"group": group, "stays": False}) for group, (_, target) in moves.items()]
-    yield from together([operations.tell(target, "stay", args) for target, args in ends])
-
-
-def _elect_other_replicas(
-    faults: Faults, fault: Running, rows: Sequence[PartitionSnapshot], sessions: BrokerSessions
-) -> Operation:
-    """Move leaders in a realistic cluster, where only a replica that is in sync can lead."""
+    """Give the partitions other leaders until the fault ends. Only a replica that is in sync can lead."""
     operations, draws, moves = faults.operations, random.Random(fault.seed), dict[int, int]()
+    rows = yield from _as_admin(faults, fault, lambda admin: _partitions(admin, fault))
+    sessions = (yield from operations.fresh_frame()).brokers
+    assert sessions is not None  # `_rule` has found Kafka's gateways
     for row in rows:
         leader, _, in_sync = sessions.roles(row.id, row.replicas)
         others = [node for node in in_sync if node != leader and node not in sessions.silent]
@@ -250,23 +210,6 @@ def _partitions(admin: Admin, fault: Running) -> list[PartitionSnapshot]:
         return [report.now for report in reports.values()]
     rows = (report.now for log in admin.logs() for report in admin.describe(log.name).values())
     return [row for row in rows if number in (None, row.number)]
-
-
-def _moved(admin: Admin, rows: Sequence[PartitionSnapshot], limit_s: float) -> list[str]:
-    """Wait until other nodes lead the partitions. Return a line for each that has moved in time."""
-    from cluster.client.types import ClientError
-
-    def leader_of(row: PartitionSnapshot) -> int:
-        return admin.describe(row.log, [row.number])[row.number].now.sequencer
-
-    deadline, lines = time.monotonic() + limit_s, []
-    for row in rows:
-        with contextlib.suppress(ClientError):  # without a leader, there is no proof
-            while (leader := leader_of(row)) == row.sequencer and time.monotonic() < deadline:
-                time.sleep(0.01)
-            if leader != row.sequencer:
-                lines.append(f"{row.log}/{row.number}: from n{row.sequencer} to n{leader}")
-    return lines
 
 
 def _as_client(faults: Faults, fault: Running, work: Callable[[Store], int]) -> Operation:

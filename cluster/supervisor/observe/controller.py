@@ -1,4 +1,4 @@
-"""Keeps the sessions of Kafka's brokers in a realistic cluster, as Kafka's controller does.
+"""Keeps the sessions of Kafka's brokers, as Kafka's controller does.
 
 A broker that is killed, frozen or cut off keeps its session, and with it its roles, until the timeout. Then it is
 fenced. A clean stop ends the session at once. The log below fails over by itself, and never depends on this.
@@ -15,8 +15,8 @@ from cluster.view.faults import FaultTruth
 from cluster.view.frames import ClusterFrame
 from cluster.view.states import ProcessState
 
-HEARTBEAT_MS: Final = 2_000
-"""Kafka's `broker.heartbeat.interval.ms`."""
+HEARTBEAT_SHARE: Final = 2 / 9
+"""Kafka's `broker.heartbeat.interval.ms`, as a share of the session."""
 REBALANCE_S: Final = 300.0
 """Kafka's `leader.imbalance.check.interval.seconds`. After so long with all brokers, each gets its roles back."""
 
@@ -47,11 +47,11 @@ def _stalls_writes(fault: FaultTruth) -> bool:
 class Controller:
     """Times are monotonic seconds."""
 
-    def __init__(self, session_ms: int, *, heartbeat_ms: int = 0) -> None:
-        """A session counts from the broker's last heartbeat. Without heartbeats, it counts from the failure."""
+    def __init__(self, session_ms: int) -> None:
+        """A session counts from the broker's last heartbeat. 0: the cluster has no brokers."""
         self.moved: dict[int, dict[int, int]] = {}
         """By the number of a fault: the leader that it gives each partition."""
-        self._session_s, self._heartbeat_s = session_ms / 1000, heartbeat_ms / 1000
+        self._session_s = session_ms / 1000
         self._brokers: dict[int, _Broker] = {}
         self._changes = 0
         self._rebalance_at = 0.0
@@ -111,7 +111,9 @@ class Controller:
         self._created = dict.fromkeys(listed, self._changes) | self._created
 
     def _end_of_session(self, failed_at: float) -> float:
-        since_heartbeat_s = failed_at % self._heartbeat_s if self._heartbeat_s else 0
+        since_heartbeat_s = (
+            failed_at % (HEARTBEAT_SHARE * self._session_s) if self._session_s else 0
+        )
         return failed_at - since_heartbeat_s + self._session_s
 
     def _heard(self, frame: ClusterFrame) -> set[int]:

@@ -22,7 +22,7 @@ import msgspec
 from cluster.spec import ClusterSpec
 from cluster.supervisor.children.processes import NO_PLAN, NodeProcess
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observe.controller import HEARTBEAT_MS, Controller
+from cluster.supervisor.observe.controller import Controller
 from cluster.supervisor.observe.returns import ReturnWatch
 from cluster.supervisor.observe.status_view import StatusView
 from cluster.supervisor.observe.vacancies import PartVacancies
@@ -98,8 +98,7 @@ class Observer:
         self.returns = ReturnWatch(events, set(processes), run_dir)
         self._progress = ProgressWatch()
         self._devices: DeviceWatch | None = None
-        heartbeat_ms = 0 if spec.failover_ms else HEARTBEAT_MS
-        self.controller = Controller(spec.broker_session_ms, heartbeat_ms=heartbeat_ms)
+        self.controller = Controller(spec.broker_session_ms)
         self._sequence = 0
         self._looked_s = 0.0
         self.recording: bool | None = None

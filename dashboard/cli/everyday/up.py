@@ -218,7 +218,8 @@ def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     given = with_hardware(given, found)
     policy = {name: given.pop(name) for name in _POLICY if name in given}
     changes = given | {"wal": replaced_policy(base, given.pop("wal", ""), policy)}
-    spec = replace(base, keeps_timers=names_timeouts(given), **with_fitting_timers(changes, base))
+    changes["keeps_timers"] = base.keeps_timers or names_timeouts(given)
+    spec = replace(base, **with_fitting_timers(changes, base))
     require_extras(spec)  # here, so that an installation is no part of the time of the start
     try:
         require(CODECS[spec.compression])

@@ -85,9 +85,9 @@ def test_the_default_timeout_of_a_client_allows_for_distance(tmp_path):
     assert timeout_for(endpoints) == 21
 
 
-def test_a_cluster_without_hardware_stores_nothing_about_it(tmp_path):
+def test_a_cluster_without_hardware_stores_empty_texts(tmp_path):
     spec = fitted_spec(ClusterSpec("plain", tmp_path, disk="none"), None)
-    assert json.loads(spec.to_json()).keys().isdisjoint(SETTINGS)
+    assert {json.loads(spec.to_json())[name] for name in SETTINGS} == {""}
 
 
 def test_the_regions_count_the_nodes_of_a_new_cluster(tmp_path):

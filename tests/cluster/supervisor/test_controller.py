@@ -35,20 +35,21 @@ def controller():
 def test_a_silent_broker_leads_until_its_session_ends_and_again_after_a_rebalance(
     controller, state
 ):
-    assert roles_at(controller, 1, n2=state) == roles_at(controller, 9.9, n2=state) == (2, (2, 3))
-    assert roles_at(controller, 10, n2=state) == (3, (3,))
+    assert roles_at(controller, 1, n2=state) == roles_at(controller, 8.9, n2=state) == (2, (2, 3))
+    assert roles_at(controller, 9, n2=state) == (3, (3,))
     assert roles_at(controller, 11) == roles_at(controller, 310) == (3, (2, 3))
     assert roles_at(controller, 311) == (2, (2, 3))
 
 
 @pytest.mark.parametrize(("failed_at", "fenced_at"), [(2, 11), (3.9, 11), (4.1, 13)])
 @pytest.mark.parametrize("state", ["killed", "frozen"])
-def test_a_session_counts_from_the_last_heartbeat(state, failed_at, fenced_at):
-    controller = Controller(9_000, heartbeat_ms=2_000)
+@pytest.mark.parametrize("scale", [1, 1 / 8])
+def test_a_session_counts_from_the_last_heartbeat(state, failed_at, fenced_at, scale):
+    controller = Controller(round(9_000 * scale))
     frame_at(controller, 0)
     if state == "killed":
-        controller.ended(2, ProcessState.KILLED, failed_at)
-    times = failed_at, fenced_at - 0.1, fenced_at
+        controller.ended(2, ProcessState.KILLED, failed_at * scale)
+    times = (x * scale for x in (failed_at, fenced_at - 0.1, fenced_at))
     assert [roles_at(controller, now, n2=state)[0] for now in times] == [2, 2, 3]
 
 
@@ -74,7 +75,7 @@ def test_a_short_freeze_changes_nothing(controller):
 
 def test_a_restarted_broker_waits_for_its_old_session_and_then_has_no_roles(controller):
     controller.ended(2, ProcessState.KILLED, 1)
-    for now, late, coordinators in ((9, (2,), {1, 2, 3}), (10, (), {1, 3})):
+    for now, late, coordinators in ((8, (2,), {1, 2, 3}), (9, (), {1, 3})):
         frame = ClusterFrame.decode(frame_at(controller, now).encode())
         assert frame.late_brokers() == frame.brokers.dead == late
         found = {coordinator(f"g{n}", frame.able_brokers(), frame.brokers) for n in range(30)}
@@ -92,7 +93,7 @@ def test_a_clean_stop_hands_over_at_once_and_only_the_last_replica_can_lead_agai
 
 def test_other_clusters_have_no_sessions():
     frame = frame_at(Controller(0), 0, n2="killed")
-    assert (frame.brokers, frame.able_brokers()) == (None, (1, 3))
+    assert (frame.brokers, frame.able_brokers()) == (None, ())
 
 
 @pytest.mark.parametrize(("still_down", "leader"), [("n2", 3), ("n3", -1)])

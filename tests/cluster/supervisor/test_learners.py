@@ -108,9 +108,8 @@ def test_a_learner_is_healthy_without_a_vote_until_it_is_promoted(home):
 
 @pytest.mark.process
 @pytest.mark.long(10)
-@pytest.mark.parametrize("realistic", [False, True])
-def test_a_learner_is_no_storage_node_and_no_broker_until_it_is_promoted(home, realistic):
-    spec = ClusterSpec("learners", home / "data", 2, kafka=True, kafka_port=0, realistic=realistic)
+def test_a_learner_is_no_storage_node_and_no_broker_until_it_is_promoted(home):
+    spec = ClusterSpec("learners", home / "data", 2, kafka=True, kafka_port=0, realistic=False)
     with LocalCluster.launch(spec) as cluster:
         cluster.wait_ready(WAIT_S)
         cluster.add_nodes(learner=True)

@@ -33,7 +33,7 @@ def fault(node, sign):
 @pytest.mark.parametrize("late", [(3,), (1,), (1, 2), ALL])
 def test_a_late_status_moves_no_role(late):
     frame = cluster(late, silence_ms=3_000)
-    assert frame.able_brokers() == ALL
+    assert frame.in_service() == ALL
     assert select("leader", frame).nodes == (1,)
     controller, peers = Controller(3_000), Peers(1)
     for now, each in enumerate((cluster(), *10 * [frame])):
@@ -55,37 +55,17 @@ def test_a_late_status_moves_no_role(late):
     ],
 )
 def test_a_failed_broker_loses_its_roles_however_old_the_statuses_are(late, failure):
-    assert cluster(late, **failure).able_brokers() == (1, 2)
+    assert cluster(late, **failure).in_service() == (1, 2)
 
 
 def test_a_leader_that_is_cut_off_loses_its_roles_before_the_election():
-    assert cluster((2,), faults=(fault(1, "CUT"),)).able_brokers() == (2, 3)
+    assert cluster((2,), faults=(fault(1, "CUT"),)).in_service() == (2, 3)
 
 
 def test_a_node_that_hangs_fails_although_its_last_status_follows_the_leader():
-    assert cluster((3,), LOST_MS).able_brokers() == ALL
-    assert cluster((3,), LOST_MS + 1).able_brokers() == (1, 2)
+    assert cluster((3,), LOST_MS).in_service() == ALL
+    assert cluster((3,), LOST_MS + 1).in_service() == (1, 2)
 
 
 def test_a_fault_of_one_node_does_not_explain_the_silence_of_another():
-    assert cluster((3,), 3_000, (fault(2, "50ms"),)).able_brokers() == ALL
-
-
-def with_disks(nodes, faults=(), **wal):
-    def changed(part):
-        return replace(part, snapshot=replace(part.snapshot, wal=replace(part.snapshot.wal, **wal)))
-
-    frame = cluster(faults=faults)
-    return replace(frame, nodes=tuple(changed(x) if x.node in nodes else x for x in frame.nodes))
-
-
-def test_a_broker_with_a_full_disk_loses_its_roles_if_the_others_are_a_quorum():
-    assert with_disks((3,), disk_full=True).able_brokers() == (1, 2)
-    assert with_disks((2, 3), disk_full=True).able_brokers() == ALL
-
-
-def test_a_stalled_disk_moves_roles_only_under_its_fault():
-    stall = FaultTruth(1, "disk-stall", (3,), "", 0, None, None, 1, "")
-    assert with_disks((3,), (stall,), stalled_ns=2 * 10**9).able_brokers() == (1, 2)
-    assert with_disks((3,), (stall,)).able_brokers() == ALL
-    assert with_disks((3,), stalled_ns=2 * 10**9).able_brokers() == ALL
+    assert cluster((3,), 3_000, (fault(2, "50ms"),)).in_service() == ALL
