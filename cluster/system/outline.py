@@ -14,6 +14,8 @@ class Outline(msgspec.Struct, frozen=True):
     cluster_id: str
     groups: int = 1
     slow: bool = False
+    etcd: bool = False
+    kafka: bool = False
     realistic: bool = True
     failover_ms: int = 0
     registry: bool = False
@@ -26,6 +28,11 @@ class Outline(msgspec.Struct, frozen=True):
     def has_default_kind(self) -> bool:
         """Whether the settings name no kind of node, so that raftdeck's own nodes run."""
         return not (self.guests or self.server or self.kind_name)
+
+    @property
+    def has_gateway(self) -> bool:
+        """Whether raftdeck's own nodes serve the API of etcd or Kafka."""
+        return self.has_default_kind and (self.etcd or self.kafka)
 
     @property
     def services(self) -> list[Service]:

@@ -211,6 +211,8 @@ class Evidence:
     """None in the run of an earlier release."""
     arguments: list[str] = field(default_factory=list, kw_only=True)
     """The options that change a real server or its client, as a report shows them (`Setup.arguments`)."""
+    relaxed: list[str] = field(default_factory=list, kw_only=True)
+    """See `NodeSettings.relaxed_settings`."""
     hardware: list[str] = field(default_factory=list, kw_only=True)
     """Each emulated hardware that the samples have seen, in words."""
     aims: list[Aim] = field(default_factory=list, kw_only=True)

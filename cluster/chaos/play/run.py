@@ -108,6 +108,7 @@ class Run(Closing):
         self._cluster = cluster
         self._evidence = evidence
         self._scope = evidence.scope = Scope()
+        evidence.relaxed = cluster.spec.relaxed_settings()
         self._history = directory / HISTORY if directory else Path(os.devnull)
         frame = inspector.first_frame()
         self._is_finished = self._is_cut_short = False

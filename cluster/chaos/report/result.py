@@ -184,7 +184,7 @@ def as_text(result: RunResult) -> str:
 
 
 def statement(result: RunResult) -> list[str]:
-    """Return what the run has exercised, the returns if it expects one, and with which arguments of its server."""
+    """Return what the run has exercised, the returns if it expects one, and the options of its gateways or server."""
     lines = result.coverage.lines() if result.coverage else []
     evidence = result.evidence
     if any(step.expect.startswith(RETURN_OF) for step in evidence.scenario.step):
@@ -196,6 +196,8 @@ def statement(result: RunResult) -> list[str]:
             lines.append(
                 f"this computer could not keep up for {share:.0%} of the run, so the results of that time measure the computer, not the emulated hardware"
             )
+    if relaxed := ", ".join(evidence.relaxed):
+        lines.append(f"relaxed: {relaxed}; a program that passes may still fail on the real server")
     arguments = shlex.join(evidence.arguments)
     return [*lines, f"with: {arguments}"] if arguments else lines
 
@@ -310,6 +312,7 @@ def as_document(result: RunResult) -> dict[str, Any]:
         **({"emulated": emulated} if (emulated := emulation(evidence)) else {}),
         **({"returns": [way.document() for way in evidence.returns]} if evidence.returns else {}),
         **({"arguments": evidence.arguments} if evidence.arguments else {}),
+        **({"relaxed": evidence.relaxed} if evidence.relaxed else {}),
         **({"coverage": result.coverage.document()} if result.coverage else {}),
         **({"statement": told} if (told := statement(result)) else {}),
         **({"summary": brief} if (brief := summary(result)) else {}),

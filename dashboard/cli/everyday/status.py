@@ -95,13 +95,16 @@ def status(
     if options["as_json"]:
         from cluster.view.servers import user_document
 
-        mode = {"realistic": outline.realistic, "failover_ms": outline.failover_ms}
+        mode = {
+            "realistic": outline.has_gateway and outline.realistic,
+            "failover_ms": outline.failover_ms,
+        }
         ports = {"services": {x: y._asdict() for x, y in services.items()}} if services else {}
         print_json(user_document(frame) | _verdicts(frame, group) | mode | ports)
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
-        if outline.realistic and (line := _realism(found.spec, frame)):
-            note(f"realistic: {line}")
+        if outline.has_gateway:
+            note(f"{'' if outline.realistic else 'not '}realistic: {_realism(found.spec, frame)}")
         for name, health in services.items():
             note(f"{name}: {health.text}")
     if problem is not None:
@@ -147,11 +150,12 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
 
 
 def _realism(spec: ClusterSpec, frame: ClusterFrame) -> str:
+    from cluster.gateways.etcd.peers import election_s
     from cluster.view.tables import missing_brokers
 
     parts = []
     if spec.elects_as_etcd:
-        parts.append(f"election timeout {spec.timers.election_ms_min / 1000:g} s")
+        parts.append(f"election timeout {election_s(frame):g} s")
     if frame.brokers is not None:
         parts.append(f"broker session {spec.broker_session_ms / 1000:g} s")
         parts += missing_brokers(frame)
