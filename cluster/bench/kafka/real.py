@@ -28,6 +28,7 @@ from cluster.supervisor.children.processes import NodeProgram
 from cluster.system.endpoints import HOST
 from cluster.system.exits import OperationFailedError
 from cluster.view import dlog, kafka
+from node.config import FAILOVER_MS_MIN
 from node.limits import KIB
 
 WARM_UP_TURNS: Final = 3
@@ -63,7 +64,10 @@ class Comparison:
             row |= self._transactions(servers)
             yield row | self._failovers(cluster, servers)
         self.say("raftdeck's brokers")
-        with launched(self.directory, kafka=True, kafka_port=0) as cluster:
+        # Kafka's session of 9 s would hide the failover of the log.
+        with launched(
+            self.directory, kafka=True, kafka_port=0, failover_ms=FAILOVER_MS_MIN
+        ) as cluster:
             servers = cluster.kafka_bootstrap()
             row = {"who": "raftdeck"} | self._speeds(servers)
             yield row | self._failovers(cluster, servers)
