@@ -55,7 +55,7 @@ _run_options: Final = all_of(
 
 @verb(
     "run",
-    example="raftdeck run --kafka --realistic --nemesis kill,partition -- mvn test\n"
+    example="raftdeck run --kafka --nemesis kill,partition -- mvn test\n"
     "raftdeck run --server etcd --scenario one-way-leader -- go test\n"
     "raftdeck run --etcd -- npm test   # the tests inject their own faults",
 )

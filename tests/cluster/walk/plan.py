@@ -28,7 +28,7 @@ BADGER_SEEDS = range(900_000, 901_000)
 """Only these walks use the engine `badger`, so that the others need no Go."""
 SERVICES = {
     "etcd": ("--etcd", "--etcd-port", 0),
-    "kafka": ("--kafka", "--kafka-port", 0),
+    "kafka": ("--kafka", "--kafka-port", 0, "--no-realistic"),
     "archive": ("--archive",),
     "sql": ("--archive", "--flight", "--flight-port", 0, "--registry", "--registry-port", 0),
 }

@@ -45,10 +45,10 @@ def test_a_wrong_line_is_refused_before_anything_is_made(home, monkeypatch, line
 @pytest.mark.parametrize(
     ("settings", "seconds"),
     [
-        ({"kafka": True}, 8),
-        ({"etcd": True, "realistic": True}, 16),
-        ({"kafka": True, "realistic": True}, 40),
-        ({"kafka": True, "realistic": True, "failover_ms": 500}, 8),
+        ({"kafka": True, "realistic": False}, 8),
+        ({"etcd": True}, 16),
+        ({"kafka": True}, 40),
+        ({"kafka": True, "failover_ms": 500}, 8),
     ],
 )
 def test_a_built_in_scenario_is_stretched_for_slow_failovers(settings, seconds):

@@ -143,7 +143,7 @@ import pytest
 
 @pytest.fixture
 def skewed(raftdeck):
-    with raftdeck.etcd(1, realistic=True, shared=True, failover_ms=500) as cluster:
+    with raftdeck.etcd(1, shared=True, failover_ms=500) as cluster:
         assert cluster.spec.server == "etcd"
         yield cluster.clock.jump("n1")
 
