@@ -15,7 +15,7 @@ import grpc
 from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 
 from cluster.gateways.etcd.gateway import COLLECT_EVERY
-from cluster.gateways.etcd.server import ANY_PINGS, SERVER_OPTIONS
+from cluster.gateways.etcd.server import SERVER_OPTIONS
 from cluster.system.endpoints import HOST
 from node.system.machine import raise_descriptor_limit
 
