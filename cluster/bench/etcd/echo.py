@@ -41,7 +41,7 @@ async def serve() -> None:
     async def find_nothing(_request: Any, _context: Any) -> Any:
         return rpc_pb2.RangeResponse()
 
-    service, server = rpc_pb2_grpc.KVServicer(), grpc.aio.server(options=SERVER_OPTIONS + ANY_PINGS)
+    service, server = rpc_pb2_grpc.KVServicer(), grpc.aio.server(options=SERVER_OPTIONS)
     service.Put, service.Range = put, find_nothing
     rpc_pb2_grpc.add_KVServicer_to_server(service, server)
     watches = rpc_pb2_grpc.WatchServicer()
