@@ -93,7 +93,8 @@ class Progress(NamedTuple):
 
 def checked(name: str) -> str:
     """Return the name of a group or a transactional id. Raises `LogError`."""
-    if not 0 < len(name.encode(errors="replace")) <= NAME_BYTES_MAX or not name.isprintable():
+    is_text = name.replace("\t", " ").isprintable()
+    if not (is_text and 0 < len(name.encode()) <= NAME_BYTES_MAX):
         raise LogError(
             f"{name[:40]!r}: a name must have 1 to {NAME_BYTES_MAX} bytes of printable text"
         )

@@ -151,6 +151,12 @@ class Transactions:
         """By producer: an open transaction that began in our future, and when we first saw it (monotonic ns)."""
         self._written: dict[bytes, _Stored] = {}
         """By key, the oldest first. Somebody else may have replaced them since."""
+        self._marking: set[int] = set()
+        """The producers whose `end` has returned, and whose markers are on their way."""
+
+    def is_marking(self, name: str) -> bool:
+        """Tell whether this coordinator still sends markers after `end`. Any thread may call it."""
+        return producer_of(name) in self._marking
 
     async def states(self) -> list[State]:
         """Return all transactional ids."""
@@ -190,7 +196,7 @@ class Transactions:
         same = Transactions(
             self._router, shared, self._timeout_ns, owner=owner, linger_ns=linger_ns
         )
-        same._written = self._written
+        same._written, same._marking = self._written, self._marking
         return same
 
     # ---- for the producer -----------------------------------------------------------------
@@ -314,6 +320,7 @@ class Transactions:
         number: int | None = None,
         added_before: Collection[int] = (),
         group: str | None = None,
+        awaits_markers: bool = True,
     ) -> None:
         """Commit or abort the open transaction. It has written to `partitions`, and to those added before.
 
@@ -337,7 +344,7 @@ class Transactions:
                     raise AbortedError(_LOST)
                 continue
             state = replace(state, partitions=tuple(sorted({*state.partitions, *added})))
-            if await self._decide(holder.producer, revision, state, outcome):
+            if await self._decide(holder.producer, revision, state, outcome, waits=awaits_markers):
                 return
 
     # ---- for consumers --------------------------------------------------------------------
@@ -484,7 +491,9 @@ class Transactions:
                 del self._written[next(iter(self._written))]
         return revision
 
-    async def _decide(self, producer: int, revision: int, state: State, outcome: Marker) -> bool:
+    async def _decide(
+        self, producer: int, revision: int, state: State, outcome: Marker, *, waits: bool = True
+    ) -> bool:
         """Write a state. If its transaction is open, end that in the same write, and send the markers."""
         steps: list[Step] = []
         if state.phase == "open":
@@ -493,9 +502,22 @@ class Transactions:
                 steps += Progress(group, None, offsets).puts if outcome == "commit" else ()
             state = replace(state, phase="ending", outcome=outcome, offsets={})
         revision = await self._store(producer, revision, state, (), steps)
+
+        async def finish() -> None:
+            try:
+                with contextlib.suppress(
+                    ClientError
+                ):  # the decision stands; others write the markers
+                    await self._finish(producer, revision, state)
+            finally:
+                self._marking.discard(producer)
+
         if revision and state.phase == "ending":
-            with contextlib.suppress(ClientError):  # the decision stands; others write the markers
-                await self._finish(producer, revision, state)
+            if waits or not state.partitions:
+                await finish()
+            else:
+                self._marking.add(producer)
+                self._map.loop.spawn(finish())
         return revision > 0
 
     async def _finish(self, producer: int, revision: int, state: State) -> None:

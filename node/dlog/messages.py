@@ -55,15 +55,6 @@ class Append(Request, frozen=True):
     """The only offset that the batch may get."""
 
 
-class LinkedAppend(Append, frozen=True):
-    """Keeps the order of batches in flight that have no producer id."""
-
-    link: Natural = 0
-    """The sender counts its batches, from a random number."""
-    follows: bool = False
-    """The batch is refused unless this sequencer has taken the one with the `link` before."""
-
-
 class Locate(Request, frozen=True, omit_defaults=True):
     """Ask for the `Place` of a record, and wait for it. Below the checkpoint, any node answers.
 
@@ -324,7 +315,6 @@ class PartitionReport(Reply, frozen=True, tag="Report"):
 
 ClientRequest = (
     Append
-    | LinkedAppend
     | Locate
     | Follow
     | FindTime

@@ -32,7 +32,6 @@ from node.dlog.messages import (
     EndEpoch,
     Ends,
     Failed,
-    LinkedAppend,
     Numbered,
     Reply,
     Search,
@@ -59,8 +58,6 @@ CHECKPOINT_NS: Final = SECOND
 CHECKPOINT_BATCHES: Final = 1_024
 TAIL_BATCHES_MAX: Final = 4 * CHECKPOINT_BATCHES
 """Batches after the committed checkpoint. Recovery reads their heads in one message of 300 KB."""
-_LINKS_KEPT: Final = 1_024
-"""See `LinkedAppend`. A batch that follows a forgotten one is only sent again."""
 _CONTACT_NS: Final = 100 * MS
 """A new leader has heard only a majority. It gives the other nodes so long before it counts them as dead."""
 _STORED_NS: Final = SECOND // 2
@@ -112,7 +109,6 @@ class Sequencer:
         self._accepted = Producers()
         """As of `next_offset`."""
         self._window: deque[_Flight] = deque()
-        self._links: deque[int] = deque(maxlen=_LINKS_KEPT)
         self._window_bytes = self._tail_batches = 0
         self.retention = Retention(host, known, self)
         self.syncs = Syncs(host, self._id)
@@ -442,16 +438,8 @@ class Sequencer:
             raise
         if request.at not in (None, self.next_offset):
             raise RefusalError(Problem.MISPLACED)
-        if (
-            type(request) is LinkedAppend
-            and request.follows
-            and request.link - 1 not in self._links
-        ):
-            raise RefusalError(Problem.OUT_OF_ORDER)
         flight = _Flight(self._number(request, times), Later(), self._meter.clock())
         self._accepted.add(flight.head)
-        if type(request) is LinkedAppend:
-            self._links.appendleft(request.link)
         self._window.append(flight)
         self._window_bytes += flight.head.size
         self._tail_batches += 1

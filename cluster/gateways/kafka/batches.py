@@ -1,23 +1,18 @@
-"""Decodes the records that a producer sends: a batch of format 2, or a message set of format 0 or 1.
+"""Decodes the records that a producer sends. As in Kafka 4, a batch must have format 2.
 
-`kafka-python` has decoders too, but they decompress without a limit, and cost three times as much CPU time.
+`kafka-python` has a decoder too, but it decompresses without a limit, and costs three times as much CPU time.
 
     batch      header · record …                        only the records are compressed
     record     size · attributes · time delta · offset delta · key · value · count · (name · value) …
-    message    offset · size · CRC-32 · format · attributes · time (format 1) · key · value
 
-Numbers and sizes in a record are zigzag varints. The value of a compressed message is a message set.
+Numbers and sizes in a record are zigzag varints.
 """
 
 from __future__ import annotations
 
-import contextlib
 import gzip
 import io
-import struct
-import zlib
-from collections.abc import Callable, Iterator
-from itertools import islice
+from collections.abc import Callable
 from typing import Any, Final, NamedTuple
 
 import lz4.frame
@@ -32,9 +27,6 @@ from node.dlog.records import PAYLOAD_BYTES_MAX, RECORDS_MAX, TIME_ZERO, Origin,
 from wal.checksum import crc32c
 
 _FORMAT_AT: Final = 16
-"""In a batch and in a message."""
-_MESSAGE: Final = struct.Struct(">qiIbb")
-_LZ4_CHECKSUM_AT: Final = 6
 _OPENERS: Final[dict[int, Callable[[io.BytesIO], Any]]] = {
     Format.CODEC_GZIP: gzip.open,
     Format.CODEC_LZ4: lz4.frame.open,
@@ -45,21 +37,21 @@ _ONE_BYTE: Final = tuple((byte >> 1) ^ -(byte & 1) for byte in range(128))
 
 
 class Header(NamedTuple):
-    """The fields before the records of a batch. A message set has only its codec."""
+    """The fields before the records of a batch."""
 
-    base_offset: int = 0
-    size: int = 0
-    leader_epoch: int = -1
-    format: int = 1
-    crc: int = 0
-    attributes: int = 0
-    last_offset_delta: int = 0
-    base_time_ms: int = 0
-    max_time_ms: int = 0
-    producer_id: int = -1
-    producer_epoch: int = -1
-    sequence: int = -1
-    records: int = 0
+    base_offset: int
+    size: int
+    leader_epoch: int
+    format: int
+    crc: int
+    attributes: int
+    last_offset_delta: int
+    base_time_ms: int
+    max_time_ms: int
+    producer_id: int
+    producer_epoch: int
+    sequence: int
+    records: int
 
     @property
     def codec(self) -> int:
@@ -86,11 +78,9 @@ def decode_batch(encoded: bytes | None) -> tuple[Header, list[Record]]:
     try:
         if not encoded:
             raise ValueError("it is empty")
-        if encoded[_FORMAT_AT] == 2:
-            return _batch(encoded)
-        records = list(islice(_message_set(encoded), RECORDS_MAX + 1))
-        _check_count(len(records))
-        return Header(attributes=encoded[_FORMAT_AT + 1] & Format.CODEC_MASK), records
+        if encoded[_FORMAT_AT] != 2:
+            raise ValueError("it does not have format 2")
+        return _batch(encoded)
     except CodeError:
         raise
     except Exception as error:  # each library for compression has errors of its own
@@ -107,7 +97,7 @@ def _batch(encoded: bytes) -> tuple[Header, list[Record]]:
         raise ValueError("a client cannot write control records")
     _check_count(header.records)
     if header.codec:
-        encoded, at = _decompressed(header.codec, encoded[at:], PAYLOAD_BYTES_MAX), 0
+        encoded, at = _decompressed(header.codec, encoded[at:]), 0
     records = _records(encoded, at, header.base_time_ms)
     if len(records) != header.records:
         raise ValueError(f"it declares {header.records} records, but has {len(records)}")
@@ -124,15 +114,15 @@ def _check_count(records: int) -> None:
         raise CodeError(errors.MessageSizeTooLargeError, text)
 
 
-def _decompressed(codec: int, body: bytes, room: int) -> bytes:
+def _decompressed(codec: int, body: bytes) -> bytes:
     if codec == Format.CODEC_SNAPPY:  # it has no stream, but can only grow 22 times
-        plain: bytes = snappy_decode(body) if len(body) <= room else body
+        plain: bytes = snappy_decode(body) if len(body) <= PAYLOAD_BYTES_MAX else body
     elif codec in _OPENERS:
         with _OPENERS[codec](io.BytesIO(body)) as stream:
-            plain = io.BufferedReader(stream).read(room + 1)
+            plain = io.BufferedReader(stream).read(PAYLOAD_BYTES_MAX + 1)
     else:
         raise ValueError(f"unknown compression codec {codec}")
-    if len(plain) > room:
+    if len(plain) > PAYLOAD_BYTES_MAX:
         text = "a batch can have at most 5 MiB after decompression"
         raise CodeError(errors.MessageSizeTooLargeError, text)
     return plain
@@ -204,49 +194,3 @@ def _headers(body: bytes, at: int) -> tuple[tuple[tuple[str, bytes | None], ...]
             raise ValueError("a header has no name")
         headers.append((name.decode(), value))
     return tuple(headers), at
-
-
-def _message_set(body: bytes) -> Iterator[Record]:
-    room = PAYLOAD_BYTES_MAX
-    for version, codec, record in _messages(body):
-        if not codec:
-            yield record
-            continue
-        packed, is_old_lz4 = record.value or b"", (version, codec) == (0, Format.CODEC_LZ4)
-        plain = _decompressed(codec, _mended_lz4(packed) if is_old_lz4 else packed, room)
-        room -= len(plain)
-        for _, inner_codec, inner in _messages(plain):
-            if inner_codec:
-                raise ValueError("a message is compressed twice")
-            yield inner
-
-
-def _messages(body: bytes) -> Iterator[tuple[int, int, Record]]:
-    """Yield the format, the codec and the content of each message."""
-    stream = io.BytesIO(body)
-
-    def field() -> bytes | None:
-        (size,) = struct.unpack(">i", stream.read(4))
-        return None if size < 0 else stream.read(size)
-
-    while (start := stream.tell()) < len(body):
-        _, size, crc, version, attributes = _MESSAGE.unpack(stream.read(_MESSAGE.size))
-        if version not in (0, 1):
-            raise ValueError(f"a message has the unsupported format {version}")
-        (time_ms,) = struct.unpack(">q", stream.read(8)) if version else (-1,)
-        key, value = field(), field()
-        if stream.tell() != start + Format.AFTER_LEN_OFFSET + size:
-            raise ValueError("a message has a wrong size")
-        if zlib.crc32(body[start + _FORMAT_AT : stream.tell()]) != crc:
-            raise CodeError(errors.CorruptRecordError)
-        yield version, attributes & Format.CODEC_MASK, Record(value, key, _stored(time_ms))
-
-
-def _mended_lz4(frame: bytes) -> bytes:
-    """In format 0, the checksum in the header of an LZ4 frame is wrong (KIP-57). It has only one byte."""
-    for checksum in range(256):
-        head = frame[:_LZ4_CHECKSUM_AT] + bytes([checksum])
-        with contextlib.suppress(RuntimeError):
-            lz4.frame.get_frame_info(head)
-            return head + frame[len(head) :]
-    return frame

@@ -12,6 +12,7 @@ from cluster.spec import ClusterSpec
 from cluster.system.endpoints import HOST
 from cluster.view.brokers import BrokerSessions, coordinator
 from cluster.view.frames import ClusterFrame
+from cluster.view.states import ProcessState
 
 _SESSION_MS: Final = 9_000
 """Kafka's `broker.session.timeout.ms`."""
@@ -39,16 +40,25 @@ class Brokers:
         self.able = [node]
         """See `ClusterFrame.able_brokers`. It is never empty."""
         self.sessions = BrokerSessions((node,))
+        self.watermarks: dict[int, int] = {}
+        """By partition: the high watermark at which a silent replica has stopped it."""
         self.on_change: Callable[[BrokerSessions, BrokerSessions], object] = lambda _old, _new: None
 
     def see(self, frame: ClusterFrame, numbers: Mapping[int, int]) -> None:
-        """Take the state of the cluster."""
+        """Take the state of the cluster. As in Kafka, a broker that is cut off does not learn that it is fenced."""
+        assert frame.brokers is not None
+        before = self.sessions
+        is_running = frame.node(self.node).process.state is ProcessState.RUNNING
+        was_cut_off = self.node in before.silent and self.node not in before.dead
+        if was_cut_off and is_running and self.node not in frame.brokers.registered:
+            return
         parts = [part for part in frame.nodes if part.node in numbers]
         self.members = {part.node: numbers[part.node] for part in parts}
         self.regions = frame.hardware.regions_of(self.members)
         self.able = [node for node in frame.able_brokers() if node in numbers] or [self.node]
-        assert frame.brokers is not None
-        before, self.sessions = self.sessions, frame.brokers
+        if set(before.silent).isdisjoint(frame.brokers.silent):
+            self.watermarks = {}
+        self.sessions = frame.brokers
         self.ports = {node: port for node, port in self.members.items() if node in self.able}
         if before != self.sessions:
             self.on_change(before, self.sessions)

@@ -20,7 +20,7 @@ from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, by_partition
 
 METADATA_MAX: Final = 4_096
-"""Characters in the note of an offset, as in Kafka."""
+"""In the note of an offset. Kafka counts the units of UTF-16."""
 _NOT_FOUND_SINCE: Final = 9
 """A version of OffsetCommit."""
 _NONE: Final = Offset(-1)
@@ -65,7 +65,7 @@ class Commits:
                 self._topics.id_of(name, part.partition_index),
                 part.committed_metadata,
             )
-            if len(note or "") > METADATA_MAX:
+            if len((note or "").encode("utf-16-le")) > 2 * METADATA_MAX:
                 raise CodeError(errors.OffsetMetadataTooLargeError)
             epoch = part.committed_leader_epoch
             offsets[partition] = Offset(part.committed_offset, note or "", epoch)

@@ -198,6 +198,8 @@ class Fetcher:
         replies = self._leaders.look((part.id for part, _ in behind), confirm=True)
         for part, ends in behind:
             reply = replies[part.id]
+            if isinstance(reply, Ends) and part.wanted.fetch_offset <= reply.released:
+                continue
             is_leader = isinstance(reply, Ends) and reply.term == ends.term
             kind = errors.OffsetOutOfRangeError if is_leader else errors.NotLeaderForPartitionError
             part.fail(CodeError(kind))

@@ -3,6 +3,9 @@
 The sessions decide who leads (`cluster.view.brokers`). The sequencer usually runs on the leader's own node. After a
 fault it may run on another one, and the leader passes its requests on. The leader epoch is the Raft term of the
 sequencer, which is also the epoch in the heads of its batches.
+
+The log releases a batch once a majority has it. Kafka waits for all replicas in sync, so the leader holds the high
+watermark back while one of them is silent.
 """
 
 from __future__ import annotations
@@ -12,6 +15,7 @@ from concurrent.futures import Future
 from typing import Final
 
 from kafka import errors
+from msgspec.structs import replace
 
 from cluster.dlog.session import Session
 from cluster.gateways.kafka import configs
@@ -50,16 +54,21 @@ class Leaders:
     def look(self, partitions: Iterable[int], *, confirm: bool = False) -> dict[int, Reply]:
         """Ask about several partitions at once. Give each reply to `led`.
 
-        A deposed leader may still answer, as in Kafka. With `confirm` it cannot, at the cost of a Raft commit.
+        A deposed leader may still answer, as in Kafka. With `confirm` it cannot, at the cost of a Raft commit,
+        and the reply has the end of the log instead of the high watermark.
         """
         requests = [Follow(each, confirm=confirm) for each in set(partitions)]
         return self._session.run(self._ask, requests) if requests else {}
 
-    def watch(self, partition: int, seen: Ends) -> Future[dict[int, Reply]]:
+    def watch(self, partition: int, seen: Ends) -> Future[object]:
         """Return a future that is done when the ends or the leader change, or after some seconds."""
-        return self._session.submit(
-            lambda: self._ask([Follow(partition, seen.version, WAIT_MS_MAX)])
-        )
+
+        async def change() -> object:
+            if partition in self._topics.brokers.watermarks and self._lacks_replica(partition):
+                return await self._await_replicas(partition, WAIT_MS_MAX * MS)
+            return await self._ask([Follow(partition, seen.version, WAIT_MS_MAX)])
+
+        return self._session.submit(change)
 
     async def _ask(self, requests: list[Follow]) -> dict[int, Reply]:
         asked = {x.partition: self.ask(x, _TIMEOUT_NS + x.wait_ms * MS) for x in requests}
@@ -69,7 +78,29 @@ class Leaders:
         replies |= {partition: await reply for partition, reply in asked.items()}
         found = (x for x in replies if isinstance(replies[x], Ends))
         self._session.router.sequencers |= {x: self._elsewhere.get(x, self._node) for x in found}
-        return replies
+        return replies | {
+            x.partition: self._held_back(x.partition, replies[x.partition])
+            for x in requests
+            if not x.confirm
+        }
+
+    def _lacks_replica(self, partition: int) -> bool:
+        roles, silent = self._topics.roles(partition), self._topics.brokers.sessions.silent
+        return roles is not None and not set(silent).isdisjoint(roles.in_sync)
+
+    async def _await_replicas(self, partition: int, timeout: int) -> bool:
+        loop, changed = self._session.router.loop, self._topics.roles_changed
+        return await loop.until(lambda: not self._lacks_replica(partition), changed, timeout)
+
+    def _held_back(self, partition: int, reply: Reply) -> Reply:
+        watermarks = self._topics.brokers.watermarks
+        if not self._lacks_replica(partition):
+            watermarks.pop(partition, None)
+        elif isinstance(reply, Ends):
+            end = max(reply.start, watermarks.setdefault(partition, reply.released))
+            oldest = reply.oldest if reply.stable < end else None
+            return replace(reply, released=min(end, reply.released), oldest=oldest)
+        return reply
 
     # ---- for the thread of the session ----------------------------------------------------
 
@@ -108,6 +139,15 @@ class Leaders:
             return roles.leader, reply.now.term
         return None
 
+    async def hold_watermark(self, partition: int) -> None:
+        """Before any batch: keep it from consumers while a follower is silent."""
+        brokers, router = self._topics.brokers, self._session.router
+        if not self._lacks_replica(partition):
+            brokers.watermarks.pop(partition, None)
+        elif partition not in brokers.watermarks and self._node not in brokers.sessions.silent:
+            reply = await router.ask(Follow(partition), router.loop.now + SECOND, _HINT_NS)
+            self._held_back(partition, reply)
+
     def require_in_sync(self, log: LogSpec, partition: int) -> None:
         """Before a batch with acks=all: raise `CodeError` if `min.insync.replicas` forbids it."""
         roles = self._topics.roles(partition)
@@ -136,10 +176,8 @@ class Leaders:
         topics = self._topics
 
         def is_complete() -> bool:
-            roles, sessions = topics.roles(partition), topics.brokers.sessions
-            if roles is None:
-                return True
-            return _has_enough(log, roles) and set(sessions.silent).isdisjoint(roles.in_sync)
+            roles = topics.roles(partition)
+            return roles is None or (_has_enough(log, roles) and not self._lacks_replica(partition))
 
         if not await self._session.router.loop.until(is_complete, topics.roles_changed, timeout):
             raise CodeError(errors.RequestTimedOutError, "a replica has not confirmed the batch")

@@ -73,10 +73,7 @@ class Offsets:
                 if isinstance(known := found[name, number], ClientError):
                     raise known
                 log, ends = known
-                end = ends.released
-                if request.isolation_level == 1 and wanted.timestamp != _EARLIEST:
-                    ends = self._settled(log.partitions[number].id, ends)
-                    end = ends.stable
+                end = ends.stable if request.isolation_level == 1 else ends.released
                 return self._offset(log, number, wanted.timestamp, ends, end)
             except GapError:  # the codes of Fetch for it do not exist here
                 return {"error_code": errors.KafkaStorageError.errno}
@@ -84,18 +81,6 @@ class Offsets:
                 return {"error_code": code_of_read(error)}
 
         return {"topics": by_partition(request.topics, answer)}
-
-    def _settled(self, partition: int, ends: Ends) -> Ends:
-        """End the abandoned transactions, so that they do not hold the last stable offset back."""
-        session, end = self._admin.session, ends.released
-        while ends.oldest and ends.oldest.offset < end:
-            has_ended = False
-            with contextlib.suppress(ClientError):  # without group 0, it stays open
-                has_ended = session.run(self._admin.transactions.settle, partition, ends.oldest)
-            if not has_ended:
-                break
-            ends = led(self._leaders.look([partition])[partition])
-        return ends
 
     def _offset(self, log: LogSpec, number: int, time_ms: int, ends: Ends, end: int) -> Fields:
         """A record that is not below `end` is not found."""

@@ -46,10 +46,9 @@ from node.dlog.refusals import Problem
 from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 
-NEWEST_VERSION: Final = 11
-"""All older ones work too. Older releases of librdkafka compress only if version 0 is offered."""
+OLDEST_VERSION, NEWEST_VERSION = 3, 11
 WAIT_MS_MIN, WAIT_MS_MAX = 1_000, 10_000
-_BATCHES_SINCE, _STORAGE_ERROR_SINCE, _ZSTD_SINCE = 3, 4, 7
+_STORAGE_ERROR_SINCE, _ZSTD_SINCE = 4, 7
 _LEADER_SINCE, _ABORTABLE_SINCE = 10, 11
 """Versions of Produce."""
 EARLY: Final = "early"
@@ -255,6 +254,7 @@ class Records:
         await self._leaders.require_disk(request.partition)
         if acks == -1:
             self._leaders.require_in_sync(batch.log, request.partition)
+        await self._leaders.hold_watermark(request.partition)
         if not request.is_early:
             await self._make_way(request.partition, timeout)
 
@@ -344,8 +344,6 @@ def _check_request(request: Any, header: Header) -> None:
         raise CodeError(errors.TransactionalIdAuthorizationFailedError, text)
     if header.codec == Format.CODEC_ZSTD and request.version < _ZSTD_SINCE:
         raise CodeError(errors.UnsupportedCompressionTypeError, "zstd needs Produce 7 or later")
-    if header.format < 2 and request.version >= _BATCHES_SINCE:
-        raise CodeError(errors.InvalidRecordError, "since Produce 3, batches must have format 2")
     if header.records and (header.base_offset or header.last_offset_delta != header.records - 1):
         raise CodeError(
             errors.InvalidRecordError, "a batch must number its records consecutively from 0"

@@ -9,8 +9,8 @@ These responses differ from Kafka's, besides those in docs/reference/kafka-api.m
 - In DescribeProducers, a producer's last timestamp and coordinator epoch are -1.
 - DescribeGroups omits the authorized operations. A rebalance does not wait for a client after MEMBER_ID_REQUIRED.
 - An expired transaction is aborted when a client next meets it, or within about 10 s if it has written records.
-- EndTxn returns when the markers are durable. If the coordinator moves within the next second, the state shows as
-  PrepareCommit or PrepareAbort until the id is used again.
+- If the coordinator moves within a second after a transaction's markers, the state shows as PrepareCommit or
+  PrepareAbort until the id is used again.
 - A planned change of leader waits up to an election timeout for the batches in flight.
 - A busy broker keeps its roles, however late its status is. If no fault explains why the leader of group 0 does not
   hear a running node, the node counts as cut off only after 9 s.
@@ -102,15 +102,16 @@ class Connection:
             ),
             _Api(a.DescribeClusterRequest, 0, 1, metadata.describe_cluster),
             _Api(m.FindCoordinatorRequest, 0, 6, broker.brokers.find),
+            # Kafka also offers versions that it refuses. Without 0, old librdkafka would not compress.
             _Api(p.ProduceRequest, 0, NEWEST_VERSION, _by_the_server),
             _Api(c.FetchRequest, 4, 17, fetcher.fetch),
             _Api(c.ListOffsetsRequest, 1, 9, offsets.list_offsets),
             _Api(c.OffsetForLeaderEpochRequest, 2, 4, offsets.epoch_ends),
-            _Api(a.CreateTopicsRequest, 0, 7, topics.create),
+            _Api(a.CreateTopicsRequest, 2, 7, topics.create),
             _Api(a.CreatePartitionsRequest, 0, 3, topics.grow),
-            _Api(a.DeleteTopicsRequest, 0, 6, topics.delete),
+            _Api(a.DeleteTopicsRequest, 1, 6, topics.delete),
             _Api(a.DeleteRecordsRequest, 0, 2, topics.trim),
-            _Api(a.DescribeConfigsRequest, 0, 4, configs.describe),
+            _Api(a.DescribeConfigsRequest, 1, 4, configs.describe),
             _Api(a.AlterConfigsRequest, 0, 2, configs.replace),
             _Api(a.IncrementalAlterConfigsRequest, 0, 1, configs.edit),
             *self._of_coordinators(broker),
@@ -128,7 +129,7 @@ class Connection:
             _Api(c.SyncGroupRequest, 0, 5, groups.sync),
             _Api(c.HeartbeatRequest, 0, 4, groups.heartbeat),
             _Api(c.LeaveGroupRequest, 0, 5, groups.leave),
-            _Api(c.OffsetCommitRequest, 1, 9, dated(commits.commit)),
+            _Api(c.OffsetCommitRequest, 2, 9, dated(commits.commit)),
             _Api(c.OffsetFetchRequest, 1, 9, commits.fetch),
             _Api(c.OffsetDeleteRequest, 0, 0, dated(commits.delete)),
             _Api(a.ListGroupsRequest, 0, 5, groups.listing),

@@ -27,7 +27,7 @@ from cluster.faults.kafka_codes import KAFKA_ERRORS
 from cluster.gateways.kafka.audit import check_answer, codes_in
 from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.leaders import Leaders
-from cluster.gateways.kafka.records import EARLY, NEWEST_VERSION, Records
+from cluster.gateways.kafka.records import EARLY, NEWEST_VERSION, OLDEST_VERSION, Records
 from cluster.gateways.kafka.requests import Broker, Connection
 from cluster.gateways.kafka.wire import Fields, framed
 from cluster.gateways.ports import Port
@@ -84,7 +84,7 @@ class _Produced:
 
     def begin(self, frame: bytes, error_code: int) -> tuple[Any, Future[Fields]]:
         """Decode a request and start its work. It may block, and raises for a malformed request."""
-        if (version := int.from_bytes(frame[2:4])) > NEWEST_VERSION:
+        if not OLDEST_VERSION <= (version := int.from_bytes(frame[2:4])) <= NEWEST_VERSION:
             raise ValueError(f"version {version} of Produce is not supported")
         request = p.ProduceRequest.decode(frame, version=version, header=True)
         outcome = self._records.begin(request, error_code)

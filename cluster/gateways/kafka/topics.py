@@ -12,7 +12,6 @@ from typing import Any, Final, TypeVar
 from kafka import errors
 from msgspec.structs import replace
 
-from cluster.client.api import Client
 from cluster.client.types import ClientError, NoQuorumDefiniteError
 from cluster.dlog import changes
 from cluster.dlog.admin import Admin, new_id_for
@@ -83,9 +82,9 @@ class Topics:
             except ClientError:
                 await self._map.loop.sleep(SECOND // 4)
 
-    async def _read(self, client: Client | None = None) -> None:
-        before, source = self._item, self._admin.session.map_of(client) if client else self._map
-        item = await source.get(CATALOG_KEY)
+    async def _read(self) -> None:
+        before = self._item
+        item = await self._map.get(CATALOG_KEY)
         found, known = (x.mod_revision if x else 0 for x in (item, self._item))
         # Another read may have overtaken this one.
         if found > known or (self._item is before and item != before):
@@ -94,10 +93,10 @@ class Topics:
             self._item, self.by_name = item, {log.name: log for log in logs}
             self._revision = found
 
-    def refresh(self, wait_s: float | None = None, *, client: Client | None = None) -> None:
-        """Make sure that the catalog has all changes up to now, by default through our node. Raises `ClientError`."""
+    def refresh(self, wait_s: float | None = None) -> None:
+        """Make sure that the catalog has all changes up to now. Raises `ClientError`."""
         try:
-            self._admin.session.submit(lambda: self._read(client)).result(wait_s)
+            self._admin.session.submit(self._read).result(wait_s)
         except TimeoutError:
             raise NoQuorumDefiniteError("the list of topics cannot be read in time") from None
 

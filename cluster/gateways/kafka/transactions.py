@@ -24,6 +24,7 @@ from cluster.gateways.kafka.tenures import Tenures
 from cluster.gateways.kafka.topics import Topics
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of, fields_of, holder_of
 from cluster.system.timeline import timeline_of
+from node.dlog.records import Marker
 from wal.common.quantities import SECOND
 
 SWEEP_MS: Final = 10_000
@@ -73,6 +74,8 @@ class Transactions:
                 except LogError as error:
                     raise CodeError(errors.InvalidRequestError, str(error)) from None
                 tenure.admit(arrived_after)
+                if self._transactions.is_marking(name):
+                    raise CodeError(errors.ConcurrentTransactionsError)
                 return work(self._transactions.through(tenure.map)) or {}
         except MarkerError:
             code = errors.ConcurrentTransactionsError.errno
@@ -192,12 +195,11 @@ class Transactions:
             return self._commits.take(request, caller, arrived_after, None, store)
 
     def end(self, request: Any, arrived_after: float) -> Fields:
-        """Answer EndTxn."""
+        """Answer EndTxn once the outcome is decided. As in Kafka, the markers follow."""
 
         def end(transactions: stored.Transactions) -> None:
-            self._run(
-                transactions.end, _holder_in(request), "commit" if request.committed else "abort"
-            )
+            outcome: Marker = "commit" if request.committed else "abort"
+            self._run(transactions.end, _holder_in(request), outcome, awaits_markers=False)
 
         name = request.transactional_id
         return self._answer(name, arrived_after, end, knows_fenced=request.version >= 2)

@@ -169,7 +169,10 @@ def kafka_clients(cluster, group, servers=None):
 @pytest.mark.long(30)
 def test_old_and_new_kafka_clients_produce_consume_and_commit(home, fault, role):
     """When the fault begins, each node leads one partition, and the node with `role` coordinates the group."""
-    with launched(home, dlog_groups=3, kafka=True, kafka_port=0) as (cluster, admin):
+    with launched(home, dlog_groups=3, kafka=True, kafka_port=0, realistic=False) as (
+        cluster,
+        admin,
+    ):
         admin.create("log", len(PARTITIONS))
         settled_leaders(cluster, admin, "log")
         roles = roles_of(cluster)
@@ -188,7 +191,10 @@ def test_old_and_new_kafka_clients_produce_consume_and_commit(home, fault, role)
 @pytest.mark.long(30)
 @pytest.mark.parametrize("first", ["third", "peer"])
 def test_a_topic_that_is_created_while_a_link_is_cut_is_served(home, first):
-    with launched(home, dlog_groups=3, kafka=True, kafka_port=0) as (cluster, admin):
+    with launched(home, dlog_groups=3, kafka=True, kafka_port=0, realistic=False) as (
+        cluster,
+        admin,
+    ):
         admin.create("earlier", len(PARTITIONS))
         settled_leaders(cluster, admin, "earlier")
         inject(cluster, "cut", roles := roles_of(cluster))

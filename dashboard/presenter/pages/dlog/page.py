@@ -16,7 +16,7 @@ from cluster.view.tables import missing_brokers
 from dashboard.presenter.chrome.terms import DLOG_LEGEND
 from dashboard.presenter.pages.dlog.kafka import partitions_box
 from dashboard.presenter.parts.panels import Column, advice, byte_size, labelled, table
-from dashboard.presenter.text import Row, Span, box, clip, scaled
+from dashboard.presenter.text import Row, Span, box, clip, printable, scaled
 from dashboard.presenter.view import Picture, Scrolled, Size, View, nodes_shown
 from node.dlog.quorums import Placement
 from node.dlog.status import PartitionSnapshot
@@ -89,7 +89,15 @@ def _groups(frame: ClusterFrame, lags: list[dlog.Lag], size: Size) -> tuple[Row,
         members += (" Kafka" if group.is_kafka else " native") if group.members else ""
         unread = scaled(lag, 10), "warn" if lag and not group.members else "text"
         generation = str(group.generation or UNKNOWN)
-        lines.append([(group.name, "strong"), members, generation, unread, (" ".join(logs), "dim")])
+        lines.append(
+            [
+                (printable(group.name), "strong"),
+                members,
+                generation,
+                unread,
+                (" ".join(logs), "dim"),
+            ]
+        )
     rows = table(columns, lines, size.width - 2)
     has_more = any(report.has_more_groups for report in dlog.reports(frame).values())
     words = f"  {len(shown)} of {len(lags)}{' or more' * has_more}; all: raftdeck dlog groups"

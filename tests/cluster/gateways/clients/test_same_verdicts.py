@@ -64,7 +64,7 @@ def java(tmp_path_factory):
 @pytest.fixture(params=["port", "server"])
 def cluster_flags(request, system):
     if request.param == "port":
-        return [f"--{system}", "--realistic"]
+        return [f"--{system}"]
     request.getfixturevalue(f"pinned_{system}")
     return ["--server", system]
 

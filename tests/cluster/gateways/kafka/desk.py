@@ -63,7 +63,7 @@ class Desk:
         self.refusals, self.stored, self.start = [], [], 0
         """`refusals` are for the next appends, one each."""
         self.sequencer = Sequencer(self, self.known, 1)
-        self.roles_changed = Signal()
+        self.roles_changed, self.watermarks = Signal(), {}
         self.backlogs = Backlogs(self.loop, Leaders(self, self), self, acks)
         self.connect()
         self.run_until(lambda: self.sequencer.is_ready)

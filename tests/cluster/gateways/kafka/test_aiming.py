@@ -1,4 +1,4 @@
-"""Selectors name the brokers that Kafka's clients are told, and a realistic cluster injects only Kafka's errors."""
+"""Selectors name the brokers that Kafka's clients are told, and a fault injects only Kafka's errors."""
 
 from functools import partial
 
@@ -15,9 +15,8 @@ from tests.support.waiting import until
 
 @pytest.mark.process
 @pytest.mark.long(10)
-@pytest.mark.parametrize("realistic", [False, True])
-def test_selectors_find_leaders_and_coordinators(home, realistic):
-    settings = {"kafka": True, "kafka_port": 0, "realistic": realistic, **PATIENT}
+def test_selectors_find_leaders_and_coordinators(home):
+    settings = {"kafka": True, "kafka_port": 0, **PATIENT}
     with LocalCluster.launch(ClusterSpec("aim", home / "data", 3, **settings)) as cluster:
         cluster.wait_ready(WAIT_S)
         admin = AdminClient({"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0})

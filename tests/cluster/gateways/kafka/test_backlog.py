@@ -193,12 +193,10 @@ def test_the_count_of_records_survives_the_wrap_of_the_sequence():
     assert records_written(states, 8, 5) == records_written(states, 7, 5) == 5
 
 
-@pytest.mark.parametrize("magic", [1, 2])
 @pytest.mark.parametrize(("config", "codec"), [("producer", 2), ("uncompressed", 0), ("zstd", 4)])
-def test_a_batch_has_the_codec_of_its_topic_or_else_of_its_producer(desk, magic, config, codec):
+def test_a_batch_has_the_codec_of_its_topic_or_else_of_its_producer(desk, config, codec):
     desk.configure(configs=(("compression.type", config),))
-    desk.send(plain(bytes(500), magic=magic, codec=2))
-    desk.run_until(lambda: desk.copies)
+    desk.send(plain(bytes(500), codec=2))
     assert desk.copies[0].head.codec == codec
 
 

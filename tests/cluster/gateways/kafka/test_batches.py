@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import struct
-import zlib
 
-import lz4.frame
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
@@ -43,27 +41,19 @@ def test_every_field_of_a_batch_comes_back(records, codec):
     assert decode_batch(encoded(records, codec=codec))[1] == records
 
 
-@pytest.mark.parametrize(
-    ("magic", "codec"), [(0, 0), (0, 1), (0, 2), (1, 0), (1, 1), (1, 2), (1, 3), (2, 4)]
-)
-def test_many_records_come_back_in_every_format(magic, codec):
-    records = [
-        Record(b"%d" % n * 300, None if n % 2 else b"key", magic and 5 + n) for n in range(200)
-    ]
-    assert decode_batch(encoded(records, magic, codec))[1] == records
+@pytest.mark.parametrize("codec", range(5))
+def test_many_records_come_back_in_every_codec(codec):
+    records = [Record(b"%d" % n * 300, None if n % 2 else b"key", 5 + n) for n in range(200)]
+    assert decode_batch(encoded(records, codec=codec))[1] == records
 
 
-def test_lz4_of_format_0_may_have_its_wrong_checksum():
-    frame = bytearray(lz4.frame.compress(encoded([Record(b"old")], 0), store_size=False))
-    frame[6] ^= 1
-    message = struct.pack(">bbii", 0, Format.CODEC_LZ4, -1, len(frame)) + frame
-    wrapper = struct.pack(">qiI", 0, 4 + len(message), zlib.crc32(message)) + message
-    assert decode_batch(wrapper)[1] == [Record(b"old")]
+@pytest.mark.parametrize("magic", [0, 1])
+def test_an_old_format_is_refused(magic):
+    assert refusal_of(encoded([Record(bytes(99))], magic)) is errors.InvalidRecordError
 
 
-@pytest.mark.parametrize("magic", [1, 2])
-def test_damage_is_refused(magic):
-    batch = encoded([Record(b"value", b"key", 1)], magic)
+def test_damage_is_refused():
+    batch = encoded([Record(b"value", b"key", 1)])
     assert refusal_of(batch.replace(b"value", b"vague")) is errors.CorruptRecordError
     assert {refusal_of(batch[:size]) for size in range(len(batch))} == {errors.InvalidRecordError}
 
@@ -75,12 +65,12 @@ def test_a_batch_must_hold_exactly_its_records():
     assert set(map(refusal_of, wrong)) == {errors.InvalidRecordError}
 
 
-@pytest.mark.parametrize(("magic", "codec"), [(2, 1), (2, 2), (2, 3), (2, 4), (1, 1)])
-def test_a_batch_is_not_decompressed_beyond_the_limit(magic, codec):
+@pytest.mark.parametrize("codec", range(1, 5))
+def test_a_batch_is_not_decompressed_beyond_the_limit(codec):
     with pytest.raises(CodeError, match="after decompression"):
-        decode_batch(encoded([Record(bytes(6 << 20))], magic, codec))
+        decode_batch(encoded([Record(bytes(6 << 20))], codec=codec))
 
 
-def test_a_message_set_has_no_more_records_than_a_batch():
-    messages = encoded([Record(b"")], 1) * (RECORDS_MAX + 1)
-    assert refusal_of(messages) is errors.MessageSizeTooLargeError
+def test_a_batch_has_a_limited_number_of_records():
+    batch = encoded([Record(b"", time_ms=1)] * (RECORDS_MAX + 1))
+    assert refusal_of(batch) is errors.MessageSizeTooLargeError

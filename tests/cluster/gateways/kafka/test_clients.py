@@ -30,7 +30,7 @@ pytestmark = pytest.mark.process
 
 @pytest.fixture(scope="module")
 def shared(module_home):
-    with launched(module_home, dlog_groups=3, kafka=True, kafka_port=0) as both:
+    with launched(module_home, dlog_groups=3, kafka=True, kafka_port=0, realistic=False) as both:
         yield both
 
 

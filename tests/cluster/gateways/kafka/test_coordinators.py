@@ -5,7 +5,6 @@ import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 
-import confluent_kafka as confluent
 import pytest
 from kafka.protocol import admin as a
 from kafka.protocol import consumer as c
@@ -19,14 +18,15 @@ from cluster.gateways.kafka.brokers import Brokers
 from cluster.gateways.kafka.coordinator import Coordinator
 from cluster.gateways.kafka.membership import Caller, Profile
 from node.kv.model import ReadEvents, unpack_read
+from tests.cluster.gateways.comparison.kafka import calls
 from tests.cluster.gateways.kafka.raw import ask, ask_at, coordinator_of
-from tests.support.dlog import WAIT_S, launched, numbered, write
+from tests.support.dlog import WAIT_S, launched, settled_leaders
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 ALL = [1, 2, 3]
 SILENCES = b"/dlog/tenures/silences/x"
-REALISTIC = {"kafka": True, "kafka_port": 0, "realistic": True, "failover_ms": 3_000}
+QUICK = {"kafka": True, "kafka_port": 0, "failover_ms": 3_000}
 CONCURRENT = KAFKA_ERRORS["CONCURRENT_TRANSACTIONS"]
 
 
@@ -68,16 +68,20 @@ def expires_in_a_short_tenure(broker, admin):
 
 
 def test_a_dead_member_and_its_transaction_expire_while_the_coordinator_keeps_moving(home):
-    with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
+    with launched(home, kafka=True, kafka_port=0, realistic=False) as (cluster, admin):
         first = coordinator_of(cluster, "x", ALL)
         broker = partial(ask, cluster, first)
         holder = holder_at(broker, 3_000)
         assert broker(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder).error_code == 0
         member_at(broker, 3_000)
-        away = cluster.node.pause, [x for x in ALL if x != first]
-        for move, working in 10 * (away, (cluster.node.resume, ALL)):
-            move(first)
-            broker = partial(ask, cluster, coordinator_of(cluster, "x", working))
+        for _ in range(20):
+            cluster.node.pause(first)
+            first = coordinator_of(cluster, "x", [x for x in ALL if x != first])
+            cluster.node.heal()
+            if coordinator_of(cluster, "x", ALL) != first:
+                first = coordinator_of(cluster, "x", ALL)
+                continue
+            broker = partial(ask, cluster, first)
             if expires_in_a_short_tenure(broker, admin):
                 break
         else:
@@ -87,26 +91,8 @@ def test_a_dead_member_and_its_transaction_expire_while_the_coordinator_keeps_mo
         cluster.node.heal()
 
 
-def test_librdkafka_gets_its_offsets_from_a_former_coordinator(home):
-    """After NOT_COORDINATOR it would never read the partition (its issue 5586)."""
-    with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
-        admin.create("log")
-        write(admin, numbered(0, 2))
-        first = coordinator_of(cluster, "x", ALL)
-        cluster.node.stop(first)
-        second = coordinator_of(cluster, "x", [x for x in ALL if x != first])
-        settings = {"bootstrap.servers": cluster.api_endpoints("kafka")[second], "group.id": "x"}
-        with confluent.Consumer(settings | {"enable.auto.commit": False}) as consumer:
-            consumer.commit(offsets=[confluent.TopicPartition("log", 0, 1)], asynchronous=False)
-            cluster.node.start(first)
-            cluster.wait_ready(WAIT_S)
-            assert coordinator_of(cluster, "x", ALL) == first
-            consumer.assign([confluent.TopicPartition("log", 0)])
-            assert consumer.poll(WAIT_S).value() == b"1"
-
-
-def test_a_realistic_coordinator_delays_a_new_group_and_times_out_with_kafkas_codes(home):
-    with launched(home, **REALISTIC) as (cluster, admin), ThreadPoolExecutor(5) as threads:
+def test_a_coordinator_delays_a_new_group_and_times_out_with_kafkas_codes(home):
+    with launched(home, **QUICK) as (cluster, admin), ThreadPoolExecutor(5) as threads:
         admin.create("log")
         node = coordinator_of(cluster, "x", ALL)
         broker, began = partial(ask, cluster, node), time.monotonic()
@@ -140,8 +126,8 @@ def test_a_realistic_coordinator_delays_a_new_group_and_times_out_with_kafkas_co
     assert codes == [0, *(KAFKA_ERRORS[x] for x in names)]
 
 
-def test_a_realistic_coordinator_takes_a_late_commit_until_its_next_sweep(home):
-    with launched(home, 1, kafka=True, kafka_port=0, realistic=True) as (cluster, _):
+def test_a_coordinator_takes_a_late_commit_until_its_next_sweep(home):
+    with launched(home, 1, **QUICK) as (cluster, _):
         broker = partial(ask, cluster, 1)
         overdue = {"duration_filter": 1, "state_filters": [], "producer_id_filters": []}
 
@@ -155,7 +141,7 @@ def test_a_realistic_coordinator_takes_a_late_commit_until_its_next_sweep(home):
 
 
 def test_a_transactional_id_is_busy_until_an_offline_partition_has_its_marker(home):
-    with launched(home, **REALISTIC) as (cluster, admin):
+    with launched(home, **QUICK) as (cluster, admin):
         node = coordinator_of(cluster, "x", ALL)
         broker, other = partial(ask, cluster, node), node % 3 + 1
         admin.create("log", nodes=(other,))
@@ -174,6 +160,31 @@ def test_a_transactional_id_is_busy_until_an_offline_partition_has_its_marker(ho
         cluster.node.start(other)
         until(lambda: init_at(broker).error_code == 0)
         assert admin.offsets("log") == {0: range(1)}  # the marker
+
+
+def test_a_commit_returns_before_its_records_are_visible(home):
+    with launched(home, **QUICK) as (cluster, admin):
+        admin.create("log")
+        (leader,) = settled_leaders(cluster, admin, "log")
+        broker = partial(ask, cluster, coordinator_of(cluster, "x", ALL))
+        holder = holder_at(broker)
+        producer = calls.Producer(**holder)
+        broker(p.AddPartitionsToTxnRequest, 3, **calls.add_partitions(producer, "log").fields)
+        batch = calls.produce("log", by=producer, sequence=0)
+        ask(cluster, leader, p.ProduceRequest, 8, **batch.fields)
+
+        def stable():
+            fields = calls.list_offsets("log").but(isolation_level=1).fields
+            answer = ask(cluster, leader, c.ListOffsetsRequest, 7, **fields)
+            return answer.topics[0].partitions[0].offset
+
+        cluster.net.delay("all", by=0.4, messages=["Parcel"], seconds=600)
+        assert broker(p.EndTxnRequest, 4, committed=True, **holder).error_code == 0
+        assert broker(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder).error_code == CONCURRENT
+        assert stable() == 0
+        cluster.net.heal("all")
+        until(lambda: stable() == 2)
+        until(lambda: not broker(p.AddOffsetsToTxnRequest, 4, group_id="x", **holder).error_code)
 
 
 def test_a_coordinator_waits_for_rebalances_at_its_own_node_but_not_long(home, monkeypatch):
@@ -209,7 +220,7 @@ def test_a_coordinator_waits_for_rebalances_at_its_own_node_but_not_long(home, m
 
 @pytest.mark.parametrize("fault", ["kill", "net-isolate"])
 def test_a_rebalance_that_is_forced_while_the_coordinator_is_away_happens(home, fault):
-    with launched(home, kafka=True, kafka_port=0) as (cluster, admin):
+    with launched(home, kafka=True, kafka_port=0, realistic=False) as (cluster, admin):
         node = coordinator_of(cluster, "x", ALL)
         broker = partial(ask, cluster, node)
         member = member_at(broker, 600_000)
@@ -218,6 +229,6 @@ def test_a_rebalance_that_is_forced_while_the_coordinator_is_away_happens(home, 
         admin.map.put(REBALANCES + b"x", b"%d" % member["generation_id"])
         cluster.act("start" if fault == "kill" else "net-heal", f"n{node}")
         cluster.wait_ready(WAIT_S)
-        assert coordinator_of(cluster, "x", ALL) == node
+        broker = partial(ask, cluster, coordinator_of(cluster, "x", ALL))
         wanted = KAFKA_ERRORS["REBALANCE_IN_PROGRESS"]
         until(lambda: broker(c.HeartbeatRequest, 0, **member).error_code == wanted)

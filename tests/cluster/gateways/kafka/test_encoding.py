@@ -46,9 +46,8 @@ def test_compacted_records_leave_gaps(start, offsets, codec):
     assert [(x.offset, x.timestamp) for x in got] == [(x, APPENDED_MS) for x in offsets]
 
 
-@pytest.mark.parametrize("magic", [1, 2])
-def test_the_timestamp_0_comes_back_and_a_missing_one_becomes_the_time_of_the_append(magic):
-    _, records = decode_batch(encoded([Record(b"v", None, x) for x in (0, 1, -1)], magic))
+def test_the_timestamp_0_comes_back_and_a_missing_one_becomes_the_time_of_the_append():
+    _, records = decode_batch(encoded([Record(b"v", None, x) for x in (0, 1, -1)]))
     head = Head(0, EPOCH, FIRST, 3, (1,), 0, Totals(0, APPENDED_MS), Origin(), 0, 0)
     batch, times = Batch(head, pack(records)), [0, 1, APPENDED_MS]
     assert [x.timestamp for x in decoded(records)] == times

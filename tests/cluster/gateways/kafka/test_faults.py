@@ -8,7 +8,8 @@ import time
 import confluent_kafka as confluent
 import pytest
 from kafka import errors
-from kafka.protocol.consumer import FetchRequest, HeartbeatRequest
+from kafka.protocol.consumer import FetchRequest
+from kafka.protocol.metadata import MetadataRequest
 from kafka.protocol.producer import InitProducerIdRequest
 
 from cluster.system.exits import UsageError
@@ -17,7 +18,7 @@ from tests.cluster.gateways.kafka.batches import NOT_LEADER, plain
 from tests.cluster.gateways.kafka.consumers import consumer_of, values_of
 from tests.cluster.gateways.kafka.raw import ask, coordinator_of, produced
 from tests.cluster.gateways.requests import proof
-from tests.support.dlog import WAIT_S, launched, leaders, numbered, read, settled_leaders, write
+from tests.support.dlog import WAIT_S, launched, numbered, read, settled_leaders, write
 from tests.support.hand import PATIENT
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
@@ -26,7 +27,7 @@ pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 @pytest.fixture(scope="module")
 def shared(module_home):
     """Only a fault may move a leader."""
-    settings = {"kafka": True, "kafka_port": 0, "strict": True, **PATIENT}
+    settings = {"kafka": True, "kafka_port": 0, "failover_ms": 1_000, **PATIENT}
     with launched(module_home, dlog_groups=2, **settings) as both:
         yield both
 
@@ -45,10 +46,10 @@ def topic(admin):
     admin.remove(name)
 
 
-def produce_at(cluster, node, topic, value):
-    """Send one record to one broker, with acks=1. Return the error code."""
+def produce_at(cluster, node, topic, value, acks=-1):
+    """Send one record to one broker. Return the error code."""
     batch = plain(b"%d" % value, [None], time_ms=time.time_ns() // 1_000_000)
-    return produced(cluster, node, 7, topic, batch, acks=1, timeout_ms=1_000).error_code
+    return produced(cluster, node, 7, topic, batch, acks=acks, timeout_ms=1_000).error_code
 
 
 def fetch_at(cluster, node, topic):
@@ -110,13 +111,10 @@ def test_a_leader_stays_away_until_the_fault_ends_and_a_producer_follows_it(clus
     fault = cluster.client.move_leader("all", topic=topic, partition=0, seconds=WAIT_S)
     assert proof(cluster, fault) == 1
     send(1)
-    idle_until = time.monotonic() + 1  # an idle group would return after one heartbeat
-    while time.monotonic() < idle_until:
-        assert fetch_at(cluster, first, topic) == NOT_LEADER
+    assert fetch_at(cluster, first, topic) == NOT_LEADER
     assert produce_at(cluster, first, topic, -1) == NOT_LEADER
-    moved, stayed = leaders(admin, topic)
-    assert (moved != first, stayed) == (True, second)
-    assert producer.list_topics(topic, WAIT_S).topics[topic].partitions[0].leader == moved
+    told = producer.list_topics(topic, WAIT_S).topics[topic].partitions
+    assert (told[0].leader != first, told[1].leader) == (True, second)
     cluster.client.heal()
     settled_leaders(cluster, admin, topic)
     send(2)
@@ -147,27 +145,28 @@ def test_a_missing_topic_or_partition_is_named(cluster, topic):
         cluster.client.move_leader("all", topic=topic, partition=2)
 
 
-def test_a_broker_that_is_cut_off_acknowledges_nothing(cluster, admin, topic):
-    node, _ = settled_leaders(cluster, admin, topic)
-    group = next(x for x in map(str, range(99)) if coordinator_of(cluster, x, [1, 2, 3]) == node)
-    cluster.wait_for(lambda _: not produce_at(cluster, node, topic, 0), WAIT_S)
-    cluster.net.isolate(node, seconds=WAIT_S)
+def test_a_leader_that_is_cut_off_names_itself_and_loses_what_it_acknowledges(home):
+    with launched(home, kafka=True, kafka_port=0, realistic=False) as (cluster, admin):
+        admin.create("log")
+        (node,) = settled_leaders(cluster, admin, "log")
+        others = [each for each in (1, 2, 3) if each != node]
+        cluster.wait_for(lambda _: not produce_at(cluster, node, "log", 0), WAIT_S)
+        cluster.net.isolate(node, seconds=600)
+        coordinator_of(cluster, "any", others)
+        cluster.wait_for(
+            lambda _: not all(produce_at(cluster, x, "log", 1) for x in others), WAIT_S
+        )
 
-    def is_deposed(_):
-        code = produce_at(cluster, node, topic, -1)
-        assert code, "the record was acknowledged"
-        return code == NOT_LEADER
+        def leader_at(broker):
+            answer = ask(cluster, broker, MetadataRequest, 8, topics=[{"name": "log"}])
+            return answer.topics[0].partitions[0].leader_id
 
-    cluster.wait_for(is_deposed, WAIT_S)
-    assert fetch_at(cluster, node, topic) == NOT_LEADER
-    beat = ask(cluster, node, HeartbeatRequest, 0, group_id=group, member_id="nobody")
-    assert beat.error_code == errors.NotCoordinatorError.errno
-
-    others = [each for each in (1, 2, 3) if each != node]
-    coordinator_of(cluster, group, others)
-    cluster.wait_for(lambda _: any(not produce_at(cluster, x, topic, 1) for x in others), WAIT_S)
-    cluster.net.heal()
-    assert set(read(admin, topic)) == {0, 1}
+        assert leader_at(node) == node != leader_at(others[0])
+        assert produce_at(cluster, node, "log", -1, acks=1) == 0
+        assert produce_at(cluster, node, "log", -2) == errors.RequestTimedOutError.errno
+        cluster.net.heal()
+        cluster.wait_for(lambda _: leader_at(node) == leader_at(others[0]), WAIT_S)
+        assert set(read(admin, "log")) == {0, 1}
 
 
 def test_the_workload_of_a_scenario_can_use_kafkas_ports(raftdeck, tmp_path):

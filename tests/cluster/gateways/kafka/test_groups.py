@@ -29,7 +29,7 @@ LOADING = errors.CoordinatorLoadInProgressError.errno
 
 @pytest.fixture(scope="module")
 def shared(module_home):
-    with launched(module_home, dlog_groups=1, kafka=True, kafka_port=0, strict=True) as both:
+    with launched(module_home, dlog_groups=1, kafka=True, kafka_port=0, failover_ms=1_800) as both:
         yield both
 
 
@@ -167,13 +167,15 @@ def test_an_offset_keeps_its_epoch_and_metadata_until_it_is_deleted(name, coordi
         line.ask(c.OffsetDeleteRequest, 0, **wanted).error_code == errors.GroupIdNotFoundError.errno
     )
     assert line.ask(a.DescribeGroupsRequest, 0, groups=[name]).groups[0].group_state == "Dead"
-    for size, code in (4_096, 0), (4_097, errors.OffsetMetadataTooLargeError.errno):
-        fields = offset_of(name, 2, committed_leader_epoch=7, committed_metadata="m" * size)
+    too_large, emoji = errors.OffsetMetadataTooLargeError.errno, "\N{SLICE OF PIZZA}"
+    notes = {emoji * 2_048: 0, "m" * 4_096: 0, "m" * 4_097: too_large, emoji * 2_049: too_large}
+    for note, code in notes.items():
+        fields = offset_of(name, 2, committed_leader_epoch=7, committed_metadata=note)
         assert code_in(line.ask(c.OffsetCommitRequest, 8, **fields)) == code
     assert committed() == (2, 7, "m" * 4_096)
     assert code_in(line.ask(c.OffsetDeleteRequest, 0, **wanted)) == 0
     assert committed() == (-1, -1, "")
-    hasty = {"session_timeout_ms": 5_999, "protocol_type": "consumer", "protocols": []}
+    hasty = {"session_timeout_ms": 1_199, "protocol_type": "consumer", "protocols": []}
     refused = line.ask(c.JoinGroupRequest, 9, group_id=name, member_id="", **hasty)
     assert refused.error_code == errors.InvalidSessionTimeoutError.errno
 
@@ -219,6 +221,27 @@ def test_offsets_do_not_begin_a_transaction(name, coordinator, version, error):
         p.TxnOffsetCommitRequest, version, **holder_at(line, name), **offset_of(name, 1)
     )
     assert code_in(late) == error.errno
+
+
+def test_a_group_and_a_transactional_id_may_have_a_tab(admin, name, coordinator):
+    line = coordinator(tabbed := f"{name}\t1")
+    holder, offsets = holder_at(line, tabbed), offset_of(name, 2) | {"group_id": tabbed}
+    assert insist(line, p.AddOffsetsToTxnRequest, 4, group_id=tabbed, **holder) == 0
+    assert insist(line, p.TxnOffsetCommitRequest, 4, **holder, **offsets) == 0
+    assert insist(line, p.EndTxnRequest, 4, committed=True, **holder) == 0
+    assert [x.offset for x in admin.session.run(admin.groups.offsets, tabbed).values()] == [2]
+
+
+def test_a_version_that_kafka_4_has_removed_ends_the_connection(name, coordinator):
+    for kind, version, fields in (
+        (p.ProduceRequest, 2, {"acks": 1, "topic_data": []}),
+        (c.OffsetCommitRequest, 1, offset_of(name, 1)),
+        (a.CreateTopicsRequest, 1, {"topics": []}),
+        (a.DeleteTopicsRequest, 0, {"topic_names": []}),
+        (a.DescribeConfigsRequest, 0, {"resources": []}),
+    ):
+        with pytest.raises(EOFError):
+            coordinator(name).ask(kind, version, **fields)
 
 
 def test_a_foreign_producer_id_is_fenced_and_an_empty_group_name_is_invalid(name, coordinator):
@@ -299,8 +322,7 @@ def test_requests_that_waited_at_a_frozen_coordinator_change_nothing_later(
     assert 0 not in [code_in(line.receive()) for line in 3 * (old, other)]
     assert admin.session.run(admin.transactions.state, name).phase == "open"
     assert [x.offset for x in admin.session.run(admin.groups.offsets, name).values()] == [2]
-    while insist(old, p.EndTxnRequest, 3, committed=False, **holder):
-        pass  # it becomes the coordinator again
+    assert insist(new, p.EndTxnRequest, 3, committed=False, **holder) == 0
     assert admin.session.run(admin.transactions.state, name).outcome == "abort"
 
 

@@ -172,7 +172,6 @@ def test_only_size_limits_depend_on_strict(desk, batch, fields, settings, kind):
 
 def test_a_broker_takes_what_kafka_takes(desk):
     assert desk.send(plain(bytes(2_000_000), codec=1))["error_code"] == OK
-    assert desk.send(plain(magic=0), version=0)["error_code"] == OK
     desk.configure(configs=(("max.message.bytes", "3000000"), ("min.insync.replicas", "4")))
     assert desk.send(plain(bytes(2_000_000)))["error_code"] == OK
 

@@ -1,4 +1,4 @@
-"""Ordinary Kafka programs with their default timing, on a strict cluster whose brokers are killed and frozen."""
+"""Ordinary Kafka programs with their default timing, on a cluster whose brokers are killed and frozen."""
 
 import contextlib
 import shutil
@@ -112,7 +112,7 @@ def test_quix_streams_counts_exactly(raftdeck, tmp_path):
     def send(number):
         producer.produce("in", b"{}", b"word-%d" % (number % 7))
 
-    with raftdeck.kafka(len(NODES), strict=True) as cluster, following(cluster) as output:
+    with raftdeck.kafka(len(NODES)) as cluster, following(cluster) as output:
         servers = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 2}
         producer = confluent.Producer(servers | {"enable.idempotence": True})
         with started("first") as app, feeding(send) as sent:
@@ -134,7 +134,7 @@ def test_quix_streams_counts_exactly(raftdeck, tmp_path):
 @pytest.mark.needs("aiokafka")
 def test_aiokafka_copies_each_record_once(raftdeck, tmp_path):
     python = shutil.which("python3")
-    with raftdeck.kafka(len(NODES), strict=True) as cluster, following(cluster) as output:
+    with raftdeck.kafka(len(NODES)) as cluster, following(cluster) as output:
         app = Program(python, "aiokafka_copier.py", [cluster.kafka_bootstrap()], tmp_path / "log")
         with contextlib.closing(app):
             with feeding(lambda number: app.process.stdin.write(b"%d\n" % number)) as sent:
@@ -204,7 +204,7 @@ def administer(client, servers, name):
 
 
 def test_the_admin_client_works(raftdeck):
-    with raftdeck.kafka(len(NODES), strict=True) as cluster:
+    with raftdeck.kafka(len(NODES)) as cluster:
         servers, names = cluster.kafka_bootstrap(), (f"topic-{n}" for n in range(99))
         client = api.AdminClient({"bootstrap.servers": servers})
         shake(cluster, lambda: administer(client, servers, next(names)))

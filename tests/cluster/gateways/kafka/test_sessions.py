@@ -1,4 +1,4 @@
-"""A realistic cluster: brokers have sessions, and replicas stay where they are."""
+"""Brokers have sessions, and replicas stay where they are."""
 
 import secrets
 import time
@@ -7,10 +7,13 @@ import confluent_kafka as confluent
 import pytest
 from kafka import errors
 from kafka.protocol.admin import CreateTopicsRequest
+from kafka.protocol.consumer import FetchRequest
 from kafka.protocol.metadata import MetadataRequest
 
-from tests.cluster.gateways.kafka.raw import ask
+from tests.cluster.gateways.kafka.batches import plain
+from tests.cluster.gateways.kafka.raw import ask, produced
 from tests.support.dlog import WAIT_S, launched
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
 SESSION_S = 2
@@ -18,7 +21,7 @@ SESSION_S = 2
 
 @pytest.fixture(scope="module")
 def shared(module_home):
-    settings = {"kafka": True, "kafka_port": 0, "realistic": True, "failover_ms": 1000 * SESSION_S}
+    settings = {"kafka": True, "kafka_port": 0, "failover_ms": 1000 * SESSION_S}
     with launched(module_home, dlog_groups=1, **settings) as (cluster, _):
         yield cluster
 
@@ -104,3 +107,27 @@ def test_a_fault_moves_the_leader_to_the_other_replica(cluster):
     cluster.client.move_leader("all", topic=topic)
     assert described(cluster, topic).leader_id == 4 - before
     assert send(cluster, topic) == 0
+
+
+def write(cluster, node, topic, acks):
+    return produced(cluster, node, 8, topic, plain(), acks=acks, timeout_ms=30_000)
+
+
+@pytest.mark.long(3, core=True)
+def test_a_silent_follower_stops_the_high_watermark_until_it_is_fenced(cluster):
+    topic = create(cluster, [2, 1, 3])
+    leader = described(cluster, topic).leader_id
+    follower = 3 if leader == 1 else 1
+    until(lambda: write(cluster, leader, topic, -1).error_code == 0)
+    cluster.node.pause(follower, seconds=600)
+    cluster.wait_for(lambda frame: frame.brokers.silent, WAIT_S)
+    end = write(cluster, leader, topic, 1).base_offset
+    assert end > 0
+    parts = [{"partition": 0, "fetch_offset": end, "partition_max_bytes": 1_024}]
+    fetch = {"topics": [{"topic": topic, "partitions": parts}], "min_bytes": 1, "max_wait_ms": 500}
+
+    def fetched():
+        return ask(cluster, leader, FetchRequest, 4, **fetch).responses[0].partitions[0].records
+
+    until(fetched)
+    assert follower not in described(cluster, topic).isr_nodes

@@ -48,6 +48,8 @@ def offsets(k):
         ("negative", -7, ""),
         ("null note", 6, None),
         ("long note", 7, "x" * 4097),
+        ("most emoji", 8, "\N{SLICE OF PIZZA}" * 2_048),
+        ("too many emoji", 9, "\N{SLICE OF PIZZA}" * 3_000),
     ):
         k.compare_all(label, c.commit(outsider, topic, offset, note), c.committed(group))
     k.compare_all(
@@ -67,6 +69,29 @@ def offsets(k):
         c.committed(group),
         c.describe_group(group),
     )
+
+
+def tabs(k):
+    topic, group = k.topic("tabs"), k.name_at("a\tgroup", GROUP)
+    holder = k.producer(k.name_at("an\tid", TRANSACTION))
+    member = k.join("join", c.Member(group), topic)
+    k.compare_all("member", c.sync(member), c.commit(member, topic, 1), c.committed(group))
+    k.compare_all("offsets", c.add_offsets(holder, group), c.stage(holder, member, topic, 2))
+    k.end("commit", holder)
+    k.compare_all("committed", c.committed(group), c.leave(member))
+
+
+def old_versions(k):
+    """Kafka 4 closes the connection (KIP-896)."""
+    topic, outsider = k.topic("old"), c.Member(k.name_at("old", GROUP))
+    for oldest, call in (
+        (3, c.produce(topic)),
+        (2, c.commit(outsider, topic, 1)),
+        (2, c.create("older", [1])),
+        (1, c.call("DescribeConfigs", 1, 1, resources=[])),
+        (1, c.call("DeleteTopics", 1, 1, topic_names=["older"], timeout_ms=c.WAIT_MS)),
+    ):
+        k.compare_all("versions", call.at(oldest - 1), call.at(oldest))
 
 
 def groups(k):

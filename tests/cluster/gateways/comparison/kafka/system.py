@@ -38,6 +38,8 @@ EPISODES = {
         records.timestamps,
         records.random_records,
         coordinators.offsets,
+        coordinators.tabs,
+        coordinators.old_versions,
         coordinators.groups,
         coordinators.transactions,
         coordinators.random_transactions,
@@ -58,34 +60,23 @@ def _other(*row):
 
 KNOWN = [
     Known(
-        "A leader that is cut off refuses requests once its session has ended. Kafka's leader goes on naming itself as the"
-        " leader, serves old records, and acknowledges `acks=1` records that it then loses.",
-        "long_cut: deposed",
+        "A leader that is cut off answers Fetch and ListOffsets with a retriable error, so consumers soon find its"
+        " successor. Kafka's leader serves its old records, and a consumer can wait there for minutes. In raftdeck, only"
+        " a node with a majority behind it knows where a partition ends.",
+        "(_cut: (pending|deposed|acknowledged offset)): (Fetch|ListOffsets)",
         "",
-        f"{_NOT_LEADER}|'leader_id': 1",
+        _NOT_LEADER,
     ),
     Known(
-        "Consumers get new records while a missing follower would stop Kafka's high watermark.",
-        "lagging: pending: (Fetch|ListOffsets)",
-        "(high_watermark|'offset)': 1",
+        "A partition with one replica loses nothing in a power cut. Kafka loses the records that it has not synced."
+        " raftdeck's log gives a record to consumers only after its sync, and cannot take an offset back.",
+        "power cut",  # no episode has one
     ),
-    Known(
-        "Records are visible when their transaction's commit returns, and the next transaction gets no CONCURRENT_TRANSACTIONS.",
-        "slow: (commit: ListOffsets|next transaction)",
-        "'offset': 1|CONCURRENT",
-        _OK,
-    ),
-    Known(
-        "A batch that timed out during a fault may be absent afterwards. Kafka stores it if the leader stays.",
-        r"(short_cut: (acks=1|retry|healed)|lagging: (pending|fenced|back))[^:]*: (Produce|Fetch|ListOffsets)",
+    _other(
+        "A batch that timed out during a fault may be absent afterwards",
+        r"(short_cut: (acks=1|retry|healed)|long_cut: deposed|lagging: (pending|fenced|back))[^:]*: (Produce|Fetch|ListOffsets)",
         r"offset': \d",
         r"offset': \d",
-    ),
-    Known(
-        "Old versions of requests work, such as Produce 2. Kafka 4 closes the connection.",
-        "version of Kafka 0.10",
-        "closed",
-        _OK,
     ),
     _other(
         "needs a majority of its replicas",

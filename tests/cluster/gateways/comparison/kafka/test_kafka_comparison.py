@@ -1,4 +1,4 @@
-"""A realistic port answers as the pinned Kafka does, apart from the differences that the manual lists."""
+"""A port answers as the pinned Kafka does, apart from the differences that the manual lists."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""What a realistic cluster does to records when brokers end."""
+"""What happens to records when brokers end."""
 
 from __future__ import annotations
 
@@ -32,7 +32,7 @@ def test_the_report_of_a_failed_test_counts_the_records_that_died_with_their_lea
     deck = Deck(tmp_path)
 
     def careless_test():
-        with deck.kafka(realistic=True) as cluster, Admin(cluster.endpoints(), WAIT_S) as admin:
+        with deck.kafka() as cluster, Admin(cluster.endpoints(), WAIT_S) as admin:
             leader = create(cluster, admin)
             assert produce(cluster, leader, plain()) == 1
             assert produce(cluster, leader, plain(), acks=-1) == 2
@@ -67,7 +67,7 @@ def test_records_and_their_codecs_survive_a_clean_restart_of_all_brokers(tmp_pat
         records = bytes(response.responses[0].partitions[0].records or b"")
         return [x.compression_type for x in MemoryRecords(records)]
 
-    with launched(tmp_path, kafka=True, kafka_port=0, realistic=True) as (cluster, admin):
+    with launched(tmp_path, kafka=True, kafka_port=0) as (cluster, admin):
         leader = create(cluster, admin)
         cluster.net.isolate(leader, seconds=600)
         for codec in range(1, 5):
