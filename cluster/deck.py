@@ -151,7 +151,8 @@ class Deck:
                 with run, _noting_failure(evidence):
                     if workload is not None:
                         run.start_workload().await_writes()
-                    yield cluster
+                    with run.observing():
+                        yield cluster
                     run.finish()
             except BaseException as error:  # `pytest.fail` raises no Exception
                 self._annotate(error, directory)

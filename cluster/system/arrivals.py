@@ -1,7 +1,8 @@
-"""`RUN_DIR/arrivals`: when each real server last got bytes from a client, in ns of the machine's monotonic clock.
+"""`RUN_DIR/arrivals`: when each node last had a request of a client, in ns of the machine's monotonic clock.
 
-A client may send a request to another node than its own. Only the switch and the doors see where it goes. They
-write to shared memory, which a test can read even if the node is frozen or dead by then.
+A client may send a request to another node than its own. Only the gateways see where it goes, and for a real server
+the switch and the doors, which take any bytes for a request. They write to shared memory, which a test can read even if
+the node is frozen or dead by then. A time in the future means that a request is open.
 """
 
 from __future__ import annotations
@@ -14,6 +15,10 @@ from node.config import NODES_MAX
 
 PAUSED_FILE: Final = "paused"
 """It exists while a node is frozen. The proxies then tell clients from nodes, as under a fault of links."""
+OBSERVED_FILE: Final = "observed"
+"""It exists while a test observes the requests of a user's program, and has the same effect."""
+SMALL_TALK: Final = 0
+"""In place of a node: any gateway got a request that idle clients send too, such as Kafka's Metadata."""
 THAW_S: Final = 1.0
 """The doors of a frozen node see what has waited for them within this time after the pause."""
 _BYTES: Final = 8 * (NODES_MAX + 1)

@@ -43,7 +43,8 @@ The run directory holds:
     fault-N.tally                              a byte for each time that a client fault takes effect
     switch  switch.counts                      with --network packets: where processes get a namespace; the counts of packets
     switch.hosts                               with --network packets: the /etc/hosts of nodes and clients
-    arrivals                                   when each real server last got bytes from a client
+    arrivals                                   when each node last had a request of a client
+    observed                                   empty; exists while a test observes the requests of a user's program
     paused  nI.restart                         empty; a real server is frozen; one has just exited on purpose
     addresses.json                             with --on: the hosts and the key
     awaits-client                              empty; exists until the command of raftdeck run connects
@@ -361,7 +362,7 @@ def how_to_end(holder: Holder | None) -> str:
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
-    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|paused|awaits-client|slow|clock"
+    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|slow|clock"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
     r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )

@@ -58,7 +58,9 @@ def run_command(
                     cluster, evidence, run.now, tell=tell, failover_s=plan.service.failover_s
                 )
                 try:
-                    _Execution(plan, cluster, player).run(process, streams, directory)
+                    execution = _Execution(plan, cluster, player)
+                    with run.observing():
+                        execution.run(process, streams, directory)
                     run.finish()
                 except CommandError as error:
                     evidence.found.append(Finding("the cluster", Verdict.UNKNOWN, str(error)))

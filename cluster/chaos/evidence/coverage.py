@@ -4,6 +4,7 @@ A pass needs all of this, and more of one part does not make up for another:
 
     each kind of fault of the nemesis, or of a small mix, struck while requests could see it (`exposure`)
     each fault of a step that separates nodes met requests on both sides
+    each other kind of fault met a request of the user's program, if there is no workload (`contact`)
     the clients of a real server asked more than one node, unless that one led throughout
     each kind of operation succeeded
     writes succeeded again after the last fault
@@ -40,6 +41,12 @@ MIX_VERBS_MAX: Final = 8
 _IDLE_S: Final = 0.5
 """A longer time without a new write is the clients' delay, and not that of the nodes."""
 _KINDS_SHOWN: Final = 5
+_KEEP_BUSY: Final = (
+    "keep the program sending requests until the faults are over; an idle connection does not count"
+)
+_ASK_AFTERWARDS: Final = (
+    "after the fault, let the program send a request to a running node, and check the answer"
+)
 _EARLIER: Final = "not recorded, because an earlier release made this run"
 
 
@@ -75,6 +82,8 @@ class Coverage:
     """The names of the real servers at which no request was seen."""
     is_untorn: bool = field(default=False, kw_only=True)
     """`disk torn` has struck a real server, but never took a written byte."""
+    met: int | None = field(default=None, kw_only=True)
+    """The faults that met a request of the user's program. None if its requests were not observed."""
 
     @property
     def text(self) -> str:
@@ -92,7 +101,9 @@ class Coverage:
         parts += [
             f"hit {name} in {x['hits']} of {x['tries']} tries" for name, x in self.aims.items()
         ]
-        if self.operations is None:
+        if self.met is not None and self.faults:
+            parts.append(f"requests met {self.met} of {sum(self.faults.values())} faults")
+        elif self.operations is None:
             parts.append("requests were not recorded")
         else:
             parts.append(_counted(self.operations) or "no operation succeeded")
@@ -141,6 +152,8 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
             refused = [_NO_WRITE] if resumed_s is None else list(_not_resumed(scope, attempts))
             missing += [] if _has_failed_to_recover(evidence) else refused
             resumed_s = None if refused else resumed_s
+    elif scope.observed_s is not None:
+        missing += _unmet(evidence, exposure, struck)
     succeeded = Counter(one.kind for one in attempts if one.is_ok)
     torn = [x.lost_bytes for one in struck if one.action == "disk-torn" for x in one.own_files]
     return Coverage(
@@ -154,6 +167,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         missing=() if evidence.is_attended else missing,
         unheard=exposure.names.join(exposure.unheard),
         is_untorn=bool(evidence.scenario.cluster.server and torn) and not any(torn),
+        met=None if scope.observed_s is None else sum(map(exposure.is_seen, struck)),
     )
 
 
@@ -198,7 +212,9 @@ def unseen_kinds(evidence: Evidence, exposure: Exposure) -> list[str]:
 def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
     faults, nemesis = drawn(evidence, kind), evidence.scenario.nemesis
     advice = "raise --rate, --concurrency or --nemesis-interval, so that requests overlap with it"
-    if evidence.client is not None:
+    if evidence.client is not None and any(map(exposure.has_struck, faults)):
+        reason, advice = "met a request or an open stream of the command", _KEEP_BUSY
+    elif evidence.client is not None:
         reason = "took effect while the command ran"
         advice = "let the command work longer, or lower --nemesis-interval"
     elif not faults:
@@ -248,9 +264,23 @@ def _are_silent(evidence: Evidence) -> bool:
 
 
 def _unseen_in_mix(evidence: Evidence, line: str) -> Omission:
-    when = "requests could see it" if evidence.client is None else "the command ran"
+    when = "requests could see it" if evidence.client is None else "the command sent requests"
     advice = "raise --seconds or its weight, or give it other nodes or a longer --for"
     return Omission(line, f"`{line}` of the mix never took effect while {when}", advice)
+
+
+def _unmet(
+    evidence: Evidence, exposure: Exposure, struck: Sequence[FaultTruth]
+) -> Iterator[Omission]:
+    """Name each kind of fault of the steps, or of the program's own code, that no request has met."""
+    met = {label_of(one) for one in struck if exposure.is_seen(one)}
+    played = {step.fault for step in evidence.played}
+    for fault in struck:
+        if fault.number not in evidence.optional and (label := label_of(fault)) not in met:
+            met.add(label)
+            line = without_duration(fault.text)
+            advice = _KEEP_BUSY if fault.number in played else _ASK_AFTERWARDS
+            yield Omission(label, f"no request or open stream of the program met `{line}`", advice)
 
 
 def unseen_steps(evidence: Evidence, exposure: Exposure) -> list[FaultTruth]:

@@ -18,6 +18,7 @@ from itertools import accumulate
 from typing import Final
 
 from cluster.chaos.evidence.attempts import Attempt
+from cluster.chaos.evidence.contact import has_met
 from cluster.chaos.evidence.record import SAMPLE_S, Evidence, Scope
 from cluster.faults.actions import ACTIONS_BY_NAME
 from cluster.system.arrivals import THAW_S
@@ -109,9 +110,9 @@ class Exposure:
         return bool(fault.strikes) and fault.number not in self._scope.late
 
     def is_seen(self, fault: FaultTruth) -> bool:
-        """Tell whether a fault has struck, and requests could see that. Without a history, a strike must do."""
+        """Tell whether a fault has struck, and requests could see that."""
         if not self.has_struck(fault) or not self._evidence.model:
-            return self.has_struck(fault)
+            return self.has_struck(fault) and has_met(self._evidence, fault)
         if nemesis_of(fault) in ENDING:
             return any(one.ended_s < self.span(fault)[0] for one in self.writes)
         if has_sides(fault):

@@ -154,7 +154,9 @@ class Scope:
     are_writes_over: bool = False
     """The writes of a user's workload have ended for a reason that is no fault. A note names it."""
     arrivals: dict[int, list[float]] = field(default_factory=dict, kw_only=True)
-    """By real server, when it got bytes from a client: the last time before each sample. Empty if nobody looked."""
+    """By node, when it had a request of a client: the last time before each sample. Empty if nobody looked."""
+    observed_s: float | None = field(default=None, kw_only=True)
+    """Until when `arrivals` has the requests of a user's program; None if the verdict does not depend on them."""
 
     def is_write(self, attempt: Attempt) -> bool:
         """Tell whether an operation may change something."""

@@ -277,7 +277,12 @@ def _limits(evidence: Evidence, gaps: Sequence[tuple[float, float]]) -> Iterator
         "descriptors_max": [count for sample in samples for count in sample.descriptors.values()],
     }
     least = _least_gap_s(evidence)
-    if limits.gap_s_max is not None and limits.gap_s_max < least and not gaps:
+    if limits.gap_s_max is not None and evidence.client is not None:
+        del measured["gap_s_max"]
+        reason = "raftdeck cannot tell which of the command's writes succeeded"
+        advice = "remove gap_s_max from the scenario, and let the command measure its gaps"
+        yield Finding("gap_s_max", Verdict.UNKNOWN, reason, advice=advice)
+    elif limits.gap_s_max is not None and limits.gap_s_max < least and not gaps:
         del measured["gap_s_max"]
         reason = f"at this rate, only gaps above {least:g} s can be detected"
         yield Finding("gap_s_max", Verdict.UNKNOWN, reason)

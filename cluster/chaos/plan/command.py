@@ -103,7 +103,11 @@ def adapted(written: Scenario, request: TestRequest, planner: Planner) -> Scenar
     nemesis = scenario.nemesis
     if not nemesis.faults:  # a shorter fault would rarely cause a failover
         nemesis = replace(nemesis, interval_s=max(_INTERVAL_S_MIN, service.failover_s))
-    return replace(_without_checks_of_writes(scenario), workload=traffic, nemesis=nemesis)
+    return replace(
+        _without_checks_of_writes(scenario, is_own=not is_shipped(written)),
+        workload=traffic,
+        nemesis=nemesis,
+    )
 
 
 def _check_cluster(written: Scenario, request: TestRequest, service: Service) -> None:
@@ -117,10 +121,13 @@ def _check_cluster(written: Scenario, request: TestRequest, service: Service) ->
         raise UsageError("choose what the command connects to: --etcd, --kafka or --server")
 
 
-def _without_checks_of_writes(scenario: Scenario) -> Scenario:
+def _without_checks_of_writes(scenario: Scenario, *, is_own: bool) -> Scenario:
+    """A limit that the user has set stays, and keeps the run from passing."""
     unchecked = sorted({f'expect = "{x.expect}"' for x in scenario.step if "writes" in x.expect})
-    unchecked += ["invariants.gap_s_max"] * (scenario.invariants.gap_s_max is not None)
+    if scenario.invariants.gap_s_max is not None and not is_own:
+        unchecked.append("invariants.gap_s_max")
+        scenario = replace(scenario, invariants=replace(scenario.invariants, gap_s_max=None))
     if not unchecked:
         return scenario
     change = f"not checked, because raftdeck writes nothing: {', '.join(unchecked)}"
-    return replace(scenario, invariants=replace(scenario.invariants, gap_s_max=None)).noting(change)
+    return scenario.noting(change)

@@ -3,9 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import math
+import threading
 from abc import ABC, abstractmethod
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import ClassVar, Final
 
 from cluster.chaos.evidence.record import SAMPLE_S, Evidence
@@ -14,6 +17,7 @@ from cluster.chaos.play.player import Player, heal_all
 from cluster.check.finding import Verdict
 from cluster.local import LocalCluster
 from cluster.supervisor.control import MessageFeed
+from cluster.system.arrivals import open_arrivals
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
 from wal.common.system.clock import monotonic_ns
@@ -44,6 +48,13 @@ class Inspector(ABC):
     began_ns: int = field(default=0, init=False)
     resources: contextlib.ExitStack = field(default_factory=contextlib.ExitStack, init=False)
     """The run sets the two fields above, and closes this one before it writes the evidence."""
+    asking_ns: tuple[float, float] = field(default=(math.inf, math.inf), init=False)
+    """From when to when the inspector last sent requests itself. They are not the clients'."""
+    _noting: threading.Lock = field(default_factory=threading.Lock, init=False)
+
+    @cached_property
+    def _arrivals(self) -> memoryview:
+        return self.resources.enter_context(open_arrivals(self.cluster.run_dir))
 
     @property
     def sample_s(self) -> float:
@@ -67,6 +78,19 @@ class Inspector(ABC):
 
     def see(self, cluster: LocalCluster, frame: ClusterFrame) -> None:  # noqa: B027 - optional
         """Take more from a frame than its sample. `cluster` is the connection of the calling thread."""
+
+    def note_arrivals(self, nodes: Iterable[int]) -> None:
+        """Add to `Scope.arrivals` when these nodes last had a request. For any thread."""
+        scope = self.evidence.scope
+        assert scope is not None
+        with self._noting:
+            for node in nodes:
+                times = scope.arrivals.setdefault(node, [])
+                at_ns = min(self._arrivals[node], monotonic_ns())
+                at_s = round((at_ns - self.began_ns) / 1e9, 3)
+                is_own = self.asking_ns[0] <= at_ns <= self.asking_ns[1]
+                if at_s > (times[-1] if times else 0) and not is_own:
+                    times.append(at_s)
 
     def player(self) -> Player:
         """Return the player for the steps of the scenario."""

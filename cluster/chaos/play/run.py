@@ -27,8 +27,9 @@ from cluster.chaos.play.overtime import Overtime
 from cluster.chaos.play.player import heal_all
 from cluster.chaos.workloads.catalog import is_file
 from cluster.check.finding import Finding, Topic, Verdict
-from cluster.local import LocalCluster
+from cluster.local import LocalCluster, take_direct_use
 from cluster.supervisor.control import LateSupervisorError, MessageFeed
+from cluster.system.arrivals import OBSERVED_FILE, SMALL_TALK
 from cluster.system.closing import Closing, close_before_exit
 from cluster.system.exits import CommandError
 from cluster.system.kinds.names import load_profile
@@ -111,7 +112,7 @@ class Run(Closing):
         evidence.relaxed = cluster.spec.relaxed_settings()
         self._history = directory / HISTORY if directory else Path(os.devnull)
         frame = inspector.first_frame()
-        self._is_finished = self._is_cut_short = False
+        self._is_finished = self._is_cut_short = self._is_observing = False
         self._event = max((event.sequence for event in frame.events), default=0)
         self._looked_ms = frame.unix_ms
         # Both origins are the same instant, so that operations and messages are drawn in their order.
@@ -145,6 +146,40 @@ class Run(Closing):
                 Finding("set-up", Verdict.FAIL, problem, topic=Topic.SERVICE)
             )
         return clients
+
+    @contextlib.contextmanager
+    def observing(self) -> Iterator[None]:
+        """Observe the requests of a user's program, so that the verdict demands that they meet the faults.
+
+        That needs the API of etcd or Kafka, or a command beside a real server. Other tests of a server judge the server
+        itself, as does a recipe with parts or with a limit for split brains. Nobody sees raftdeck's own clients, or a
+        protocol that passes no door.
+        """
+        cluster, spec, is_command = (
+            self._cluster,
+            self._cluster.spec,
+            self._evidence.client is not None,
+        )
+        parts = cluster.frame().parts if spec.server else ()
+        is_among_nodes = parts[1:] or any(x.overlap_s is not None for x in parts)
+        if is_among_nodes or self._evidence.model or not (spec.apis or is_command):
+            yield
+            return
+        (mark := cluster.run_dir / OBSERVED_FILE).touch()
+        take_direct_use(cluster)
+        self._is_observing = True
+        try:
+            yield
+        finally:
+            self._is_observing = False
+            mark.unlink(missing_ok=True)
+        self._inspector.note_arrivals([SMALL_TALK, *(part.node for part in cluster.frame().nodes)])
+        is_visible = not spec.server or any(self._scope.arrivals.values())
+        if is_command:
+            is_visible = is_visible or bool(spec.apis)
+        elif take_direct_use(cluster):
+            is_visible = False
+        self._scope.observed_s = round(self.now() + 0.001, 3) if is_visible else None
 
     def calm(self) -> bool:
         """End all faults while the workload goes on. Tell whether the nodes have recovered."""
@@ -231,6 +266,8 @@ class Run(Closing):
         if self._inspector.clients is not None:
             self._inspector.clients.scheduler.see(frame)
         self._inspector.see(cluster, frame)
+        if self._is_observing:
+            self._inspector.note_arrivals([SMALL_TALK, *(part.node for part in frame.nodes)])
 
     def _save(self, directory: Path) -> None:
         evidence = self._evidence

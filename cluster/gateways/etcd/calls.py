@@ -7,6 +7,7 @@ service sees a request, runs the handler, and turns every error into a `CallErro
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import functools
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine, Sequence
 from dataclasses import dataclass, replace
@@ -21,6 +22,7 @@ from cluster.client.types import ClientError, DefiniteError
 from cluster.gateways.etcd import limits
 from cluster.gateways.etcd.member import Member
 from cluster.gateways.etcd.messages import CODES, CallError
+from cluster.gateways.etcd.protos import HEALTH
 from cluster.system.exits import CommandError
 from node.kv.model import RefusedError, Why
 from node.lanes.client_wire import Status
@@ -87,6 +89,8 @@ class Calls:
         """By gRPC's path, such as "/etcdserverpb.KV/Put"."""
         self.around: Callable[[Call, Answer], Awaitable[Any]] = lambda call, answer: answer(call)
         """Wraps every call, for faults. It may raise `CallError`, or pass on a changed call."""
+        self.count: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext
+        """Entered while a call is open. gRPC's own check of health is no work of the client's program."""
         self.guard: Guard | None = None
         self._member = member
         self._strict, self._is_loopback = strict, is_loopback
@@ -115,7 +119,8 @@ class Calls:
 
     async def run(self, call: Call) -> Any:
         """Return the response, or None at the end of a stream. Raises only `CallError`."""
-        return await self.around(call, self._answer)
+        with contextlib.nullcontext() if call.method.service == HEALTH.full_name else self.count():
+            return await self.around(call, self._answer)
 
     def _grpc_handler(self, method: Method) -> Any:
         async def serve(request: Any, context: Any) -> Any:

@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import grpc
 
+from cluster.gateways.activity import Activity
 from cluster.gateways.etcd.auth.guard import add_auth
 from cluster.gateways.etcd.concurrency import Contests
 from cluster.gateways.etcd.faults import apply_faults
@@ -52,6 +53,7 @@ class EtcdServer:
         self._member = member
         self._services = Services(member, run_dir, strict=spec.strict)
         calls, own = self._services.calls, Loopback(self._services, member)
+        calls.count = Activity(run_dir, member.node).request
         calls.add(HEALTH, GrpcHealth())
         add_auth(calls, member, run_dir, faults, down_since_ns=down_since_ns)
         contests = Contests(Loopback(self._services, member, calls.guard))

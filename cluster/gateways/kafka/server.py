@@ -18,12 +18,14 @@ from concurrent.futures import Future, ThreadPoolExecutor
 from functools import lru_cache, partial
 from typing import Any, Final
 
+from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
 
 from cluster.client.api import set_timeout
 from cluster.client.connections import hardware_margin_s
 from cluster.dlog.admin import Admin
 from cluster.faults.kafka_codes import KAFKA_ERRORS
+from cluster.gateways.activity import Activity
 from cluster.gateways.kafka.audit import check_answer, codes_in
 from cluster.gateways.kafka.backlog import Backlogs
 from cluster.gateways.kafka.leaders import Leaders
@@ -48,6 +50,9 @@ TIMEOUT_S: Final = 3.0
 """For a request to the cluster. After that, the client gets an error, and tries again."""
 
 _PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
+_SMALL_TALK: Final = tuple(
+    struct.pack(">h", x.API_KEY) for x in (m.ApiVersionsRequest, m.MetadataRequest)
+)
 _say_once: Final = lru_cache(64)(say)
 """A client may repeat its mistake twenty times a second."""
 
@@ -134,6 +139,7 @@ class KafkaServer:
         leaders, acks = Leaders(session, topics), EarlyAcks(port.run_dir, port.node)
         self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
         self._connections = 0
+        self._activity = Activity(port.run_dir, port.node)
         self._door = Door(
             port.faults, lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve)
         )
@@ -215,8 +221,10 @@ class KafkaServer:
                 # Such a client repeats its requests elsewhere. Only with acks=0 does it rely on old ones.
                 if writer.is_closing() or (has_hung_up(writer) and not is_produce):
                     return
-                if not await self._answer(connection, frame, (reader, writer), produced):
-                    break
+                is_talk = frame.startswith(_SMALL_TALK)
+                with self._activity.small_talk() if is_talk else self._activity.request():
+                    if not await self._answer(connection, frame, (reader, writer), produced):
+                        break
                 await writer.drain()
             while await reader.read(MIB):  # responses keep their order, so no later one can follow
                 pass

@@ -21,7 +21,6 @@ from cluster.kinds.server.replicas import compare_replicas
 from cluster.kinds.server.split_brain import Overlaps
 from cluster.kinds.server.starting import STATUS_S
 from cluster.local import LocalCluster, node_error
-from cluster.system.arrivals import open_arrivals
 from cluster.system.exits import CommandError, WaitTimeoutError
 from cluster.view import kafka
 from cluster.view.frames import ClusterFrame
@@ -36,8 +35,6 @@ class ServerInspector(Inspector):
 
     _healed_ns = 0
     """Only a check that began after this time shows that a server has come back."""
-    _comparing_ns = (math.inf, math.inf)
-    """From when to when the replicas were last compared. Those requests are not the clients'."""
 
     @property
     def _timeout_s(self) -> float:
@@ -46,10 +43,6 @@ class ServerInspector(Inspector):
     @cached_property
     def _overlaps(self) -> Overlaps:
         return Overlaps("".join(self.cluster.spec.apis))
-
-    @cached_property
-    def _arrivals(self) -> memoryview:
-        return self.resources.enter_context(open_arrivals(self.cluster.run_dir))
 
     @cached_property
     def _warnings(self) -> LogWarnings:
@@ -72,14 +65,7 @@ class ServerInspector(Inspector):
         for part in frame.nodes:
             log = cluster.spec.node_dir(part.node) / "node.log"
             self._warnings.read(part.node, frame.names(part.node), log, frame.unix_ms)
-        if (scope := self.evidence.scope) is not None:
-            for part in frame.nodes:
-                times = scope.arrivals.setdefault(part.node, [])
-                at_s = round((self._arrivals[part.node] - self.began_ns) / 1e9, 3)
-                first_ns, last_ns = self._comparing_ns
-                is_own = first_ns <= self._arrivals[part.node] <= last_ns
-                if at_s > (times[-1] if times else 0) and not is_own:
-                    times.append(at_s)
+        self.note_arrivals(part.node for part in frame.nodes)
 
     def first_frame(self) -> ClusterFrame:
         """See `Inspector`."""
@@ -173,9 +159,9 @@ class ServerInspector(Inspector):
             self.evidence.found += self._compare(recovery)
 
     def _compare(self, recovery: Verdict = Verdict.PASS) -> list[Finding]:
-        self._comparing_ns = (first_ns := clock.monotonic_ns(), math.inf)
+        self.asking_ns = (first_ns := clock.monotonic_ns(), math.inf)
         found = [*compare_replicas(self.cluster, self.evidence, recovery)]
-        self._comparing_ns = first_ns, clock.monotonic_ns()
+        self.asking_ns = first_ns, clock.monotonic_ns()
         return found
 
     def _backoff_s(self) -> float:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import time
 
 import click
 
@@ -26,6 +27,7 @@ def execute(selector: str, command: tuple[str, ...], cluster: str | None) -> Non
     125 if the network cannot be entered, 126 if the command cannot be started, and 127 if it is not found.
     """
     from cluster.switch.entry import command_inside
+    from cluster.system.arrivals import open_arrivals
     from cluster.system.endpoints import FirstClient
     from cluster.view.selectors import select
 
@@ -43,5 +45,6 @@ def execute(selector: str, command: tuple[str, ...], cluster: str | None) -> Non
     for text in chosen.notes:
         note(text)
     FirstClient(found.run_dir).announce()  # `raftdeck run` waits for its command's first contact
+    open_arrivals(found.run_dir)[chosen.nodes[0]] = time.monotonic_ns()  # no door sees its requests
     words = command_inside(found.run_dir, chosen.nodes[0], command)
     os.execv(words[0], words)  # the command takes over the terminal and its signals

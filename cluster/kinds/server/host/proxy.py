@@ -4,7 +4,7 @@ Theory of operation. A door applies the faults of both directions to the connect
 faults apply depends on the caller: another node, this node, or a client. A *survey* in a thread finds the callers
 of all connections at once, and also the connections that bypass the doors. Without a fault, bytes never wait for
 it. Under a fault or on emulated hardware, a connection waits until its caller is known, so nothing slips through. It also waits while
-`raftdeck run` expects its first client, which must not be mistaken for a node.
+a test expects or observes the requests of a user's program, which must not be mistaken for a node.
 
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
 would. A `connect` hangs during a cut (`doors`).
@@ -34,7 +34,7 @@ from cluster.kinds.server.host.doors import Doors, Ports
 from cluster.kinds.server.host.gate import can_shut, leave_gate
 from cluster.kinds.server.layout import Layout
 from cluster.proxy.door import QUEUED_BYTES_MAX, Brake, Passage, has_hung_up, reset
-from cluster.system.arrivals import PAUSED_FILE
+from cluster.system.arrivals import OBSERVED_FILE, PAUSED_FILE
 from node.config import NodeConfig
 from node.console import say
 from node.fault_rules import read_rules
@@ -82,7 +82,7 @@ class Proxy:
         self.doors = doors = Doors(run_dir, node, layout, api, self._steer)
         self._links, self._cards, self._faults = doors.links, doors.cards, doors.faults
         self._faults.verbs["reset"] = self._note_reset
-        doors.hear, self._paused = self._hear, run_dir / PAUSED_FILE
+        doors.hear, self._marks = self._hear, (run_dir / PAUSED_FILE, run_dir / OBSERVED_FILE)
         self._calls: dict[Passage, _Call] = {}
         self._bypasses: list[str] = []
         self._wants_survey = doors.wants_survey
@@ -105,7 +105,7 @@ class Proxy:
 
     def report(self, snapshot: NodeSnapshot, now_ns: int) -> NodeSnapshot:
         """Add the proofs and the bypasses to a status."""
-        if any(call.caller is None for call in self._calls.values()) and self._paused.exists():
+        if any(call.caller is None for call in self._calls.values()) and self._counts_clients():
             self._wants_survey.set()
         snapshot = replace(snapshot, strikes=tuple(self._links.strikes.items()))
         return self.doors.report(snapshot, now_ns, bypasses=tuple(self._bypasses))
@@ -151,7 +151,7 @@ class Proxy:
         brakes = self._links.brakes
         needs_caller = brakes or self._faults.rules or not self._faults.first_client.has_come()
         needs_caller = needs_caller or self._cards.hardware is not None
-        if call.caller is None and (needs_caller or self._paused.exists()):
+        if call.caller is None and (needs_caller or self._counts_clients()):
             self._wants_survey.set()
             passage.set_brakes(_WAIT, _WAIT)
         elif call.caller == _GONE and any(
@@ -164,6 +164,9 @@ class Proxy:
             passage.treat_as_client(is_proof=call.caller == CLIENT)
         else:
             self._treat_as_node(passage, call.caller)
+
+    def _counts_clients(self) -> bool:
+        return any(mark.exists() for mark in self._marks)
 
     def _hear(self, passage: Passage) -> None:
         if call := self._calls.get(passage):

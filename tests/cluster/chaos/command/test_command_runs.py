@@ -33,6 +33,11 @@ def knock(**where):
     with contextlib.suppress(OSError, HTTPException):  # the first fault may precede the answer
         connect(**where)
 
+def put_everywhere():
+    for address in os.environ["ETCD_ENDPOINTS"].split(","):
+        with contextlib.suppress(OSError, HTTPException):
+            urlopen(f"http://{address}/v3/kv/put", b'{"key": "YQ=="}', timeout=1).read()
+
 def raftdeck(line):
     return json.loads(subprocess.check_output(["raftdeck", *line.split(), "--json"]))
 
@@ -117,14 +122,37 @@ def test_the_nemesis_waits_for_the_first_connection(nodes, request):
     text = """
 time.sleep(2)  # longer than a nemesis waits
 assert not struck()
-knock()
-while not struck():
-    pass
+while not [x for x in struck() if x["ended_unix_ms"]]:
+    put_everywhere()
+raftdeck("status --wait healthy=all")
+put_everywhere()
 """
     done = run(nodes, "--nemesis", "kill", "--seed", 1, *program(text))
     assert done.returncode == 0, done.stderr
     assert "the command ran under node kill" in done.stderr
     assert not list(Path().glob("raftdeck-runs/*/data"))
+
+
+@pytest.mark.long(30)
+@pytest.mark.parametrize("nodes", ["--etcd", "--server=etcd"])
+def test_a_program_that_sleeps_through_the_faults_on_an_open_connection_is_unknown(nodes, request):
+    if "server" in nodes:
+        request.getfixturevalue("pinned_etcd")
+    Path("late.toml").write_text(
+        'title = "Late"\nseconds = 6\nstep = [{at = 4, do = "node kill n3"}]'
+    )
+    text = """
+from http.client import HTTPConnection
+link = HTTPConnection(os.environ["ETCD_ENDPOINTS"].split(",")[0])
+link.request("POST", "/v3/kv/put", b'{"key": "YQ=="}')
+link.getresponse().read()
+while not struck():
+    time.sleep(0.5)
+"""
+    done = run(nodes, "--scenario", "late.toml", *program(text))
+    assert done.returncode == 3, done.stderr
+    assert problems() == {"coverage": "no request or open stream of the program met `node kill n3`"}
+    assert "keep the program sending requests" in done.stderr
 
 
 @pytest.mark.long(10)
@@ -157,11 +185,19 @@ def test_a_program_that_ends_before_the_last_fault_of_a_scenario_is_unknown():
     assert 'not checked, because raftdeck writes nothing: expect = "writes"' in done.stderr
 
 
+@pytest.mark.long(10)
+def test_a_limit_that_needs_the_outcomes_of_writes_is_not_taken_for_kept():
+    Path("gap.toml").write_text('title = "Gap"\nseconds = 1\n[invariants]\ngap_s_max = 5')
+    done = run(*SMALL, "--scenario", "gap.toml", *program("put_everywhere()"))
+    assert (done.returncode, list(problems())) == (3, ["gap_s_max"]), done.stderr
+
+
 @pytest.mark.long(30)
 def test_each_repetition_has_its_seed_which_decides_the_programs_own_faults(home):
     text = """
 connect(variable="RAFTDECK_ENDPOINTS")
-os.system("raftdeck node pause random 2>&1 | grep picked >> picks")
+os.system("raftdeck node pause random --for 200ms 2>&1 | grep picked >> picks")
+connect(variable="RAFTDECK_ENDPOINTS")
 sys.exit(os.environ["RAFTDECK_SEED"] == "7")
 """
     options = "--server", toy_recipe(home), "-n", 2, "--json", *program(text)
@@ -176,7 +212,7 @@ sys.exit(os.environ["RAFTDECK_SEED"] == "7")
 @pytest.mark.long(10)
 def test_the_nemesis_lets_a_slow_server_restart_before_its_next_fault(home):
     recipe = toy_recipe(home, 'command = "', """command = "sh -c 'sleep 1; exec $0 \\"$@\\"' """)
-    text = 'knock(variable="RAFTDECK_ENDPOINTS")\nwhile len(struck()) < 2: pass'
+    text = 'while len(struck()) < 2: knock(variable="RAFTDECK_ENDPOINTS")'
     nemesis = "--nemesis", "kill", "--nemesis-interval", 0.1, "--seed", 1
     done = run("--server", recipe, "-n", 1, *nemesis, *program(text))
     assert done.returncode == 0, done.stderr
