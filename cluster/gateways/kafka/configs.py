@@ -183,7 +183,7 @@ def configured(log: LogSpec, given: Mapping[str, str]) -> LogSpec:
         ("delete.retention.ms", _DAY_MS * compact, "raftdeck never removes tombstones"),
         ("max.decompressed.message.bytes", PAYLOAD_BYTES_MAX, "raftdeck limits only whole batches"),
     ):
-        if int(values[name]) < least and (name in changed or compact > log.compact):
+        if (name in changed or compact > log.compact) and int(values[name]) < least:
             raise _invalid(name, values[name], f"{why}, so the minimum is {least}{_USE_KAFKA}")
     if 0 < retain_s == log.retain_s and not log.is_dated:  # it still counts from the arrival
         new.pop("retention.ms", None)
