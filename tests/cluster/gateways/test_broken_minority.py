@@ -64,7 +64,15 @@ def rounds():
 
 @pytest.mark.parametrize("fault", FAULTS)
 def test_etcd_members_of_the_majority_serve_writes_reads_leases_and_watches(home, fault):
-    """As in etcd, a member without a link to the leader does not serve."""
+    """As in etcd, a member without a link to the leader does not serve, and a call that meets the failover fails."""
+    errors = []
+
+    async def retried(call, *args, **options):
+        try:
+            return await call(*args, **options)
+        except aetcd.ClientError as error:
+            errors.append(error)
+            return await call(*args, **options)
 
     async def use(cluster):
         roles = roles_of(cluster)
@@ -77,12 +85,15 @@ def test_etcd_members_of_the_majority_serve_writes_reads_leases_and_watches(home
                     await client.put(b"other", b"")
             for number in rounds():
                 value = b"%d" % number
-                await client.put(b"key", value, lease=lease.id)
-                assert (await client.get(b"key")).value == value
-                assert (await anext(events)).kv.value == value
-                assert (await lease.refresh()).TTL > 0
+                await retried(client.put, b"key", value, lease=lease.id)
+                assert (await retried(client.get, b"key")).value == value
+                while (seen := (await anext(events)).kv.value) != value:
+                    assert errors, "only a retried put can be applied twice"
+                    assert int(seen) == number - 1
+                assert (await retried(lease.refresh)).TTL > 0
+            assert len(errors) <= 2, "one failover fails at most a write and a read"
 
-    with launched(home, etcd=True, etcd_port=0) as (cluster, _):
+    with launched(home, etcd=True, etcd_port=0, realistic=False) as (cluster, _):
         asyncio.run(asyncio.wait_for(use(cluster), WAIT_S))
 
 
