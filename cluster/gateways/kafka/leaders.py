@@ -131,6 +131,8 @@ class Leaders:
 
     async def current(self, partition: int) -> tuple[int, int] | None:
         """Return the leader and its epoch; None if there is none, or if nobody tells at once."""
+        if not self._topics.brokers.reaches(self._node):
+            return None
         router = self._session.router
         router.sequencers.pop(partition, None)
         reply = await router.ask(Inspect(partition), router.loop.now, _HINT_NS)

@@ -107,7 +107,9 @@ class Metadata:
                 shown = name if request.version >= 12 else name or ""
                 found.append({"name": shown, "topic_id": its, "error_code": code, "partitions": []})
         ids = [partition.id for log in logs for partition in log.partitions]
-        self._admin.session.run(self._learn_terms, ids)
+        # Clients recognise the outdated view of a cut-off broker by its old epochs.
+        if self._brokers.node not in self._brokers.sessions.silent:
+            self._admin.session.run(self._learn_terms, ids)
         for log in logs:
             parts = [self._partition(log, n, request.version) for n in range(len(log.partitions))]
             found.append({"name": log.name, "topic_id": topic_id(log), "partitions": parts})

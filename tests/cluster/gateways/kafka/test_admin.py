@@ -147,6 +147,7 @@ def test_every_advertised_version_works(shared, admin, name):
         fields = {"topics": [{"name": name}], "include_topic_authorized_operations": True}
         (found,) = ask(servers, m.MetadataRequest, version, **fields).topics
         assert (found.error_code, len(found.partitions)) == (0, 2)
+    leader = found.partitions[0].leader_id
     by_id = [{"name": None, "topic_id": found.topic_id}]
     assert ask(servers, m.MetadataRequest, 12, topics=by_id).topics[0].name == name
     for version in range(5):
@@ -170,7 +171,7 @@ def test_every_advertised_version_works(shared, admin, name):
         assert [x.value for x in found.configs] == ["2", "1073741824"]
     for version in range(3):
         first = [{"name": name, "partitions": [{"partition_index": 0, "offset": 0}]}]
-        (found,) = ask(servers, a.DeleteRecordsRequest, version, topics=first).topics
+        (found,) = ask(servers, a.DeleteRecordsRequest, version, leader, topics=first).topics
         assert not found.partitions[0].error_code
     for version in range(1, 8):
         new = [{"name": "brief", "num_partitions": 1, "replication_factor": 1}]

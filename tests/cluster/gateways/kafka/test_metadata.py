@@ -119,3 +119,12 @@ def test_a_leader_keeps_its_role_and_epoch_while_no_sequencer_answers(reply):
     ask()
     replies.append(reply)
     assert shown(ask())[:3] == [0, 1, 4]
+
+
+def test_a_broker_that_is_cut_off_does_not_give_its_old_leaders_a_new_epoch():
+    reports = [report(4)]
+    brokers, ask = answerer(ONE, lambda _: reports[-1])
+    ask()
+    brokers.sessions = BrokerSessions((1, 2, 3), silent=(1,))
+    reports.append(report(5))
+    assert shown(ask())[:3] == [0, 1, 4]
