@@ -4,7 +4,7 @@ Code that handles an error has its own writes and acknowledgements, and an undis
 
 The check gets no exit code after a cut. If it rejects a state, it runs again with the exit code that the program had
 without the cut, and the state fails only if it is rejected twice. If the check needs the exit code even for the run's
-final state, it cannot evaluate the cuts of that run, and a rejected state gives only a warning.
+final state, it cannot evaluate the cuts of that run, and a rejected state leaves the verdict open.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ from dataclasses import replace
 from typing import Final
 
 from cluster.crash.checker import Answer, Checker
-from cluster.crash.context import Context, Progress
+from cluster.crash.context import CHECK, Context, Progress
 from cluster.crash.cuts import PowerCuts
 from cluster.crash.plan import Check, with_exit_code
 from cluster.crash.recording import Recorder, Recording
@@ -108,12 +108,14 @@ class Aftermath:
         cuts = PowerCuts(context)
         self._record.cuts_possible += recording.cuts_possible
         if search.failures and not knows_errors:
-            context.notes.append(
-                "warning: the check rejected a power cut after a failed call. That does not count, because it"
-                " also rejects the run without a cut, unless it gets an exit code. Let it accept what an error leaves."
+            context.leave_open(
+                CHECK,
+                "it rejects a power cut after a failed call, but without an exit code it also rejects"
+                " that run without a cut; let it accept what an error leaves",
             )
             return False
         cuts.count(search)
+        cuts.leave_untested(recording)
         if search.failures:
             context.found += cuts.judge_failures(search, recording, end)
         has_all_cuts = len(search.answers) == recording.cuts_possible

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -13,6 +14,8 @@ from cluster.check.finding import Finding, Verdict
 from cluster.crash.plan import Plan
 from cluster.crash.scratch import Scratch
 from cluster.system.text import printable
+from node.disk import outside
+from node.disk.records import Operation
 from wal.common.system.clock import monotonic
 
 PROGRAM: Final = "the program"
@@ -51,6 +54,26 @@ class Context:
     notes: list[str] = field(default_factory=list)
     whole_limit_s: float = 0
     """The user's limit, which all faults share."""
+    gaps: list[Finding] = field(default_factory=list)
+    """What the faults have not tested. Each turns a pass into `unknown`, and none excuses a failure."""
+    can_ignore: Callable[[str], bool] = lambda _: False
+    """Whether the verdict cannot depend on a file."""
+
+    def leave_open(self, subject: str, reason: str) -> None:
+        """Add to the `gaps`."""
+        self.gaps.append(Finding(subject, Verdict.UNKNOWN, printable(reason)))
+
+    def watching_check(self, side: Path) -> AbstractContextManager[None]:
+        """Return a block for a check. An outside file is data if the program wrote it and the check reads it."""
+        reason = "it reads {}, which no fault reaches; give the program a relative path for it"
+        return outside.watching_reads(side, lambda x: self.leave_open(CHECK, reason.format(x)))
+
+    def moved_in(self, operations: Iterable[Operation]) -> str:
+        """Return the first file that came from outside the directory and may matter, or nothing."""
+        renames = [one for one in operations if one.source]
+        moved_on = {one.source for one in renames}
+        paths = (one.path for one in renames if one.source.startswith("/"))
+        return next((x for x in paths if x in moved_on or not self.can_ignore(x)), "")
 
     @property
     def share(self) -> float:
@@ -62,7 +85,7 @@ class Context:
         needed_s = len(self.plan.faults) * (monotonic() - self.began + (kinds - tried) * kind_s)
         limit_s = math.ceil(2 * max(needed_s, self.whole_limit_s))  # the program may take half
         reason = (
-            f"the time was over before most kinds of step were tried ({tried:,} of {kinds:,});"
+            f"the time was over before every kind of step was tried ({tried:,} of {kinds:,});"
             f" --time-limit {limit_s} should be enough for all"
         )
         return Finding(subject, Verdict.UNKNOWN, reason)

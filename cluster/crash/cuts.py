@@ -3,8 +3,8 @@
 Whatever puts a failure in doubt makes the verdict `unknown`: a check that hangs or contradicts itself, or a check
 that has never passed on anything that the program wrote.
 
-It is also `unknown` if the program changes nothing, if it fails without a fault, if no cut could lose any data, or if
-the time ends before half of the kinds of step were tried.
+It is also `unknown` if the program changes nothing, if it fails without a fault, if a change is beyond the reach
+of the cuts, or if the time ends before every kind of step was tried.
 """
 
 from __future__ import annotations
@@ -41,7 +41,7 @@ from cluster.crash.context import (
     outside_notes,
     quoted,
 )
-from cluster.crash.recording import PRINTED_BYTES_MAX, Cut, Recorder, Recording
+from cluster.crash.recording import PRINTED_BYTES_MAX, TRACED_MAX, Cut, Recorder, Recording
 from cluster.crash.scratch import last_lines, last_lines_of
 from cluster.crash.search import Failure, Search
 from cluster.crash.states import State
@@ -49,8 +49,8 @@ from cluster.system.exits import UsageError
 from cluster.system.text import printable
 from node.disk.disk import Disk
 from node.disk.outcomes import Outcome
-from node.disk.records import DATA_KINDS
 from node.disk.tree import remove
+from node.disk.untested import Untested
 from wal.common.system.clock import monotonic
 
 CUTS: Final = "power cuts"
@@ -69,11 +69,12 @@ class PowerCuts:
         self._plan, self._seed, self._scratch = context.plan, context.seed, context.scratch
         self._directory, self._show = context.directory, context.show
         self._found, self._notes = context.found, context.notes
+        self._side = context.scratch.base / "side"
 
     def run(self, checker: Checker) -> None:
         """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
         plan, scratch = self._plan, self._scratch
-        with closing(Disk(scratch.directory, scratch.base / "side", mode="mapped")) as disk:
+        with closing(Disk(scratch.directory, self._side, mode="mapped")) as disk:
             start = State(Cut(0, None, 0, disk.pending().freeze(scratch.base / "start")), Outcome())
             self._check_start(checker, start)  # its error names the flaws of scripts
             scratch.scripts.check(plan.command)
@@ -112,7 +113,8 @@ class PowerCuts:
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
         end = State(recording.cuts[-1], Outcome())
         self._search_began, self._kinds = monotonic(), recording.kinds
-        checked = search.check(end).checked
+        with self._context.watching_check(self._side):
+            checked = search.check(end).checked
         if checked.answer is not Answer.PASSED:
             problem = f"the check {checked.ending} without any cut, after the program ran"
             if recording.exit_code == 0:
@@ -133,6 +135,17 @@ class PowerCuts:
         title = "Outcomes of the cut before each operation (several can leave the same state)"
         record.timelines[title] = overview(recording, search.answers)
         self._notes += self._coverage(recording, search, is_done)
+        self.leave_untested(recording)
+
+    def leave_untested(self, recording: Recording) -> None:
+        """Add the changes that no cut of a run could undo to the gaps."""
+        sentences = recording.figures.untested if recording.figures else ()
+        moved = self._context.moved_in(one.operation for one in recording.trace)
+        for sentence in sentences:
+            if not Untested.MOVED_IN.has_made(sentence) or recording.operations > TRACED_MAX:
+                self._context.leave_open(CUTS, sentence)
+            elif moved:
+                self._context.leave_open(CUTS, Untested.MOVED_IN.value.format(moved))
 
     def count(self, search: Search) -> None:
         """Add what a search has checked to the record."""
@@ -162,6 +175,11 @@ class PowerCuts:
             reason = (
                 f"it was stopped after {recording.seconds:.1f} s, and had not touched the directory"
                 f" for {idle_s:.1f} s; if it does not hang, raise --time-limit"
+            )
+        elif code is None and recording.has_changes and not _has_completed_anything(recording):
+            reason = (
+                f"it was stopped after {recording.seconds:.1f} s, before it had synced, renamed or"
+                " printed anything; raise --time-limit"
             )
         elif not recording.has_changes and recording.figures and recording.figures.untested:
             reason = f"there was nothing to cut: {recording.figures.untested[0]}"
@@ -209,12 +227,7 @@ class PowerCuts:
         return findings
 
     def _passed(self, recording: Recording, search: Search, is_done: bool) -> Finding:
-        changes = (change for cut in recording.cuts for change in cut.pending.changes)
-        has_untested = recording.figures and recording.figures.untested
-        if has_untested and not any(change.kind in DATA_KINDS for change in changes):
-            reason = "no cut could lose any data, because the writes that matter were not tested"
-            return Finding(CUTS, Verdict.UNKNOWN, reason)
-        if not is_done and 2 * (tried := len(search.tried)) < recording.kinds:
+        if (tried := len(search.tried)) < recording.kinds:
             state_s = (monotonic() - self._search_began) / max(1, len(search.checked))
             return self._context.out_of_time(CUTS, tried, recording.kinds, 2 * state_s)
         if not is_done and not search.has_lost_something:
@@ -262,8 +275,13 @@ class PowerCuts:
                 "All output came after the last disk operation. If a line acknowledges a write,"
                 " flush it at once."
             )
-        if recording.figures:
-            yield from (f"{printable(sentence)}." for sentence in recording.figures.untested)
+
+
+def _has_completed_anything(recording: Recording) -> bool:
+    """Tell a program that goes on for ever from one that is still preparing its first result."""
+    kinds = {one.operation.kind for one in recording.trace}
+    has_synced = bool(recording.figures and recording.figures.syncs)
+    return bool(recording.printed) or has_synced or "rename" in kinds
 
 
 def _may_need_refused_call(recording: Recording) -> str:

@@ -73,7 +73,13 @@ class Errors:
         context.found += self._judge_failures() or [self._passed()]
         title = f"Runs with {self._name} at each operation"
         context.record.timelines[title] = list(self._overview())
-        context.notes += [self._coverage(), *self._gaps()]
+        context.notes.append(self._coverage())
+        for reason in self._gaps():
+            context.leave_open(self._name, reason)
+        if self._fault == "error" and self._judge.undisturbed.figures.mapped_files:
+            context.notes.append(
+                "A failed sync never drops stores through mmap here, although Linux may."
+            )
         if self._has_silent_success and self._judge.rule is None and not sweep.failed:
             context.notes.append(
                 "After some failed calls, the program printed nothing and exited with 0. Only a"
@@ -177,7 +183,7 @@ class Errors:
 
     def _passed(self) -> Finding:
         sweep = self._sweep
-        if 2 * sweep.runs < self._kinds:
+        if sweep.runs < self._kinds:
             run_s = (monotonic() - self._context.began) / max(1, sweep.runs)
             return self._context.out_of_time(self._name, sweep.runs, self._kinds, run_s)
         if sweep.struck:
@@ -210,17 +216,15 @@ class Errors:
     def _gaps(self) -> Iterator[str]:
         """Yield what a real disk could do to this program, but this fault does not."""
         trial = self._judge.undisturbed
-        if moved := next((x for x in trial.steps if x.operation.source.startswith("/")), None):
-            yield printable(Untested.MOVED_IN.value.format(moved.operation.path)) + "."
+        if moved := self._context.moved_in(step.operation for step in trial.steps):
+            yield Untested.MOVED_IN.value.format(moved)
         if self._fault == "error":
-            if trial.figures.mapped_files:
-                yield "A failed sync never drops stores through mmap here, although Linux may."
             return
-        if trial.figures.mapped_files:
-            yield "Stores through mmap never fail here. On a full disk, one into a hole gets SIGBUS."
+        for sentence in filter(Untested.MAPPED.has_made, trial.figures.untested):
+            yield f"{sentence}; on a full disk, a store into a hole gets SIGBUS"
         writes = (step.operation for step in trial.steps if step.operation.kind == "write")
         if opaque := next((one for one in writes if not one.size), None):
-            yield f"A splice into {printable(opaque.path)} never fails here: its size is unknown."
+            yield f"a splice into {opaque.path} never fails here, because its size is unknown"
 
     def _overview(self) -> Iterator[Row]:
         steps = self._judge.undisturbed.steps

@@ -110,7 +110,8 @@ class Judge:
             return self._repeat(self._show) or Finding(PROGRAM, Verdict.PASS, "it exited with 0")
         directory.rename(self._end)
         self._trials.restore(self._end)
-        checked = self._checker(0).run(trial.printed, plan.limit_s)
+        with context.watching_check(self._trials.side):
+            checked = self._checker(0).run(trial.printed, plan.limit_s)
         self._demand(checked, "after", ACCEPT_END)
         self.check_s = min(plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
         return Finding(PROGRAM, Verdict.PASS, "it exited with 0")
@@ -140,6 +141,8 @@ class Judge:
                 return Ruling(Answer.LOST.value, list(shown(wrong)), wrong, is_by_rule=True)
             if trial.exit_code == 0 and (wrong := self.rule.undone(found)):
                 return Ruling(UNTRUE, list(shown(wrong)), wrong, is_by_rule=True)
+            if trial.exit_code == 0 and trial.struck:
+                self.rule.see_success(found)
             return None
         checked = self._checker(trial.exit_code).run(trial.printed, self.check_s)
         if checked.answer is Answer.PASSED:

@@ -1,9 +1,11 @@
 """The check for a test that names none: each file of the setup has either its complete old or its complete new content.
 
-Files that the program creates are not judged, because they may be caches or logs. They only excuse a missing file.
-A file that the program keeps needs a backup among them for that, because a log does not replace it.
+Files that the program creates can excuse a missing file. A file that the program keeps needs a backup among them for
+that, because a log does not replace it.
 A program that copies a file and empties it has moved the content, as when a log is rotated, so that content must be
 whole somewhere. Any other copy may be optional, and its loss gives only a warning.
+
+A state that keeps the rule, but may have lost data in a way that the rule cannot see, leaves a doubt.
 """
 
 from __future__ import annotations
@@ -14,6 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
+from cluster.crash.new_files import NewFiles, is_optional, least_length
 from cluster.crash.scratch import content_digest
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
@@ -65,7 +68,22 @@ class Rule:
         self._copies = dict(self._find_copies())
         """For a changed file, the name under which undisturbed runs keep its old content."""
         self._emptied = {name for name in self._copies if name in after and not after[name].size}
+        self._varying: dict[str, int] = {}
+        """For an emptied file whose packed copy differs between runs, the least length of that copy."""
+        self._changed = [name for name, old in before.items() if after.get(name, old) != old]
+        copies = set(self._new.values())
+        self._removed = [
+            x for x, old in before.items() if x not in after and old.size and old not in copies
+        ]
+        """The files whose content may have gone into a changed one."""
+        olds = set(before.values())
+        self._results = NewFiles({
+            name: one.size for name, one in self._new.items()
+            if one not in olds and not any(_is_packed(name, x) for x in self._changed)
+        })  # fmt: skip
         self._is_confirmed = False
+        self.doubt = ""
+        """The first state that a fault has left, and that only a check can judge."""
         self.warnings: dict[str, str] = {}
         """What a fault has left, by the condition under which that is a bug."""
 
@@ -97,7 +115,13 @@ class Rule:
         differing = [name for name in names if self._after.get(name) != again.get(name)]
         whole = set(again.values())
         if not self._is_confirmed:  # nothing has been judged yet
-            self._copies = {x: y for x, y in self._copies.items() if self._after[y] in whole}
+            for name, copy in list(self._copies.items()):
+                if self._after[copy] not in whole:
+                    del self._copies[name]
+                    if name in self._emptied:
+                        self._varying[name] = least_length(self._after[copy].size)
+            same = {name for name, one in self._new.items() if again.get(name) == one}
+            self._results.confirm(same, _lengths(again))
             self._is_confirmed = True
         required = (copy for name, copy in self._copies.items() if name in self._emptied)
         differing += [copy for copy in required if self._after[copy] not in whole]
@@ -127,7 +151,40 @@ class Rule:
                 sentences.setdefault(name, f"{text}; if that copy is optional, use --check")
             elif not sentences:
                 self.warnings.setdefault("that copy must survive", text)
+        if not sentences:
+            self._keep_doubt(self._doubts(found))
         return sentences
+
+    def see_success(self, found: Mapping[str, Content]) -> None:
+        """Keep a doubt if a program that has exited with 0 after an error lacks a new file."""
+        texts = self._results.incomplete(_lengths(found), may_be_missing=False)
+        self._keep_doubt(f"the program exits with 0, but {text}" for text in texts)
+
+    def can_ignore(self, name: str) -> bool:
+        """Tell whether no verdict depends on a file."""
+        return (
+            name not in self._before and not (self._removed or self._emptied) and is_optional(name)
+        )
+
+    def _keep_doubt(self, doubts: Iterator[str]) -> None:
+        if not self.doubt and (text := next(doubts, "")):
+            self.doubt = text
+
+    def _doubts(self, found: Mapping[str, Content]) -> Iterator[str]:
+        before, after = self._before, self._after
+        for name in (x for x in self._changed if found.get(x) == after[x]):
+            has_shrunk = after[name].size < before[name].size  # the rest may belong in a new file
+            for text in self._results.incomplete(_lengths(found), may_be_missing=not has_shrunk):
+                yield f"{printable(name)} has its new content, but {text}"
+            if name in self._varying:
+                packed = (
+                    one.size for x, one in found.items() if _is_packed(x, name) and x not in before
+                )
+                if max(packed, default=0) < self._varying[name]:
+                    yield f"{printable(name)} is empty, and its packed copy is incomplete"
+        if gone := next((x for x in self._removed if x not in found), None):
+            for name in (x for x in self._changed if found.get(x) == before[x]):
+                yield f"{printable(gone)} is gone, but {printable(name)} still has its old content"
 
     def is_gone(self, names: Iterable[str], found: Mapping[str, Content]) -> bool:
         """Tell whether one of these files is missing or empty, and no whole new file can have its content."""
@@ -152,29 +209,16 @@ class Rule:
 
     def _namesake(self, name: str) -> str | None:
         """Return a new file that may be a backup in another format, as `f.1.gz` is for `f`."""
-        names = (x for x, one in self._new.items() if one.size and x.endswith(_PACKED))
-        return next((x for x in names if Path(x).name.startswith(f"{Path(name).name}.")), None)
+        return next((x for x, one in self._new.items() if one.size and _is_packed(x, name)), None)
 
     def gaps(self) -> Iterator[str]:
         """Yield notes on old data that the rule does not require, or cannot find."""
-        before, after = self._before, self._after
         for condition, text in self.warnings.items():
             yield f"warning: after a fault, {text}. If {condition}, use --check."
-        if varying := [copy for name, copy in self._find_copies() if name not in self._copies]:
+        if varying := [copy for name, copy in self._find_copies() if name in self._varying]:
             yield (
-                f"{printable(varying[0])} differs between runs without faults, so the rule does not check"
-                " it. If it is a backup that must survive, use --check."
-            )
-        copies = set(self._new.values())
-        removed = [
-            x for x, old in before.items() if x not in after and old.size and old not in copies
-        ]
-        changed = [x for x, old in before.items() if after.get(x, old) != old]
-        if removed and changed:
-            gone, other = printable(removed[0]), printable(changed[0])
-            yield (
-                f"The program removes {gone} and changes {other}. The rule checks each file alone, so it"
-                f" accepts a missing {gone} beside the old {other}. If that loses data, use --check."
+                f"{printable(varying[0])} differs between runs without faults, so the rule checks only its"
+                " length. To check its content, use --check."
             )
 
     def undone(self, found: Mapping[str, Content]) -> dict[str, str]:
@@ -191,6 +235,14 @@ def shown(sentences: Mapping[str, str]) -> Iterator[str]:
     yield from list(sentences.values())[:_NAMED_MAX]
     if (more := len(sentences) - _NAMED_MAX) > 0:
         yield f"and {more:,} more"
+
+
+def _is_packed(copy: str, name: str) -> bool:
+    return copy.endswith(_PACKED) and Path(copy).name.startswith(f"{Path(name).name}.")
+
+
+def _lengths(files: Mapping[str, Content]) -> dict[str, int]:
+    return {name: one.size for name, one in files.items()}
 
 
 def _bytes(count: int) -> str:

@@ -106,6 +106,7 @@ class _CrashTest:
         self._evidence = Evidence(Scenario(title, name=plan.name), seed, crash=self._record)
         self._evidence.began_unix_ms = cluster_time.unix_ms()
         self._found, self._notes = self._evidence.found, self._evidence.notes
+        self._gaps: list[Finding] = []
 
     @property
     def _elapsed_s(self) -> float:
@@ -126,12 +127,27 @@ class _CrashTest:
             if error.errno in _NO_SPACE:
                 raise
             self._doubt(f"raftdeck cannot make a true copy of the directory: {error.strerror}")
+        self._add_gaps()
         self._notes[:] = dict.fromkeys(self._notes)
         if self._rule is not None and self._record.strikes:
             self._notes += [*self._rule.gaps(), f"rule: {RULE}"]
         self._evidence.seconds = self._elapsed_s
         self._evidence.save(self._directory)
         self._save_recipe()
+
+    def _add_gaps(self) -> None:
+        """What was not tested takes a pass away. Beside another verdict it is a note."""
+        if self._rule is not None and self._rule.doubt:
+            reason = f"after a fault, {self._rule.doubt}; only a check can tell whether that loses data, so name one with --check"
+            self._gaps.append(Finding("the rule", Verdict.UNKNOWN, reason))
+        gaps = {one.reason: one for one in self._gaps}
+        if all(one.verdict is Verdict.PASS for one in self._found):
+            self._found += gaps.values()
+        else:
+            told = " ".join(one.reason for one in self._found)
+            self._notes += [
+                f"{x.judge}: {x.reason}." for x in gaps.values() if x.reason not in told
+            ]
 
     def _doubt(self, reason: str) -> None:
         """Only the failures of an earlier fault stay: their runs had no such doubt."""
@@ -166,7 +182,7 @@ class _CrashTest:
             self._notes += outside_notes(outside)
         if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
             reason = (
-                "the program changes no file of the setup, and new files are not checked; make the"
+                "the program changes no file of the setup, so the rule demands nothing; make the"
                 " files that it replaces with --setup, or name a check with --check"
             )
             self._found.append(Finding("the rule", Verdict.UNKNOWN, reason))
@@ -199,8 +215,11 @@ class _CrashTest:
             plan, began = replace(plan, limit_s=left_s / len(waiting)), monotonic()
         return Context(
             plan, self._seed, self._scratch, self._directory, self._record, self._show, began,
-            self._found, self._notes, self._plan.limit_s,
+            self._found, self._notes, self._plan.limit_s, self._gaps, self._can_ignore,
         )  # fmt: skip
+
+    def _can_ignore(self, name: str) -> bool:
+        return self._rule is not None and self._rule.can_ignore(name)
 
     def _save_recipe(self) -> None:
         if (words := self._plan.arguments(self._seed)) is None:

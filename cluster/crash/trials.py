@@ -82,7 +82,9 @@ class Trials(Closing):
         self._command, self._scratch, self._stdin = command, scratch, stdin
         self.errors = scratch.base / "trial-errors"
         """The error output of the last run."""
-        self._disk = Disk(scratch.directory, scratch.base / "trial-side", mode="fast")
+        self.side = scratch.base / "trial-side"
+        """The watcher's directory."""
+        self._disk = Disk(scratch.directory, self.side, mode="fast")
         self.original = scratch.base / "original"
         """What the setup has made."""
         self._shelf = scratch.new_shelf("trial-shelf")
@@ -91,7 +93,7 @@ class Trials(Closing):
     @property
     def outside(self) -> list[str]:
         """The files that the runs so far have written outside the directory, and left there."""
-        return outside.written(self._disk.side)
+        return outside.written(self.side)
 
     def close(self) -> None:
         """End the program, and put the setup's files back."""

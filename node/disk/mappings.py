@@ -16,6 +16,7 @@ from __future__ import annotations
 
 import mmap
 import os
+import re
 from collections.abc import Callable, Iterator, Set
 from typing import Final, NamedTuple
 
@@ -26,6 +27,8 @@ from node.disk.tree import BLOCK_BYTES
 PAGE: Final = mmap.PAGESIZE
 IMAGES_BYTES_MAX: Final = 256 << 20
 """Memory for all images. A file that does not fit is no longer compared."""
+_REBUILT: Final = re.compile(r"(-shm|(^|/)lock\.mdb|\.mdb-lock|\d{20}\.(time)?index(\.\w+)?)$")
+"""The mapped files that SQLite, LMDB and Kafka make again after a crash. They hold no data."""
 FILES_MAX: Final = 256
 """Each holds a descriptor, and a process may usually have 1,024."""
 SINGLE_PAGES_MAX: Final = 64
@@ -160,7 +163,8 @@ class Mappings:
             self.files[inode].is_unmapped = False
         elif len(self.files) >= self._files_max:
             os.close(descriptor)
-            self._on_untested(path)
+            if not _REBUILT.search(path):
+                self._on_untested(path)
         else:
             self.files[inode] = _Image(descriptor)
             self._update(inode)

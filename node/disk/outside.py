@@ -18,7 +18,7 @@ import os
 import re
 import socket
 import struct
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
@@ -53,6 +53,20 @@ def _paths_in(file: Path) -> list[str]:
 def written(side: Path) -> list[str]:
     """Return the outside files that the program has written and left, without caches, locks and pid files."""
     return list(filter(os.path.isfile, _paths_in(side / LIST)))
+
+
+@contextlib.contextmanager
+def watching_reads(side: Path, on_read: Callable[[str], None]) -> Iterator[None]:
+    """Report each of the `written` files that any process reads during the block. Raises OSError."""
+    with contextlib.ExitStack() as stack:
+
+        def close_later(descriptor: int) -> None:
+            stack.callback(os.close, descriptor)
+
+        files = Outside(side, on_read, close_later)
+        files.begin_life()
+        yield
+        files.poll()
 
 
 def ask_for_uses(side: Path) -> None:

@@ -15,5 +15,11 @@ class Untested(Enum):
     OPAQUE = "{} was changed by splice or a rare mode of fallocate, so its data was not tested"
     UNREADABLE = "{} could not be read before a change, so its data was not tested"
     NOT_KEPT = "{} could not be kept when it was removed, so that and all earlier changes of names were not tested"
-    TOO_LARGE = "one change of {} was too large to undo, so it was not tested"
-    TOO_MUCH = "so much was unsynced at a change of {} that the oldest part was not tested"
+    TOO_LARGE = "one change of {} was too large to undo, so it was not tested; use a smaller file"
+    TOO_MUCH = (
+        "so much was unsynced at a change of {} that the oldest part was not tested; use less data"
+    )
+
+    def has_made(self, sentence: str) -> bool:
+        """Tell whether a sentence gives this reason."""
+        return sentence.endswith(self.value.partition("{}")[2])

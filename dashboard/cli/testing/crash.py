@@ -51,7 +51,7 @@ def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     docs/how-to/crash-test.md.
 
     Exit codes: 0 pass, 1 fail, 2 a wrong option, a check that fails without a fault, or no check for a program whose
-    results vary, 3 unknown (the program failed, no fault could do harm, or the check is not reliable).
+    results vary, 3 unknown (the program failed, a file was not tested, or the check is not reliable).
     """
     from cluster.crash.run import run_crash_test
 

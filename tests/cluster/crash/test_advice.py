@@ -193,6 +193,6 @@ def test_data_that_was_not_tested_is_named_and_then_tested(script, advice, mende
 
     untested = result_of(script, check)
 
-    assert untested.verdict != "fail"
+    assert untested.verdict == ("pass" if "no fault reaches" in advice else "unknown")
     assert advice in text_of(untested)
     assert result_of(mended, check).verdict == "fail"

@@ -281,8 +281,7 @@ def test_a_program_that_fails_after_a_refused_call_is_unknown():
 def test_a_file_from_outside_is_unknown_with_the_reason():
     result = result_of('echo new > "$TMPDIR/t"; mv "$TMPDIR/t" f; echo saved')
 
-    assert "no verdict on power cuts: no cut could lose any data" in str(result)
-    assert "f came from outside the directory" in str(result)
+    assert "f came from outside the directory" in doubt(result)
 
 
 @pytest.mark.long(1)

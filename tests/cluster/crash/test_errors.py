@@ -190,7 +190,7 @@ def test_a_result_says_that_the_rule_cannot_follow_data_into_another_file():
     script = "set -e; cat a b > t; sync t; rm a; mv t b; sync ."
     result = result_of(script, "error", "echo 1 > a; echo 2 > b")
 
-    assert "removes a and changes b" in " ".join(result.notes)
+    assert "a is gone, but b still has its old content" in doubt(result)
 
 
 @pytest.mark.long(10)
@@ -261,7 +261,7 @@ MAP = (
         ("full", f"{REPLACE}; {OUTSIDE[0]}", OUTSIDE[1]),
         ("powercut", *OUTSIDE),
         ("full", f"{REPLACE}; sleep 600 &", "killed what the program left running"),
-        ("full", [sys.executable, "-ISc", MAP], "Stores through mmap never fail"),
+        ("full", [sys.executable, "-ISc", MAP], "stores into a mapping were not tested"),
         ("error", [sys.executable, "-ISc", MAP], "never drops stores through mmap"),
     ],
     ids=["outside", "only-outside", "child", "mapped-full", "mapped-error"],
@@ -371,13 +371,6 @@ def files(text):
 
 
 @pytest.mark.parametrize(
-    ("after", "has_gap"), [("b=12", True), ("b=2", False), ("a=3 b=4", False), ("b=3 c=1", False)]
-)
-def test_the_rule_has_a_gap_where_a_removed_file_may_have_moved_into_another(after, has_gap):
-    assert bool(list(Rule(files("a=1 b=2 lock="), files(after)).gaps())) == has_gap
-
-
-@pytest.mark.parametrize(
     ("after", "found", "damaged", "undone"),
     [
         ("f=new g=g", "f=old g=g junk=x", "", "f"),
@@ -428,7 +421,7 @@ def test_the_rule_demands_only_a_copy_that_every_undisturbed_run_makes():
 def test_the_result_names_a_file_that_was_written_outside_and_moved_in():
     result = result_of("seq 4000 > ../t; mv ../t f", "error")
 
-    assert "f came from outside the directory" in " ".join(result.notes)
+    assert "f came from outside the directory" in doubt(result)
 
 
 @pytest.mark.parametrize(("old", "warnings"), [("1", 0), ("line" * 9, 1)])

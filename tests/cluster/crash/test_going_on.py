@@ -131,8 +131,8 @@ def test_a_check_that_needs_the_exit_code_of_a_run_cannot_fail_its_cuts():
     script = "mkdir d || echo no cache; echo new > t && sync t && mv t f"
     check = 'case $RAFTDECK_EXIT_CODE in 0) grep new f;; "") ! grep . && test -s f;; esac'
     result = result_of(script, check, faults="powercut,error")
-    assert result.verdict == "pass", result
-    assert "warning: the check rejected a power cut" in " ".join(result.notes)
+    assert result.verdict == "unknown", result
+    assert "let it accept what an error leaves" in text_of(result)
 
 
 def has_only_whole_records(directory, printed):

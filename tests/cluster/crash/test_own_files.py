@@ -48,7 +48,7 @@ def sampled(command, **options):
         return crash_test(command, **options)
     except VerdictError as error:
         record = error.result.evidence.crash
-        is_sample = all("most kinds of step" in one.reason for one in error.result.problems)
+        is_sample = all("every kind of step" in one.reason for one in error.result.problems)
         if is_sample and record.outcomes > record.cuts and not record.failed_outcomes:
             return error.result
         raise

@@ -93,7 +93,7 @@ def test_a_database_with_safe_settings_passes(database, fault):
     code, text = rows(database, fault)
     if (database, fault) == ("lmdb-writemap", "full"):  # it makes no call that needs space
         assert code == 3
-        assert "Stores through mmap never fail here" in text
+        assert "stores into a mapping were not tested" in text
     else:
         assert code == 0
         assert "sample" not in text

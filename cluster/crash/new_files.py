@@ -1,0 +1,55 @@
+"""Judges the files that a program creates, in a test without a check.
+
+Nobody has promised anything about them, so damage to one is a doubt and never a failure. An incomplete file is harmless
+while the files of the setup are as before, because the program can run again. Caches, logs, locks and backups may always
+be incomplete, and are known by their names. Only lengths are compared, because a new file may hold the time.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator, Mapping
+from typing import Final
+
+from cluster.system.text import printable
+
+_OPTIONAL: Final = re.compile(
+    r"""cache | ~$
+    | (?<![a-z]) (index|idx|log|logfile|trace|debug|lock|lck|pid|tmp|temp|swap|swp|scratch|bak|backup|old|orig) s? (?![a-z])""",
+    re.VERBOSE | re.IGNORECASE,
+)
+_SLACK_BYTES: Final = 16
+"""By so much the length of a file that holds the time may vary."""
+
+
+def is_optional(path: str) -> bool:
+    """Tell whether a part of a path says that a program can do without the file."""
+    return bool(_OPTIONAL.search(path))
+
+
+def least_length(length: int) -> int:
+    """Return the least length of a complete file whose content varies, if one run has given it this length."""
+    return max(1, length - _SLACK_BYTES)
+
+
+class NewFiles:
+    """The results among the new files."""
+
+    def __init__(self, lengths: Mapping[str, int]) -> None:
+        self._lengths = {name: n for name, n in lengths.items() if n and not is_optional(name)}
+
+    def confirm(self, same: set[str], again: Mapping[str, int]) -> None:
+        """Take the lengths after another undisturbed run, which has left the files `same` with equal contents."""
+        self._lengths = {
+            name: length if name in same else least_length(min(length, again[name]))
+            for name, length in self._lengths.items()
+            if again.get(name)
+        }
+
+    def incomplete(self, found: Mapping[str, int], *, may_be_missing: bool) -> Iterator[str]:
+        """Yield a sentence for each file that is too short."""
+        for name, length in self._lengths.items():
+            if name not in found and not may_be_missing:
+                yield f"the new file {printable(name)} is missing"
+            elif found.get(name, length) < length:
+                yield f"the new file {printable(name)} is incomplete"
