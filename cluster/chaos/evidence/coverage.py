@@ -8,7 +8,7 @@ A pass needs all of this, and more of one part does not make up for another:
     the clients of a real server asked more than one node, unless that one led throughout
     each kind of operation succeeded
     writes succeeded again after the last fault
-    no node that lost its power keeps data outside its directory
+    no node that lost its power has data that the cut could not reach
 """
 
 from __future__ import annotations

@@ -24,6 +24,7 @@ _AFTER_STEP: Final = (
     "Try the fault by hand, with raftdeck up and raftdeck node fault. If another fault was in the way of a command,"
     " give that step retry = true, and a timeout_s that outlasts the other fault."
 )
+_MISSED_ADVICE: Final = "Test these files with raftdeck crash-test, or kill the nodes instead."
 _OF_ERRORS: Final = ("disk-fail", "disk-full", "disk-short", "disk-at")
 _REASONS_MAX: Final = 5
 """A reason names a file, so a long run could have hundreds."""
@@ -84,13 +85,17 @@ def without_accusations(
 
 
 def unreached(evidence: Evidence) -> list[Finding]:
-    """Return why the power cuts prove nothing, if a node that lost its power keeps data outside its directory."""
-    cut = {one.node for fault in evidence.faults.values() for one in fault.own_files}
+    """Return why the power cuts prove nothing, if a node that lost its power has data that they cannot reach."""
+    cuts = [cut for fault in evidence.faults.values() for cut in fault.own_files]
+    cut = {one.node for one in cuts}
     texts = [x.text for x in evidence.events if x.kind == DATA_OUTSIDE and x.node in cut]
+    advice = evidence.scenario.kind.words.data_advice if texts else _MISSED_ADVICE
+    for reason in list(dict.fromkeys(x for one in cuts for x in one.missed))[:_REASONS_MAX]:
+        nodes = evidence.names.join(sorted({one.node for one in cuts if reason in one.missed}))
+        texts.append(f"on {nodes}, {reason}")
     if not texts:
         return []
     reason = f"they missed the data: {texts[0]}"
-    advice = evidence.scenario.kind.words.data_advice
     return [Finding(POWER_CUTS, Verdict.UNKNOWN, reason, texts[1:], advice=advice)]
 
 
@@ -103,7 +108,7 @@ def _ended_by_damage(evidence: Evidence) -> Iterator[FaultTruth]:
 
 
 def cut_warnings(evidence: Evidence) -> Iterator[str]:
-    """Say where the power cuts could not reach the data of a node, so that a pass says little about its syncs."""
+    """Name the nodes that had stored nothing, so that a pass says nothing about syncs."""
     cuts = [cut for fault in evidence.faults.values() for cut in fault.own_files]
     unused = {x.node for x in cuts} - {x.node for x in cuts if not x.is_unused}
     if unused and not unreached(evidence):
@@ -111,6 +116,3 @@ def cut_warnings(evidence: Evidence) -> Iterator[str]:
             f"warning: the power cuts of {evidence.names.join(sorted(unused))} could lose nothing, because nothing"
             f" was written to {evidence.scenario.kind.words.storage}; files in other places never lose power"
         )
-    for reason in list(dict.fromkeys(x for cut in cuts for x in cut.missed))[:_REASONS_MAX]:
-        nodes = evidence.names.join(sorted({cut.node for cut in cuts if reason in cut.missed}))
-        yield f"warning: the power cuts did not reach all data of {nodes}: {reason}"

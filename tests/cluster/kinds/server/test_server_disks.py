@@ -248,18 +248,30 @@ NOWHERE = "import os, tempfile; os.environ['RAFTDECK_NODE_DIR'] = tempfile.mkdte
 
 @pytest.mark.long(3, core=True)
 @pytest.mark.tracing
+def test_a_cut_that_cannot_reach_a_mapped_file_is_inconclusive(home):
+    with pytest.raises(VerdictError) as raised:
+        cut_once(home, MAPS)
+    assert raised.value.result.verdict is Verdict.UNKNOWN
+    assert "on n0, mapped is mapped with mmap" in " ".join(str(raised.value).split())
+
+
+@pytest.mark.long(3)
+@pytest.mark.tracing
 @pytest.mark.parametrize(
-    ("prelude", "warning"),
-    [(MAPS, "did not reach all data of n0: .*mapped"), (NOWHERE, r"to \$RAFTDECK_NODE_DIR or")],
-    ids=["mapped", "nowhere"],
+    "prelude", [NOWHERE, MAPS.replace("/mapped", f"/{0:020}.index")], ids=["nothing", "index"]
 )
-def test_a_pass_warns_of_data_that_the_cuts_could_not_reach(home, prelude, warning):
+def test_a_cut_needs_no_data_and_need_not_reach_an_index(home, prelude):
+    result = cut_once(home, prelude)
+    assert result.verdict is Verdict.PASS
+    assert ("could lose nothing" in " ".join(result.notes)) == (prelude == NOWHERE)
+
+
+def cut_once(home, prelude):
     deck = Deck(home)
     with deck.cluster(1, bin=node_after(home, prelude)) as cluster:
         cluster.disk.powercut("all")
     (result,) = deck.results
-    assert result.verdict is Verdict.PASS
-    assert re.search(f"warning: the power cuts .*{warning}", str(result))
+    return result
 
 
 @pytest.mark.tracing
