@@ -149,6 +149,11 @@ class Mirror:
         if names := [os.path.relpath(x, self._home) for x in paths if is_output(x)]:
             say(_HIDDEN.format(listed_files(names)))
 
+    @property
+    def has_written(self) -> bool:
+        """Whether a program has written a file."""
+        return any(self._written())
+
     def undelivered(self) -> list[str]:
         """Return the other written files, relative to the user's directory."""
         return [os.path.relpath(x, self._home) for x in self._written() if not self._is_for_user(x)]

@@ -68,6 +68,8 @@ class Campaign:
     undecided: int = 0
     """Seeds of a user's program without a verdict."""
     why_undecided: str = ""
+    why_untested: str = ""
+    """The reason of one of those seeds, if the other seeds cannot make up for it."""
     warnings: list[str] = field(default_factory=list)
     exercised: Exercised = field(default_factory=Exercised)
     """Only for a user's program."""
@@ -76,17 +78,18 @@ class Campaign:
 
     @property
     def verdict(self) -> Verdict:
-        """Unknown if most seeds could not be judged, if an adapter failed, or if a requested fault had no effect."""
+        """Unknown if most seeds could not be judged, if an adapter failed, or if a fault had no effect or missed the data."""
         if self.failures:
             return Verdict.FAIL
         is_open = 2 * self.undecided > self.seeds or self.exercised.is_incomplete
-        is_open |= self.exercised.adapter_errors > 0
+        is_open |= self.exercised.adapter_errors > 0 or bool(self.why_untested)
         return Verdict.UNKNOWN if is_open or self.interrupted else Verdict.PASS
 
     @property
     def undecided_text(self) -> str:
         """How many seeds have no verdict, and why one has none."""
-        return f"{self.undecided} of {self.seeds} seeds have no verdict; for example, {self.why_undecided}"
+        why = self.why_untested or self.why_undecided
+        return f"{self.undecided} of {self.seeds} seeds have no verdict; for example, {why}"
 
     def warn(self, warnings: Iterable[str]) -> None:
         """Keep the first few different warnings."""
@@ -103,6 +106,7 @@ class Campaign:
             setattr(self, name, getattr(self, name) + getattr(other, name))
         self.failures += other.failures
         self.why_undecided = self.why_undecided or other.why_undecided
+        self.why_untested = self.why_untested or other.why_untested
         self.warn(other.warnings)
         self.exercised.merge(other.exercised)
         known = Coverage()

@@ -42,7 +42,7 @@ _BEHIND: Final = 16
 _SAVE_S: Final = 1.0
 """A thousand cores finish hundreds of chunks in a second, and each save writes the whole file."""
 _NOT_AMONG_SUMS: Final = (
-    "failures", "coverage", "brought", "undecided", "why_undecided", "warnings", "exercised", "interrupted"
+    "failures", "coverage", "brought", "undecided", "why_undecided", "why_untested", "warnings", "exercised", "interrupted"
 )  # fmt: skip
 _T = TypeVar("_T")
 _is_over = c_bool(False)

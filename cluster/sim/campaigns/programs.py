@@ -20,6 +20,7 @@ from cluster.sim.guests.outcome import GuestOutcome
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan, with_majority
 from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.world import run_guest
+from cluster.sim.world.schedule import FaultKind
 from cluster.system.exits import UsageError
 from cluster.system.names import NodeNames
 from node.guest.journal import Step
@@ -141,10 +142,15 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
             raise UsageError(f"{socket.gethostname()} has no {path}; copy it to every host")
     campaign, began_s = Campaign(), sum(os.times()[:4])
     campaign.exercised.effects = dict.fromkeys(profile.nemesis or (), 0)
+    is_probed = False
     with Processes(profile.command, reuse=profile.reuse) as processes:
         for seed in seeds:
             plan = profile.plan(seed)
             run = run_guest(plan, processes)
+            if run.spared and run.has_other_files and plan.cuts_files and not is_probed:
+                probe = _with_forced_cuts(profile, plan)
+                is_probed = any(fault.kind is FaultKind.POWER for fault in probe.struck)
+                run.unknown = run.untested = probe.untested
             if run.failure is not None:
                 run = confirmed(profile, plan, run)
                 if names := processes.mirror.changed_originals():
@@ -156,10 +162,19 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
                 campaign.undecided += 1
                 again = profile.options(str(seed), *profile.flags)
                 campaign.why_undecided = f"{run.unknown}\n  raftdeck sim replay {again}"
+                if run.untested:  # its reason names the remedy, and needs no replay
+                    campaign.why_untested = run.untested
             if (campaign.failures or run.exercised.adapter_errors) and profile.fail_fast:
                 break
     campaign.cpu_s = sum(os.times()[:4]) - began_s
     return campaign
+
+
+def _with_forced_cuts(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
+    """Restart a program that seems to store nothing, only to see whether it reads its other files back."""
+    with Processes(profile.command, reuse=profile.reuse) as processes:
+        processes.is_watching = True
+        return run_guest(replace(plan, kills="always"), processes)
 
 
 def confirmed(profile: GuestProfile, plan: GuestPlan, run: GuestOutcome) -> GuestOutcome:

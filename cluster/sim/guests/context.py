@@ -82,6 +82,10 @@ class Run:
             self._warned.add(kind)
             self.outcome.warnings.append(text)
 
+    def leave_untested(self, text: str) -> None:
+        """Keep the first reason for `GuestOutcome.untested`."""
+        self.outcome.untested = self.outcome.untested or text
+
     def note(self, kind: str, *nodes: int, fault: GuestFault | None = None) -> None:
         """Add to the journal, if there is one."""
         if self.has_journal:

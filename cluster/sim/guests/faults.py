@@ -139,7 +139,7 @@ class GuestFaults:
                 text = "they reach wal and $RAFTDECK_NODE_DIR, where the program stores nothing"
                 run.warn("power", f"power cuts were only kills: {text}")
         elif self._softened and not self._has_synced():
-            text = "the program never syncs wal or a file; --nemesis powercut forces them"
+            text = 'the program never syncs wal or a file; set "kills" to "written" in the schedule'
             run.warn("power", f"power cuts were only kills: {text}")
             if not run.plan.cuts_files and any(map(run.processes.has_files, self.nodes)):
                 run.warn("files", OWN_FILES_SPARED)
@@ -242,11 +242,11 @@ class GuestFaults:
         run, kind, now = self._run, fault.kind, self._run.heap.now
         if self._outages.is_healed:
             return
-        if kind in DEATHS and run.plan.kills == "stored":
+        if kind in DEATHS and run.plan.kills != "always":
             if not self._has_stored():
                 self._spared += 1
                 return
-            if kind is FaultKind.POWER and not self._has_synced():
+            if kind is FaultKind.POWER and run.plan.kills == "stored" and not self._has_synced():
                 kind, self._softened = FaultKind.CRASH, self._softened + 1
         if kind is FaultKind.STAR and len(fault.nodes) == 1:
             deposed = [node for node in self.leaders()[:1] if node not in fault.nodes]

@@ -127,7 +127,8 @@ class Members:
         claim = run.rules.latest.get(leader)
         if claim is None or not claim.voters:
             text = "the program offers changes_members, but its leader's status has no list of node names as voters"
-            run.warn("members", f"the members were not changed: {text}")
+            if not any(one.voters for one in run.rules.latest.values()):
+                run.leave_untested(f"the members were not changed: {text}")
             return
         if not fault.nodes:
             fault = self._choose(fault, leader, claim.voters)
@@ -172,7 +173,7 @@ class Members:
             reply = msgspec.json.decode(sent.body, type=_Reply)
         except msgspec.DecodeError as error:
             sent.dropped = f"the reply cannot be read: {error}"
-            self._warn_of(sent)
+            self._leave_unchecked(sent)
             return
         sent.arrivals.append(self._run.heap.now)
         self._post.forwarding.answered(OPERATOR, reply.in_reply_to)
@@ -184,11 +185,10 @@ class Members:
         elif sent.kind == "error" and reply.code in DEFINITE:
             del self._changes[reply.in_reply_to]
         elif sent.kind != "error":
-            self._warn_of(sent)
+            self._leave_unchecked(sent)
 
-    def _warn_of(self, reply: Sent) -> None:
-        self._run.warn(
-            "member replies",
+    def _leave_unchecked(self, reply: Sent) -> None:
+        self._run.leave_untested(
             f"a membership change was not checked, because its reply was {quoted(bytes(reply.body))};"
             " send the request's type with _ok or an error with a numeric code, and in_reply_to",
         )

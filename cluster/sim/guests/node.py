@@ -72,8 +72,8 @@ class GuestNode:
             run.heap, self.times, stream, self._from_wal, strict=run.plan.strict_syncs
         )
         self.files = run.processes.files_of(node)
-        self.doubt = ""
-        """Why a power cut has not tested all of its own files."""
+        self.has_lost_power = False
+        """Whether it has had a power cut that applies to files."""
         self.panic = ""
         """The first error that has ended one of its threads or tasks, as `panic_in` words it."""
         self.real_wait = ""
@@ -91,7 +91,7 @@ class GuestNode:
         self._wake_ns = self._timer_ns = FOREVER
         """The first is on the node's clock, and the second on the simulator's."""
         self._stderr = b""
-        self._is_at_sync = self._has_cut_files = False
+        self._is_at_sync = False
 
     @property
     def is_ready(self) -> bool:
@@ -130,20 +130,23 @@ class GuestNode:
         if plan.own_files == "spared":
             if self.files.has_any:
                 run.warn("files", OWN_FILES_SPARED)
-        elif self.files.is_used:
+        else:
             self.look_for_outside_data()
-            self._has_cut_files = True
-            lost, missed = self.files.cut(stream.bits() if is_torn else None, plan.own_files)
-            if missed and not self.doubt:
-                self.doubt = f"a power cut did not reach all files of {self.name}: {missed}"
+            self.has_lost_power = True
+            if self.files.is_used or self.files.watcher:
+                lost, missed = self.files.cut(stream.bits() if is_torn else None, plan.own_files)
+                if missed:
+                    run.leave_untested(
+                        f"a power cut did not reach all files of {self.name}: {missed}"
+                    )
         if run.has_journal:
             run.outcome.journal.append(Note(self._heap.now, "power", (self.node,), lost=lost))
 
     def look_for_outside_data(self) -> None:
         """Doubt the power cuts so far if the node has read back a file that they could not reach."""
         watcher = self.files.watcher
-        if self._has_cut_files and watcher and watcher.outside and not self.doubt:
-            self.doubt = (
+        if self.has_lost_power and watcher and watcher.outside:
+            self._run.leave_untested(
                 f"{self.name} keeps data in {watcher.outside}, which no power cut reaches;"
                 " keep it in $RAFTDECK_NODE_DIR"
             )

@@ -52,6 +52,8 @@ class GuestOutcome:
     failure: GuestFailure | None = None
     unknown: str = ""
     """What a run without a failure could not judge."""
+    untested: str = ""
+    """Why a fault has missed the program's data, or a promise was not checked. Other seeds cannot make up for it."""
     warnings: list[str] = field(default_factory=list)
     history: str = ""
     digest: int = 0
@@ -68,6 +70,8 @@ class GuestOutcome:
     """The faults with their real times and victims. A plan with these gives the same run."""
     spared: int = 0
     """Kills and power cuts that were left out, because the program stores nothing."""
+    has_other_files: bool = False
+    """Whether it passed, and the program wrote files where no power cut reaches."""
     requests: tuple[tuple[int, int], ...] = ()
     """The requests that were sent, and that `GuestPlan.skipped` can leave out."""
     journal: list[Step | Note] = field(default_factory=list, repr=False)

@@ -158,6 +158,11 @@ class OwnFiles:
         return status is None or status.st_mtime != 0 or self.has_any
 
     @property
+    def has_scratch(self) -> bool:
+        """Whether the temporary directory has an entry now."""
+        return self._scratch.is_dir() and bool(os.listdir(self._scratch))
+
+    @property
     def has_synced(self) -> bool:
         """Whether the program has synced a file in this run. Where no watcher can tell, any file counts."""
         return (self.watcher.has_synced if self.watcher else bool(self._refusal)) and self.is_used

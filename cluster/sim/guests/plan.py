@@ -69,8 +69,9 @@ class GuestPlan:
     """Whether some unsynced sectors survive a power cut."""
     skipped: tuple[tuple[int, int], ...] = ()
     """Requests that are not sent: (client, number), both from 1."""
-    kills: Literal["stored", "always"] = "stored"
-    """With "stored", kills strike once the program has stored something, and power cuts once it has synced."""
+    kills: Literal["stored", "written", "always"] = "stored"
+    """With "written", kills and power cuts strike once the program has stored something. Older schedules have
+    "stored", with which a power cut is only a kill until the program has synced."""
     timeout_ns: int = 0
     """If not 0, the timeout of clients until the faults end. A short one gives a cut-off leader a long log."""
     duplicates: Literal["own", "opaque", "without-key"] = "without-key"
@@ -196,7 +197,7 @@ def draw_guest_plan(
             faults=tuple(replace(fault, number=at) for at, fault in enumerate(faults)),
             disk=DiskTimes(sync_spread=stream.pick((1, 5, 20)) * MS),
             torn=stream.chance(300),
-            kills="stored" if nemesis is None else "always",
+            kills="written" if nemesis is None else "always",
             timeout_ns=100 * MS * stretch * is_hasty,
             duplicates="own" if nemesis is None else "opaque",
             strict_syncs=True,

@@ -505,6 +505,10 @@ class Processes:
         """Tell whether a node has put anything into its own directory."""
         return self.files_of(node).has_any
 
+    def has_written_elsewhere(self) -> bool:
+        """Tell whether a node has a file in its temporary or its current directory, which no power cut reaches."""
+        return any(x.has_scratch for x in self._own_files.values()) or self.mirror.has_written
+
     def close(self) -> None:
         """Kill all processes, and remove their files."""
         while self._running:

@@ -300,6 +300,7 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
             world.run()
         if not processes.has_missed_files:
             _conclude(run.outcome, world)
+            _look_elsewhere(run, world)
     finally:
         for node, guest in world.nodes.items():
             guest.look_for_outside_data()
@@ -317,10 +318,19 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
     if outcome.failure:
         outcome.changed_copies = processes.mirror.changed_copies()
     elif not outcome.unknown:
-        outcome.unknown = next((node.doubt for node in world.nodes.values() if node.doubt), "")
+        outcome.unknown = outcome.untested
     if panicked := next((node for node in world.nodes.values() if node.panic), None):
         _show_panic(outcome, panicked)
     return outcome
+
+
+def _look_elsewhere(run: Run, world: GuestWorld) -> None:
+    """Ask for a watcher if files beyond the power cuts may be the reason for a pass. It sees whether they are data."""
+    processes, outcome = run.processes, run.outcome
+    if not (outcome.failure or outcome.unknown) and processes.has_written_elsewhere():
+        outcome.has_other_files = True
+        has_cuts = any(node.has_lost_power for node in world.nodes.values())
+        processes.has_missed_files |= has_cuts and not processes.is_watching
 
 
 def _show_panic(outcome: GuestOutcome, node: GuestNode) -> None:

@@ -74,13 +74,13 @@ def test_a_change_that_is_acknowledged_before_its_commit_and_then_lost_fails(tmp
 
 @pytest.mark.long(10)
 @pytest.mark.parametrize("reply", ['{"type": "add_member_ok"}', '{"type": "error", "code": "x"}'])
-def test_a_reply_that_does_not_fit_its_change_gets_a_warning(reply, tmp_path):
+def test_a_reply_that_does_not_fit_its_change_leaves_the_verdict_open(reply, tmp_path):
     line = "        if not self.has_own_commit():  # an earlier leader's change"
     edits = {line: f"        return self.answer(client, request, {reply})\n{line}"}
     schedule = plan(900, fault("members", (3,), 800, amount=REMOVE), nodes=3, rate=5)
     outcome = run(schedule, edited(edits, tmp_path, "full"))
     assert outcome.failure is None
-    assert "was not checked, because its reply was" in "".join(outcome.warnings)
+    assert "was not checked, because its reply was" in outcome.unknown
 
 
 @pytest.mark.long(10)

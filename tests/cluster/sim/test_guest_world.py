@@ -128,14 +128,14 @@ def test_own_files_survive_a_real_kill_but_not_the_run():
 
 
 @pytest.mark.long(3)
-def test_a_raft_that_never_syncs_gets_power_cuts_only_on_request(tmp_path):
+def test_a_raft_that_never_syncs_fails_unless_an_older_schedule_spares_it(tmp_path):
     edits = {SEND: "emit(self.name, dest, body)", "node.flush()": "pass"}
     plan = short("lin-kv", POWER_CUT)
     with Processes(python(edited(edits, tmp_path))) as processes:
         killed = run_guest(plan, processes)
         assert killed.failure is None
         assert "power cuts were only kills" in killed.warnings[0]
-        assert run_guest(replace(plan, kills="always"), processes).failure
+        assert run_guest(replace(plan, kills="written"), processes).failure
 
 
 @pytest.mark.long(3, core=True)

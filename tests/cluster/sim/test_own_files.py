@@ -9,6 +9,8 @@ from dataclasses import replace
 import pytest
 
 from cluster.chaos.scenario.script import Traffic
+from cluster.sim.campaigns.campaign import Campaign
+from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.guests import own_files
 from cluster.sim.guests.outcome import Note
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
@@ -28,6 +30,18 @@ CUT = GuestFault(0, SECOND // 2, FaultKind.POWER, "all", 10 * MS, nodes=(1,))
 PLAN = GuestPlan(
     1, 1, TRAFFIC, SECOND, faults=(CUT,), kills="always", own_files="ext4", own_files_version=2
 )
+TRACING = """
+import json, os, sys
+trace, elements = open(os.environ["PLACE"] + "/trace", "a", buffering=1), []
+for line in sys.stdin:
+    trace.write(line)
+    message = json.loads(line)
+    body = message["body"]
+    elements += [body["element"]] if "element" in body else []
+    reply = {"type": body["type"] + "_ok", "in_reply_to": body["msg_id"]}
+    reply |= {"echo": {"echo": body.get("echo")}, "read": {"value": elements}}.get(body["type"], {})
+    print(json.dumps({"src": message["dest"], "dest": message["src"], "body": reply}), flush=True)
+"""
 
 
 def store(words):
@@ -119,7 +133,7 @@ def test_a_system_without_a_watcher_leaves_the_verdict_unknown(monkeypatch):
 
 
 @pytest.mark.long(10)
-def test_a_program_that_never_syncs_gets_cuts_only_on_request():
+def test_an_older_schedule_only_kills_a_program_that_never_syncs():
     plan = replace(PLAN, kills="stored")
     with store("stores.py append sync directory") as processes:
         run = run_guest(plan, processes)
@@ -127,6 +141,50 @@ def test_a_program_that_never_syncs_gets_cuts_only_on_request():
     assert "power cuts were only kills" in run.warnings[0]
     with store("stores.py append flush") as processes:
         assert run_guest(plan, processes).failure.is_of_history
+
+
+def campaign(words, **options):
+    name, *arguments = words.split()
+    command = under_adapter(NODES / "ordinary" / name, *arguments)
+    return run_seeds(GuestProfile(command, (name,), "g-set", nodes=1, **options), range(1, 7))
+
+
+@pytest.mark.long(3, core=True)
+def test_a_program_that_never_syncs_fails_with_the_default_faults():
+    assert campaign("stores.py append sync directory").verdict == "fail"
+
+
+@pytest.mark.long(10)
+@pytest.mark.parametrize("nemesis", [None, ("powercut",)])
+def test_a_program_with_all_its_data_elsewhere_does_not_pass(nemesis):
+    total = campaign("stores.py append sync place diary", nemesis=nemesis)
+    assert total.verdict == "unknown"
+    assert "/tmp/set, which no power cut reaches" in total.undecided_text
+
+
+@pytest.mark.long(10)
+@pytest.mark.parametrize(
+    ("place", "workload"), [("RAFTDECK_NODE_DIR", "echo"), ("TMPDIR", "g-set")]
+)
+def test_a_program_that_never_syncs_its_trace_passes(place, workload, tmp_path):
+    (tmp_path / "node.py").write_text(TRACING.replace("PLACE", place))
+    profile = GuestProfile(under_adapter(tmp_path / "node.py"), ("node.py",), workload, nodes=1)
+    total = run_seeds(profile, range(1, 7))
+    assert (total.failures, total.why_undecided, total.verdict) == ([], "", "pass")
+    assert ("powercut" in total.exercised.effects) == (place != "TMPDIR")
+
+
+@pytest.mark.long(10)
+def test_sqlite_passes_although_it_maps_the_index_of_its_log():
+    total = campaign("stores.py database journal", nemesis=("powercut",))
+    assert (total.failures, total.why_undecided, total.verdict) == ([], "", "pass")
+
+
+def test_one_seed_whose_cuts_missed_the_data_decides_the_verdict():
+    total = Campaign(seeds=99)
+    total.merge(Campaign(seeds=1, undecided=1, why_untested="set is mapped"))
+    assert total.verdict == "unknown"
+    assert total.undecided_text.endswith("set is mapped")
 
 
 @pytest.mark.long(30)

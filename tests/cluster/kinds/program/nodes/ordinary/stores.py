@@ -9,7 +9,8 @@ import sys
 DESIGN, *WITHOUT = sys.argv[1:]
 os.chdir(os.environ["RAFTDECK_NODE_DIR"])
 if "place" in WITHOUT:
-    open("diary", "a").close()
+    if "diary" not in WITHOUT:
+        open("diary", "a").close()
     os.chdir(os.environ["TMPDIR"])
 
 
@@ -74,6 +75,8 @@ def database(elements):
 
 if DESIGN == "database":
     connection = sqlite3.connect("set", isolation_level=None)
+    if "journal" in WITHOUT:
+        connection.execute("pragma journal_mode = wal")
     connection.execute(f"pragma synchronous = {'off' if 'sync' in WITHOUT else 'extra'}")
     connection.execute("create table if not exists elements (element)")
     elements = [row[0] for row in connection.execute("select * from elements")]
