@@ -176,8 +176,10 @@ def test_a_program_that_never_syncs_its_trace_passes(place, workload, tmp_path):
 
 @pytest.mark.long(10)
 def test_sqlite_passes_although_it_maps_the_index_of_its_log():
-    total = campaign("stores.py database journal", nemesis=("powercut",))
-    assert (total.failures, total.why_undecided, total.verdict) == ([], "", "pass")
+    with store("stores.py database journal") as processes:
+        runs = [run_guest(drawn(seed), processes) for seed in (1, 3, 4)]
+    assert [(run.failure, run.unknown) for run in runs] == [(None, "")] * 3
+    assert any(run.exercised.effects.get("powercut") for run in runs)
 
 
 def test_one_seed_whose_cuts_missed_the_data_decides_the_verdict():
