@@ -5,6 +5,7 @@ from __future__ import annotations
 import sys
 from collections.abc import Iterator
 from contextlib import AbstractContextManager, contextmanager
+from itertools import count
 from pathlib import Path
 from unittest.mock import patch
 
@@ -13,14 +14,14 @@ from msgspec.structs import replace
 from node.config import NodeConfig
 from node.kv import reads
 from node.kv.history import History
+from node.kv.machine import KeyValueMachine
 from node.kv.writes import _Transaction
 from node.main import main
 from node.policy import handover
-from node.raft import all_roles, candidate, voter
+from node.raft import all_roles, candidate, follower, voter
 from node.raft.cause import Reason
 from node.raft.core import Core
 from node.raft.leadership import Leadership
-from node.raft.membership import Memberships
 from node.raft.ready import ReadGrant
 from node.raft.roles import TRANSITIONS, Event
 from node.raft.types import ReadContext, Role
@@ -128,9 +129,26 @@ def lost_parts_are_not_fetched_again() -> AbstractContextManager[object]:
     return patch.multiple("node.storage.transfer", REPEAT_NS=1 << 62, GIVE_UP_NS=1 << 62)
 
 
-def members_are_not_rolled_back() -> AbstractContextManager[object]:
-    """A change of the members stays when its entry is overwritten (thesis §4.1)."""
-    return patch.object(Memberships, "truncate_from", lambda self, index: False)
+def changes_count_as_committed() -> AbstractContextManager[object]:
+    """A node takes its last change of the members for committed, so it cannot roll it back (thesis §4.1)."""
+    original = follower._truncate
+
+    def planted(state, index):
+        state.commit = max(state.commit, state.memberships.last_index)
+        original(state, index)
+
+    return patch.object(follower, "_truncate", planted)
+
+
+def saved_index_is_ahead() -> AbstractContextManager[object]:
+    """A node that starts from a snapshot takes the next batch for applied (like etcd #13766)."""
+    original, calls = KeyValueMachine.apply_in_steps, count()
+
+    def planted(self, meta, leader_time_ms, body):
+        is_skipped = next(calls) == 0 and meta.base_index > 1
+        return original(self, meta, leader_time_ms, b"" if is_skipped else body)
+
+    return patch.object(KeyValueMachine, "apply_in_steps", planted)
 
 
 def history_is_not_saved() -> AbstractContextManager[object]:
@@ -184,7 +202,7 @@ BUGS: dict[str, raft_bugs.Planted] = {
     "cloudflare-link": no_pre_vote,
     "crash-before-save": raft_bugs.leader_counts_its_last_index,
     "crash-between-term-and-vote": vote_outlives_its_term,
-    "crash-mid-apply": raft_bugs.duplicate_apply,
+    "crash-mid-apply": saved_index_is_ahead,
     "disk-error-partition": raft_bugs.refusals_do_not_move_the_probe,
     "disk-swap": damage_bugs.identity_not_checked,
     "enospc-rolling": full_leader_keeps_its_lead,
@@ -202,7 +220,7 @@ BUGS: dict[str, raft_bugs.Planted] = {
     "region-loss": commit_waits_for_all,
     "region-loss-log": copies_ignore_regions,
     "rejoin-high-term": no_pre_vote,
-    "remove-leader": members_are_not_rolled_back,
+    "remove-leader": changes_count_as_committed,
     "restart-all-skewed": raft_bugs.half_is_a_majority,
     "snapshot-crash-matrix": lost_parts_are_not_fetched_again,
     "torn-tail": torn_tail_taken_for_corruption,

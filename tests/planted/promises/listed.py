@@ -178,7 +178,7 @@ PROMISES = {
         Bug("No node started from damaged files", "wal-bitflip-minority", "damage is refused"),
         Bug("All nodes caught up", "churn-under-partition", "recovery"),
         Bug("all data could then be read", "region-loss-log", "last reads"),
-        Bug("All nodes hold the same keys", "power-cut-partition", "replica equality"),
+        Bug("All nodes hold the same keys", "crash-mid-apply", "replica equality"),
         Bug("their logs match", "disk-swap", "logs on disk"),
         Bug("every `expect` came true", "one-way-leader", "steps"),
         Tested("No two nodes were seen leading the same term | No term may have two leaders", "test_terms_are_compared_only_within_a_part"),
