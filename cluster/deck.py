@@ -126,9 +126,7 @@ class Deck:
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)
         spec, program = _warned(plan.spec(self.seed, directory), evidence), plan.program
-        pool = self.pool if shared and can_share(spec) and "data_dir" not in settings else None
-        if pool is None and self.pool is not None:
-            self.pool.close()  # its idle cluster may have the same name or ports
+        pool = self._pool_if(shared=shared and can_share(spec) and "data_dir" not in settings)
         with self._opened(directory, evidence), contextlib.ExitStack() as running:
             cluster = running.enter_context(
                 _launched(spec, program, directory)
@@ -224,6 +222,11 @@ class Deck:
         with ended_by_alarm():
             result = run_crash_test(plan, self.seed, Path(expand_home(self.out)))
         return self._demand(result)
+
+    def _pool_if(self, *, shared: bool) -> ClusterPool | None:
+        if not shared and self.pool is not None:
+            self.pool.close()  # its idle cluster may have the same name or ports
+        return self.pool if shared else None
 
     def _server(
         self, apis: Sequence[str], real: bool | None, server: Program | None, bin: Program | None

@@ -10,8 +10,8 @@
 Cluster id, name, nodes and groups are fixed when the data directory is made, and only `tune` changes the engine.
 The rest may change from one `up` to the next.
 
-Versions 1 to 5 have the same fields, and version 6 adds `learners`. Up to version 6, the file holds lenient gateway settings
-that nobody had to choose, so those are not read.
+Versions 1 to 5 have the same fields, and version 6 adds `learners`. Up to version 6, `strict`, `realistic` and
+`kafka_dead_brokers` are not read, because such a file does not tell a choice from a default.
 """
 
 from __future__ import annotations

@@ -71,7 +71,7 @@ CAMPAIGNS = {
         dashboard/screen/guest_dashboard node/guest/host""",
     "programs": """cluster/analytics/s3 cluster/crash/ cluster/kinds/built_in/shared_cluster cluster/gateways/etcd/auth/
         cluster/gateways/etcd/kubernetes cluster/gateways/etcd/patroni cluster/gateways/kafka/programs
-        cluster/gateways/kafka/realistic_records node/disk/accident node/disk/real_programs repo/mistakes""",
+        cluster/gateways/kafka/lost_records node/disk/accident node/disk/real_programs repo/mistakes""",
     "clients": "cluster/gateways/clients/same_verdicts cluster/sim/library_stories cluster/sim/wasi repo/run_page",
     "server-scenarios": """cluster/bench/bench_proxy cluster/gateways/comparison/ cluster/kinds/packets/
         cluster/kinds/server/declared_examples cluster/kinds/server/declared_faults

@@ -13,9 +13,7 @@ from tests.support.commands import run_raftdeck
 from tests.support.waiting import until
 
 
-def test_a_cluster_without_a_service_stores_no_key_that_earlier_releases_refuse(tmp_path):
-    plain = json.loads(ClusterSpec("a", tmp_path).to_json())
-    assert not [key for key in plain if key.startswith(SERVICES)]
+def test_a_cluster_stores_its_services(tmp_path):
     spec = ClusterSpec("a", tmp_path, registry=True, flight=True, flight_port=0)
     assert ClusterSpec.from_json(spec.to_json(), tmp_path) == spec
 

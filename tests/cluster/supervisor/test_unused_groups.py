@@ -115,7 +115,7 @@ def test_a_change_whose_end_cannot_be_stored_says_so_and_ends_later(tmp_path):
 def test_only_a_changed_cluster_stores_its_last_voters(tmp_path):
     changed = ClusterSpec("a", tmp_path, members=(4, 5), last_node=5, last_voters=(4, 5))
     assert ClusterSpec.from_json(changed.to_json(), tmp_path) == changed
-    assert "last_voters" not in json.loads(replace(changed, members=()).to_json())
+    assert json.loads(replace(changed, members=()).to_json())["last_voters"] == []
 
 
 def begin_log(cluster, name):

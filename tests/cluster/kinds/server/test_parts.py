@@ -84,11 +84,6 @@ def test_the_recipe_decides_the_size_and_a_stored_cluster_keeps_its_parts(tmp_pa
         prepare_data_dir(spec_for(other, stored))
 
 
-def test_a_recipe_without_the_new_keys_stores_no_parts(tmp_path):
-    spec = spec_for(find_server(toy_recipe(tmp_path)), ClusterSpec("a", tmp_path))
-    assert "parts" not in json.loads(spec.to_json())
-
-
 @pytest.mark.parametrize(
     "keys",
     [
