@@ -13,18 +13,26 @@ from typing import Final
 
 from cluster.system.text import printable
 
-_OPTIONAL: Final = re.compile(
-    r"""cache | ~$
-    | (?<![a-z]) (index|idx|log|logfile|trace|debug|lock|lck|pid|tmp|temp|swap|swp|scratch|bak|backup|old|orig) s? (?![a-z])""",
+_DISPOSABLE: Final = re.compile(
+    r"""(^|/) (\.?cache | __pycache__ | \.\w+_cache) /
+    | (^|/) (cache|index|lock|pid|tmp) $
+    | (\.(cache|pid|tmp|temp|swp|bak|backup|orig) | ~) $""",
     re.VERBOSE | re.IGNORECASE,
 )
+"""A directory, a whole name or a last suffix. `.lock` is left out, because package managers keep results in such files."""
+_LOG: Final = re.compile(r"(^|/)logs/|(^|[/.])log$", re.IGNORECASE)
 _SLACK_BYTES: Final = 16
 """By so much the length of a file that holds the time may vary."""
 
 
+def is_disposable(path: str) -> bool:
+    """Tell whether a path says that the file holds no data of its own. A log may hold some."""
+    return bool(_DISPOSABLE.search(path))
+
+
 def is_optional(path: str) -> bool:
-    """Tell whether a part of a path says that a program can do without the file."""
-    return bool(_OPTIONAL.search(path))
+    """Tell whether a path says that a program can do without this new file."""
+    return is_disposable(path) or bool(_LOG.search(path))
 
 
 def least_length(length: int) -> int:

@@ -16,7 +16,7 @@ from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from cluster.crash.new_files import NewFiles, is_optional, least_length
+from cluster.crash.new_files import NewFiles, is_disposable, is_optional, least_length
 from cluster.crash.scratch import content_digest
 from cluster.system.exits import UsageError
 from cluster.system.text import printable
@@ -71,10 +71,7 @@ class Rule:
         self._varying: dict[str, int] = {}
         """For an emptied file whose packed copy differs between runs, the least length of that copy."""
         self._changed = [name for name, old in before.items() if after.get(name, old) != old]
-        copies = set(self._new.values())
-        self._removed = [
-            x for x, old in before.items() if x not in after and old.size and old not in copies
-        ]
+        self._removed = list(self._find_removed())
         """The files whose content may have gone into a changed one."""
         olds = set(before.values())
         self._results = NewFiles({
@@ -86,6 +83,13 @@ class Rule:
         """The first state that a fault has left, and that only a check can judge."""
         self.warnings: dict[str, str] = {}
         """What a fault has left, by the condition under which that is a bug."""
+
+    def _find_removed(self) -> Iterator[str]:
+        copies, taken_over = set(self._new.values()), {self._after[x] for x in self._changed}
+        for name, old in self._before.items():
+            is_gone = name not in self._after and old.size and old not in copies
+            if is_gone and (old in taken_over or not is_disposable(name)):
+                yield name
 
     def _find_copies(self) -> Iterator[tuple[str, str]]:
         names = {one: name for name, one in (*self._after.items(), *self._new.items())}
