@@ -50,7 +50,7 @@ from cluster.system.text import printable
 from node.disk.disk import Disk
 from node.disk.outcomes import Outcome
 from node.disk.tree import remove
-from node.disk.untested import Untested
+from node.disk.untested import Gap, Untested
 from wal.common.system.clock import monotonic
 
 CUTS: Final = "power cuts"
@@ -139,13 +139,13 @@ class PowerCuts:
 
     def leave_untested(self, recording: Recording) -> None:
         """Add the changes that no cut of a run could undo to the gaps."""
-        sentences = recording.figures.untested if recording.figures else ()
+        gaps = recording.figures.untested if recording.figures else ()
         moved = self._context.moved_in(one.operation for one in recording.trace)
-        for sentence in sentences:
-            if not Untested.MOVED_IN.has_made(sentence) or recording.operations > TRACED_MAX:
-                self._context.leave_open(CUTS, sentence)
+        for gap in gaps:
+            if gap.why is not Untested.MOVED_IN or recording.operations > TRACED_MAX:
+                self._context.leave_open(CUTS, str(gap))
             elif moved:
-                self._context.leave_open(CUTS, Untested.MOVED_IN.value.format(moved))
+                self._context.leave_open(CUTS, str(Gap(Untested.MOVED_IN, moved)))
 
     def count(self, search: Search) -> None:
         """Add what a search has checked to the record."""

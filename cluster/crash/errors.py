@@ -26,13 +26,17 @@ from cluster.system.text import printable
 from node.disk import tree
 from node.disk.accident import Target, can_fail
 from node.disk.records import Kind
-from node.disk.untested import Untested
+from node.disk.untested import Gap, Untested
 from wal.common.system.clock import monotonic
 
 FAILURES_MAX: Final = 50
 """The search ends after so many failed runs."""
 _REFUSALS_MAX: Final = 3
 """Space returns after the first refused call, the second, and so on: a library may try again before it reports."""
+_MAPPED_RISKS: Final = {
+    "full": "on a full disk, a store into a hole gets SIGBUS",
+    "error": "after a failed sync, Linux may drop them",
+}
 
 
 class _Failure(NamedTuple):
@@ -76,10 +80,6 @@ class Errors:
         context.notes.append(self._coverage())
         for reason in self._gaps():
             context.leave_open(self._name, reason)
-        if self._fault == "error" and self._judge.undisturbed.figures.mapped_files:
-            context.notes.append(
-                "A failed sync never drops stores through mmap here, although Linux may."
-            )
         if self._has_silent_success and self._judge.rule is None and not sweep.failed:
             context.notes.append(
                 "After some failed calls, the program printed nothing and exited with 0. Only a"
@@ -217,11 +217,12 @@ class Errors:
         """Yield what a real disk could do to this program, but this fault does not."""
         trial = self._judge.undisturbed
         if moved := self._context.moved_in(step.operation for step in trial.steps):
-            yield Untested.MOVED_IN.value.format(moved)
+            yield str(Gap(Untested.MOVED_IN, moved))
+        for gap in trial.figures.untested:
+            if gap.why is Untested.MAPPED:
+                yield f"{gap}; {_MAPPED_RISKS[self._fault]}"
         if self._fault == "error":
             return
-        for sentence in filter(Untested.MAPPED.has_made, trial.figures.untested):
-            yield f"{sentence}; on a full disk, a store into a hole gets SIGBUS"
         writes = (step.operation for step in trial.steps if step.operation.kind == "write")
         if opaque := next((one for one in writes if not one.size), None):
             yield f"a splice into {opaque.path} never fails here, because its size is unknown"

@@ -146,7 +146,7 @@ class Mappings:
     """The mapped files that the watcher compares. Every method raises OSError if it cannot read one."""
 
     def __init__(self, root: str, files_max: int, on_untested: Callable[[str], None]) -> None:
-        """`on_untested` gets the path of each file that is not compared."""
+        """`on_untested` gets the path of each file that is not compared, and may hold data."""
         self._prefix, self._files_max, self._on_untested = root + "/", files_max, on_untested
         self.files: dict[Inode, _Image] = {}
         self._comparisons = 0
@@ -156,15 +156,14 @@ class Mappings:
         try:
             descriptor = os.open(handle, os.O_RDONLY | os.O_NONBLOCK)
         except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
-            self._on_untested(path)
+            self._leave_untested(path)
             return
         if (inode := inode_of(os.fstat(descriptor))) in self.files:
             os.close(descriptor)
             self.files[inode].is_unmapped = False
         elif len(self.files) >= self._files_max:
             os.close(descriptor)
-            if not _REBUILT.search(path):
-                self._on_untested(path)
+            self._leave_untested(path)
         else:
             self.files[inode] = _Image(descriptor)
             self._update(inode)
@@ -226,9 +225,13 @@ class Mappings:
         others = sum(len(one.blocks) for one in self.files.values() if one is not image)
         pages = image.update(start, end, IMAGES_BYTES_MAX // BLOCK_BYTES - others)
         if pages is None:
-            self._on_untested(self._path(image))
+            self._leave_untested(self._path(image))
             self._drop(inode)
         return pages or []
+
+    def _leave_untested(self, path: str) -> None:
+        if not _REBUILT.search(path):
+            self._on_untested(path)
 
     def _path(self, image: _Image) -> str:
         path = os.readlink(f"/proc/self/fd/{image.descriptor}")

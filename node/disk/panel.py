@@ -12,7 +12,7 @@ from enum import IntEnum
 from pathlib import Path
 from typing import Final, NamedTuple
 
-from node.disk.untested import Untested
+from node.disk.untested import Gap, Untested
 
 RECENT_SYNCS: Final = 1024
 """So many durations are kept: a tenth of a second of the fastest disk."""
@@ -57,8 +57,8 @@ class Figures(NamedTuple):
     """Why a cut would raise `DoubtError`; empty if it would not."""
     refused_call: str = ""
     """The first call of AIO or io_uring that got `ENOSYS`. A program that ends with an error may have needed it."""
-    untested: tuple[str, ...] = ()
-    """A sentence for each reason why changes count as stored without a sync, mappings included."""
+    untested: tuple[Gap, ...] = ()
+    """One for each reason why changes count as stored without a sync, mappings included."""
     outside: str = ""
     """The first file outside the directory that an earlier life wrote and this one has read: data that no cut reaches."""
 
@@ -165,6 +165,6 @@ class Panel:
         laps, at = divmod(counts[Word.SYNCS], RECENT_SYNCS)
         recent = ring[at:] + ring[:at] if laps else ring[:at]
         paths = {why: self._text(at) for why, at in _UNTESTED_AT.items()}
-        untested = tuple(why.value.format(path) for why, path in paths.items() if path)
+        untested = tuple(Gap(why, path) for why, path in paths.items() if path)
         texts = self.doubt, self._text(_REFUSED_AT), untested, self._text(_OUTSIDE_AT)
         return Figures._make([*counts, tuple(recent), *texts])

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from enum import Enum
+from typing import NamedTuple
 
 
 class Untested(Enum):
@@ -20,6 +21,12 @@ class Untested(Enum):
         "so much was unsynced at a change of {} that the oldest part was not tested; use less data"
     )
 
-    def has_made(self, sentence: str) -> bool:
-        """Tell whether a sentence gives this reason."""
-        return sentence.endswith(self.value.partition("{}")[2])
+
+class Gap(NamedTuple):
+    """A reason, and the path of the first change that it applies to."""
+
+    why: Untested
+    path: str
+
+    def __str__(self) -> str:
+        return self.why.value.format(self.path)

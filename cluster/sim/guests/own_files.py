@@ -99,7 +99,7 @@ class Watcher:
         except DoubtError as error:
             return Cut(missed=str(error))
         outcome = pending.lose_all(model) if seed is None else pending.draw(seed, model)
-        lost, missed = pending.apply(outcome), "; ".join(self._disk.figures().untested)
+        lost, missed = pending.apply(outcome), "; ".join(map(str, self._disk.figures().untested))
         self._disk.forget()
         numbers = {*outcome.dropped, *(number for number, _ in outcome.torn | outcome.short)}
         changes = (change for change in pending.changes if change.number in numbers)

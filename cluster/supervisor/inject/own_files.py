@@ -46,7 +46,7 @@ def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth
     finally:
         with contextlib.suppress(OSError):  # the next cut then has the doubt
             _empty_journal(node_dir)
-    missed = seen.untested
+    missed = tuple(map(str, seen.untested))
     is_used = seen.operations or any(lost) or missed or has_used_wal(node_dir)
     truth = CutTruth(
         node=node,

@@ -262,12 +262,17 @@ MAP = (
         ("powercut", *OUTSIDE),
         ("full", f"{REPLACE}; sleep 600 &", "killed what the program left running"),
         ("full", [sys.executable, "-ISc", MAP], "stores into a mapping were not tested"),
-        ("error", [sys.executable, "-ISc", MAP], "never drops stores through mmap"),
     ],
-    ids=["outside", "only-outside", "child", "mapped-full", "mapped-error"],
+    ids=["outside", "only-outside", "child", "mapped-full"],
 )
 def test_what_no_fault_has_reached_gets_one_note(fault, script, note):
     assert " ".join(result_of(script, fault).notes).count(note) == 1
+
+
+@pytest.mark.long(3)
+def test_a_failed_sync_that_drops_no_mapped_data_is_no_pass():
+    result = result_of([sys.executable, "-ISc", MAP], "error")
+    assert "after a failed sync, Linux may drop them" in doubt(result)
 
 
 @pytest.mark.long(10)

@@ -47,14 +47,15 @@ def test_an_outside_file_is_data_if_the_check_reads_it(fault):
 @pytest.mark.process
 @pytest.mark.long(3)
 @pytest.mark.parametrize(("name", "verdict"), [("data", "unknown"), ("db-shm", "pass")])
-def test_a_full_disk_does_not_reach_mapped_data(name, verdict):
+@pytest.mark.parametrize("fault", ["full", "error"])
+def test_a_failed_call_does_not_reach_mapped_data(fault, name, verdict):
     source = f"""if True:
         import mmap, os
         file = os.open({name!r}, os.O_RDWR | os.O_CREAT)
         os.ftruncate(file, 1)
         mmap.mmap(file, 1)[0] = 1
     """
-    result = result_of(python(source), "true", faults="full")
+    result = result_of(python(source), "true", faults=fault)
     assert result.verdict == verdict, result
 
 
@@ -105,3 +106,30 @@ def test_a_state_that_keeps_the_rule_may_leave_a_doubt(after, found, is_open):
 
     assert not rule.damage(files(found))
     assert bool(rule.doubt) == is_open
+
+
+@pytest.mark.parametrize(
+    ("name", "is_open"),
+    [
+        *((x, True) for x in ("site/index.html", "package-lock.json", "Cargo.lock", "old/records")),
+        *((x, True) for x in ("log.csv", "tmp/rows", "cachet", "a.bak.db", "blogs/a", "index/a")),
+        *((x, False) for x in ("a.log", "a.tmp", "a.bak", "a.pid", ".f.swp", "f~", "index", "log")),
+        *((x, False) for x in ("cache/a", "a/.cache/b/c", ".mypy_cache/a", "var/logs/a")),
+    ],
+)
+def test_only_a_clear_name_excuses_an_incomplete_new_file(name, is_open):
+    rule = Rule(files("f=old"), files(f"f=newer {name}=12"))
+
+    assert not rule.damage(files(f"f=newer {name}="))
+    assert bool(rule.doubt) == is_open
+
+
+@pytest.mark.parametrize(
+    ("removed", "is_open"),
+    [("stale.cache=x", False), ("app.pid=1", False), ("wal.log=x", True), ("f.bak=newer", True)],
+)
+def test_only_a_removed_file_that_may_hold_data_is_taken_for_a_merge(removed, is_open):
+    rule = Rule(files(f"f=old {removed}"), files("f=newer"))
+
+    assert not rule.damage(files("f=old"))
+    assert (bool(rule.doubt), rule.can_ignore("cache")) == (is_open, not is_open)

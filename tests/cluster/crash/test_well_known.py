@@ -91,7 +91,7 @@ def rows(database, fault, count=3):
 @pytest.mark.parametrize("database", ["sqlite-journal", "sqlite-wal", "lmdb", "lmdb-writemap"])
 def test_a_database_with_safe_settings_passes(database, fault):
     code, text = rows(database, fault)
-    if (database, fault) == ("lmdb-writemap", "full"):  # it makes no call that needs space
+    if database == "lmdb-writemap" and fault != "powercut":  # no error reaches its stores
         assert code == 3
         assert "stores into a mapping were not tested" in text
     else:

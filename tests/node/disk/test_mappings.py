@@ -191,10 +191,15 @@ def test_each_page_of_a_random_program_has_a_version_since_its_last_msync(disk, 
 
 
 @pytest.mark.linux
-def test_a_file_that_is_too_large_to_compare_is_reported(tmp_path, monkeypatch):
+@pytest.mark.parametrize("obstacle", ["size", "count", "access"])
+@pytest.mark.parametrize(("name", "reported"), [("f", ["f"]), ("db-shm", [])])
+def test_a_file_that_is_not_compared_is_reported_unless_it_is_rebuilt(
+    obstacle, name, reported, tmp_path, monkeypatch
+):
     monkeypatch.setattr(mappings, "IMAGES_BYTES_MAX", 1 << 16)
-    (tmp_path / "f").write_bytes(b"x" * (1 << 17))
+    if obstacle != "access":
+        (tmp_path / name).write_bytes(b"x" * (1 << 17))
     untested = []
-    compared = mappings.Mappings(str(tmp_path), 1, untested.append)
-    compared.follow(str(tmp_path / "f"), "f")
-    assert (untested, compared.files) == (["f"], {})
+    compared = mappings.Mappings(str(tmp_path), int(obstacle != "count"), untested.append)
+    compared.follow(str(tmp_path / name), name)
+    assert (untested, compared.files) == (reported, {})

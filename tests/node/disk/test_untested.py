@@ -44,8 +44,9 @@ REASONS = {
 def test_a_change_without_an_undo_gets_its_own_reason(disk, reason):
     run(disk, OPENED + REASONS[reason])
     disk.cut()
-    (sentence,) = disk.figures().untested
-    assert sentence.startswith(reason)
+    (gap,) = disk.figures().untested
+    assert str(gap).startswith(reason)
+    assert gap.path in reason.split()
 
 
 @pytest.mark.long(1)
