@@ -19,7 +19,7 @@ from cluster.sim.guests.post import OPERATOR, Post
 from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.world.schedule import FaultKind
 from node.guest.journal import Sent
-from node.guest.rules import has_majority, newest_voters
+from node.guest.rules import Claim, has_majority, newest_voters
 from node.guest.services import DEFINITE
 from node.guest.wire import envelope_of, quoted
 from node.raft.types import NodeId
@@ -51,6 +51,8 @@ class Members:
         self._changes: dict[int, _Change] = {}
         """By `msg_id`."""
         self._last_id = 0
+        self._has_skipped = self._has_seen_voters = False
+        """Whether a change found no voters in the leader's status, and whether any leader has named some."""
         post.to_operator = self._take_reply
         for fault in run.plan.faults:
             if fault.kind is FaultKind.MEMBERS:
@@ -61,6 +63,18 @@ class Members:
         if self._waiting[event]:
             fault = self._waiting[event].popleft()
             self._run.heap.after(fault.delay_ns + 2, self._ask, fault)
+
+    def see(self, claim: Claim) -> None:
+        """Take a node's status."""
+        self._has_seen_voters |= claim.role == "leader" and bool(claim.voters)
+
+    def conclude(self) -> None:
+        """Doubt a run in which no change could be made. A leader may name its voters only some time after its election."""
+        if self._has_skipped and not self._has_seen_voters:
+            self._run.leave_untested(
+                "the members were not changed: the program offers changes_members, but its leader's"
+                " status has no list of node names as voters"
+            )
 
     def can_go_on(self, present: Collection[int]) -> bool:
         """Tell whether these nodes are a majority of all voters that a node may still use.
@@ -126,9 +140,7 @@ class Members:
             return
         claim = run.rules.latest.get(leader)
         if claim is None or not claim.voters:
-            text = "the program offers changes_members, but its leader's status has no list of node names as voters"
-            if not any(one.voters for one in run.rules.latest.values()):
-                run.leave_untested(f"the members were not changed: {text}")
+            self._has_skipped = True
             return
         if not fault.nodes:
             fault = self._choose(fault, leader, claim.voters)

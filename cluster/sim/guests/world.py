@@ -22,6 +22,7 @@ from cluster.check.history import Status
 from cluster.sim.guests.clients import Clients
 from cluster.sim.guests.context import Run, RunEndedError
 from cluster.sim.guests.faults import GuestFaults
+from cluster.sim.guests.members import Members
 from cluster.sim.guests.node import GuestNode
 from cluster.sim.guests.outcome import GuestFailure, GuestOutcome
 from cluster.sim.guests.plan import GuestPlan
@@ -229,9 +230,14 @@ class GuestWorld:
             self._run.fail(found.rule, found.text, advice=found.advice)
 
     def _demand_changes(self) -> None:
-        members = self._faults.members
+        members = self.members
         if not self._reaches(lambda: not members.lost_change()):
             self._run.fail(CHANGES_KEPT, members.lost_change(), advice=Rule.CHANGED.hint)
+
+    @property
+    def members(self) -> Members:
+        """The changes of members in this run."""
+        return self._faults.members
 
     def _see_lives(self) -> None:
         """The clients set a restarted node up again, and leave a dead leader."""
@@ -261,6 +267,7 @@ class GuestWorld:
             self._run.guesses.give_way()
         before = self.rules.latest.get(claim.node)
         self.rules.take(claim)
+        self.members.see(claim)
         for breach in self.rules.breaches.values():
             if breach.applies_to(self.plan.traffic.kind):
                 self._run.fail(breach.rule, breach.text, advice=breach.advice)
@@ -300,6 +307,7 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
             world.run()
         if not processes.has_missed_files:
             _conclude(run.outcome, world)
+            world.members.conclude()
             _look_elsewhere(run, world)
     finally:
         for node, guest in world.nodes.items():

@@ -83,6 +83,23 @@ def test_a_reply_that_does_not_fit_its_change_leaves_the_verdict_open(reply, tmp
     assert "was not checked, because its reply was" in outcome.unknown
 
 
+@pytest.mark.long(3)
+@pytest.mark.parametrize(
+    ("applied", "is_open"), [(10, False), (10**9, True)], ids=["late", "never"]
+)
+def test_only_a_leader_that_never_names_its_voters_leaves_the_verdict_open(
+    applied, is_open, tmp_path
+):
+    line = "        if status != self.status:"
+    edits = {
+        line: f"        if self.applied < {applied}:\n            del status['voters']\n{line}"
+    }
+    schedule = plan(4000, fault("members", (3,), 800, amount=REMOVE), nodes=3, rate=5)
+    outcome = run(schedule, edited(edits, tmp_path, "full"))
+    assert (outcome.failure, changes(outcome)) == (None, [])
+    assert ("the members were not changed" in outcome.unknown) == is_open
+
+
 @pytest.mark.long(10)
 def test_a_program_that_does_not_offer_changes_gets_the_same_run_without_them():
     drawn = draw_guest_plan(3)
