@@ -150,7 +150,8 @@ def run_seeds(profile: GuestProfile, seeds: Iterable[int]) -> Campaign:
             if run.spared and run.has_other_files and plan.cuts_files and not is_probed:
                 probe = _with_forced_cuts(profile, plan)
                 is_probed = any(fault.kind is FaultKind.POWER for fault in probe.struck)
-                run.unknown = run.untested = probe.untested
+                run.untested = run.untested or probe.untested
+                run.unknown = run.unknown or run.untested
             if run.failure is not None:
                 run = confirmed(profile, plan, run)
                 if names := processes.mirror.changed_originals():

@@ -166,6 +166,8 @@ def draw_guest_plan(
     name = workload if isinstance(workload, str) else workload.kind
     shape = _draw_shape(stream, swarm, name, nodes)
     kinds = _kinds_for(name, shape.nodes, nemesis, is_ordered=ordered_links)
+    if shape.nodes == 1 and shape.style == "succession":  # it would keep the only node down
+        shape = replace(shape, style="restarts")
     shape = _aim_shape(seed, shape, kinds, has_drift=clock_drift > 0)
     if shape.style == "transfers" and nodes is None and Stream(seed, "five").chance(750):
         shape = replace(shape, nodes=5)  # only then can two nodes fall behind at once

@@ -9,16 +9,17 @@ from dataclasses import replace
 import pytest
 
 from cluster.chaos.scenario.script import Traffic
+from cluster.sim.campaigns import programs
 from cluster.sim.campaigns.campaign import Campaign
 from cluster.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.sim.guests import own_files
-from cluster.sim.guests.outcome import Note
+from cluster.sim.guests.outcome import GuestOutcome, Note
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes
 from cluster.sim.guests.schedule import GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.plan_file import decode_as, encode_plan
-from cluster.sim.world.schedule import FaultKind
+from cluster.sim.world.schedule import DEATHS, FaultKind
 from tests.cluster.sim.adapted import NODES, under_adapter
 from tests.cluster.sim.directories import working_directory  # noqa: F401
 from tests.support.paths import ROOT
@@ -143,10 +144,10 @@ def test_an_older_schedule_only_kills_a_program_that_never_syncs():
         assert run_guest(plan, processes).failure.is_of_history
 
 
-def campaign(words, **options):
+def campaign(words, seeds=range(1, 7), **options):
     name, *arguments = words.split()
     command = under_adapter(NODES / "ordinary" / name, *arguments)
-    return run_seeds(GuestProfile(command, (name,), "g-set", nodes=1, **options), range(1, 7))
+    return run_seeds(GuestProfile(command, (name,), "g-set", nodes=1, **options), seeds)
 
 
 @pytest.mark.long(3, core=True)
@@ -176,10 +177,28 @@ def test_a_program_that_never_syncs_its_trace_passes(place, workload, tmp_path):
 
 @pytest.mark.long(10)
 def test_sqlite_passes_although_it_maps_the_index_of_its_log():
-    with store("stores.py database journal") as processes:
-        runs = [run_guest(drawn(seed), processes) for seed in (1, 3, 4)]
-    assert [(run.failure, run.unknown) for run in runs] == [(None, "")] * 3
-    assert any(run.exercised.effects.get("powercut") for run in runs)
+    total = campaign("stores.py database journal", nemesis=("powercut",))
+    assert (total.failures, total.why_undecided, total.verdict) == ([], "", "pass")
+
+
+@pytest.mark.parametrize("nemesis", [None, ("powercut",), ("kill",)])
+def test_the_only_node_is_up_for_a_part_of_every_seed(nemesis):
+    for seed in range(1, 60):
+        plan = draw_guest_plan(seed, "g-set", nodes=1, nemesis=nemesis)
+        deaths = [x for x in plan.faults if x.kind in DEATHS]
+        moments = range(0, plan.safety_ns, plan.safety_ns // 100)
+        up = [t for t in moments if not any(0 <= t - x.at_ns < x.duration_ns for x in deaths)]
+        assert len(up) >= 10, seed
+
+
+def test_a_probe_that_finds_nothing_keeps_the_reason_of_the_seed(monkeypatch):
+    own = GuestOutcome(spared=1, has_other_files=True, unknown="unchecked", untested="unchecked")
+    outcomes = iter((own, GuestOutcome()))
+    monkeypatch.setattr(programs, "run_guest", lambda *_: next(outcomes))
+    monkeypatch.setattr(GuestProfile, "plan", lambda *_: PLAN)
+    total = campaign("stores.py append", seeds=[1])
+    assert (total.verdict, total.why_untested) == ("unknown", "unchecked")
+    assert next(outcomes, None) is None
 
 
 def test_one_seed_whose_cuts_missed_the_data_decides_the_verdict():
