@@ -15,7 +15,7 @@ from cluster.system.text import printable
 
 _DISPOSABLE: Final = re.compile(
     r"""(^|/) (\.?cache | __pycache__ | \.\w+_cache) /
-    | (^|/) (cache|index|lock|pid|tmp) $
+    | (^|/) (cache\d*|index|lock|pid|swap|tmp) $
     | (\.(cache|pid|tmp|temp|swp|bak|backup|orig) | ~) $""",
     re.VERBOSE | re.IGNORECASE,
 )

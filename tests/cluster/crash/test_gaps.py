@@ -114,7 +114,10 @@ def test_a_state_that_keeps_the_rule_may_leave_a_doubt(after, found, is_open):
         *((x, True) for x in ("site/index.html", "package-lock.json", "Cargo.lock", "old/records")),
         *((x, True) for x in ("log.csv", "tmp/rows", "cachet", "a.bak.db", "blogs/a", "index/a")),
         *((x, False) for x in ("a.log", "a.tmp", "a.bak", "a.pid", ".f.swp", "f~", "index", "log")),
-        *((x, False) for x in ("cache/a", "a/.cache/b/c", ".mypy_cache/a", "var/logs/a")),
+        *(
+            (x, False)
+            for x in ("cache/a", "a/.cache/b/c", ".mypy_cache/a", "var/logs/a", "cache2", "swap")
+        ),
     ],
 )
 def test_only_a_clear_name_excuses_an_incomplete_new_file(name, is_open):

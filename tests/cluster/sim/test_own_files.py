@@ -16,7 +16,7 @@ from cluster.sim.guests import own_files
 from cluster.sim.guests.outcome import GuestOutcome, Note
 from cluster.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.sim.guests.processes import Processes
-from cluster.sim.guests.schedule import GuestFault
+from cluster.sim.guests.schedule import MOMENTS, GuestFault
 from cluster.sim.guests.world import run_guest
 from cluster.sim.world.plan_file import decode_as, encode_plan
 from cluster.sim.world.schedule import DEATHS, FaultKind
@@ -185,7 +185,8 @@ def test_sqlite_passes_although_it_maps_the_index_of_its_log():
 def test_the_only_node_is_up_for_a_part_of_every_seed(nemesis):
     for seed in range(1, 60):
         plan = draw_guest_plan(seed, "g-set", nodes=1, nemesis=nemesis)
-        deaths = [x for x in plan.faults if x.kind in DEATHS]
+        # A fault that waits for one of the MOMENTS strikes only a node that works.
+        deaths = [x for x in plan.faults if x.kind in DEATHS and x.after not in MOMENTS]
         moments = range(0, plan.safety_ns, plan.safety_ns // 100)
         up = [t for t in moments if not any(0 <= t - x.at_ns < x.duration_ns for x in deaths)]
         assert len(up) >= 10, seed
