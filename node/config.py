@@ -130,8 +130,12 @@ class NodeSettings:
         16, "Additional Raft groups for the partitions of logs. They start when needed.", "N"
     )
     heartbeat_ms: int = _setting(50, "Heartbeat interval.", "MS")
-    election_ms_min: int = _setting(ELECTION_MS[0], "Shortest election timeout.", "MS")
-    election_ms_max: int = _setting(ELECTION_MS[1], "Longest election timeout.", "MS")
+    election_ms_min: int = _setting(
+        ELECTION_MS[0], "Shortest election timeout; with --etcd, 1000 unless you give one.", "MS"
+    )
+    election_ms_max: int = _setting(
+        ELECTION_MS[1], "Longest election timeout; with --etcd, 2000 unless you give one.", "MS"
+    )
     keeps_timers: bool = False
     """Whether the election timeouts count although they are the defaults, which otherwise follow the hardware and `etcd`."""
     slow: bool = _setting(
@@ -261,6 +265,7 @@ class NodeSettings:
             return []
         given = {
             "--no-realistic": not self.realistic, "--no-strict": not self.strict,
+            f"--failover-ms {self.failover_ms}": self.failover_ms,
             "--kafka-dead-brokers listed": self.kafka and self.kafka_dead_brokers == "listed",
         }  # fmt: skip
         return [option for option, is_given in given.items() if is_given]

@@ -189,6 +189,8 @@ def _faults_struck(evidence: Evidence) -> Finding:
             lines[0] += judge_of(evidence).idle_links_note
         longer = "--nemesis-interval" if scenario.nemesis.faults else "its duration"
         advice = f"A fault affects only what the nodes use meanwhile. Raise {longer} or --rate, or choose other nodes."
+        if needed and needed[0].action.startswith("client-"):
+            advice = "No client had a matching request, lease, watch or group while the fault was set. Check the names in the fault."
         if (needed or idle) and (needed or idle)[0].action == DECLARED:
             advice = _advice_for_declared(evidence, (needed or idle)[0])
         reason = f"{reason}; {lines[0]}"

@@ -104,7 +104,7 @@ def status(
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
         if outline.has_gateway:
-            note(f"{'' if outline.realistic else 'not '}realistic: {_realism(found.spec, frame)}")
+            note(f"timers: {_gateway_timers(found.spec, frame)}")
         for name, health in services.items():
             note(f"{name}: {health.text}")
     if problem is not None:
@@ -149,7 +149,7 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
             note(shown(f"fault: {fault.text} ({fault.left_ms / 1000:.1f} s left)"))
 
 
-def _realism(spec: ClusterSpec, frame: ClusterFrame) -> str:
+def _gateway_timers(spec: ClusterSpec, frame: ClusterFrame) -> str:
     from cluster.gateways.etcd.peers import election_s
     from cluster.view.tables import missing_brokers
 

@@ -70,14 +70,18 @@ def test_the_leader_of_etcd_moves_to_preferred_nodes_and_its_timers_can_be_tuned
         assert cluster.tune(election_ms_min=500).election_ms_max == 1_000
         cluster.wait_for(lambda x: x.knobs.election_ms_min == 500, WAIT_S)
         main(["status", "--cluster", "beside"])
-        assert "realistic: election timeout 0.5 s" in capfd.readouterr().err
+        assert "timers: election timeout 0.5 s" in capfd.readouterr().err
 
 
 @pytest.mark.process
 @pytest.mark.long(3)
 @pytest.mark.parametrize(
     ("given", "relaxed"),
-    [({}, []), ({"realistic": False, "strict": False}, ["--no-realistic", "--no-strict"])],
+    [
+        ({}, []),
+        ({"realistic": False, "strict": False}, ["--no-realistic", "--no-strict"]),
+        ({"failover_ms": 200}, ["--failover-ms 200"]),
+    ],
 )
 def test_a_result_names_the_options_that_relax_a_gateway(home, given, relaxed):
     deck = Deck(home / "runs")
@@ -87,4 +91,4 @@ def test_a_result_names_the_options_that_relax_a_gateway(home, given, relaxed):
     document = json.loads((result.directory / "results.json").read_text(encoding="utf-8"))
     assert document.get("relaxed", []) == relaxed
     for text in (str(result), (result.directory / "report.html").read_text(encoding="utf-8")):
-        assert ("relaxed: --no-realistic, --no-strict; " in text) is bool(relaxed)
+        assert (f"relaxed: {', '.join(relaxed)}; " in text) is bool(relaxed)
