@@ -32,7 +32,7 @@ from cluster.dlog.archived import TRIMS, archive_prefix
 from cluster.dlog.errors import LogError
 from cluster.dlog.map import decoded
 from cluster.dlog.reserved import STATE_SUFFIX
-from node.dlog.catalog import LogSpec
+from node.dlog.catalog import LogSpec, without_default_retention
 from node.formats import encode_versioned
 from node.kv.model import Compare, Delete, KeyValue, Put, Step
 
@@ -175,6 +175,12 @@ def _view_in(item: KeyValue) -> View | LogError:
 def id_of(log: LogSpec) -> int:
     """Return what tells a log from an earlier one with the same name."""
     return log.partitions[0].id
+
+
+def keep_records(admin: Admin, log: LogSpec) -> None:
+    """Clear Kafka's default retention, which would delete back-dated events before they are read."""
+    if without_default_retention(log) != log:
+        admin.update(log.name, without_default_retention)
 
 
 class Catalog:

@@ -6,7 +6,15 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from cluster.analytics.catalog import COLUMNS_MAX, FIXED, Catalog, Columns, Table, id_of
+from cluster.analytics.catalog import (
+    COLUMNS_MAX,
+    FIXED,
+    Catalog,
+    Columns,
+    Table,
+    id_of,
+    keep_records,
+)
 from cluster.analytics.rows import column_of, is_free
 from cluster.analytics.source import first_columns, with_fixed
 from cluster.dlog.admin import Admin
@@ -51,6 +59,7 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
             raise LogError(f"{name} has no column {unknown[0]}; it has: {', '.join(known)}")
         if any((table.columns or {}).get(column) == "bool" for column in table.bloom):
             raise LogError("a column of the type bool cannot have a bloom filter")
+        keep_records(admin, log)
         if catalog.put_table(id_of(log), old, table):
             break
     if not table.trim:

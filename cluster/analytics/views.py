@@ -17,7 +17,7 @@ import pyarrow as pa
 from msgspec.structs import replace
 
 from cluster.analytics.avro_values import evolved
-from cluster.analytics.catalog import Catalog, Columns, View, id_of
+from cluster.analytics.catalog import Catalog, Columns, View, id_of, keep_records
 from cluster.analytics.clauses import words_in
 from cluster.analytics.fields import is_storable, is_unicode, object_of
 from cluster.analytics.gaps import start_of
@@ -142,6 +142,8 @@ def _add(admin: Admin, view: View, sources: list[LogSpec], **settings: bool) -> 
     """Create the logs of a view, and list it. `settings` are those of the log of its results."""
     if taken := {view.name, view.state_log} & {log.name for log in admin.logs()}:
         raise LogExistsError(f"the log {min(taken)} already exists")
+    for log in sources:
+        keep_records(admin, log)
     starts = tuple(_first_offsets(admin, log) for log in sources)
     view = replace(view, starts=starts, ahead_ms=view.ahead_ms or 0)
     state = admin.create(view.state_log)

@@ -185,6 +185,7 @@ class Admin(Closing):
         given = {
             "nodes": nodes and tuple(nodes),
             "retain_s": retain_s,
+            "is_dated": None if retain_s is None else False,
             "retain_bytes": retain_bytes,
         }
 

@@ -127,7 +127,7 @@ def check_error(requests: str, error: object, *, is_applied: bool = False) -> No
             )
 
 
-def realistic_error(requests: str, error: object = None) -> str:
+def fitting_error(requests: str, error: object = None) -> str:
     """Return `error`, or a default, if Kafka can give it to all these requests. Raises `UsageError`."""
     first, *others = (ERRORS_OF[kind] for kind in requests.split(","))
     possible = [name for name in first if all(name in its for its in others)]

@@ -85,9 +85,9 @@ class BrokerSessions:
         return last
 
 
-def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions | None) -> int:
+def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions) -> int:
     """Return the broker for a group or a transactional id. The loss of one moves only its own names."""
     from hashlib import sha256  # it loads OpenSSL, which `raftdeck status` does not need
 
-    key, nodes = name.encode(errors="replace"), sessions.seniors(able) if sessions else able
+    key, nodes = name.encode(errors="replace"), sessions.seniors(able)
     return max(nodes or able, key=lambda node: sha256(b"%d/%b" % (node, key)).digest())

@@ -159,10 +159,14 @@ def _of_region(frame: view.frames.ClusterFrame, name: str) -> list[int]:
 
 
 def refuse_coordinators(text: str) -> None:
-    """Check selectors for a cluster without Kafka's API, which a frame does not show. Raises `UsageError`."""
+    """Check selectors for a cluster without Kafka's API before any is resolved. Raises `UsageError`."""
     for term in map(str.strip, text.split(",")):
         if _COORDINATOR.fullmatch(term):
-            raise UsageError(f"selector {term!r} needs a cluster that was started with --kafka")
+            raise _needs_kafka(term)
+
+
+def _needs_kafka(term: str) -> UsageError:
+    return UsageError(f"selector {term!r} needs a cluster that was started with --kafka")
 
 
 def select(
@@ -335,7 +339,9 @@ def _coordinator(frame: view.frames.ClusterFrame, name: str) -> int:
 
     if frame.server:
         return _of_real_kafka(lambda: coordinator_of(frame, name))
-    if not (frame.kind.runs_raft and (able := frame.able_brokers())):
+    if frame.brokers is None:
+        raise _needs_kafka(f"coordinator:{name}")
+    if not (able := frame.able_brokers()):
         raise CommandError(Exit.FAILED, f"no node can coordinate {name!r}; see: raftdeck status")
     return coordinator(name, able, frame.brokers)
 

@@ -7,6 +7,7 @@ from itertools import combinations
 from typing import Annotated, Final
 
 import msgspec
+from msgspec.structs import replace
 
 from node import limits
 from node.dlog.copysets import NO_REGIONS, Regions, alternating, rendezvous, with_substitutes
@@ -65,9 +66,11 @@ class _Topic(msgspec.Struct, frozen=True, kw_only=True):
     """The fields of `LogSpec` that Kafka's requests set."""
 
     configs: tuple[tuple[str, str], ...] = ()
-    """Names and values, for DescribeConfigs. Nodes look only at `retention.ms`, in `LogSpec.is_dated`."""
+    """Names and values, for DescribeConfigs. The other fields determine what nodes do."""
     default_retention_ms: int = -1
     """It counts while `configs` has no `retention.ms`."""
+    is_dated: bool = False
+    """Whether `retain_s` comes from Kafka's `retention.ms`, and so counts from the times in the records."""
     segments: Segments | None = None
     """None: compaction does not wait."""
     assigned: tuple[Nodes, ...] = ()
@@ -89,12 +92,6 @@ class LogSpec(_Topic, frozen=True):
     """For each partition. 0 means no limit, also for `retain_s`."""
     compact: bool = False
     """Whether a record may be removed when a later one has the same key."""
-
-    @property
-    def is_dated(self) -> bool:
-        """Whether `retain_s` comes from Kafka's `retention.ms`, and so counts from the times in the records."""
-        text = dict(self.configs).get("retention.ms", str(self.default_retention_ms))
-        return text.isdecimal() and self.retain_s == retention_s(int(text))
 
     def candidates(self, members: Nodes, sequencer: int) -> Nodes:
         """Return the nodes from which a sequencer chooses the node set."""
@@ -171,6 +168,19 @@ class LogSpec(_Topic, frozen=True):
         )
 
 
+def without_default_retention(log: LogSpec) -> LogSpec:
+    """Return a log whose records expire only by a retention that somebody has set."""
+    if log.is_dated and "retention.ms" not in dict(log.configs):
+        log = replace(log, retain_s=0, is_dated=False)
+    return replace(log, default_retention_ms=-1)
+
+
+def _upgraded(log: LogSpec) -> LogSpec:
+    """Fill in `is_dated` for a catalog that lacks the field."""
+    text = dict(log.configs).get("retention.ms", "")
+    return replace(log, is_dated=text.isdecimal() and log.retain_s == retention_s(int(text)))
+
+
 class Catalog(msgspec.Struct, frozen=True):
     """All logs."""
 
@@ -192,6 +202,9 @@ class Catalog(msgspec.Struct, frozen=True):
         """Decode and check a value. Raises ValueError, `NewerFormatError`."""
         check_json_format(f"the key {CATALOG_KEY.decode()}", value, FORMAT)
         try:
-            return msgspec.json.decode(value, type=cls)
+            catalog = msgspec.json.decode(value, type=cls)
         except (msgspec.DecodeError, RecursionError) as error:
             raise ValueError(str(error)) from None
+        if b'"is_dated":' in value:
+            return catalog
+        return replace(catalog, logs=tuple(map(_upgraded, catalog.logs)))

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
-from typing import Any, Final
+from typing import Any
 
 from kafka import errors
 
@@ -13,14 +13,12 @@ from cluster.system.endpoints import HOST
 from cluster.view.brokers import BrokerSessions, coordinator
 from cluster.view.frames import ClusterFrame
 from cluster.view.states import ProcessState
-
-_SESSION_MS: Final = 9_000
-"""Kafka's `broker.session.timeout.ms`."""
+from node.config import BROKER_SESSION_MS
 
 
 def scaled_ms(spec: ClusterSpec, kafkas_ms: int) -> int:
     """Return one of Kafka's default times, shortened as much as the cluster shortens the brokers' sessions."""
-    return kafkas_ms * min(spec.broker_session_ms, _SESSION_MS) // _SESSION_MS
+    return kafkas_ms * min(spec.broker_session_ms, BROKER_SESSION_MS) // BROKER_SESSION_MS
 
 
 class Brokers:

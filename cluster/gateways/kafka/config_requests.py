@@ -11,6 +11,7 @@ from kafka import errors
 from cluster.client.types import ClientError
 from cluster.gateways.kafka import configs
 from cluster.gateways.kafka.configs import CONFIGS, Kind
+from cluster.gateways.kafka.groups import SESSION_MS_MAX, SESSION_MS_MIN, session_ms_min
 from cluster.gateways.kafka.topics import Topics, described, entry, outcome
 from cluster.gateways.kafka.wire import CodeError, Fields
 from cluster.system.endpoints import HOST
@@ -25,8 +26,8 @@ _FIXED: Final[dict[str, tuple[Kind, str | None]]] = {
     "auto.leader.rebalance.enable": (Kind.BOOLEAN, "true"),
     "delete.topic.enable": (Kind.BOOLEAN, "true"),
     "fetch.max.bytes": (Kind.INT, "57671680"),
-    "group.max.session.timeout.ms": (Kind.INT, "1800000"),
-    "group.min.session.timeout.ms": (Kind.INT, "6000"),
+    "group.max.session.timeout.ms": (Kind.INT, str(SESSION_MS_MAX)),
+    "group.min.session.timeout.ms": (Kind.INT, str(SESSION_MS_MIN)),
     "log.cleaner.enable": (Kind.BOOLEAN, "true"),
     "log.flush.interval.ms": (Kind.LONG, None),
     "log.retention.check.interval.ms": (Kind.LONG, "300000"),
@@ -95,9 +96,15 @@ class ConfigRequests:
             "node.id": (Kind.INT, name),
             "num.partitions": (Kind.INT, self._topics.spec.kafka_partitions),
         }
+        if (least_ms := session_ms_min(self._topics.spec)) != SESSION_MS_MIN:
+            static["group.min.session.timeout.ms"] = Kind.INT, least_ms
         found = [entry(kind, (key, str(x), _STATIC)) for key, (kind, x) in static.items()]
         defaults = {x.of_broker: (x.kind, x.default) for x in CONFIGS.values() if x.of_broker}
-        found += [entry(kind, (key, x, _DEFAULT)) for key, (kind, x) in (defaults | _FIXED).items()]
+        found += [
+            entry(kind, (key, x, _DEFAULT))
+            for key, (kind, x) in (defaults | _FIXED).items()
+            if key not in static
+        ]
         return [each | {"read_only": True} for each in found]
 
     def replace(self, request: Any) -> Fields:

@@ -118,7 +118,13 @@ def items(text: str) -> list[str]:
 
 def new_log(name: str, **settings: Any) -> LogSpec:
     """Return the log of a new topic. Any other log keeps its records unless it has a `retention.ms`."""
-    return LogSpec(name, retain_s=retention_s(_WEEK_MS), default_retention_ms=_WEEK_MS, **settings)
+    return LogSpec(
+        name,
+        retain_s=retention_s(_WEEK_MS),
+        default_retention_ms=_WEEK_MS,
+        is_dated=True,
+        **settings,
+    )
 
 
 def defaults(log: LogSpec) -> dict[str, str]:
@@ -185,8 +191,8 @@ def configured(log: LogSpec, given: Mapping[str, str]) -> LogSpec:
     ):
         if (name in changed or compact > log.compact) and int(values[name]) < least:
             raise _invalid(name, values[name], f"{why}, so the minimum is {least}{_USE_KAFKA}")
-    if 0 < retain_s == log.retain_s and not log.is_dated:  # it still counts from the arrival
-        new.pop("retention.ms", None)
+    if "retention.ms" in changed or retain_s != log.retain_s:
+        log = replace(log, is_dated=retain_s > 0)
     if "min.insync.replicas" in changed:
         # With less than a majority, no new leader could take over from a dead one.
         copies, least = log.replication.n, int(values["min.insync.replicas"])

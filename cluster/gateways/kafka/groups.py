@@ -20,11 +20,19 @@ from cluster.gateways.kafka.tenures import LOADING
 from cluster.gateways.kafka.wire import CodeError, Fields, code_of
 from cluster.spec import ClusterSpec
 from cluster.system.endpoints import HOST
+from node.config import BROKER_SESSION_MS, OWN_BROKER_SESSION_MS
 
 SESSION_MS_MIN, SESSION_MS_MAX = 6_000, 1_800_000
 """Kafka's `group.min.session.timeout.ms` and `group.max.session.timeout.ms`."""
 INITIAL_DELAY_MS: Final = 3_000
 """Kafka's `group.initial.rebalance.delay.ms`."""
+
+
+def session_ms_min(spec: ClusterSpec) -> int:
+    """Return the shortest session that a member may ask for. Only `--no-realistic` lowers it."""
+    if spec.realistic:
+        return SESSION_MS_MIN
+    return SESSION_MS_MIN * OWN_BROKER_SESSION_MS // BROKER_SESSION_MS
 
 
 def status_of(work: Callable[[], Fields | None], later: Any = LOADING) -> Fields:
@@ -45,7 +53,7 @@ class Groups:
     def __init__(self, admin: Admin, brokers: Brokers, spec: ClusterSpec) -> None:
         self.coordinator = Coordinator(admin, brokers, scaled_ms(spec, INITIAL_DELAY_MS) / 1000)
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
-        self._session_ms = range(scaled_ms(spec, SESSION_MS_MIN), SESSION_MS_MAX + 1)
+        self._session_ms = range(session_ms_min(spec), SESSION_MS_MAX + 1)
 
     def natives(self, name: str) -> dict[str, str]:
         """Return the members that are a `GroupConsumer`, each with its log. Raises `ClientError`."""

@@ -16,7 +16,7 @@ from cluster.operate.backup.archive import GroupState
 from cluster.operate.backup.logs import Logs, Loss
 from cluster.operate.backup.own_keys import TRANSACTIONS, Changes, OwnKeys, archive_root, chunks_of
 from cluster.spec import ClusterSpec
-from node.dlog.catalog import CATALOG_KEY, LogSpec
+from node.dlog.catalog import CATALOG_KEY, LogSpec, without_default_retention
 from node.dlog.epochs import PartitionState, pack_state
 from node.dlog.groups import GROUPS
 from node.dlog.records import Batch, Nodes
@@ -34,7 +34,7 @@ class Adaptation:
         self._new, self._own, self._kept = new, own, logs.manifest
         self._members = members = new.wanted_voters
         self._numbers = dict(zip(old.wanted_voters, members, strict=False))
-        self._logs = tuple(map(self._fitted, own.catalog.logs))
+        self._logs = tuple(self._without_default(self._fitted(x)) for x in own.catalog.logs)
         if not logs.has_current_settings:
             self._logs = tuple(map(self._without_retention, self._logs))
         if self._logs != own.catalog.logs:
@@ -75,6 +75,17 @@ class Adaptation:
             fitted = replace(fitted, configs=tuple(configs))
         return fitted
 
+    def _without_default(self, log: LogSpec) -> LogSpec:
+        """Kafka's default retention would empty the topics of an old backup at the first start."""
+        kept = without_default_retention(log)
+        if kept.retain_s != log.retain_s:
+            text = (
+                f"the default retention of topic {log.name}, which would delete restored records; to"
+                f" have it again, set the topic's retention.ms to {log.default_retention_ms}"
+            )
+            self.losses.append(Loss("setting", text, log.name))
+        return kept
+
     def _without_retention(self, log: LogSpec) -> LogSpec:
         """An outdated limit would delete the recovered records at the first start.
 
@@ -92,7 +103,7 @@ class Adaptation:
                 " cluster keeps only the last record of each key"
             )
             self.losses.append(Loss("setting", text, log.name))
-        return replace(log, retain_s=0, retain_bytes=0)
+        return replace(log, retain_s=0, retain_bytes=0, is_dated=False)
 
     def _end_transactions(self) -> None:
         """The partitions have all markers already. No reader should wait for a producer of the old cluster."""

@@ -13,7 +13,7 @@ from concurrent.futures import Future
 from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
-from cluster.faults.apis import ERRORS, apis_for, realistic_error
+from cluster.faults.apis import ERRORS, apis_for, fitting_error
 from cluster.faults.client_rules import MARKER_KEY, ClientRule, Tally
 from cluster.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.supervisor.operations import Operation
@@ -63,7 +63,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
         )
     error = str(given.get("error", ERRORS[api][0])) if "error" in verb.options else ""
     if error and api == "kafka":
-        error = realistic_error(requests, given.get("error"))
+        error = fitting_error(requests, given.get("error"))
     return ClientRule(
         fault=fault.number,
         effect="fail-after" if error == _AFTER_APPEND else verb.word,

@@ -8,13 +8,14 @@ from itertools import count
 import aetcd
 import confluent_kafka as confluent
 import pytest
+from kafka.protocol.consumer import OffsetCommitRequest
 from kafka.protocol.metadata import MetadataRequest
 from raftdeck import GroupConsumer
 
 from cluster.dlog.errors import LogRefusedError, RebalancedError
-from cluster.view.brokers import coordinator
+from cluster.view.brokers import BrokerSessions, coordinator
 from dashboard.cli.main import main
-from tests.cluster.gateways.kafka.raw import ask
+from tests.cluster.gateways.kafka.raw import ask, coordinator_of
 from tests.support.dlog import WAIT_S, launched, leaders, numbered, settled_leaders, write
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
@@ -31,6 +32,7 @@ FAULTS = {
     "dead": "node kill n{leader}",
     "cut": "net cut n{leader} --peer n{peer}",
 }
+UNWRITABLE = ("stalled", "full")
 SERVICE_S = 4
 """Service must continue for this time after it has returned."""
 KAFKA_WAIT_S = 100
@@ -127,8 +129,9 @@ def test_a_group_consumer_reads_and_commits_every_partition(home, fault):
                 serve(number)
 
 
-def name_coordinated_by(node):
-    return next(x for n in count() if coordinator(x := f"name-{n}", NODES, None) == node)
+def name_coordinated_by(node, prefix="name"):
+    names = (f"{prefix}-{n}" for n in count())
+    return next(x for x in names if coordinator(x, NODES, BrokerSessions(NODES)) == node)
 
 
 def exchange(producer, consumer, number):
@@ -179,17 +182,14 @@ def kafka_clients(cluster, group, servers=None):
 @pytest.mark.parametrize(
     ("fault", "role"),
     [
-        *((x, "leader") for x in FAULTS if x not in ("stalled", "full")),
+        *((x, "leader") for x in FAULTS if x not in UNWRITABLE),
         ("cut", "peer"),
         ("cut", "third"),
     ],
 )
 @pytest.mark.long(30)
 def test_old_and_new_kafka_clients_produce_consume_and_commit(home, fault, role):
-    """When the fault begins, each node leads one partition, and the node with `role` coordinates the group.
-
-    A broker whose disk takes no writes keeps its roles, so no client can get around it.
-    """
+    """When the fault begins, each node leads one partition, and the node with `role` coordinates the group."""
     with launched(home, dlog_groups=3, kafka=True, kafka_port=0, realistic=False) as (
         cluster,
         admin,
@@ -207,6 +207,44 @@ def test_old_and_new_kafka_clients_produce_consume_and_commit(home, fault, role)
             exchange(*clients, -1)
         if fault not in ("frozen", "dead"):
             cluster.wait_for(lambda _: all(names_all_leaders(cluster, x) for x in NODES), WAIT_S)
+
+
+@pytest.mark.parametrize("fault", UNWRITABLE)
+@pytest.mark.long(30)
+def test_a_broker_that_cannot_write_keeps_its_roles_and_serves_after_the_heal(home, fault):
+    def commit():
+        offsets = [{"name": "log", "partitions": [{"partition_index": 0, "committed_offset": 1}]}]
+        answer = ask(
+            cluster, node, OffsetCommitRequest, 9,
+            group_id=probe, member_id="", generation_id_or_member_epoch=-1, topics=offsets,
+        )  # fmt: skip
+        return answer.topics[0].partitions[0].error_code
+
+    def told_leaders():
+        (topic,) = ask(cluster, roles["peer"], MetadataRequest, 1, topics=[{"name": "log"}]).topics
+        return [x.leader_id for x in topic.partitions]
+
+    settings = {"kafka": True, "kafka_port": 0, "realistic": False}
+    with launched(home, dlog_groups=3, **settings) as (cluster, admin):
+        admin.create("log", len(PARTITIONS))
+        settled_leaders(cluster, admin, "log")
+        node = (roles := roles_of(cluster))["leader"]
+        group, probe = name_coordinated_by(node), name_coordinated_by(node, "probe")
+        with kafka_clients(cluster, group) as clients:
+            exchange(*clients, 0)
+            cluster.wait_for(lambda _: commit() == 0, WAIT_S)
+            before = told_leaders()
+            assert node in before
+            inject(cluster, fault, roles)
+            for _ in rounds():  # longer than a broker's session
+                assert commit() != 0
+                assert told_leaders() == before
+                assert coordinator_of(cluster, group, NODES) == node
+            cluster.disk.heal("all")
+            cluster.wait_for(lambda _: commit() == 0, WAIT_S)
+            exchange(*clients, 1)
+        with kafka_clients(cluster, group) as clients:
+            exchange(*clients, 2)
 
 
 @pytest.mark.long(30)

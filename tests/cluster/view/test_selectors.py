@@ -32,6 +32,11 @@ def test_a_selector_stands_for_nodes(healthy_frame, text, nodes):
     assert picked(text, healthy_frame) == nodes
 
 
+def test_a_coordinator_needs_kafka(healthy_frame):
+    with pytest.raises(CommandError, match="started with --kafka"):
+        picked("coordinator:billing", healthy_frame)
+
+
 def test_states_select(make_frame, make_node):
     frame = make_frame(
         make_node(1, "killed"),

@@ -6,7 +6,7 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.faults.apis import realistic_error
+from cluster.faults.apis import fitting_error
 from cluster.system.exits import CommandError, UsageError
 from tests.cluster.gateways.requests import WAIT_S
 from tests.support.hand import PATIENT
@@ -41,8 +41,8 @@ def test_selectors_find_leaders_and_coordinators(home):
             assert selected(f"coordinator:{group}") == told.result(WAIT_S).coordinator.id
 
 
-def test_a_realistic_error_fits_all_its_requests():
-    assert realistic_error("Produce") == "REQUEST_TIMED_OUT"
-    assert realistic_error("OffsetCommit,Heartbeat") == "NOT_COORDINATOR"
+def test_the_chosen_error_fits_all_its_requests():
+    assert fitting_error("Produce") == "REQUEST_TIMED_OUT"
+    assert fitting_error("OffsetCommit,Heartbeat") == "NOT_COORDINATOR"
     with pytest.raises(UsageError, match=r"never answers Heartbeat.*REBALANCE_IN_PROGRESS"):
-        realistic_error("Heartbeat", "COORDINATOR_LOAD_IN_PROGRESS")
+        fitting_error("Heartbeat", "COORDINATOR_LOAD_IN_PROGRESS")

@@ -80,7 +80,12 @@ def test_only_a_retention_from_kafka_counts_from_the_times_of_records():
     topic = configs.new_log("log")
     assert (topic.retain_s, topic.is_dated) == (604_800, True)
     assert configured(LogSpec("log", retain_s=5), {"retention.ms": "0"}).is_dated
-    assert not replace(topic, retain_s=5).is_dated
+    native = replace(topic, is_dated=False)
+    assert not configured(native, {"flush.ms": "1"}).is_dated
+    assert configured(native, {"retention.ms": "604800000"}).is_dated
+    assert configured(configured(topic, {"cleanup.policy": "compact"}), {}).is_dated
+    chosen = replace(configured(topic, {"retention.ms": "5000"}), is_dated=False)
+    assert Catalog.decode(Catalog((topic, chosen)).encode()).logs == (topic, chosen)
     assert not LogSpec("log", retain_s=604_800).is_dated
 
 

@@ -232,3 +232,19 @@ def test_a_rebalance_that_is_forced_while_the_coordinator_is_away_happens(home, 
         broker = partial(ask, cluster, coordinator_of(cluster, "x", ALL))
         wanted = KAFKA_ERRORS["REBALANCE_IN_PROGRESS"]
         until(lambda: broker(c.HeartbeatRequest, 0, **member).error_code == wanted)
+
+
+@pytest.mark.parametrize(("realistic", "least_ms"), [(True, 6_000), (False, 666)])
+def test_a_short_failover_leaves_the_minimum_session_as_it_is_described(home, realistic, least_ms):
+    with launched(home, 1, **QUICK, realistic=realistic) as (cluster, _):
+        broker = partial(ask, cluster, coordinator_of(cluster, "x", [1]))
+        keys = ["group.min.session.timeout.ms"]
+        wanted = {"resource_type": 4, "resource_name": "1", "configuration_keys": keys}
+        (result,) = broker(a.DescribeConfigsRequest, 4, resources=[wanted]).results
+        assert [x.value for x in result.configs] == [str(least_ms)]
+        refused = broker(
+            c.JoinGroupRequest, 0, group_id="x", session_timeout_ms=least_ms - 1, member_id="",
+            protocol_type="consumer", protocols=[{"name": "range", "metadata": b""}],
+        )  # fmt: skip
+        assert refused.error_code == KAFKA_ERRORS["INVALID_SESSION_TIMEOUT"]
+        assert member_at(broker, least_ms)["generation_id"] == 1

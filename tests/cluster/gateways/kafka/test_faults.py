@@ -111,7 +111,9 @@ def test_a_leader_stays_away_until_the_fault_ends_and_a_producer_follows_it(clus
     fault = cluster.client.move_leader("all", topic=topic, partition=0, seconds=WAIT_S)
     assert proof(cluster, fault) == 1
     send(1)
-    assert fetch_at(cluster, first, topic) == NOT_LEADER
+    idle_until = time.monotonic() + 1  # an idle group would return after one heartbeat
+    while time.monotonic() < idle_until:
+        assert fetch_at(cluster, first, topic) == NOT_LEADER
     assert produce_at(cluster, first, topic, -1) == NOT_LEADER
     told = producer.list_topics(topic, WAIT_S).topics[topic].partitions
     assert (told[0].leader != first, told[1].leader) == (True, second)

@@ -175,7 +175,7 @@ def test_an_offset_keeps_its_epoch_and_metadata_until_it_is_deleted(name, coordi
     assert committed() == (2, 7, "m" * 4_096)
     assert code_in(line.ask(c.OffsetDeleteRequest, 0, **wanted)) == 0
     assert committed() == (-1, -1, "")
-    hasty = {"session_timeout_ms": 1_199, "protocol_type": "consumer", "protocols": []}
+    hasty = {"session_timeout_ms": 5_999, "protocol_type": "consumer", "protocols": []}
     refused = line.ask(c.JoinGroupRequest, 9, group_id=name, member_id="", **hasty)
     assert refused.error_code == errors.InvalidSessionTimeoutError.errno
 

@@ -10,8 +10,13 @@ from confluent_kafka import TIMESTAMP_LOG_APPEND_TIME, Consumer, Producer, Topic
 from confluent_kafka.admin import AdminClient, NewTopic
 from raftdeck import Admin, LocalCluster, Record
 
+from cluster.analytics.catalog import View
+from cluster.analytics.tables import archive
+from cluster.analytics.views import create_sql_view, create_view
 from cluster.gateways.kafka import configs
+from cluster.operate.backup.save import save
 from cluster.spec import load_spec
+from tests.cluster.operate.restored import ask, started
 from tests.releases.history import unpack
 from tests.support.dlog import WAIT_S, launched, read, write
 
@@ -58,6 +63,47 @@ def test_a_topic_counts_from_the_timestamps_and_a_log_from_the_arrival(shared, a
     shared[0].wait_for(lambda _: all(admin.offsets(x)[0].start for x in ("old", "last")), WAIT_S)
     found = [admin.offsets(x)[0] for x in ("native", "ahead", "old")]
     assert found == [range(1), range(1), range(1, 2)]
+
+
+def test_dlog_alter_counts_from_the_arrival_even_with_the_same_time(admin, servers):
+    create(servers, "altered", {})
+    assert admin.alter("altered", retain_bytes=1 << 30).is_dated
+    assert not admin.alter("altered", retain_s=604_800).is_dated
+
+
+@pytest.mark.parametrize("reader", ["archive", "window", "query"])
+def test_an_archive_or_a_view_clears_only_the_default_retention(admin, servers, reader):
+    default, chosen, altered = names = [f"{reader}_{x}" for x in ("default", "chosen", "altered")]
+    create(servers, default, {})
+    create(servers, chosen, {"retention.ms": "604800000"})
+    create(servers, altered, {})
+    admin.alter(altered, retain_s=604_800)
+    for name in names:
+        if reader == "archive":
+            archive(admin, name)
+        elif reader == "window":
+            create_view(admin, View(f"{name}_view", "tumble", (name,), 1_000))
+        else:
+            create_sql_view(admin, f"{name}_view", f"SELECT count(*) AS n FROM {name}")
+    found = [(x.retain_s, x.is_dated) for x in map(admin.log, names)]
+    assert found == [(0, False), (604_800, True), (604_800, False)]
+    assert configs.value(admin.log(default), "retention.ms") == "-1"
+    assert configs.configured(admin.log(default), {"flush.ms": "1"}).retain_s == 0
+
+
+def test_a_restore_clears_only_the_default_retention(shared, servers, tmp_path):
+    create(servers, "saved", {})
+    create(servers, "limited", {"retention.ms": "604800000"})
+    send(servers, "saved", now_ms())
+    save(shared[0], tmp_path / "backup", WAIT_S)
+    told = ask(
+        "snapshot", "restore", tmp_path / "backup", "--data", tmp_path / "new", "--name", "restored"
+    )
+    named = [x.get("log") for x in told["not_kept"] if "default retention" in x["text"]]
+    assert ("saved" in named, "limited" in named) == (True, False)
+    with started(tmp_path / "new") as (_, admin):
+        assert [admin.log(x).retain_s for x in ("saved", "limited")] == [0, 604_800]
+        assert read(admin, "saved") == [2]
 
 
 def test_the_records_and_configs_of_an_earlier_release_stay(tmp_path):

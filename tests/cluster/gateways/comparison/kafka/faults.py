@@ -160,3 +160,11 @@ def long_cut(k):
     _await_in_sync(k, topic, NODES)
     _probe(k, "former leader", topic, 3)
     _probe(k, "healed", topic)
+
+
+def power_cut(k):
+    """The only replica of a partition loses its power just after it has acknowledged a record."""
+    topic = _written(k, "unsynced", [3])
+    k.compare("before", c.list_offsets(topic), 3)
+    k.cluster.disk.powercut(3, seconds=1)
+    k.compare("restarted", c.list_offsets(topic), 3, succeeds)

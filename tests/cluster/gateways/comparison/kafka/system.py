@@ -49,6 +49,7 @@ EPISODES = {
     "lagging": _episode(faults.slow, faults.lagging),
     "short-cut": _episode(faults.short_cut),
     "long-cut": _episode(faults.long_cut),
+    "power-cut": _episode(faults.power_cut, settings={"power_loss": True}),
 }
 
 _OK, _NOT_LEADER = "error_code': 0", "NOT_LEADER_OR_FOLLOWER"
@@ -70,10 +71,14 @@ KNOWN = [
     Known(
         "A partition with one replica loses nothing in a power cut. Kafka loses the records that it has not synced."
         " raftdeck's log gives a record to consumers only after its sync, and cannot take an offset back.",
-        "power cut",  # no episode has one
+        "power_cut: restarted: ListOffsets",
+        "'offset': 0",
+        "'offset': 1",
     ),
-    _other(
-        "A batch that timed out during a fault may be absent afterwards",
+    Known(
+        "A batch that timed out during a fault may be absent afterwards. Kafka stores it if the leader stays, so a"
+        " program that sends it again without idempotence gets a duplicate there. raftdeck's leader needs a majority to"
+        " keep its partition, and the next leader keeps only the batches that it finds.",
         r"(short_cut: (acks=1|retry|healed)|long_cut: deposed|lagging: (pending|fenced|back))[^:]*: (Produce|Fetch|ListOffsets)",
         r"offset': \d",
         r"offset': \d",
