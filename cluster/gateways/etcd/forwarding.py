@@ -68,6 +68,10 @@ class Forwarder:
         self._newest_term()
         return self._has_leader.is_set()
 
+    async def until_leader(self) -> None:
+        """Wait until the node knows a leader."""
+        await self._has_leader.wait()
+
     async def propose(self, operation: Operation) -> Outcome:
         """Send a write to one leader."""
         began = self._now()

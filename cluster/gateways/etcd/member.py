@@ -59,7 +59,6 @@ class Member:
         self._client = client
         self._cluster_id = int(frame.cluster_id[:16], 16)
         self._term, self._applied, self._timeout_s = 0, 0, 0.0
-        self._has_leader = asyncio.Event()
         self._leaderless_since_ms: int | None = None
         self._leaderless = asyncio.Event()
         self.see(frame)
@@ -73,12 +72,9 @@ class Member:
             set_timeout(self._client, timeout_s)
         self._term = state.term if state else self._term
         if state and state.leader:
-            self._has_leader.set()
             self._leaderless_since_ms = None
-        else:
-            self._has_leader.clear()
-            if self._leaderless_since_ms is None:
-                self._leaderless_since_ms = frame.unix_ms
+        elif self._leaderless_since_ms is None:
+            self._leaderless_since_ms = frame.unix_ms
         since_ms = self._leaderless_since_ms
         wait_ms = 1000 * LEADERLESS_ELECTIONS * election_s(frame)
         if since_ms is not None and frame.unix_ms - since_ms >= wait_ms:
@@ -161,8 +157,8 @@ class Member:
         return await self._read(request, mode)
 
     async def _read(self, request: Select | Read, mode: ReadMode) -> StoreResult:
-        if mode is FOLLOWER and not self._has_leader.is_set():
-            await asyncio.wait_for(self._has_leader.wait(), self._timeout_s)
+        if mode is FOLLOWER and not self.has_leader:
+            await asyncio.wait_for(self.forwarder.until_leader(), self._timeout_s)
         return await read_all(request, lambda query: self._ask(query, mode))
 
     async def _ask(self, query: Read, mode: ReadMode) -> StoreResult:

@@ -58,7 +58,7 @@ class Services:
     """The handlers of KV, Watch, Lease, Cluster and Maintenance."""
 
     def __init__(self, member: Member, run_dir: Path, *, strict: bool) -> None:
-        self._strict, self._writes = strict, Alarms(member, strict=strict)
+        self._strict, self._alarm_gate = strict, Alarms(member, strict=strict)
         self.watches = Watches(member)
         self.calls = Calls(member, strict=strict)
         self._member = member
@@ -83,7 +83,7 @@ class Services:
     async def _write(self, write: model.Write, request: Any) -> StoreResult:
         if self._strict:
             limits.check_proposal(request)
-        await self._writes.check(write, request.ByteSize())
+        await self._alarm_gate.check(write, request.ByteSize())
         return await self._member.write(write)
 
     async def Range(self, request: Any) -> Any:
