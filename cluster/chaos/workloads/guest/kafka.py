@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterable, Sequence
+from dataclasses import dataclass
 from typing import Any, Final
 
 from cluster.chaos.workloads.base import Client, Exchange, Routine
@@ -39,6 +40,14 @@ def _offsets(value: Any) -> dict[str, int]:
     return {key: whole_number(offset) for key, offset in mapping(value).items()}
 
 
+@dataclass(eq=False, slots=True)
+class _Commit:
+    """Until it is acknowledged, it may take effect at any time, also after a commit that began later."""
+
+    offsets: dict[str, int]
+    is_acknowledged: bool = False
+
+
 class Kafka(MessageWorkload):
     """One operation in eight assigns other keys to its client. Half of the others send, and half poll."""
 
@@ -49,7 +58,7 @@ class Kafka(MessageWorkload):
     )
     promise = (
         "No record is lost, skipped or reordered. If no final poll returns a record, the verdict"
-        " is `unknown`. Committed offsets may lag, but if no node lists them at the end, the verdict is `unknown`."
+        " is `unknown`. Committed offsets may lag, but if no node lists the last ones at the end, the verdict is `unknown`."
     )
     has_final_phase = True
 
@@ -58,8 +67,8 @@ class Kafka(MessageWorkload):
         self._keys = Keys(options.key_count or _KEYS, options.max_writes_per_key)
         self._unread: dict[str, int] = {}
         """The highest acknowledged offset of each key that no final poll has reached."""
-        self._lowest: dict[str, int] = {}
-        """The lowest offset of each key that a commit may have stored. A later commit may replace a higher one."""
+        self._standing: dict[str, list[_Commit]] = {}
+        """The commits of each key that may be its last one. A later commit may replace a higher one."""
         self._unlisted: set[str] = set()
         """The keys with an acknowledged commit that no final request has listed."""
 
@@ -97,11 +106,24 @@ class Kafka(MessageWorkload):
 
     def _commit(self, client: Client, offsets: dict[str, int]) -> Exchange:
         request = Request({"type": "commit_offsets", "offsets": offsets}, offsets)
+        commit = _Commit(offsets)
+        earlier = {x for key in offsets for x in self._standing.get(key, ()) if x.is_acknowledged}
+        for key in offsets:
+            self._standing.setdefault(key, []).append(commit)
         outcome = yield from self._ask(client, request)
-        if not outcome.is_definite:
-            self._lowest |= {key: min(x, self._lowest.get(key, x)) for key, x in offsets.items()}
         if outcome.error is None:
+            commit.is_acknowledged = True
             self._unlisted.update(offsets)
+            self._drop(earlier, offsets)
+        elif outcome.is_definite:
+            self._drop({commit}, offsets)
+
+    def _drop(self, commits: Collection[_Commit], keys: Iterable[str]) -> None:
+        for key in keys:
+            self._standing[key] = [x for x in self._standing[key] if x not in commits]
+
+    def _lowest(self, key: str) -> int:
+        return min(x.offsets[key] for x in self._standing[key])
 
     def _list(self, client: Client, keys: list[str]) -> Routine[dict[str, int] | None]:
         """Return the committed offsets; None on an error."""
@@ -148,7 +170,7 @@ class Kafka(MessageWorkload):
                     break
             else:
                 return
-            shown = (key for key in asked if max(0, listed.get(key, 0)) >= self._lowest[key])
+            shown = (key for key in asked if max(0, listed.get(key, 0)) >= self._lowest(key))
             self._unlisted.difference_update(shown)
 
     def _poll_finally(self, client: Client) -> Routine[bool]:
@@ -171,7 +193,7 @@ class Kafka(MessageWorkload):
         if self._unread or not self._unlisted:
             return unread_keys(self._unread)
         return (
-            f"no node listed the committed offsets of {len(self._unlisted):,} keys, such as"
+            f"no node listed the last committed offsets of {len(self._unlisted):,} keys, such as"
             f" {min(self._unlisted)!r}, so they may be lost"
         )
 

@@ -437,3 +437,34 @@ def test_the_end_of_the_writes_does_not_waive_the_promise_of_every_node(last_nod
     world.evidence.scope.healed_s, world.evidence.scope.are_writes_over = 5, True
     every = EveryNode(world.evidence, world.scheduler, world.workload, world.attempts)
     assert [one.verdict for one in every.judge()] == verdicts
+
+
+@pytest.mark.parametrize(
+    ("stores", "is_shared", "is_confirmed"),
+    [
+        pytest.param(lambda old, new: new if old is None else old, True, False, id="only the first"),
+        pytest.param(lambda old, new: max(old or 0, new), True, True, id="the highest"),
+        pytest.param(lambda old, new: new, True, True, id="the last"),
+        pytest.param(lambda old, new: new, False, True, id="the last at each node"),
+    ],
+)  # fmt: skip
+def test_some_kafka_node_must_list_the_last_commits(stores, is_shared, is_confirmed):
+    def answer(world, node, request):
+        kind, reply = request["type"], {}
+        own = commits.setdefault(is_shared or node, {})
+        if kind == "send":
+            log = logs.setdefault(request["key"], [])
+            log.append([len(log), request["msg"]])
+            reply = {"offset": len(log) - 1}
+        elif kind == "poll":
+            reply = {"msgs": {x: logs.get(x, [])[at:] for x, at in request["offsets"].items()}}
+        elif kind == "commit_offsets":
+            own.update({x: stores(own.get(x), at) for x, at in request["offsets"].items()})
+        else:
+            reply = {"offsets": {x: own[x] for x in request["keys"] if x in own}}
+        return {"type": f"{kind}_ok", **reply}
+
+    logs, commits = {}, {}
+    world = World("kafka", answer, concurrency=4).work(15)
+    world.play(world.workload.final)
+    assert world.workload.unconfirmed()[:14] == ("" if is_confirmed else "no node listed")
