@@ -8,7 +8,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.chaos.play.player import STEP_TIMEOUT_S
-from cluster.chaos.scenario.script import Step
+from cluster.chaos.scenario.script import EQUAL_REPLICAS, Step
 from cluster.kinds.server.recipe import LogCut
 from cluster.search.ingredients import (
     ACTION,
@@ -237,4 +237,6 @@ class Timeline:
             self._expect(expect)
 
     def _expect(self, what: str) -> None:
-        self.steps.append(Step(at=round(self.at_s, 2), expect=what, within_s=self._patience_s))
+        step = Step(at=round(self.at_s, 2), expect=what, within_s=self._patience_s)
+        # An early comparison only narrows the suspects. The final checks compare again.
+        self.steps.append(replace(step, optional=what == EQUAL_REPLICAS))

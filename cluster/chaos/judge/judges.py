@@ -288,6 +288,14 @@ def _limits(evidence: Evidence, gaps: Sequence[tuple[float, float]]) -> Iterator
         del measured["gap_s_max"]
         reason = f"at this rate, only gaps above {least:g} s can be detected"
         yield Finding("gap_s_max", Verdict.UNKNOWN, reason)
+    counted = {name for sample in samples for name in sample.descriptors}
+    uncounted = sorted({name for sample in samples for name in sample.memory_mb} - counted)
+    limit = limits.descriptors_max
+    if limit is not None and uncounted and max(measured["descriptors_max"], default=0) <= limit:
+        del measured["descriptors_max"]
+        reason = f"the descriptors of {', '.join(uncounted)} were not counted"
+        advice = "remove descriptors_max from the scenario: it cannot be checked on other hosts, or for a real server"
+        yield Finding("descriptors_max", Verdict.UNKNOWN, reason, advice=advice)
     if limits.elections_max is not None and not terms and not evidence.scenario.kind.runs_raft:
         yield Finding("elections_max", Verdict.UNKNOWN, "no node sent a status as the leader")
     for name, values in measured.items():

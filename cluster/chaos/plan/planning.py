@@ -34,7 +34,7 @@ from cluster.chaos.plan.programs import program_for, server_of
 from cluster.chaos.plan.request import TestRequest
 from cluster.chaos.scenario.checks import check, check_watched, warnings
 from cluster.chaos.scenario.commands import is_fault, parse_command
-from cluster.chaos.scenario.files import load
+from cluster.chaos.scenario.files import has_shipped_limit, load
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.chaos.scenario.traffic import unused_keys
 from cluster.chaos.workloads import GUEST_WORKLOADS
@@ -222,6 +222,11 @@ def _placed(written: Scenario, request: TestRequest) -> Scenario:
         )
     if local := [line for line in scenario.mix if _needs_files(line)]:
         scenario = scenario.noting(f"left out, as they need this machine: {', '.join(local)}")
+    if has_shipped_limit(scenario, "descriptors_max"):
+        scenario = replace(scenario, invariants=replace(scenario.invariants, descriptors_max=None))
+        scenario = scenario.noting(
+            "invariants.descriptors_max is not checked for nodes on other hosts"
+        )
     return replace(scenario, mix={x: n for x, n in scenario.mix.items() if x not in local})
 
 
@@ -265,7 +270,5 @@ def _omissions(scenario: Scenario, request: TestRequest) -> Iterator[str]:
             "the running cluster keeps its own settings, and ignores these:"
             f" {', '.join(own.values())}"
         )
-    if _is_remote(request) and scenario.invariants.descriptors_max is not None:
-        yield "invariants.descriptors_max is not checked for nodes on other hosts"
     if cluster is not None and cluster.spec.apis:
         yield _ONLY_OWN_CLIENTS

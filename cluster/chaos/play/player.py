@@ -184,7 +184,7 @@ class Player:
         if step.send and (problem := (yield from self._send(step.send))):
             return Verdict.UNKNOWN, problem
         if step.expect == EQUAL_REPLICAS:
-            return self._expect_equal_replicas()
+            return self._expect_equal_replicas(step)
         if step.expect.startswith(RETURN_OF):
             return (yield from self._expect_return(parse_return(step.expect)))
         if step.expect and (problem := (yield from self._expect(step.expect))):
@@ -332,16 +332,24 @@ class Player:
             return ""
         return f"not within {self._timeout_s:.0f} s: {conditions.missing(self._reported())}"
 
-    def _expect_equal_replicas(self) -> Problem | None:
+    def _expect_equal_replicas(self, step: Step) -> Problem | None:
         """A difference fails the check of the replicas, because no fault excuses it."""
         if self.compare is None:
             return Verdict.UNKNOWN, "only the members of a real etcd can be compared during a run"
+        why = "a single node has no replica"
         for found in self.compare():
             if found.verdict is Verdict.FAIL:
                 self.evidence.found.append(found.with_facts(at_s=round(self.now(), 3)))
                 return Verdict.FAIL, "the replicas differ"
             if is_skipped(found):
-                self._announce(f"  {found.notes[0]}")
+                why = found.notes[0]
+            elif found.verdict is Verdict.PASS:
+                return None
+            else:
+                why = found.reason
+        if not step.optional:
+            return Verdict.UNKNOWN, why
+        self._announce(f"  {why}")
         return None
 
     def _expect_return(self, wanted: ExpectedReturn) -> Generator[None, None, Problem | None]:

@@ -109,6 +109,13 @@ def is_shipped(scenario: Scenario) -> bool:
     return scenario.name in names() and scenario == load(scenario.name)
 
 
+def has_shipped_limit(scenario: Scenario, key: str) -> bool:
+    """Tell whether a limit of `invariants` is set, and comes with raftdeck. A limit of the user is never left out."""
+    limit = getattr(scenario.invariants, key)
+    is_possible = limit is not None and scenario.name in names()
+    return is_possible and limit == getattr(load(scenario.name).invariants, key)
+
+
 def as_toml(scenario: Scenario) -> str:
     """Return a file for a scenario, with every setting."""
     return _toml(scenario, lambda _table, _key: True)

@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from cluster.chaos.plan.by_kind import STRETCH
 from cluster.chaos.scenario.checks import check
 from cluster.chaos.scenario.commands import is_fault, parse_command
-from cluster.chaos.scenario.files import is_shipped
+from cluster.chaos.scenario.files import has_shipped_limit, is_shipped
 from cluster.chaos.scenario.nemesis import sample_command
 from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.chaos.workloads import WORKLOADS
@@ -100,8 +100,10 @@ def fitted(
         shape = replace(shape, power_loss=given.power_loss)
     keys = [key for key in shape.__struct_fields__ if key not in ("server", "kind")]
     unused = [f"cluster.{key}" for key in keys if getattr(given, key) != getattr(shape, key)]
-    unmeasured = dict.fromkeys(("memory_mb_max", "descriptors_max"))
-    unused += [f"invariants.{key}" for key in unmeasured if getattr(limits, key) is not None]
+    unmeasured = dict.fromkeys(
+        key for key in ("memory_mb_max", "descriptors_max") if has_shipped_limit(scenario, key)
+    )
+    unused += [f"invariants.{key}" for key in unmeasured]
     mix = {line: weight for line, weight in scenario.mix.items() if not refusal(line)}
     unused += dict.fromkeys(
         x if is_tune(x) else parse_command(x).verb.command for x in scenario.mix if x not in mix

@@ -72,6 +72,8 @@ def test_a_workload_shows_a_lost_write_and_the_report_draws_it(kind, forgetful, 
             {"samples": [Sample(0, {}, [], {"n1": 11}, {"n1": 11})]},
             ["memory_mb_max", "descriptors_max"],
         ),
+        ({"samples": [Sample(0, {}, [], {"n1": 1, "n2": 1}, {"n1": 1})]}, ["descriptors_max"]),
+        ({"samples": [Sample(0, {}, [], {"n1": 1}, {"n1": 1})]}, []),
         ({"events": [replace(CRASH, effect="exit 1")]}, ["no crash"]),
         ({"optional": [1], "left_out": ["net ring all", "node kill n9"]}, ["faults struck"]),
         (

@@ -130,3 +130,24 @@ def test_a_step_compares_the_members_and_a_difference_ends_the_run(differs, home
     (found,) = json.loads(done.stdout)["runs"]
     (check,) = [x for x in found["checks"] if x["name"] == "replica equality"]
     assert (check["verdict"], found["faults"]) == (("fail", 0) if differs else ("pass", 1))
+
+
+@pytest.mark.long(10)
+@pytest.mark.process
+@pytest.mark.usefixtures("pinned_etcd")
+@pytest.mark.parametrize(
+    ("optional", "unknown"),
+    [("true", {"descriptors_max"}), ("false", {"descriptors_max", "steps"})],
+)
+def test_what_a_scenario_declares_in_vain_is_unknown(optional, unknown, home, monkeypatch):
+    monkeypatch.setattr(replicas, "compare_members", lambda _: replicas.not_compared("of a login"))
+    (scenario := home / "t.toml").write_text(
+        'title = "T"\nseconds = 2\ncluster = { nodes = 3 }\n'
+        "invariants = { memory_mb_max = 9000, descriptors_max = 9000 }\n"
+        f'step = [{{ at = 1, expect = "equal replicas", optional = {optional} }}]\n'
+    )
+    done = call_raftdeck("test", scenario, "--server", "etcd", "--out", home / "runs", "--json")
+    (found,) = json.loads(done.stdout)["runs"]
+    verdicts = {x["name"]: x["verdict"] for x in found["checks"]}
+    assert {name for name in verdicts if verdicts[name] != "pass"} == unknown
+    assert (done.returncode, verdicts["memory_mb_max"]) == (3, "pass")
