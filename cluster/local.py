@@ -182,8 +182,8 @@ class LocalCluster:
         self._step = ""
         self.seeds: Random | None = None
         """If it is set, it gives a seed to every verb that has none."""
-        self._has_direct_clients = False
-        """See `take_direct_use`."""
+        self._observes_clients = False
+        """See `observe_clients`."""
         self.node = NodeVerbs("node", self.act)
         self.disk = DiskVerbs("disk", self.act)
         self.net = NetVerbs("net", self.act)
@@ -590,7 +590,6 @@ class LocalCluster:
         if not outline.has_default_kind and (why := self.spec.kind.lacks("clients")):
             runs = f"cluster {self.spec.name!r} runs {self.spec.kind.title}"
             raise UnsupportedFaultError(f"{runs}, and this needs raftdeck's own nodes; {why}")
-        self._has_direct_clients = True
         members = nodes_of(self.run_dir) or self.spec.node_ids
         nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
         slow = outline.slow or is_slowed(self.run_dir)
@@ -602,6 +601,7 @@ class LocalCluster:
             self.run_dir,
             slow=slow,
             region=region,
+            is_observed=self._observes_clients,
         )
 
     def server_endpoints(self, port: str = "", *, inside: bool = False) -> dict[int, str]:
@@ -665,7 +665,6 @@ class LocalCluster:
         if service not in self.spec.services:
             text = f"cluster {self.spec.name} has no {service} gateway; stop it, and start it with --{service}"
             raise UsageError(text)
-        self._has_direct_clients = True
         port = self._await_port(service, f"the {service} port", f"--{service}-port", timeout_s)
         return f"{SCHEMES[service]}://{HOST}:{port}"
 
@@ -703,10 +702,9 @@ class LocalCluster:
             return Client(endpoints, timeout_for(endpoints))
 
 
-def take_direct_use(cluster: LocalCluster) -> bool:
-    """Tell whether, since the last call, a cluster has given out an address that leads past etcd's and Kafka's gateways."""
-    was_used, cluster._has_direct_clients = cluster._has_direct_clients, False
-    return was_used
+def observe_clients(cluster: LocalCluster, *, is_on: bool) -> None:
+    """Set `Endpoints.is_observed` for the clients that this object makes next."""
+    cluster._observes_clients = is_on
 
 
 def outline_of(cluster: LocalCluster) -> Outline:

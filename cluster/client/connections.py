@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import threading
 from collections.abc import Callable, Mapping, Sequence
@@ -16,6 +17,7 @@ from cluster.client.types import (
     DefiniteError,
 )
 from cluster.system.arguments import check_has, check_number, check_type
+from cluster.system.arrivals import DIRECT, open_arrivals
 from cluster.system.network import read_allowance, read_round_trips
 from cluster.system.paths import nodes_of
 from node.lanes.client_wire import REGION_MARK, TARGET
@@ -52,6 +54,8 @@ class Endpoints:
     """Whether a commit takes a second (`up --slow`). Then clients wait longer before they repeat a request."""
     region: str = field(default="", kw_only=True)
     """Where the clients are, in a cluster with regions. Empty: in its `client_region`. `LocalCluster.endpoints` checks it."""
+    is_observed: bool = field(default=False, kw_only=True)
+    """Whether clients note when they have requests, so that a test knows which faults they met."""
 
     def __post_init__(self) -> None:
         """Raise TypeError or ValueError for a wrong field."""
@@ -108,6 +112,10 @@ class Connections:
         self._run_dir, self._messages_max = endpoints.run_dir, messages_max
         self._via = None if endpoints.via is None else endpoints.nodes[NodeId(endpoints.via)]
         """The address to which all sockets connect. A reply still arrives on the socket of its node."""
+        self._arrivals: memoryview | None = None
+        if endpoints.is_observed and endpoints.run_dir is not None:
+            with contextlib.suppress(FileNotFoundError):  # the cluster is gone
+                self._arrivals = open_arrivals(Path(endpoints.run_dir))
         self._context = new_context()
         self._waiter = Waiter[int]()
         """Names the socket of a node by its number, and the monitor of that by the negative number."""
@@ -164,6 +172,11 @@ class Connections:
     def may_have_more(self, node: NodeId) -> None:
         """Note that a socket was not read to its end."""
         self._waiter.touched((node,))
+
+    def note_request(self) -> None:
+        """Tell an observing test that the client's program has a request now."""
+        if self._arrivals is not None:
+            self._arrivals[DIRECT] = monotonic_ns()
 
     def send(self, node: NodeId, parts: Sequence[Buffer]) -> bool:
         """Send a request. False: it has certainly not left."""
@@ -229,5 +242,6 @@ class Connections:
             self._wake.close()
         for node in list(self.sockets):
             self._disconnect(node)
+        self._arrivals = None
         self._waiter.close()
         self._context.term()

@@ -216,6 +216,8 @@ class Engine:
     def _turn(self, deadline: int | None) -> None:
         """Wait until there is something to do, then do all of it."""
         now, completions = self._wait(deadline), self._core.completions
+        if self._calls or self._inbox:
+            self._connections.note_request()
         if completions:
             self._complete([])  # before `_admit`: calls from callbacks are then sent in this turn
         if self._inbox:

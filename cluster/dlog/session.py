@@ -158,5 +158,6 @@ class Session:
 
     def _send(self, node: int, number: int, request: Request) -> None:
         wrapped = DlogRequest(number, self._cluster_id, messages.encode(number, request))
+        self._connections.note_request()
         if not self._connections.send(NodeId(node), encode_dlog_request(wrapped)):
             self._loop.receive(node, number, Failed(Problem.UNREACHABLE))

@@ -19,9 +19,11 @@ OBSERVED_FILE: Final = "observed"
 """It exists while a test observes the requests of a user's program, and has the same effect."""
 SMALL_TALK: Final = 0
 """In place of a node: any gateway got a request that idle clients send too, such as Kafka's Metadata."""
+DIRECT: Final = NODES_MAX + 1
+"""In place of a node: a request that passes no node's gateway, from raftdeck's own client, the registry or Flight."""
 THAW_S: Final = 1.0
 """The doors of a frozen node see what has waited for them within this time after the pause."""
-_BYTES: Final = 8 * (NODES_MAX + 1)
+_BYTES: Final = 8 * (DIRECT + 1)
 
 
 def open_arrivals(run_dir: Path) -> memoryview:

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.chaos.evidence.record import Evidence
-from cluster.system.arrivals import SMALL_TALK, THAW_S
+from cluster.system.arrivals import DIRECT, SMALL_TALK, THAW_S
 from cluster.view.faults import FaultTruth
 
 _OUTAGES: Final = ("kill", "stop", "restart", "pause", "disk-powercut")
@@ -32,10 +32,12 @@ def has_met(evidence: Evidence, fault: FaultTruth) -> bool:
     if any(step.fault == fault.number for step in evidence.played):
         end_s = _noticed_until_s(evidence, fault)
         return any(begin_s <= at_s <= end_s for node in used for at_s in times[node])
+    # A direct request is seen even if its node is down.
+    gateways = used - {DIRECT} or times.keys() - {SMALL_TALK, DIRECT}
     return (
         fault.action.startswith("client-")  # it strikes only what belongs to a client
         or any(at_s >= begin_s for all_s in times.values() for at_s in all_s)
-        or _is_unreachable(evidence, used or times.keys() - {SMALL_TALK}, scope.observed_s)
+        or _is_unreachable(evidence, gateways, scope.observed_s)
     )
 
 

@@ -27,9 +27,9 @@ from cluster.chaos.play.overtime import Overtime
 from cluster.chaos.play.player import heal_all
 from cluster.chaos.workloads.catalog import is_file
 from cluster.check.finding import Finding, Topic, Verdict
-from cluster.local import LocalCluster, take_direct_use
+from cluster.local import LocalCluster, observe_clients
 from cluster.supervisor.control import LateSupervisorError, MessageFeed
-from cluster.system.arrivals import OBSERVED_FILE, SMALL_TALK
+from cluster.system.arrivals import DIRECT, OBSERVED_FILE, SMALL_TALK
 from cluster.system.closing import Closing, close_before_exit
 from cluster.system.exits import CommandError
 from cluster.system.kinds.names import load_profile
@@ -152,8 +152,8 @@ class Run(Closing):
         """Observe the requests of a user's program, so that the verdict demands that they meet the faults.
 
         That needs the API of etcd or Kafka, or a command beside a real server. Other tests of a server judge the server
-        itself, as does a recipe with parts or with a limit for split brains. Nobody sees raftdeck's own clients, or a
-        protocol that passes no door.
+        itself, as does a recipe with parts or with a limit for split brains. Nobody sees a protocol that passes no
+        door.
         """
         cluster, spec, is_command = (
             self._cluster,
@@ -166,19 +166,16 @@ class Run(Closing):
             yield
             return
         (mark := cluster.run_dir / OBSERVED_FILE).touch()
-        take_direct_use(cluster)
+        observe_clients(cluster, is_on=not is_command)
         self._is_observing = True
         try:
             yield
         finally:
             self._is_observing = False
+            observe_clients(cluster, is_on=False)
             mark.unlink(missing_ok=True)
-        self._inspector.note_arrivals([SMALL_TALK, *(part.node for part in cluster.frame().nodes)])
-        is_visible = not spec.server or any(self._scope.arrivals.values())
-        if is_command:
-            is_visible = is_visible or bool(spec.apis)
-        elif take_direct_use(cluster):
-            is_visible = False
+        self._note_requests(cluster.frame())
+        is_visible = spec.apis or not spec.server or any(self._scope.arrivals.values())
         self._scope.observed_s = round(self.now() + 0.001, 3) if is_visible else None
 
     def calm(self) -> bool:
@@ -267,7 +264,10 @@ class Run(Closing):
             self._inspector.clients.scheduler.see(frame)
         self._inspector.see(cluster, frame)
         if self._is_observing:
-            self._inspector.note_arrivals([SMALL_TALK, *(part.node for part in frame.nodes)])
+            self._note_requests(frame)
+
+    def _note_requests(self, frame: ClusterFrame) -> None:
+        self._inspector.note_arrivals([SMALL_TALK, DIRECT, *(part.node for part in frame.nodes)])
 
     def _save(self, directory: Path) -> None:
         evidence = self._evidence

@@ -24,6 +24,7 @@ from pyarrow import flight
 from cluster.analytics.catalog import DIRECTORY
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError
+from cluster.gateways.activity import Activity
 from cluster.gateways.flight import wire
 from cluster.gateways.flight.failures import CallError, failure_of
 from cluster.gateways.flight.forker import Job
@@ -33,6 +34,7 @@ from cluster.gateways.flight.reads import RECORDS, LogStream, Read, read_of
 from cluster.gateways.flight.seats import Seats
 from cluster.gateways.services import FLIGHT_LOAD, FLIGHT_SERVICE, open_port
 from cluster.local import LocalCluster
+from cluster.system.arrivals import DIRECT
 from cluster.system.endpoints import HOST
 from node.system.orphans import die_with_parent
 
@@ -157,10 +159,13 @@ def _flight_of(descriptor: flight.FlightDescriptor, read: Read, schema: pa.Schem
     return bytes(flight.FlightInfo(schema, descriptor, [endpoint], -1, -1).serialize())
 
 
-def _answering(method: Callable[[_Call, bytes], Awaitable[bytes | None]]) -> Any:
+def _answering(
+    method: Callable[[_Call, bytes], Awaitable[bytes | None]],
+    count: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
+) -> Any:
     async def answer(request: bytes, context: Any) -> bytes | None:
         call = _Call(context)
-        with call.held:
+        with count(), call.held:
             try:
                 return await method(call, request)
             except Exception as error:
@@ -181,14 +186,14 @@ def _refusing(name: str) -> Any:
 
 async def serve(cluster: LocalCluster) -> None:
     """Serve for ever."""
-    service = _Service(cluster)
+    service, count = _Service(cluster), Activity(cluster.run_dir, DIRECT).request
     one, many = grpc.unary_unary_rpc_method_handler, grpc.unary_stream_rpc_method_handler
     methods = {name: _refusing(name) for name in _REFUSED} | {
-        "ListFlights": many(_answering(service.list_flights)),
+        "ListFlights": many(_answering(service.list_flights, count)),
         "ListActions": many(_answering(service.list_actions)),
-        "GetFlightInfo": one(_answering(service.get_flight_info)),
-        "GetSchema": one(_answering(service.get_schema)),
-        "DoGet": many(_answering(service.do_get)),
+        "GetFlightInfo": one(_answering(service.get_flight_info, count)),
+        "GetSchema": one(_answering(service.get_schema, count)),
+        "DoGet": many(_answering(service.do_get, count)),
     }
     handlers = [grpc.method_handlers_generic_handler(FLIGHT_SERVICE, methods)]
     server = grpc.aio.server(handlers=handlers, options=_OPTIONS)

@@ -164,7 +164,8 @@ class _Request(BaseHTTPRequestHandler):
 
 def serve(cluster: LocalCluster) -> None:
     """Serve for ever."""
-    endpoints = replace(cluster.endpoints(), groups=1)  # the registry is in group 0
+    # The registry is in group 0.
+    endpoints = replace(cluster.endpoints(), groups=1, is_observed=True)
     server = _Server(Client(endpoints, timeout_for(endpoints)))
     open_port(cluster, "registry", server.listen)
     while True:

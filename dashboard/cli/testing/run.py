@@ -73,7 +73,7 @@ def run(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     raftdeck prints its own lines on stderr. With --json, the command's output goes there too.
 
     Exit codes: 0 pass, 1 fail (the command failed or took too long), 2 a wrong option, 3 unknown (it never
-    connected, or the faults did not take effect while it ran).
+    connected, the faults did not take effect while it ran, or no request met the faults).
     """
     from cluster.chaos.command.streams import STDERR, STDOUT
 

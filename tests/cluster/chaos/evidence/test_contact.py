@@ -1,17 +1,18 @@
 """Which faults the requests of a user's program have met, by the evidence and with live gateways."""
 
 import json
-import time
 from urllib.request import urlopen
 
 import pytest
 from kafka import KafkaConsumer, KafkaProducer
+from pyarrow import flight
 
 from cluster.chaos.evidence.coverage import coverage_of
 from cluster.chaos.evidence.record import CommandRecord, Evidence, PlayedStep, Sample, Scope
 from cluster.chaos.scenario.script import Nemesis, Scenario, Step
 from cluster.deck import Deck, VerdictError
-from cluster.system.arrivals import SMALL_TALK
+from cluster.dlog.admin import Admin
+from cluster.system.arrivals import DIRECT, SMALL_TALK
 from cluster.view.faults import FaultTruth
 
 LIVE = pytest.mark.long(10)
@@ -48,6 +49,9 @@ def run_with(arrivals, *, action="kill", by="nemesis", ended_s=13, observed_s=60
         pytest.param({SMALL_TALK: [11]}, {"by": "program"}, True, id="finds no leader after its own fault"),
         pytest.param({1: [1]}, {"by": "program", "ended_s": None}, True, id="expects a refusal"),
         pytest.param({2: [1]}, {"by": "program", "ended_s": None}, False, id="cannot have been refused"),
+        pytest.param({DIRECT: [11]}, {}, True, id="works with raftdeck's client"),
+        pytest.param({DIRECT: [1]}, {"by": "program", "ended_s": None}, False, id="only seeds"),
+        pytest.param({DIRECT: [1], 1: [2]}, {"by": "program", "ended_s": None}, True, id="seeds, and expects a refusal"),
     ],
 )  # fmt: skip
 def test_a_fault_counts_only_if_a_request_met_it(arrivals, how, is_met):
@@ -83,7 +87,8 @@ def only_after_the_restart(cluster):
 def only_a_watch(cluster):
     with call(cluster, "watch", create_request={"key": "YQ=="}) as events:
         events.readline()
-        time.sleep(1)  # the request itself is long past
+        asked_ms = cluster.frame().unix_ms
+        cluster.wait_for(lambda frame: frame.unix_ms > asked_ms + 1_000)  # the request is long past
         cluster.node.kill(3)
 
 
@@ -101,9 +106,53 @@ def checks_with_raftdecks_client(cluster):
         assert client.get(b"a", 30).item is not None
 
 
+def lists_the_logs(cluster):
+    with Admin(cluster.endpoints()) as admin:
+        cluster.node.kill(3)
+        assert admin.logs() == ()
+
+
+def only_seeds(cluster):
+    with cluster.client() as client:
+        client.put(b"a", b"1")
+        cluster.node.kill(3)
+
+
 @LIVE
 @pytest.mark.process
-@pytest.mark.parametrize("test", [only_before, never])
+@pytest.mark.usefixtures("pinned_etcd")
+def test_a_block_that_sends_nothing_to_the_real_etcd_is_unknown(home):
+    with pytest.raises(VerdictError, match="no request"), Deck(home).etcd(real=True) as cluster:
+        never(cluster)
+
+
+@LIVE
+@pytest.mark.process
+@pytest.mark.parametrize("service", ["registry", "flight"])
+def test_a_request_to_a_service_counts_but_its_address_does_not(home, service):
+    def ask(url):
+        if service == "registry":
+            urlopen(f"{url}/subjects", timeout=30).close()
+        else:
+            with flight.connect(url) as client:
+                list(client.list_flights())
+
+    def asks_only_before(cluster):
+        ask(cluster.service_url(service))
+        cluster.node.kill("follower")
+
+    deck, settings = Deck(home), {service: True}
+    with pytest.raises(VerdictError, match="no request"), deck.kafka(**settings) as cluster:
+        asks_only_before(cluster)
+    with deck.kafka(**settings) as cluster:
+        cluster.node.kill("follower")
+        ask(cluster.service_url(service))
+    assert deck.results[-1].verdict == "pass"
+
+
+@LIVE
+@pytest.mark.process
+@pytest.mark.parametrize("test", [only_before, never, only_seeds])
 def test_a_block_whose_requests_met_no_fault_is_unknown(home, test):
     advice = "after the fault, let the program send a request"
     with pytest.raises(VerdictError, match=advice) as raised, Deck(home).etcd() as cluster:
@@ -114,7 +163,14 @@ def test_a_block_whose_requests_met_no_fault_is_unknown(home, test):
 @LIVE
 @pytest.mark.process
 @pytest.mark.parametrize(
-    "test", [only_after_the_restart, only_a_watch, expects_a_refusal, checks_with_raftdecks_client]
+    "test",
+    [
+        only_after_the_restart,
+        only_a_watch,
+        expects_a_refusal,
+        checks_with_raftdecks_client,
+        lists_the_logs,
+    ],
 )
 def test_a_right_block_with_few_requests_passes(home, test):
     with (deck := Deck(home)).etcd() as cluster:
