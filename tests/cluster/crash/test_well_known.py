@@ -71,11 +71,14 @@ def test_a_program_that_rewrites_a_file_does_what_the_table_says(name, fault, tm
     code, text = crash_test(rewriter.words, 'cp -R "$RAFTDECK_CWD/files/." .', "--fault", fault)
     if cell == "passes":
         assert code == 0
+    elif cell.startswith("unknown: "):
+        assert code == 3
+        assert cell.removeprefix("unknown: ").replace("`", "") in text
     else:
         assert code == 1
         assert f" {cell.partition(',')[0]}: " in text
         assert ("a kill at this moment does the same" in text) == ("also by a kill" in cell)
-    assert is_confirmed(Reality(rewriter, tmp_path), fault, cell) == (cell != "passes")
+    assert is_confirmed(Reality(rewriter, tmp_path), fault, cell) == (code == 1)
 
 
 def rows(database, fault, count=3):
