@@ -19,6 +19,7 @@ from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
 from cluster.chaos.evidence.attempts import Attempt
+from cluster.chaos.evidence.contact import has_met
 from cluster.chaos.evidence.exposure import ENDING, Exposure, has_sides, label_of, nemesis_of
 from cluster.chaos.evidence.own_files import unreached
 from cluster.chaos.evidence.record import SIMULATED, Evidence, Scope
@@ -167,7 +168,9 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         missing=() if evidence.is_attended else missing,
         unheard=exposure.names.join(exposure.unheard),
         is_untorn=bool(evidence.scenario.cluster.server and torn) and not any(torn),
-        met=None if scope.observed_s is None else sum(map(exposure.is_seen, struck)),
+        met=None
+        if scope.observed_s is None
+        else sum(exposure.is_seen(x) and has_met(evidence, x, is_seen=True) for x in struck),
     )
 
 

@@ -39,9 +39,11 @@ def run_with(arrivals, *, action="kill", by="nemesis", ended_s=13, observed_s=60
         pytest.param({1: [1], SMALL_TALK: [11]}, {}, False, id="only its library is awake"),
         pytest.param({1: [1]}, {"by": "step"}, False, id="sleeps through a step"),
         pytest.param({2: [11]}, {}, True, id="works at another node"),
-        pytest.param({1: [9, 16]}, {}, True, id="is refused, and backs off"),
-        pytest.param({1: [9, 16]}, {"action": "net-isolate", "by": "step"}, False, id="is not refused"),
-        pytest.param({1: [9, 22]}, {"samples": [(14, "starting"), (20, "leader")]}, True, id="waits for a slow start"),
+        pytest.param({1: [9.8, 16]}, {}, True, id="is refused, and backs off"),
+        pytest.param({1: [9, 16]}, {}, False, id="sleeps until soon after the outage"),
+        pytest.param({1: [9, 13.5]}, {}, True, id="is back with the node"),
+        pytest.param({1: [9.8, 16]}, {"action": "net-isolate", "by": "step"}, False, id="is not refused"),
+        pytest.param({1: [9.8, 22]}, {"samples": [(14, "starting"), (20, "leader")]}, True, id="waits for a slow start"),
         pytest.param({1: [1]}, {"observed_s": None}, True, id="a run of an earlier release"),
         pytest.param({1: [1]}, {"by": "program"}, False, id="ends after its own fault"),
         pytest.param({1: [1, 61]}, {"by": "program"}, False, id="another client comes later"),
@@ -58,6 +60,11 @@ def test_a_fault_counts_only_if_a_request_met_it(arrivals, how, is_met):
     missing = coverage_of(run_with(arrivals, **how), []).missing
     assert len(missing) == (not is_met)
     assert all("request" in one.reason and "request" in one.advice for one in missing)
+
+
+def test_a_refusal_that_nobody_saw_is_not_counted_as_a_request():
+    coverage = coverage_of(run_with({1: [1]}, by="program", ended_s=None), [])
+    assert "requests met 0 of 1 faults" in coverage.text
 
 
 def call(cluster, path, node=1, **fields):
