@@ -8,7 +8,7 @@ be incomplete, and are known by their names. Only lengths are compared, because 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 from typing import Final
 
 from cluster.system.text import printable
@@ -43,11 +43,29 @@ def least_length(length: int) -> int:
 class NewFiles:
     """The results among the new files."""
 
-    def __init__(self, lengths: Mapping[str, int]) -> None:
-        self._lengths = {name: n for name, n in lengths.items() if n and not is_optional(name)}
+    def __init__(self, lengths: Mapping[str, int], known: Collection[str], shrunk: int) -> None:
+        """`known`: all names after an undisturbed run, and before it. `shrunk`: the bytes that the setup's files lose.
+
+        A log that can hold most of those bytes is a result too.
+        """
+        self._lengths = {
+            name: n
+            for name, n in lengths.items()
+            if n and (not is_optional(name) or (0 < shrunk <= 2 * n and not is_disposable(name)))
+        }
+        self._known = known
+        self._unnamed = 0
+        """The least bytes in the results whose names vary between runs."""
+
+    def _bytes_unnamed(self, found: Mapping[str, int]) -> int:
+        return sum(n for x, n in found.items() if x not in self._known and not is_disposable(x))
 
     def confirm(self, same: set[str], again: Mapping[str, int]) -> None:
         """Take the lengths after another undisturbed run, which has left the files `same` with equal contents."""
+        renamed = sum(n for name, n in self._lengths.items() if name not in again)
+        if length := min(renamed, self._bytes_unnamed(again)):
+            self._unnamed = least_length(length)
+        self._known = {x for x in self._known if x in again or x not in self._lengths}
         self._lengths = {
             name: length if name in same else least_length(min(length, again[name]))
             for name, length in self._lengths.items()
@@ -61,3 +79,5 @@ class NewFiles:
                 yield f"the new file {printable(name)} is missing"
             elif found.get(name, length) < length:
                 yield f"the new file {printable(name)} is incomplete"
+        if not may_be_missing and self._bytes_unnamed(found) < self._unnamed:
+            yield "a new file whose name varies between runs is missing or incomplete"

@@ -74,10 +74,12 @@ class Rule:
         self._removed = list(self._find_removed())
         """The files whose content may have gone into a changed one."""
         olds = set(before.values())
-        self._results = NewFiles({
+        results = {
             name: one.size for name, one in self._new.items()
             if one not in olds and not any(_is_packed(name, x) for x in self._changed)
-        })  # fmt: skip
+        }  # fmt: skip
+        shrunk = sum(max(0, before[x].size - after[x].size) for x in self._changed)
+        self._results = NewFiles(results, {*before, *after}, shrunk)
         self._is_confirmed = False
         self.doubt = ""
         """The first state that a fault has left, and that only a check can judge."""

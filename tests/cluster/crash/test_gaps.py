@@ -9,6 +9,7 @@ from tests.cluster.crash.rig import doubt, python, result_of, working_directory 
 SETUP = "seq 100 > f; echo old > g"
 REPLACE = "set -e; seq 200 400 > t; sync t; mv t f; sync ."
 MOVE_IN = 'seq 9 > "$RAFTDECK_CWD/t"; mv "$RAFTDECK_CWD/t"'
+SHRINK = "set -e; head -n 50 f > t; sync t; mv t f; sync ."
 MERGE = "cat f g > t; sync t; mv t f; sync ."
 
 
@@ -23,6 +24,8 @@ MERGE = "cat f g > t; sync t; mv t f; sync ."
             "result": ("powercut", f"{REPLACE}; seq 9 > sums", "the new file sums is incomplete", f"{REPLACE}; seq 9 > t; sync t; mv t sums"),
             "result-first": ("powercut", f"seq 9 > sums; {REPLACE}", "the new file sums is incomplete", f"set -e; date +%N > sums; sync sums; {REPLACE}"),
             "skipped-result": ("full", f"{REPLACE}; seq 9 > sums || true", "the new file sums is", f"{REPLACE}; date >> run.log || true"),
+            "varying-name": ("powercut", f"tail -n 50 f > part-$$; {SHRINK}", "whose name varies", f"set -e; tail -n 50 f > part-$$; sync part-$$ .; {SHRINK}"),
+            "rows-in-a-log": ("powercut", f"tail -n 50 f > rows.log; {SHRINK}", "the new file rows.log is", f"echo halving > run.log; {SHRINK}"),
             "merge": ("powercut", "set -e; cat f g > t; sync t; rm g; mv t f", "g is gone, but f still has its old content", f"set -e; {MERGE}; rm g"),
             "packed": ("powercut", "set -e; (cat f; date +%N) > f.gz; : > f", "its packed copy is incomplete", "set -e; (cat f; date +%N) > f.gz; sync f.gz .; : > f"),
         }.items()
