@@ -103,6 +103,7 @@ def shake(cluster, work):
 
 @pytest.mark.needs("quixstreams")
 def test_quix_streams_counts_exactly(raftdeck, tmp_path):
+    """Dead brokers stay listed, or `send_offsets_to_transaction` can hang in librdkafka (its issue 5511)."""
     python = shutil.which("python3")
 
     def started(state):
@@ -112,7 +113,10 @@ def test_quix_streams_counts_exactly(raftdeck, tmp_path):
     def send(number):
         producer.produce("in", b"{}", b"word-%d" % (number % 7))
 
-    with raftdeck.kafka(len(NODES)) as cluster, following(cluster) as output:
+    with (
+        raftdeck.kafka(len(NODES), kafka_dead_brokers="listed") as cluster,
+        following(cluster) as output,
+    ):
         servers = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 2}
         producer = confluent.Producer(servers | {"enable.idempotence": True})
         with started("first") as app, feeding(send) as sent:
