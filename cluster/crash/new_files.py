@@ -21,6 +21,8 @@ _DISPOSABLE: Final = re.compile(
 )
 """A directory, a whole name or a last suffix. `.lock` is left out, because package managers keep results in such files."""
 _LOG: Final = re.compile(r"(^|/)logs/|(^|[/.])log$", re.IGNORECASE)
+_MESSAGE_BYTES: Final = 128
+"""Any log has about so many bytes, so its length says nothing about a smaller loss."""
 _SLACK_BYTES: Final = 16
 """By so much the length of a file that holds the time may vary."""
 
@@ -51,7 +53,11 @@ class NewFiles:
         self._lengths = {
             name: n
             for name, n in lengths.items()
-            if n and (not is_optional(name) or (0 < shrunk <= 2 * n and not is_disposable(name)))
+            if n
+            and (
+                not is_optional(name)
+                or (_MESSAGE_BYTES < shrunk <= 2 * n and not is_disposable(name))
+            )
         }
         self._known = known
         self._unnamed = 0

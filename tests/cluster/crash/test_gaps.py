@@ -10,6 +10,7 @@ SETUP = "seq 100 > f; echo old > g"
 REPLACE = "set -e; seq 200 400 > t; sync t; mv t f; sync ."
 MOVE_IN = 'seq 9 > "$RAFTDECK_CWD/t"; mv "$RAFTDECK_CWD/t"'
 SHRINK = "set -e; head -n 50 f > t; sync t; mv t f; sync ."
+DROP_ONE = "set -e; sed 1d f > t; sync t; mv t f; sync ."
 MERGE = "cat f g > t; sync t; mv t f; sync ."
 
 
@@ -26,6 +27,7 @@ MERGE = "cat f g > t; sync t; mv t f; sync ."
             "skipped-result": ("full", f"{REPLACE}; seq 9 > sums || true", "the new file sums is", f"{REPLACE}; date >> run.log || true"),
             "varying-name": ("powercut", f"tail -n 50 f > part-$$; {SHRINK}", "whose name varies", f"set -e; tail -n 50 f > part-$$; sync part-$$ .; {SHRINK}"),
             "rows-in-a-log": ("powercut", f"tail -n 50 f > rows.log; {SHRINK}", "the new file rows.log is", f"echo halving > run.log; {SHRINK}"),
+            "one-row": ("powercut", f"head -n 1 f > row; {DROP_ONE}", "the new file row is", f"echo dropping a row > run.log; {DROP_ONE}"),
             "merge": ("powercut", "set -e; cat f g > t; sync t; rm g; mv t f", "g is gone, but f still has its old content", f"set -e; {MERGE}; rm g"),
             "packed": ("powercut", "set -e; (cat f; date +%N) > f.gz; : > f", "its packed copy is incomplete", "set -e; (cat f; date +%N) > f.gz; sync f.gz .; : > f"),
         }.items()
