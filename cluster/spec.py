@@ -327,7 +327,7 @@ def load_spec(data_dir: Path) -> ClusterSpec | None:
     try:
         with path.open("rb") as file:
             text = file.read(SPEC_BYTES_MAX + 1)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
     except OSError as error:
         raise UnfitEnvironmentError(f"{path}: {error.strerror}") from None

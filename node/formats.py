@@ -45,7 +45,7 @@ def has_known_format(directory: Path, newest: int) -> bool:
     try:
         with (directory / FORMAT_FILE).open("rb") as file:
             found = _LINE.match(file.read(64))
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return True
     if found is not None:
         check_format(directory, int(found[1]), newest)
@@ -84,6 +84,6 @@ def check_json_format(where: object, stored: bytes, newest: int) -> None:
     """Raise `NewerFormatError` for a newer JSON object. Malformed JSON is left to its decoder."""
     try:
         found = _VERSIONED.decode(stored).format
-    except (ValueError, msgspec.DecodeError, RecursionError):
+    except ValueError, msgspec.DecodeError, RecursionError:
         return
     check_format(where, found, newest)

@@ -121,7 +121,7 @@ def _decode(path: Path, text: bytes) -> Identity:
                 " reads; update raftdeck",
             )
         cluster_id, node = document["cluster_id"], document["node"]
-    except (ValueError, KeyError, TypeError, RecursionError):
+    except ValueError, KeyError, TypeError, RecursionError:
         cluster_id = node = None
     if not isinstance(cluster_id, str) or type(node) is not int:
         raise IdentityError(

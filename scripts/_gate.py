@@ -178,7 +178,7 @@ def read_report(report: Path, exit_code: int) -> Tally:
     """
     try:
         suites = list(ElementTree.parse(report).getroot().iter("testsuite"))  # noqa: S314 - our own
-    except (OSError, ElementTree.ParseError):
+    except OSError, ElementTree.ParseError:
         return Tally(failed=0 if exit_code == 0 else 1)
     tests, errors, failures, skipped = (
         sum(int(suite.get(name, "0")) for suite in suites)
@@ -194,7 +194,7 @@ def read_cases(report: Path) -> list[Case]:
     """Return the tests in a JUnit report; none if the run wrote no report."""
     try:
         cases = list(ElementTree.parse(report).getroot().iter("testcase"))  # noqa: S314 - our own
-    except (OSError, ElementTree.ParseError):
+    except OSError, ElementTree.ParseError:
         return []
     found = []
     for case in cases:

@@ -9,10 +9,10 @@ the difference while it holds `.venv.lock`. It removes no package. Two files in 
     .raftdeck-pending    the packages that are being installed. After an interruption they may be
                          incomplete, so the next run that needs them installs them again.
 
-An environment is replaced only if it cannot work: its interpreter has changed, or the checkout has moved.
+An environment is replaced only if it cannot work: its interpreter has changed or is too old, or the checkout has moved.
 It does not matter which `python3` runs this file.
 
-crcmod exists only as source code, and so do the locked lz4 and lmdb for Python 3.15. Their build tools are in
+crcmod exists only as source code, and so does the locked lz4 for Python 3.15. Their build tools are in
 the lock too and are installed first, so that no step downloads packages that are not in the lock.
 
 This file uses only the standard library and syntax of Python 3.6, so that an old Python can at
@@ -33,8 +33,8 @@ import time
 from pathlib import Path
 from typing import Any, Dict, Iterable, Iterator, List, NoReturn, Optional, Sequence, Set
 
-PYTHON_MIN = (3, 11)
-PYTHON_NAMES = ("python3.12", "python3.13", "python3.11", "python3.14", "python3.15", "python3")
+PYTHON_MIN = (3, 14)
+PYTHON_NAMES = ("python3.14", "python3.15", "python3")
 ROOT = Path(__file__).resolve().parent.parent
 # In an activated environment, sys.executable is a link that goes when the environment is rebuilt.
 _PYTHON = os.path.realpath(sys.executable)
@@ -51,7 +51,7 @@ ALWAYS = (
     "editables",
 )  # for the README's examples, and to build raftdeck
 BUILD_BACKENDS = ("packaging", "setuptools", "setuptools-scm", "vcs-versioning", "wheel")
-COMPILED = frozenset({"lmdb", "lz4"})  # the locked versions have no wheels for Python 3.15
+COMPILED = frozenset({"lz4"})  # the locked version has no wheel for Python 3.15
 EXIT_UNFIT = 4  # the environment is unfit, as everywhere in raftdeck
 OUTPUT_LINES_MAX = 15  # of a failed installer, shown to the user
 
@@ -90,7 +90,7 @@ def require_python(script: str, arguments: Sequence[str]) -> None:
         if path is not None and _is_new_enough(path):
             os.execv(path, [path, script, *arguments])
     raise SetupError(
-        "Python 3.11 or newer is needed; this is Python %s (%s), and none of %s is a newer one. "
+        "Python 3.14 or newer is needed; this is Python %s (%s), and none of %s is a newer one. "
         "Install one, or put it first on PATH."
         % (platform.python_version(), sys.executable, ", ".join(PYTHON_NAMES))
     )
@@ -296,6 +296,8 @@ def _is_usable() -> bool:
     identity = _identity()
     if not identity or _read_stamp().get("interpreter", identity) != identity:
         return False
+    if tuple(map(int, re.findall(r"\d+", identity)[:2])) < PYTHON_MIN:
+        return False
     checkouts = [path.read_text(encoding="utf-8") for path in _in_site_packages("*raftdeck.pth")]
     return (
         any(VENV.glob("lib/%s*" % identity.split()[0]))
@@ -486,7 +488,7 @@ def _run(command: Sequence[str], failure: str) -> None:
     if _NO_COMPILER.search(answer.stdout):
         text += (
             "\nA library has no wheel for this Python, and could not be compiled. Install a C compiler and "
-            "Python's headers, or remove .venv and run this again with Python 3.11 to 3.14."
+            "Python's headers, or remove .venv and run this again with Python 3.14."
         )
     elif _UNREACHABLE.search(answer.stdout):
         text += (

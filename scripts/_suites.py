@@ -2,13 +2,6 @@
 
 The suite has every test function. Of a matrix it has the core's cells and a few others, which rotate with a seed. To repeat a
 part of a share, narrow it with `-k`, because a path changes how the tests are divided.
-
-Known bugs of particular Python versions:
-
-- In Debian 12's 3.11.2, asyncio ignores `pause_reading` inside `connection_made`, and a possessive group in a regular
-  expression keeps the text of a repetition that failed halfway.
-- In 3.14.8, a Ctrl-C at the start of any `with lock:` can leave the lock held, so the long test that interrupts each
-  call of an append hangs there.
 """
 
 from __future__ import annotations

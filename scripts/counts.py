@@ -3,7 +3,7 @@
 `scripts/test` fails if an exact count is more than 2 % above `tests/repo/counts.json`, and names the functions that grew. It
 compares calls of ordinary functions with every Python. Built-ins, comprehensions and generators count only with the minor
 version that stored the file, because later versions inline some of them. A count that falls does not fail the test. Store the
-counts with Python 3.11 after an intended increase, and also after a decrease, so that the test protects the gain:
+counts with Python 3.14 after an intended increase, and also after a decrease, so that the test protects the gain:
 
     .venv/bin/python -m scripts.counts
 
@@ -34,7 +34,7 @@ _NAMES_MAX = 10
 
 
 class Counts(msgspec.Struct, frozen=True):
-    """All counts, and the version of Python that has counted, such as `cpython-311`."""
+    """All counts, and the version of Python that has counted, such as `cpython-314`."""
 
     python: str
     counts: list[Count]

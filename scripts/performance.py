@@ -144,7 +144,7 @@ def _value(expression: str, row: Mapping[str, Any], stored: Mapping[str, Measure
     names = {**row, "rate": partial(_rate, row), "span": _span, "each": each}
     try:
         return eval(expression, names)  # noqa: S307 - only performance.toml has expressions
-    except (NameError, LookupError, TypeError):
+    except NameError, LookupError, TypeError:
         return None
 
 

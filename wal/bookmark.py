@@ -90,7 +90,7 @@ def _uid_of(fs: ReadFilesystem, directory: str, number: int) -> int:
     try:
         with closing(fs.open_read(f"{directory}/{segment_name(number)}")) as file:
             return decode_prefix(file.pread(FRAME_BYTES_MIN, 0)).segment_uid
-    except (FileNotFoundError, FrameError):
+    except FileNotFoundError, FrameError:
         return 0
 
 

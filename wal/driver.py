@@ -13,6 +13,7 @@ from sys import is_finalizing
 from typing import Final, Protocol
 
 from wal.committer import Committer
+from wal.common.mutex import Mutex
 from wal.common.quantiles import RecentTimes
 from wal.errors import is_no_space
 from wal.job import AppendHandle, Job
@@ -172,7 +173,7 @@ class InlineDriver:
                 self._on_complete(handles)
 
 
-def take_over(runner: JobRunner, on_complete: OnComplete, lock: threading.Lock) -> InlineDriver:
+def take_over(runner: JobRunner, on_complete: OnComplete, lock: Mutex) -> InlineDriver:
     """Return the driver that replaces one with threads while Python exits (`wal.shutdown`)."""
     if lock.locked() or runner.committer.has_job:
         for handle in runner.committer.poison(STOPPED):
@@ -187,10 +188,9 @@ class ThreadDriver:
         """Start the thread. It calls `on_complete`."""
         self._runner = runner
         self._on_complete = on_complete
-        self._lock = threading.Lock()
+        self._lock = Mutex()
         self._wakeup = threading.Lock()
-        """Released to wake the thread. A `Condition` costs a dozen Python calls per job, and
-        `SimpleQueue.get` of Python 3.11 waits forever if its timeout passes before it sleeps."""
+        """Released to wake the thread. A `Condition` costs a dozen Python calls per job."""
         self._sleeps = False
         self._closing = False
         self._thread = threading.Thread(target=self._work, name="wal", daemon=True)

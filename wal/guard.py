@@ -42,7 +42,7 @@ class SegmentWatch:
         try:
             found = os.stat(path)
             seen = (number, found.st_dev, found.st_ino)
-        except (FileNotFoundError, NotADirectoryError, PermissionError):
+        except FileNotFoundError, NotADirectoryError, PermissionError:
             seen = (number, 0, int(log.has_segment(number)))  # a simulated disk has no inodes
         if self._seen[0] != number and seen[2]:
             self._seen = seen

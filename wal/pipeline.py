@@ -21,6 +21,7 @@ from collections.abc import Callable
 from sys import is_finalizing
 
 from wal.committer import CommitterState
+from wal.common.mutex import Mutex
 from wal.driver import JobRunner, OnComplete, take_over
 from wal.job import AppendHandle, Job
 from wal.operations import Operation, Sync
@@ -42,7 +43,7 @@ class PipelineDriver:
         """Start both threads. `on_complete` is called on the syncing one, and rarely on the other."""
         self._runner = runner
         self._on_complete = on_complete
-        self._lock = threading.Lock()
+        self._lock = Mutex()
         self._condition = threading.Condition(self._lock)
         self._written: deque[tuple[Job, Sync | None, int]] = deque()
         """Jobs that wait for a sync, and when each began (ns). At most `JOBS_MAX`."""

@@ -35,6 +35,7 @@ from wal.arguments import (
     check_filesystem,
 )
 from wal.bookmark import ForeignBookmarkError
+from wal.common.mutex import Mutex
 from wal.common.system.clock import monotonic_ns
 from wal.errors import (
     ClosedLogError,
@@ -128,7 +129,7 @@ class Wal:
         """Use `open_wal`."""
         self.raw = log
         """The underlying `Log`, for its policy and counters. Do not write to it."""
-        self._lock = threading.Lock()
+        self._lock = Mutex()
         self._closed = ""
         """Why the log takes no more calls; empty while it is open."""
         self._records = Records(log, fs, trimmed, self._check_open)
@@ -448,10 +449,10 @@ class Wal:
             f"{self.raw.directory}: the disk is full; {outcome}. Free space, or trim more records"
         )
 
-    def _locked(self) -> threading.Lock:
+    def _locked(self) -> Mutex:
         """Return the lock. While Python exits, a thread that holds it never runs again (`wal.shutdown`)."""
         if is_finalizing() and self._lock.locked():
-            self._lock = threading.Lock()
+            self._lock = Mutex()
             self._guard.fail(STOPPED)
         return self._lock
 
@@ -516,7 +517,7 @@ def _disown_after_fork() -> None:
     """A child has no writer thread. It must neither write to its parent's logs nor keep them locked."""
     while _open_logs:
         wal = _open_logs.pop()
-        wal._lock = threading.Lock()
+        wal._lock = Mutex()
         wal._closed = "the log belongs to the parent process; open a log after the fork"
         wal.raw.disown()
 

@@ -52,7 +52,7 @@ def is_storable(value: object) -> bool:
     """Tell whether strict JSON can hold a value from `object_of`."""
     try:
         json.dumps(value, allow_nan=False, ensure_ascii=False).encode()
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return False
     return True
 

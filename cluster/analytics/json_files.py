@@ -209,7 +209,7 @@ class _Rest:
                     continue
                 self._advance(error.pos)
                 raise self.mistake(error.msg) from None
-            except (ValueError, RecursionError):
+            except ValueError, RecursionError:
                 reason = "an item is nested too deeply, or has a huge number"
                 raise TextError(self._path, reason, line=self.line) from None
             value = self._text[self._at : end]

@@ -219,7 +219,7 @@ def _type_of(values: Collection[str]) -> pa.DataType:
                 re.fullmatch(pattern, x, re.A) and parse(x) is not None for x in values
             ):
                 return kind
-        except (ValueError, OverflowError):
+        except ValueError, OverflowError:
             break
     return pa.string()
 

@@ -30,7 +30,7 @@ _Start = tuple[pa.Schema, datafusion.RecordBatchStream]
 class Result(datafusion.RecordBatchStream):
     """The rows of a query. If one way to run it fails before the first row, the next way takes over."""
 
-    def __init__(self, ways: Generator[_Start, None, None]) -> None:
+    def __init__(self, ways: Generator[_Start]) -> None:
         self._ways = ways
         self.schema, self._parts = next(ways)
 
@@ -62,7 +62,7 @@ def ways_to_run(
     plans: Iterator[tuple[str, datafusion.DataFrame]],
     context: datafusion.SessionContext,
     warnings: list[str],
-) -> Generator[_Start, None, None]:
+) -> Generator[_Start]:
     """Start a query with the check for overflow, and then as written. The caller throws in what failed.
 
     If text does not convert, it may have met a typed key. The next of the `plans` has more keys as text.
@@ -85,7 +85,7 @@ def ways_to_run(
 
 def _checked_ways(
     query: str, declared: pa.Schema, context: datafusion.SessionContext, warnings: list[str]
-) -> Generator[_Start, None, None]:
+) -> Generator[_Start]:
     """Raise the error of a real overflow. After any other, the query must run as written."""
     if (text := overflow.checked(query, context, warnings)) == query:
         return

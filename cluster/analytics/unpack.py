@@ -21,7 +21,7 @@ def format_suffix(path: Path) -> str:
     return (Path(path.stem) if path.suffix.lower() in _CODECS else path).suffix.lower()
 
 
-def unpacked_text(path: Path) -> Generator[str, None, None]:
+def unpacked_text(path: Path) -> Generator[str]:
     """Yield the text of a file in pieces. Raises `TextError`, OSError."""
     codec = _CODECS.get(path.suffix.lower())
     with path.open("rb") as file:

@@ -96,7 +96,7 @@ def typed_rows(view: str, values: pa.Array, schema: pa.Schema) -> pa.Table:
     try:
         rows = [msgspec.json.decode(x) for x in values.to_pylist()]
         columns = [_column([row[field.name] for row in rows], field.type) for field in schema]
-    except (ValueError, TypeError, KeyError, OverflowError, msgspec.DecodeError):
+    except ValueError, TypeError, KeyError, OverflowError, msgspec.DecodeError:
         raise QueryError(
             f"the log {view} has a record that its view has not written; create the view again"
         ) from None

@@ -33,7 +33,7 @@ def rss_bytes(pid: int) -> int:
 def busy_seconds() -> float:
     """Return the busy time of all cores."""
     times = psutil.cpu_times()
-    return sum(getattr(times, name, 0.0) for name in ("user", "nice", "system", "irq", "softirq"))
+    return sum(float(getattr(times, x, 0)) for x in ("user", "nice", "system", "irq", "softirq"))
 
 
 @dataclass(frozen=True, slots=True)

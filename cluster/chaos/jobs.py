@@ -15,7 +15,7 @@ from typing import Final, Generic, TypeVar, cast
 import psutil
 
 from cluster.system.closing import Closing
-from cluster.system.exits import CommandError, UnfitEnvironmentError, is_interrupt
+from cluster.system.exits import CommandError, UnfitEnvironmentError
 from node.system.machine import usable_cpu_numbers
 
 Tag = TypeVar("Tag")
@@ -98,7 +98,7 @@ class Jobs(Closing, Generic[Tag, Result]):
         tag, worker = self._workers[pipe]
         try:
             result, error = pipe.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             text = "a worker was killed, perhaps for lack of memory; run it again with fewer --jobs"
             result, error = None, LostWorkerError(text)
         worker.join()
@@ -143,9 +143,8 @@ def _work(play: Callable[[], object], pipe: Connection) -> None:
         signal.signal(signal.SIGTERM, end)
         threading.Thread(target=follow_parent, name="lifeline", daemon=True).start()
         pipe.send(_answer_of(play))
-    except BaseException as error:
-        if not is_interrupt(error):
-            raise
+    except KeyboardInterrupt:
+        pass
     finally:
         signal.signal(signal.SIGTERM, lambda *_: None)
 

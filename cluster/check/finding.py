@@ -222,7 +222,7 @@ class Finding:
             return [
                 Culprit(*map(x.get, Culprit._fields)) for x in self.facts["culprits"] if x["text"]
             ]
-        except (KeyError, TypeError):  # a program may mean something else by this word
+        except KeyError, TypeError:  # a program may mean something else by this word
             return None
 
     def with_facts(self, **known: Unpack[KnownFacts]) -> Finding:

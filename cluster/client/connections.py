@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import os
-import threading
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path
@@ -29,6 +28,7 @@ from node.system.descriptors import shortage
 from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
 from node.waiter import Waiter
+from wal.common.mutex import Mutex
 from wal.common.system.clock import monotonic_ns
 
 _RECONNECT_MS: Final = 10
@@ -121,7 +121,7 @@ class Connections:
         """Names the socket of a node by its number, and the monitor of that by the negative number."""
         self._monitors: dict[NodeId, Socket] = {}
         self._wake = Wake()
-        self._wake_lock = threading.Lock()
+        self._wake_lock = Mutex()
         self._closed = False
         self._waiter.add_file(_WAKE, self._wake.fd)
         try:
@@ -184,7 +184,7 @@ class Connections:
             socket = self.sockets[node]
             self._waiter.touched((node,))
             send_parts(socket, parts if self._via is None else [TARGET.pack(node), *parts])
-        except (KeyError, zmq.Again):
+        except KeyError, zmq.Again:
             self.members_at = 0
             return False
         return True
@@ -233,7 +233,7 @@ class Connections:
     def disown(self) -> None:
         """In a forked child, leave the sockets to the parent."""
         self._closed = True
-        self._wake_lock = threading.Lock()  # another thread may have held the old one
+        self._wake_lock = Mutex()  # another thread may have held the old one
 
     def close(self) -> None:
         """Close everything. What was not sent is dropped."""

@@ -127,7 +127,7 @@ def _with_truth(request: Write | Read, result: StoreResult) -> StoreResult:
     match request:
         case Txn():
             steps = request.then if result.succeeded else request.otherwise
-            if results := list(map(_with_truth, steps, result.results)):
+            if results := list(map(_with_truth, steps, result.results, strict=False)):
                 result = replace(result, results=results)
             holds = result.succeeded
         case Access():
@@ -251,7 +251,7 @@ class Store:
             try:
                 while not ending.wait(granted.ttl_s / 3):
                     renewing.do(KeepAlive(granted.lease))
-            except (RefusedError, ClientError):
+            except RefusedError, ClientError:
                 if not ending.is_set():
                     lost()
 

@@ -186,7 +186,7 @@ class Checker:
         lines, (alarm_s, _) = [], signal.getitimer(signal.ITIMER_REAL)
         try:
             result = self._check(self._scratch.directory, printed.decode(errors="replace"))
-        except (KeyboardInterrupt, MemoryError):
+        except KeyboardInterrupt, MemoryError:
             raise
         except BaseException as error:  # `pytest.fail` raises no Exception
             if self._is_interruption(error, alarm_s):

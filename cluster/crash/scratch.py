@@ -117,7 +117,7 @@ class Scratch(Closing):
             ending, _ = self._channel.recv(), self._channel.recv()
         except TimeoutError:  # from the caller's alarm
             raise
-        except (EOFError, OSError):
+        except EOFError, OSError:
             raise UnfitEnvironmentError("the process that runs the checks was killed") from None
         return Ran(ending, last_lines_of(self.base / "output"))
 

@@ -24,6 +24,7 @@ from cluster.system.arguments import check_seconds, check_type
 from cluster.system.closing import Closing
 from node.dlog.catalog import LogSpec
 from node.dlog.records import Batch
+from wal.common.mutex import Mutex
 from wal.common.system.clock import monotonic
 
 Start = Literal["earliest", "latest"] | Mapping[int, int]
@@ -66,7 +67,7 @@ class Consumer(Closing):
         self._read_to: dict[int, int] = {}
         """The position after `_unread`."""
         self._is_outdated = False
-        self._lock = threading.Lock()
+        self._lock = Mutex()
         self.positions: dict[int, int] = {} if isinstance(start, str) else dict(start)
         """For each partition that has begun: the offset after the last record that the caller has got."""
         for offset in self.positions.values():

@@ -25,6 +25,7 @@ from node.dlog.refusals import Problem
 from node.lanes.client_wire import DlogRequest, Refusal, Status, decode_reply, encode_dlog_request
 from node.raft.types import NodeId
 from node.sockets import receive_parts
+from wal.common.mutex import Mutex
 from wal.common.quantities import MS
 from wal.common.system.clock import monotonic_ns, time_ns
 
@@ -45,7 +46,7 @@ class Session:
         self.router = Router(self._loop, self._connections.sockets.keys)
         self._inbox: deque[Coroutine[Any, Any, None]] = deque()
         self._futures: set[Future[Any]] = set()
-        self._lock = threading.Lock()
+        self._lock = Mutex()
         self._closed = False
         self._pid = os.getpid()
         self._thread = threading.Thread(target=self._run, name="raftdeck-dlog", daemon=True)

@@ -205,7 +205,7 @@ def _aborting() -> Iterator[None]:
     """Before the decision, every failure is definite: nobody will commit the transaction."""
     try:
         yield
-    except (AbortedError, FencedError, LogError):
+    except AbortedError, FencedError, LogError:
         raise
     except ClientError as error:
         raise AbortedError(f"the transaction is aborted: {error}") from error

@@ -43,7 +43,7 @@ from wal.common.system.sync import datasync, sync
 
 DOCTOR_SCHEMA: Final = "raftdeck.doctor/1"
 PACKAGES: Final = ("cluster", "node", "wal", "dashboard")
-PYTHON_MIN: Final = (3, 11)
+PYTHON_MIN: Final = (3, 14)
 FREE_BYTES_MIN: Final = 1 << 30
 """A cluster of 5 nodes with a segment, a spare and a fill step each: 5 × 132 MiB."""
 FSYNC_SAMPLES: Final = 40
@@ -83,7 +83,7 @@ def examine(data_dir: Path) -> list[Diagnosis]:
 def _python(name: str, _: Path) -> Diagnosis:
     found = f"{platform.python_implementation()} {platform.python_version()} ({sys.executable})"
     if sys.version_info < PYTHON_MIN:
-        return Diagnosis(name, "unfit", found, "install Python 3.11 or newer")
+        return Diagnosis(name, "unfit", found, "install Python 3.14 or newer")
     usual = platform.python_implementation() == "CPython"
     return Diagnosis(name, "fit" if usual else "unusual", found)
 

@@ -118,7 +118,7 @@ def _document(data_dir: Path) -> dict[str, Any] | None:
         with (data_dir / SPEC_FILE).open("rb") as file:
             document = json.loads(file.read(SPEC_BYTES_MAX))
         kinds = {name: type(document[name]) for name in ("name", "cluster_id", "nodes")}
-    except (OSError, ValueError, KeyError, TypeError, RecursionError):
+    except OSError, ValueError, KeyError, TypeError, RecursionError:
         return None
     return document if list(kinds.values()) == [str, str, int] else None
 

@@ -400,10 +400,6 @@ class Passage(Receiver, asyncio.Transport):
         self._socket = transport
         self._door.passages.add(self)
         self._door.steer(self)
-        # Before Python 3.11.4, a socket that is paused during this call is read all the same, and ignores
-        # later pauses. So pause it in the next turn, which still comes before its first bytes.
-        self._socket.resume_reading()
-        asyncio.get_running_loop().call_soon(self._pace_client)
 
     def buffer_updated(self, nbytes: int) -> None:
         """See `asyncio.BufferedProtocol`."""

@@ -27,7 +27,7 @@ from cluster.shrink.markdown import code
 from cluster.shrink.passes import passes_for
 from cluster.sim.campaigns.campaign import SeedFailure
 from cluster.sim.campaigns.shrink import RUNS_MAX, Search
-from cluster.system.exits import CommandError, UsageError, is_interrupt
+from cluster.system.exits import CommandError, UsageError
 
 REPEATS: Final = 5
 SEARCH_SHARE: Final = 0.8
@@ -130,9 +130,7 @@ class Shrinker:
                 self.best.repeats.append(again is not None)
                 if again:
                     self.best.result, self.best.finding = again.result, again.finding
-        except BaseException as error:
-            if not is_interrupt(error):
-                raise
+        except KeyboardInterrupt:
             self.best.is_interrupted = True
         finally:
             self._remove_runs()

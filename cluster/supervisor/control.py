@@ -239,7 +239,7 @@ class FrameStream:
                 parts = self._socket.recv_multipart(zmq.NOBLOCK)
         try:
             return view.frames.ClusterFrame.decode(msgpack.unpackb(parts[-1]))
-        except (view.frames.FrameError, ValueError, msgpack.UnpackException):
+        except view.frames.FrameError, ValueError, msgpack.UnpackException:
             self.malformed += 1
             return None
 

@@ -662,7 +662,7 @@ class Supervisor:
         try:
             next(self._leaving)
             return False
-        except (StopIteration, CommandError):  # `close` kills the nodes that did not stop
+        except StopIteration, CommandError:  # `close` kills the nodes that did not stop
             return True
 
 

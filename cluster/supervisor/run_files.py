@@ -36,7 +36,7 @@ class RunFiles:
         run_dir = self._run_dir
         try:
             is_ours = os.path.samestat(self._identity, run_dir.stat())
-        except (FileNotFoundError, NotADirectoryError):
+        except FileNotFoundError, NotADirectoryError:
             is_ours = False
         if not is_ours:
             return f"its run directory {run_dir} was removed"

@@ -104,7 +104,7 @@ class WriteTimes:
         try:
             answer = yield from self._operations.asked(node, "traces", {"stride": self._stride})
             traces = msgspec.convert(answer, list[Trace], str_keys=True)
-        except (CommandError, msgspec.ValidationError):
+        except CommandError, msgspec.ValidationError:
             return  # the node starts, ends or hangs, which its status shows
         now = time.monotonic()
         for trace in traces:

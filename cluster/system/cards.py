@@ -112,7 +112,7 @@ class Cards:
     def _use(self, name: str, now: int) -> DeviceUse:
         """A lost update must not let a counter fall."""
         before, use = self._reported.get(name, DeviceUse()), self._device(name).use(now)
-        self._reported[name] = DeviceUse(*map(max, astuple(before), astuple(use)))
+        self._reported[name] = DeviceUse(*map(max, astuple(before), astuple(use), strict=False))
         return self._reported[name]
 
     def _device(self, name: str) -> Device:

@@ -148,13 +148,6 @@ def exit_of_node(code: int | None) -> Exit:
     return Exit.UNFIT if code is None else _OF_NODE.get(code, Exit.UNFIT)
 
 
-def is_interrupt(error: BaseException | None) -> bool:
-    """Tell whether the error is a Ctrl-C. Python 3.11 wraps one that comes while a class is created."""
-    if type(error) is RuntimeError:
-        error = error.__cause__
-    return isinstance(error, KeyboardInterrupt)
-
-
 def is_of_output(error: OSError) -> bool:
     """Tell whether the error came from printing: from `click.echo` itself."""
     last = traceback.extract_tb(error.__traceback__)[-1]

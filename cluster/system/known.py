@@ -38,6 +38,6 @@ def _starts_by_name(data_dir: Path) -> bool:
     path = data_dir / SPEC_FILE
     try:
         stored = json.loads(path.read_bytes()) if path.is_file() else None
-    except (OSError, ValueError, RecursionError):
+    except OSError, ValueError, RecursionError:
         return False
     return isinstance(stored, dict) and not (stored.get("server") or stored.get("guests"))

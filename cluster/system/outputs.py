@@ -137,7 +137,7 @@ def _appended_from(written: Path, target: Path) -> int | None:
         return None if has_header else 0
     try:
         json.loads(head)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return size
     return None
 

@@ -278,7 +278,7 @@ class FileLock:
             with _holder_file(path).open("rb") as file:
                 document = json.loads(file.read(LOCK_BYTES_MAX))
             return Holder(**document)
-        except (OSError, ValueError, TypeError):
+        except OSError, ValueError, TypeError:
             return None
 
 

@@ -40,7 +40,7 @@ def undo_interrupted_recovery(data_dir: Path) -> None:
     for made in data_dir.parent.glob(f"{glob.escape(data_dir.name)}.recovered-*"):
         try:
             aside = data_dir.with_name((made / REPLACES_FILE).read_text("utf-8"))
-        except (OSError, ValueError):
+        except OSError, ValueError:
             continue  # it is not from `recover`, or that had not reached the renames
         if not aside.name.startswith(f"{data_dir.name}.{ASIDE}") or not aside.is_dir():
             continue

@@ -169,7 +169,7 @@ def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None
     before, after = getattr(old, device), getattr(new, device)
     if before is None or after is None or after.bytes < before.bytes:
         return None
-    return DeviceUse(*map(sub, _counters(after), _counters(before)))
+    return DeviceUse(*map(sub, _counters(after), _counters(before), strict=False))
 
 
 def disk_rate(frame: ClusterFrame, use: DeviceLoad) -> float:

@@ -50,6 +50,6 @@ def parse_return(text: str) -> ExpectedReturn:
         )
     try:
         seconds = float(read_quantity(found[4], "s")) if found[4] else inf
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         raise UsageError(f"expect {text!r}: after 'within', write a time such as 5s") from None
     return ExpectedReturn(found[1], found[2] or "", int(found[3] or 0), seconds)

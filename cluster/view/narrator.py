@@ -40,7 +40,7 @@ def clock_ms(text: str) -> int | None:
     minutes, _, seconds = text.rpartition(":")
     try:
         return int((int(minutes or 0) * 60 + float(seconds)) * 1000)
-    except (ValueError, OverflowError):
+    except ValueError, OverflowError:
         return None
 
 

@@ -171,7 +171,7 @@ class _Run:
                 self.audience.say(f"{why} We restore the cluster, and repeat this step.", "warning")
                 self.audience.pause()
                 self.is_in_step = False
-        except (Exception, KeyboardInterrupt):
+        except Exception, KeyboardInterrupt:
             yield from self._answers  # no second try replaces it, so it counts
             raise
         yield from self._answers

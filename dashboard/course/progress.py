@@ -67,5 +67,5 @@ def _path() -> Path:
 def _read() -> dict[str, _Place]:
     try:
         return msgspec.json.decode(_path().read_bytes(), type=dict[str, _Place])
-    except (OSError, ValueError, msgspec.DecodeError, RecursionError):  # lessons begin at slide 1
+    except OSError, ValueError, msgspec.DecodeError, RecursionError:  # lessons begin at slide 1
         return {}

@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any
 
 Body = dict[str, Any]
-Work = Generator[tuple[Body, int], list[Body], None]
+Work = Generator[tuple[Body, int], list[Body]]
 """It yields a message for all nodes and a quorum, and continues with that many replies."""
 
 ABSENT: Body = {"version": [0, ""], "value": None}

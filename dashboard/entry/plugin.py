@@ -48,7 +48,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
 @pytest.hookimpl(hookwrapper=True)
 def pytest_runtest_makereport(
     item: pytest.Item, call: pytest.CallInfo[object]
-) -> Generator[None, Any, None]:
+) -> Generator[None, Any]:
     """With --raftdeck-real, turn the refusal of a fault into a skip."""
     outcome = yield
     if call.excinfo is None or item not in _DECKS or not _DECKS[item].real:

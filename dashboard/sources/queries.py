@@ -121,5 +121,5 @@ def values_of(column: Any) -> list[object]:
     """Return an Arrow array as Python values. What Python has no type for becomes text."""
     try:
         return list(column.to_pylist())
-    except (ValueError, OverflowError):  # nanoseconds, or a year beyond 9999
+    except ValueError, OverflowError:  # nanoseconds, or a year beyond 9999
         return list(column.cast("string").to_pylist())

@@ -153,7 +153,7 @@ class DeckServer(Server):
             query = request.query
             await tab.start(*_bounded(query.get("width", 80), query.get("height", 24)))
             await self._process_messages(websocket, tab)
-        except (ArithmeticError, AssertionError, LookupError, TypeError, ValueError):
+        except ArithmeticError, AssertionError, LookupError, TypeError, ValueError:
             await websocket.close(code=WSCloseCode.UNSUPPORTED_DATA)  # our page did not send that
         finally:
             await tab.stop()

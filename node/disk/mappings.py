@@ -155,7 +155,7 @@ class Mappings:
         """Begin to compare a file that is about to get a writable mapping."""
         try:
             descriptor = os.open(handle, os.O_RDONLY | os.O_NONBLOCK)
-        except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
+        except PermissionError, BlockingIOError, FileNotFoundError:  # its mode, a lease, a close
             self._leave_untested(path)
             return
         if (inode := inode_of(os.fstat(descriptor))) in self.files:
@@ -208,7 +208,7 @@ class Mappings:
         for thread in threads:
             try:
                 mapped.update(mapping.inode_number for mapping in shared_mappings(thread))
-            except (FileNotFoundError, ProcessLookupError):  # it has ended
+            except FileNotFoundError, ProcessLookupError:  # it has ended
                 continue
         for inode, image in list(self.files.items()):
             if image.is_unmapped and inode[1] not in mapped:

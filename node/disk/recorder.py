@@ -153,7 +153,7 @@ class Recorder:
             return
         try:
             descriptor = os.open(call.handle, os.O_RDONLY | os.O_NONBLOCK)
-        except (PermissionError, BlockingIOError, FileNotFoundError):  # its mode, a lease, a close
+        except PermissionError, BlockingIOError, FileNotFoundError:  # its mode, a lease, a close
             self._write_back(operation, Untested.UNREADABLE)
             return
         try:

@@ -32,7 +32,7 @@ def status_at(path: Path | str) -> os.stat_result | None:
     """Return the status of a name, or None if it does not exist."""
     try:
         return os.lstat(path)
-    except (FileNotFoundError, NotADirectoryError):
+    except FileNotFoundError, NotADirectoryError:
         return None
 
 

@@ -16,7 +16,7 @@ def byte_changes(changes: Iterable[Change[bytes]]) -> list[Change[bytes]]:
     for change in changes:
         try:
             key, value = change
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             raise wrong_type("each change", "a (key, value) pair", change) from None
         if type(value) is not bytes and value is not None:
             value = as_bytes("value", value)

@@ -119,7 +119,7 @@ class BadgerEngine(Engine[bytes]):
         count_written_by_child(written - self._written_bytes)
         self._user_bytes, self._written_bytes = self._user_bytes + size, written
 
-    def snapshot(self) -> Generator[Row[bytes], None, None]:
+    def snapshot(self) -> Generator[Row[bytes]]:
         """Read in one transaction. Until it ends, Badger frees no space."""
         name, more = b"%d" % next(self._names), True
         try:
@@ -169,7 +169,7 @@ class BadgerEngine(Engine[bytes]):
             number = int.from_bytes(self._read(4), "little")
             sizes = [*struct.unpack(f"<{number}i", self._read(4 * number))]
             failure, *reply = [None if size < 0 else self._read(size) for size in sizes]
-        except (OSError, EOFError):
+        except OSError, EOFError:
             raise self._ended() from None
         except BaseException:
             self._child.kill()  # the next request must not get the rest of this reply

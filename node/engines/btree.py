@@ -92,7 +92,7 @@ class LmdbEngine(Engine[bytes]):
         self._user_bytes += size
         self._written_bytes += written_by_this_thread() - before
 
-    def snapshot(self) -> Generator[Row[bytes], None, None]:
+    def snapshot(self) -> Generator[Row[bytes]]:
         """Read in one transaction. Until it ends, every write makes the file grow."""
         for key, value in self._items(self._env.begin(), b""):
             yield key, value, 0

@@ -85,14 +85,14 @@ class ChecksummedEngine(Engine[bytes]):
         self._write_sums(*((_NO_SUM, _NO_SUM) if self._ended_in_write else (self._sum, after)))
         try:
             self._inner.batch(batch, time_ms)
-        except (EngineError, ValueError):
+        except EngineError, ValueError:
             self._write_sums(self._sum, self._sum)
             raise
         self._crcs.batch(crcs.items())
         self._sum, self._ended_in_write = after, False
         self._write_sums(after, after)
 
-    def snapshot(self) -> Generator[Row[bytes], None, None]:
+    def snapshot(self) -> Generator[Row[bytes]]:
         """See `Engine.snapshot`. Damage is reported after the last row, before the snapshot is complete."""
         rest = self._sum
         for row, crc in _with_crcs(self._inner, self._directory):

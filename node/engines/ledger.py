@@ -193,7 +193,7 @@ class LedgerEngine(CheckedLedger, Engine[bytes]):
             yield from super()._entries(block, count - len(unwritten))
         yield from unwritten
 
-    def snapshot(self) -> Generator[Row[bytes], None, None]:
+    def snapshot(self) -> Generator[Row[bytes]]:
         """Yield every entry. So a ledger that is rebuilt from a snapshot has the same root."""
         for entry in self._entries(0, self.tree.size):
             yield entry.key, entry.data, entry.timestamp

@@ -97,7 +97,7 @@ class RocksEngine(Engine[bytes]):
             raise self._failure(error) from None
         self._user_bytes += size
 
-    def snapshot(self) -> Generator[Row[bytes], None, None]:
+    def snapshot(self) -> Generator[Row[bytes]]:
         """Read with one iterator, which does not see later writes."""
         for key, value in self._items(b"", rocksdict.ReadOptions()):
             yield key, value, 0

@@ -50,7 +50,7 @@ class MemoryEngine(Engine[V]):
         if removed:
             self._index.discard_all(removed)
 
-    def snapshot(self) -> Generator[Row[V], None, None]:
+    def snapshot(self) -> Generator[Row[V]]:
         """Copy the references. An old value stays in memory only until it was read."""
         keys, values = list(self._values), list(self._values.values())
         if len(keys) > COLLECTED_KEYS_MAX:

@@ -23,7 +23,7 @@ def _node_hash(left: bytes, right: bytes) -> bytes:
 def _root_of(level: Sequence[bytes]) -> bytes:
     while len(level) > 1:
         odd = level[len(level) & ~1 :]
-        level = [*map(_node_hash, level[::2], level[1::2]), *odd]
+        level = [*map(_node_hash, level[::2], level[1::2], strict=False), *odd]
     return level[0]
 
 

@@ -133,7 +133,7 @@ class OverflowEngine(Engine[bytes]):
         elif was_behind:
             self._newest = MemoryEngine()
 
-    def snapshot(self) -> Generator[Row[bytes], None, None]:
+    def snapshot(self) -> Generator[Row[bytes]]:
         """See `Engine.snapshot`."""
         changed = {key: value[0] for key, value, _ in self._newest.snapshot() if value}
         if self._inner is not None:

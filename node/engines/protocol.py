@@ -75,7 +75,7 @@ class Engine(ABC, Generic[V]):
         """
 
     @abstractmethod
-    def snapshot(self) -> Generator[Row[V], None, None]:
+    def snapshot(self) -> Generator[Row[V]]:
         """Yield the changes that turn an empty engine into this one, as it is at the first `next`.
 
         Writes may continue meanwhile.

@@ -59,7 +59,7 @@ class SnapshotTotals(msgspec.Struct, frozen=True):
 class Frozen:
     """The state at one moment. It is read in chunks while the machine continues."""
 
-    def __init__(self, totals: SnapshotTotals, rows: Generator[Row[Any], None, None]) -> None:
+    def __init__(self, totals: SnapshotTotals, rows: Generator[Row[Any]]) -> None:
         self._source = rows
         self._first: bytes | None = _TOTALS.pack(totals.revision, totals.keys)
         self._rows = chain(list(islice(rows, 1)), rows)  # the first `next` fixes the moment

@@ -141,7 +141,7 @@ class Encoded(Engine[Any]):
         packed = [(key, None if record is None else pack(record)) for key, record in changes]
         self.inner.batch(packed, time_ms)
 
-    def snapshot(self) -> Generator[Row[Record], None, None]:
+    def snapshot(self) -> Generator[Row[Record]]:
         """See `Engine.snapshot`. Each record is decoded: a damaged one must not replace the log."""
         for key, packed, time_ms in self.inner.snapshot():
             yield key, None if packed is None else unpack_record(packed), time_ms

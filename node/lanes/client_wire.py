@@ -411,7 +411,7 @@ def decode_reply(parts: Sequence[Buffer]) -> Reply:
         raise WireError("a reply must have 1 to 4 parts and a short header")
     try:
         _, request_id, status, group, leader, term, text = _REPLY_HEADER.decode(parts[0])
-    except (msgspec.DecodeError, UnicodeError):
+    except msgspec.DecodeError, UnicodeError:
         raise WireError("a malformed reply header") from None
     origin = ReplyOrigin(request_id, GroupId(group), NodeId(leader), Term(term))
     if (status is Status.OK) == (count == 1):

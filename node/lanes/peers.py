@@ -383,7 +383,7 @@ class PeerTransport:
     def _send_metered(self, name: PeerLane, peer: NodeId, parts: Sequence[Buffer]) -> None:
         try:
             send_parts(self._lanes[name].out[peer], parts)
-        except (KeyError, zmq.ZMQError):  # the peer has left meanwhile, or its queue is full
+        except KeyError, zmq.ZMQError:  # the peer has left meanwhile, or its queue is full
             self.dropped += 1
 
     def _dealer(self, endpoint: str) -> Socket:

@@ -115,7 +115,7 @@ class CurveLanes:
         self._secret = addresses.secret.encode() if addresses else path.read_bytes()
         try:
             self._public = zmq.curve_public(self._secret)
-        except (ValueError, zmq.ZMQError):
+        except ValueError, zmq.ZMQError:
             text = (
                 f"{path}: not a valid key; stop the cluster and delete the file, to get a new one"
             )

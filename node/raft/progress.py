@@ -31,7 +31,7 @@ class ProgressState(Enum):
     COMPACTED = "compacted"
 
 
-# In Python 3.11, looking up a member of an enum costs as much as a call.
+# A global is faster to look up than a member of an enum.
 _PROBE, _REPLICATE = ProgressState.PROBE, ProgressState.REPLICATE
 _COMPACTED = ProgressState.COMPACTED
 

@@ -70,7 +70,7 @@ class NewestEntries:
             body = decompress(codec_of(flags), batch.body, BATCH_BYTES_MAX) if flags else batch.body
         except KeyError:
             return []
-        except (WalError, OSError):
+        except WalError, OSError:
             return unknown  # a status must not end the node; Raft reports damage when it needs the batch
         if batch.meta != meta:
             return []

@@ -39,5 +39,5 @@ def follow(run_dir: Path) -> None:
     """Take the time of a cluster. For one on another host, take the wall clock."""
     try:
         _origin_ns[0] = int((run_dir / ORIGIN_FILE).read_text())
-    except (OSError, ValueError):
+    except OSError, ValueError:
         _origin_ns[0] = clock.time_ns() - clock.boot_ns()

@@ -127,7 +127,7 @@ def _parent_and_session(pid: int) -> set[int]:
             return set(map(int, fields[1:4:2]))
         # macOS lists its kernel as pid 0, which `getsid` takes for the caller.
         return {psutil.Process(pid).ppid(), os.getsid(pid)} if pid else set()
-    except (OSError, psutil.Error):  # it has ended
+    except OSError, psutil.Error:  # it has ended
         return set()
 
 

@@ -60,7 +60,7 @@ def open_before_accept_s(connection: socket.socket) -> float:
         age_ms, silent_ms = times.unpack(
             connection.getsockopt(socket.IPPROTO_TCP, option, times.size)
         )
-    except (OSError, struct.error):
+    except OSError, struct.error:
         return 0.0
     return float(age_ms - silent_ms if peer_has_closed(connection) else age_ms) / 1000
 

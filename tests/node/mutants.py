@@ -128,7 +128,7 @@ def replace_field(rng: random.Random, frame: Frame) -> None:
         else:
             owner[place] = rng.choice(NASTY)
         frame[0] = msgpack.packb(document)
-    except (ValueError, TypeError, OverflowError):
+    except ValueError, TypeError, OverflowError:
         return  # an earlier mutation left no document
 
 

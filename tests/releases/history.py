@@ -47,7 +47,7 @@ def git(*words):
 def skip_without(commit):
     try:
         git("cat-file", "-e", f"{commit}^{{commit}}")
-    except (OSError, subprocess.CalledProcessError):
+    except OSError, subprocess.CalledProcessError:
         pytest.skip(f"no git history with the release {commit} in this checkout")
 
 

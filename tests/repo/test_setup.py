@@ -94,6 +94,12 @@ def test_changes_of_the_project_and_the_lock_remove_nothing(installer):
     assert set(_setup._installed()) == set(_setup._pins()) - {"colorama"} | {"mine", "raftdeck"}
 
 
+def test_an_environment_of_a_python_that_is_too_old_is_not_usable(installer, monkeypatch):
+    assert _setup._is_usable()
+    monkeypatch.setattr(_setup, "PYTHON_MIN", (3, 99))
+    assert not _setup._is_usable()
+
+
 def test_the_environment_of_an_earlier_release_is_upgraded(installer):
     _setup.STAMP.write_text("0f" * 32 + "\n")
     installer.add("click", "8.0")

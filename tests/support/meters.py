@@ -32,7 +32,7 @@ def read_process(pid: int) -> Reading:
     for task in Path(f"/proc/{pid}/task").glob("*"):
         try:
             lines = (task / "status").read_text().splitlines()
-        except (FileNotFoundError, ProcessLookupError):
+        except FileNotFoundError, ProcessLookupError:
             continue  # a thread that ended meanwhile
         wakeups += sum(int(line.split()[1]) for line in lines if line.startswith("voluntary_ctxt"))
     return Reading(times.user + times.system, process.memory_info().rss, wakeups)

@@ -36,7 +36,7 @@ DAMAGES_MAX: Final = 1_000
 """A mirror reader describes so many damages one by one. After that it only counts."""
 
 
-def read_file(fs: ReadFilesystem, path: str, stop: CwalStop) -> Generator[CwalEntry, None, None]:
+def read_file(fs: ReadFilesystem, path: str, stop: CwalStop) -> Generator[CwalEntry]:
     """Yield the entries of one file; see `wal.cwal.format.read_entries`."""
     with closing(fs.open_read(path)) as file:
         yield from read_entries(file, stop)

@@ -93,7 +93,7 @@ def _body(fs: ReadFilesystem, directory: str, sight: Sight) -> bytes | None:
         return None
     try:
         return bytes(record_at(fs, directory, sight.position).body[:HEX_BYTES_MAX])
-    except (FrameError, OtherFormatError, FileNotFoundError):
+    except FrameError, OtherFormatError, FileNotFoundError:
         return None  # released meanwhile
 
 

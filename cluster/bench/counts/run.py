@@ -6,7 +6,7 @@ kafka     a record through the leader's Kafka port
 commands  the modules that `kv put` and `status` import
 exact     the cases of `nodes` in the simulator (`exact.py`)
 
-cProfile counts the main thread, and from Python 3.12 on all threads. strace counts all threads, in a separate pass.
+cProfile counts all threads. So does strace, in a separate pass.
 On real processes, `follower` is the mean of both followers, and the counts include heartbeats, status reports and the
 traces of sampled writes. The exact counts leave the last two out.
 """

@@ -41,7 +41,7 @@ def etcd_version(program: Path) -> tuple[int, ...]:
         said = subprocess.run(
             [program, "--version"], capture_output=True, timeout=_VERSION_S, check=False
         )
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return ()
     found = re.search(rb"etcd Version: (\d+)\.(\d+)\.(\d+)", said.stdout)
     return tuple(map(int, found.groups())) if found else ()

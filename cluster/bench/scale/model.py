@@ -58,7 +58,7 @@ class LoadCase:
 
 def cost_of(weights: Sequence[float], shape: LoadCase) -> float:
     """Return the cost of one put."""
-    return float(sum(map(mul, weights, shape.terms)))
+    return float(sum(map(mul, weights, shape.terms, strict=False)))
 
 
 def fit(points: Sequence[tuple[LoadCase, float]], places: Sequence[int]) -> list[float]:
@@ -70,7 +70,9 @@ def fit(points: Sequence[tuple[LoadCase, float]], places: Sequence[int]) -> list
     weights, missing = [0.0] * len(TERMS), [1.0] * len(points)
     for _ in range(_SWEEPS):
         for place, column in columns.items():
-            best = sum(map(mul, column, missing)) / (sum(map(mul, column, column)) or 1)
+            best = sum(map(mul, column, missing, strict=False)) / (
+                sum(map(mul, column, column, strict=False)) or 1
+            )
             step = max(best, -weights[place])
             weights[place] += step
             missing = [left - step * x for left, x in zip(missing, column, strict=True)]

@@ -151,7 +151,7 @@ def main() -> None:
     adopt_orphans()
     try:
         _Keeper(Connection(int(descriptor))).serve(Path(run_dir))
-    except (EOFError, OSError):
+    except EOFError, OSError:
         _await_cluster(run_dir)
         shutil.rmtree(directory, ignore_errors=True)
 

@@ -77,7 +77,7 @@ class CommandProcess(Closing):
         if self.ending is None and self._channel.poll(timeout_s):
             try:
                 self.ending = self._channel.recv()
-            except (EOFError, OSError):
+            except EOFError, OSError:
                 self.ending = Ending(cluster_time.unix_s(), problem="lost its parent process")
         return self.ending
 
@@ -94,7 +94,7 @@ class CommandProcess(Closing):
             self.wait(_CENSUS_S)
         try:
             self.killed = self._channel.recv()
-        except (EOFError, OSError):
+        except EOFError, OSError:
             self._family.kill()
 
     def _pass_on(self, number: int, _: object) -> None:

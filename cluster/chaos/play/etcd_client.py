@@ -46,7 +46,7 @@ def post(
         connection.request("POST", path, json.dumps(body))
         response = connection.getresponse()
         content = response.read()
-    except (OSError, http.client.HTTPException):
+    except OSError, http.client.HTTPException:
         return None
     if response.status != 200:
         return None

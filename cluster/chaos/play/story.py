@@ -123,7 +123,7 @@ class Stage(Player):
         except (CommandError, ClientError) as error:
             sys.stderr.write(f"Error: {error}\n")
             sys.exit(int(getattr(error, "exit_code", Exit.FAILED)))
-        except (KeyboardInterrupt, EOFError):
+        except KeyboardInterrupt, EOFError:
             sys.exit(int(Exit.INTERRUPTED))
 
     def step(self, *, do: str = "", name: str = "", expect: str = "") -> None:

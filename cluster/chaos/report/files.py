@@ -36,7 +36,7 @@ from cluster.check.linearizable.picture import Window, window
 from cluster.check.report.explanations import explain
 from cluster.check.report.timeline import LEGEND, later_note
 from cluster.faults.actions import ACTIONS_BY_NAME, Group
-from cluster.system.exits import UsageError, is_interrupt
+from cluster.system.exits import UsageError
 from cluster.system.text import printable
 from cluster.view.axis import Drawing
 from cluster.view.faults import without_duration
@@ -67,7 +67,7 @@ def conclude(directory: Path) -> RunResult:
 
 def conclude_after(error: BaseException, directory: Path) -> RunResult:
     """Conclude a run that an error has ended. After Ctrl-C or SIGTERM, a long search gives the verdict unknown."""
-    if not is_interrupt(error) or current_thread() is not main_thread():
+    if not isinstance(error, KeyboardInterrupt) or current_thread() is not main_thread():
         return conclude(directory)
     budget = Budget(_INTERRUPTED_S)
     try:

@@ -87,7 +87,7 @@ class Sessions:
         session = self._resting.pop(client.rng.randrange(len(self._resting)))
         session.seq += 1
         body = request.body | {"session": session.number, "seq": session.seq}
-        request, kind = replace(request, body=body), body["type"]
+        request, kind = replace(request, body=body), request.body["type"]
         session.earlier, session.latest = session.latest if session.result else None, request
         session.asked = client.node
         first = reply = yield from self._call(client, request)

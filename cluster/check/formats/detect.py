@@ -31,8 +31,7 @@ class Format(Enum):
     """The log text of `jepsen.util`, or Jepsen's history.txt."""
 
 
-# The group is not possessive: before Python 3.11.5, it would keep the text of its last, failed repetition.
-_COMMENTS: Final = re.compile(r"(?:\s*+(?:#(?=\s|#+\s)|//)[^\n]*+)*")
+_COMMENTS: Final = re.compile(r"(?:\s*+(?:#(?=\s|#+\s)|//)[^\n]*+)*+")
 _JSON_BEGINS: Final = re.compile(r'\s*(?:\{\s*"|\[\s*(?:\{\s*"|\]\s*$)|\{\s*\}\s*$)')
 _EDN_BY_TEXT: Final = re.compile(
     r'\s*\[?\s*\{\s*"(?:[^"\\]|\\.)*"\s+(?::(?!true|false|null)[A-Za-z]|[^\s:])'

@@ -120,7 +120,7 @@ class Contests:
                     key=key, start_revision=since, filters=["NOPUT"]
                 ) as gone:
                     await anext(gone, None)
-        except (asyncio.CancelledError, CallError):
+        except asyncio.CancelledError, CallError:
             with contextlib.suppress(CallError):  # then the key ends with its lease
                 await self._dequeue(entry.key, entry.create_revision)
             raise

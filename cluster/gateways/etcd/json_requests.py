@@ -64,7 +64,7 @@ def _base64(field: Any, value: Any) -> str:
     try:
         text: str = value.replace("\n", "").replace("\r", "")  # the tool base64 wraps its lines
         size = len(base64.b64decode(text, validate=True))
-    except (ValueError, AttributeError):
+    except ValueError, AttributeError:
         raise problem from None
     if len(text) != (size + 2) // 3 * 4:  # Python ignores spare padding
         raise problem

@@ -87,7 +87,7 @@ class Member:
         while True:
             try:
                 await self.read(ReadSummary())
-            except (CallError, ClientError, TimeoutError):
+            except CallError, ClientError, TimeoutError:
                 await asyncio.sleep(_RETRY_S)
             else:
                 return
@@ -141,7 +141,7 @@ class Member:
             if error.why is not Why.LEASE_NOT_FOUND:
                 raise
             return StoreResult(self.revision, lease=request.lease, left_s=-1)
-        except (ClientError, TimeoutError):
+        except ClientError, TimeoutError:
             if self.has_leader:
                 raise
             raise CallError(StatusCode.UNAVAILABLE, "no leader") from None

@@ -132,7 +132,9 @@ def response_of(sent: Any, result: StoreResult) -> Fields:
             return {"kvs": list(map(_key_value, items)), "more": more, "count": result.count}
         case "DeleteRangeRequest":
             return {"deleted": result.count, "prev_kvs": list(map(_key_value, items))}
-    inner = map(_inner, sent.success if result.succeeded else sent.failure, result.results)
+    inner = map(
+        _inner, sent.success if result.succeeded else sent.failure, result.results, strict=False
+    )
     return {"succeeded": result.succeeded, "responses": list(inner)}
 
 

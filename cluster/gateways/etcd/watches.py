@@ -286,7 +286,7 @@ class Watches:
         while True:
             try:
                 await self._round()
-            except (ClientError, TimeoutError):  # the node loads a snapshot, or has lost its leader
+            except ClientError, TimeoutError:  # the node loads a snapshot, or has lost its leader
                 await asyncio.sleep(_RETRY_S)
                 self.hurry()
             for stream in self.streams:

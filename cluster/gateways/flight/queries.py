@@ -88,7 +88,7 @@ class Query:
         try:
             frame, length = HEAD.unpack(await self._reader.readexactly(HEAD.size))
             return frame, await self._reader.readexactly(length)
-        except (asyncio.IncompleteReadError, ConnectionError):
+        except asyncio.IncompleteReadError, ConnectionError:
             raise self._failure from None
 
 

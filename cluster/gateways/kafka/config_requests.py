@@ -74,7 +74,8 @@ class ConfigRequests:
             hidden: Fields = {} if request.include_synonyms else {"synonyms": []}
             return {"configs": [x | hidden for x in found if not keys or x["name"] in keys]}
 
-        results = [named(x) | {"configs": []} | outcome(describe, x) for x in request.resources]
+        nothing: Fields = {"configs": []}
+        results = [named(x) | nothing | outcome(describe, x) for x in request.resources]
         return {"results": results}
 
     def _of_broker(self, resource: Any) -> list[Fields]:

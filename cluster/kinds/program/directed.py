@@ -423,7 +423,7 @@ class DirectedPlayer(Player):
             yield from self._until(lambda: False, 0.2)
         return False
 
-    def _ask(self, requests: Sequence[Request], seconds: float) -> Generator[None, None, None]:
+    def _ask(self, requests: Sequence[Request], seconds: float) -> Generator[None]:
         """Send requests, and wait some time for their answers."""
         for request in requests:
             body: dict[str, Any] = {"type": request.kind, "key": request.key}
@@ -482,7 +482,7 @@ class DirectedPlayer(Player):
             if answer.done():
                 try:
                     self._keys.take(request, answer.result(), self.now())
-                except (TimeoutError, NodeDownError):
+                except TimeoutError, NodeDownError:
                     request.outcome = f"{self.evidence.names(request.node)} did not answer"
         self._open = [one for one in self._open if not one[0].outcome]
 

@@ -265,7 +265,7 @@ class Backup:
         try:
             document = json.loads(text)
             version, stored = document["format"], document.pop("crc32c")
-        except (ValueError, KeyError, TypeError, AttributeError, RecursionError):
+        except ValueError, KeyError, TypeError, AttributeError, RecursionError:
             raise self._damaged(f"{_TITLE} cannot be read") from None
         if type(version) is int and version > FORMAT:
             raise UnfitEnvironmentError(

@@ -81,7 +81,7 @@ class OwnKeys:
         state.end_batch()
         state.pending[HEAD] = state.head()
 
-        def rows() -> Generator[Row[Any], None, None]:
+        def rows() -> Generator[Row[Any]]:
             yield from chain.from_iterable(read_rows(chunks))
             yield from ((name, record, state.time_ms) for name, record in state.pending.items())
 

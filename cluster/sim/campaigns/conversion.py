@@ -69,7 +69,7 @@ def _converted(path: Path) -> Path:
 def _has_version_1(path: Path) -> bool:
     try:
         return path.is_file() and read_json(path, limit=_FILE_BYTES_MAX)["schema"].endswith("/1")
-    except (TextError, LookupError, TypeError, AttributeError):
+    except TextError, LookupError, TypeError, AttributeError:
         return False
 
 

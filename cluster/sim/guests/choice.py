@@ -69,7 +69,7 @@ def _if_needed(
         try:
             if (last := _adapters_last_done(wrapped)) is not None:
                 return replace(wrapped, polls=last.msg_id == _POLLING_ID)
-        except (ObstacleError, NotOptedInError):
+        except ObstacleError, NotOptedInError:
             is_refused = True
         say(
             f"waiting up to {command.init_timeout_s:g} s to see whether the program opts in by itself"

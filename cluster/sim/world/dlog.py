@@ -286,7 +286,7 @@ class LogUsers:
             start = reader.offset
             try:
                 batches = await reader.read(self._loop.now + 5 * SECOND)
-            except (TrimmedError, NoQuorumError):
+            except TrimmedError, NoQuorumError:
                 continue
             for batch in batches:
                 if not self._has_copies(batch.head, lambda x: len(x) >= self._log.replication.w):

@@ -52,4 +52,4 @@ class SealWatch:
 
 
 def _opened(parcel: Parcel) -> Iterator[tuple[int, Request | Reply]]:
-    return map(decode, parcel.parts[::2], parcel.parts[1::2])
+    return map(decode, parcel.parts[::2], parcel.parts[1::2], strict=False)

@@ -20,7 +20,7 @@ _REPLAY_S: Final = 100.0
 def until_replayed(
     fresh_frame: Callable[[], Generator[None, None, ClusterFrame]],
     groups_of: Callable[[int], Sequence[GroupSnapshot]],
-) -> Generator[None, None, None]:
+) -> Generator[None]:
     """Wait until the leaders have applied what they had committed. Raises `UnavailableError`."""
     began = replaying_at = time.monotonic()
     commits: dict[tuple[int, int], int] = {}

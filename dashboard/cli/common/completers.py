@@ -20,7 +20,7 @@ def clusters(_: click.Context, __: click.Parameter, begun: str) -> list[Completi
 
     try:
         return _names_or_paths(dict(known_clusters()), begun)
-    except (CommandError, OSError):  # the command itself will explain it
+    except CommandError, OSError:  # the command itself will explain it
         return []
 
 

@@ -13,7 +13,7 @@ from typing import Any, TextIO
 
 import click
 
-from cluster.system.exits import CommandError, Exit, is_interrupt, is_of_output
+from cluster.system.exits import CommandError, Exit, is_of_output
 from dashboard.cli.common.manual import with_reading_commands
 from dashboard.cli.common.output import is_unicode, note
 from node.assertions import NO_ASSERTIONS
@@ -58,13 +58,13 @@ def run(group: click.Command, arguments: list[str] | None = None) -> int:
     hook, sys.unraisablehook = sys.unraisablehook, _interrupt_again
     try:
         code = group.main(args=arguments, prog_name="raftdeck", standalone_mode=False, obj=state)
-    except (click.Abort, KeyboardInterrupt):
+    except click.Abort, KeyboardInterrupt:
         return int(Exit.INTERRUPTED)
     except click.ClickException as error:
         error.show()
         return int(Exit.USAGE)
     except Exception as error:  # the edge: everything becomes an exit code here
-        return int(Exit.INTERRUPTED) if is_interrupt(error) else _report(error, state)
+        return _report(error, state)
     finally:
         _flush(sys.stdout)
         _flush(sys.stderr)
@@ -94,7 +94,7 @@ def _flush(stream: TextIO | None) -> None:
         return
     try:
         stream.flush()
-    except (OSError, ValueError):
+    except OSError, ValueError:
         _drop(stream)
 
 

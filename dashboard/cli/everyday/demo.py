@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import click
 from click.core import ParameterSource
 
-from cluster.system.exits import CommandError, Exit, is_interrupt
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, json_option, large_option, light_option
@@ -62,7 +62,7 @@ class DemoData:
         trace: TracebackType | None,
     ) -> None:
         """Remove the data, or say where it is. The cluster is down."""
-        if is_interrupt(error):
+        if isinstance(error, KeyboardInterrupt):
             self.judge(needed=False)
         if not self._directory.exists():
             return
@@ -220,9 +220,8 @@ def _run(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
             took = time.monotonic() - started
             screen.say(f"{spec.nodes} nodes are up after {took:.2f} s, n{frame.leader()} leads")
             return _work(cluster, plan, seconds, screen)
-    except BaseException as error:
-        if is_interrupt(error):
-            screen.say("interrupted; the cluster is down")
+    except KeyboardInterrupt:
+        screen.say("interrupted; the cluster is down")
         raise
 
 

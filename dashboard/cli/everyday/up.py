@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.endpoints import SERVICES
-from cluster.system.exits import CommandError, Exit, is_interrupt
+from cluster.system.exits import CommandError, Exit
 from cluster.system.names import NUMBERED
 from cluster.system.set_aside import undo_interrupted_recovery
 from dashboard.cli.common import guests, own_client, progress, servers
@@ -318,7 +318,7 @@ def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
 
 def _give_up(cluster: LocalCluster, error: BaseException) -> None:
     """End a cluster whose `up` failed or was interrupted; the last line says where the data is."""
-    interrupted = is_interrupt(error)
+    interrupted = isinstance(error, KeyboardInterrupt)
     if interrupted:
         note("stopping …")
     # The first error is the one that matters.

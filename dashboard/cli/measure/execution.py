@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit, is_interrupt
+from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
@@ -99,9 +99,8 @@ def scratch(data: Path | None) -> Iterator[Path]:
         ) from None
     try:
         yield directory
-    except BaseException as error:
-        if is_interrupt(error):
-            note("interrupted: there is no report")
+    except KeyboardInterrupt:
+        note("interrupted: there is no report")
         raise
     finally:
         shutil.rmtree(directory, ignore_errors=True)

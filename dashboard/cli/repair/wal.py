@@ -357,7 +357,7 @@ def _dump_document(directory: str, frames: Iterator[Document]) -> None:
     try:
         for place, frame in enumerate(frames):
             click.echo((",\n" if place else "\n") + json.dumps(frame), nl=False)
-    except (WalError, OSError):
+    except WalError, OSError:
         click.echo("\n]}")  # a document still, of what came before
         raise
     click.echo("\n]}")

@@ -259,7 +259,7 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
                     _command(warehouse, statement, form)
                     if is_person:
                         note(f"({time.monotonic() - began:.2f} s)")
-        except (EOFError, StopIteration):
+        except EOFError, StopIteration:
             statements, rest = statements_in("\n".join(lines))
             for statement in (*statements, rest.strip()):
                 _command(warehouse, statement, form)

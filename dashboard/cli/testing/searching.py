@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.chaos.plan.request import TestRequest
-from cluster.system.exits import Exit, UsageError, is_interrupt
+from cluster.system.exits import Exit, UsageError
 from dashboard.cli.common.output import file_errors, fitted, note, print_json
 from wal.common.quantities import read_quantity
 
@@ -85,11 +85,12 @@ def search(
             with _deadline(limit_s - state.spent_s, state):
                 runs = Runs(space, state, directory, limit_s, publish, jobs=given.get("jobs"))
                 Campaign(runs, lambda line: note(fitted(line)), shrink_s).run()
-        except BaseException as error:
-            if not is_interrupt(error):
-                if state.runs:
-                    note(report.as_text(state, _left_out(state, space)))
-                raise
+        except KeyboardInterrupt:
+            pass
+        except BaseException:
+            if state.runs:
+                note(report.as_text(state, _left_out(state, space)))
+            raise
     if as_json:
         print_json(report.as_document(state, _left_out(state, space)))
     else:
@@ -206,7 +207,9 @@ def _deadline(seconds: float, state: State) -> Iterator[None]:
     """End the last run at the time limit, as Ctrl-C would."""
 
     def expire(*_: object) -> None:
-        if not is_interrupt(sys.exception()):  # else Ctrl-C came first, and the search can continue
+        if not isinstance(
+            sys.exception(), KeyboardInterrupt
+        ):  # else Ctrl-C came first, and the search can continue
             state.is_over = True
             raise KeyboardInterrupt
 

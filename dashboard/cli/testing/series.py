@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 
 from cluster.chaos.plan.request import TestRequest
 from cluster.check.finding import Finding, Verdict
-from cluster.system.exits import CommandError, is_interrupt
+from cluster.system.exits import CommandError
 from dashboard.cli.common import progress
 from dashboard.cli.common.output import fitted, note
 from dashboard.cli.testing import grading
@@ -84,7 +84,7 @@ def run_all(
 
 def _results(
     plans: Sequence[Plan], request: TestRequest, series: Series, total: int
-) -> Generator[tuple[int, _Played], None, None]:
+) -> Generator[tuple[int, _Played]]:
     """Yield each run with its number when it has ended. A repeat waits until the others are yielded."""
     from cluster.chaos.jobs import Jobs, LostWorkerError
 
@@ -147,9 +147,7 @@ def _play(
             result = simulate_scenario(plan.scenario, seed, directory, tell)
         else:
             result = run_plan(plan, seed, directory, tell, log=series.log)
-    except BaseException as error:
-        if not is_interrupt(error) and not isinstance(error, CommandError):
-            raise
+    except (KeyboardInterrupt, CommandError) as error:
         note(f"ended early; what was recorded is in {directory}")
         if plan.cluster is not None:
             with contextlib.suppress(CommandError):  # its faults end by themselves too

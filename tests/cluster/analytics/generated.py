@@ -233,7 +233,7 @@ def expected(query, rows):
         oracle.execute(f"CREATE TABLE t AS SELECT {', '.join(columns)} FROM given")
         try:
             return oracle.execute(query.oracle.format(table="t")).fetchall()
-        except (duckdb.OutOfRangeException, duckdb.ConversionException):
+        except duckdb.OutOfRangeException, duckdb.ConversionException:
             return None
 
 

@@ -210,7 +210,7 @@ def test_a_killed_save_leaves_at_most_a_file_that_the_next_one_removes(spec, tmp
     if how == "unnamed":
         try:
             os.close(os.open(tmp_path, os.O_TMPFILE | os.O_WRONLY))
-        except (AttributeError, OSError):
+        except AttributeError, OSError:
             pytest.skip("the file system has no unnamed files")
     before = set(tmp_path.iterdir())
     done = subprocess.run([sys.executable, "-c", KILLED, how], cwd=tmp_path, check=False)

@@ -209,7 +209,7 @@ class Trial:
             try:
                 connection.request("POST", "/v3/kv/put", json.dumps({"key": word, "value": word}))
                 return connection.getresponse().status == 200
-            except (OSError, http.client.HTTPException):
+            except OSError, http.client.HTTPException:
                 return False
 
 

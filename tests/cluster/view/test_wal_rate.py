@@ -90,6 +90,6 @@ def test_the_peak_rate_is_the_size_of_a_burst_in_the_files_also_after_a_restart(
                 rates_until_idle(frames, node, commit_of(cluster))
                 before = cause(cluster, node)
                 peak = max(rates_until_idle(frames, node, commit_of(cluster)))
-                written, counted = map(sub, sizes(cluster, node), before)
+                written, counted = map(sub, sizes(cluster, node), before, strict=False)
                 assert counted == pytest.approx(written, rel=0.001)
                 shares.append(peak / written)

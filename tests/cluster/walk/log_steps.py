@@ -115,7 +115,7 @@ def abandon_transaction(desk, rng):
             producer.close()
             desk.model.has_open_transaction = True
             raise GiveUpError
-    except (GiveUpError, ClientError):  # a closed producer cannot abort
+    except GiveUpError, ClientError:  # a closed producer cannot abort
         if not desk.model.has_open_transaction:
             raise
 

@@ -152,7 +152,7 @@ class Model:
     has_open_transaction: bool = False
     partition_ids: set[int] = field(default_factory=set)
     """Those of removed and lost logs too."""
-    durable: "Model | None" = None
+    durable: Model | None = None
     """The keys and leases when syncs went off. None: everything is durable."""
     unsynced_writes: list[tuple[bytes, bytes | None]] = field(default_factory=list)
 

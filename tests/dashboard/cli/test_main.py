@@ -10,7 +10,6 @@ import sys
 import threading
 import weakref
 from pathlib import Path
-from types import SimpleNamespace
 
 import click
 import pytest
@@ -506,25 +505,3 @@ def test_a_ctrl_c_that_python_ignores_still_ends_the_command():
         threading.Event().wait(10)
 
     assert run(command, []) == Exit.INTERRUPTED
-
-
-def test_a_ctrl_c_while_a_class_is_created_ends_the_command_like_any_other(tmp_path, monkeypatch):
-    """Python 3.11 makes a RuntimeError of it. Imports create classes, and verbs import late."""
-
-    class Interrupted:
-        def __set_name__(self, owner, name):
-            raise KeyboardInterrupt
-
-    def launch(spec):
-        spec.data_dir.mkdir()
-        type("Late", (), {"field": Interrupted()})
-
-    removed = []
-    monkeypatch.setattr("cluster.local.LocalCluster.launch", launch)
-    monkeypatch.setattr(
-        "cluster.operate.stored.remove_data",
-        lambda path: removed.append(path) or SimpleNamespace(freed_bytes=0),
-    )
-    (tmp_path / "input").write_text("line")
-    words = ["demo", "--headless", f"--input={tmp_path}/input", f"--data={tmp_path}/data"]
-    assert (main(words), removed) == (Exit.INTERRUPTED, [tmp_path / "data"])

@@ -85,7 +85,7 @@ def test_no_step_touches_many_rows(requests, lease, left, monkeypatch):
     counts = [engine.rows]
     counts += (engine.rows for _ in steps_of(replicas, *requests, time_ms=0 if requests else 9_000))
     counts.append(engine.rows)
-    assert max(map(int.__sub__, counts[1:], counts)) < 200
+    assert max(map(int.__sub__, counts[1:], counts, strict=False)) < 200
     assert len(replicas.keys()) == len(machine) == left
     assert machine.revision == revision + (left == 1)
     assert machine.state_bytes == len(b"other") + (left - 1) * len(b"p/0000v")
@@ -110,7 +110,7 @@ def test_a_page_of_the_past_undoes_only_its_own_part_of_a_large_change(monkeypat
     counts = [engine.rows]
     before_the_puts = replicas.read(Select(*ALL, 1), between=lambda: counts.append(engine.rows))
     assert [item.key for item in before_the_puts.items] == [b"other"]
-    assert max(map(int.__sub__, counts[1:], counts)) < 50
+    assert max(map(int.__sub__, counts[1:], counts, strict=False)) < 50
     before = replicas.read(Select(*ALL))
     replicas.do(Delete(*PREFIX))
     assert replicas.read(Select(*ALL, before.revision)).items == before.items

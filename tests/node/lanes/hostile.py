@@ -271,7 +271,7 @@ def shake_hands_badly(path: Path, seed: int, count: int) -> None:
             )
             try:
                 raw.sendall(words)
-            except (BrokenPipeError, ConnectionResetError):
+            except BrokenPipeError, ConnectionResetError:
                 continue  # it did not want to hear the end
 
 

@@ -44,7 +44,7 @@ class Locked(Register):
             yield from self._write("unfenced", which, told, ask(Put(key + b"unfenced", value)))
             fenced = model.Txn([held.guard], [model.Put(key, value)])
             is_done = yield from self._write("write", which, told, ask(fenced))
-        except (TimeoutError, model.RefusedError, ClientError):
+        except TimeoutError, model.RefusedError, ClientError:
             is_done = False
         with contextlib.suppress(model.RefusedError):  # it has ended
             yield model.Revoke(lease)

@@ -53,7 +53,7 @@ class WorkloadFile:
         """Turn what the file's code raises into a `WorkloadFileError`, with its innermost line in the file."""
         try:
             yield
-        except (OutOfBudgetError, WorkloadFileError):
+        except OutOfBudgetError, WorkloadFileError:
             raise
         except (Exception, SystemExit) as error:
             frames = traceback.walk_tb(error.__traceback__)
@@ -106,7 +106,7 @@ class WorkloadFile:
         line, head = self.line_of(function), f"def {name}({_FUNCTIONS[name]})"
         try:
             inspect.signature(function).bind(None)
-        except (TypeError, ValueError):
+        except TypeError, ValueError:
             text = f"{name} must be a function with one parameter: {head}"
             raise self.mistake(line, text) from None
         if inspect.iscoroutinefunction(function) or inspect.isasyncgenfunction(function):
@@ -150,7 +150,7 @@ def _compiled(path: str, source: str) -> WorkloadFile:
         return WorkloadFile(path, compile(source, path, "exec", dont_inherit=True))
     except SyntaxError as error:
         raise _mistake(path, error.lineno, f"{type(error).__name__}: {error.msg}") from None
-    except (RecursionError, MemoryError):
+    except RecursionError, MemoryError:
         raise _mistake(path, None, "an expression is nested too deeply; split it") from None
     except ValueError as error:
         raise _mistake(path, None, f"this is not Python source: {error}") from None

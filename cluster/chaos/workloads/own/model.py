@@ -65,7 +65,7 @@ def unchanging_types(model: type, requests: Sequence[Mapping[str, Any]]) -> set[
             getattr(instance, fields.pop("type").replace("-", "_"))(**fields)
             if _comparable(_attributes(instance)) != before:
                 changing.add(request["type"])
-    except (Exception, SystemExit):  # the user's code may raise anything
+    except Exception, SystemExit:  # the user's code may raise anything
         return set()
     return {request["type"] for request in requests} - changing if changing else set()
 
@@ -75,7 +75,7 @@ def _takes(model: type, name: str, fields: tuple[str, ...]) -> bool:
     own = [None] if inspect.isfunction(inspect.getattr_static(model, name, None)) else []
     try:
         inspect.signature(getattr(model, name)).bind(*own, **dict.fromkeys(fields))
-    except (AttributeError, TypeError, ValueError):
+    except AttributeError, TypeError, ValueError:
         return False
     return True
 
@@ -114,12 +114,13 @@ def _comparable(value: Any) -> Hashable:
         return type(value), *map(_comparable, value), *map(_comparable, value.values())
     if isinstance(value, set | frozenset):
         return frozenset(map(_comparable, value))
+    kind: object = type(value)
     if attributes := _attributes(value):
-        return type(value), _comparable(attributes)
+        return kind, _comparable(attributes)
     # Anything else, such as an iterator, may differ in ways that only its copy protocol tells.
     if isinstance(value, Hashable) and type(value).__eq__ is not object.__eq__:
         return type(value), value
-    return type(value), _comparable(value.__reduce_ex__(4)[1:3])
+    return kind, _comparable(value.__reduce_ex__(4)[1:3])
 
 
 class _OwnModel(Model):

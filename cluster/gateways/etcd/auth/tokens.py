@@ -51,7 +51,7 @@ class Tokens:
             name, issued, index, _ = token.split(".")
             user, issued_ns = bytes.fromhex(name).decode(), int(issued)
             expected = _signed(accounts, user, issued_ns, int(index))
-        except (ValueError, KeyError):
+        except ValueError, KeyError:
             raise AuthError(Reason.INVALID_TOKEN) from None
         now_ns = self._now_ns()
         is_genuine = token.isascii() and hmac.compare_digest(token, expected)

@@ -108,7 +108,7 @@ class FoundClient(msgspec.Struct, frozen=True):
             ):
                 self.describe(process)
                 return dict(process.ask({"type": "libraries"}, START_S).get("versions", {}))
-        except (OSError, EndedError):
+        except OSError, EndedError:
             return {}
 
 
@@ -116,7 +116,7 @@ def option_value(text: str) -> Any:
     """Return the value of a `--client-option`: JSON if it is that, and otherwise the text."""
     try:
         return msgspec.json.decode(text)
-    except (msgspec.DecodeError, RecursionError, UnicodeError):
+    except msgspec.DecodeError, RecursionError, UnicodeError:
         return text
 
 

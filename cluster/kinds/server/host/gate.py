@@ -71,7 +71,7 @@ class Gate:
         """Tell whether it has dropped a SYN since the last call. This takes a microsecond."""
         answer = self.socket.getsockopt(socket.SOL_SOCKET, _SO_MEMINFO, _MEMINFO.size)
         before, (self._drops,) = self._drops, _MEMINFO.unpack(answer)
-        return self._drops != before
+        return bool(self._drops != before)
 
     def look(self) -> None:
         """Renew `waiting`. Raises OSError."""

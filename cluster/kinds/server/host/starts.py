@@ -178,7 +178,7 @@ class Starts:
             with self._state_file(node).open("rb", buffering=0) as file:
                 try:
                     os.lockf(file.fileno(), os.F_TEST, 0)
-                except (PermissionError, BlockingIOError):
+                except PermissionError, BlockingIOError:
                     complete: str = file.read().decode().rpartition("\n")[0]
                     return complete.rpartition("\n")[2]
         except FileNotFoundError:

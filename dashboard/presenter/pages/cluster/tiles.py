@@ -186,7 +186,9 @@ def _drawn(picture: Picture, tile: _Tile, size: Size) -> tuple[Row, ...]:
 
 
 def _leader(picture: Picture, frame: ClusterFrame, group: int) -> _Tile:
-    titles = (f"Leader of group {group}", "Leader") if frame.groups > 1 else ("Leader",)
+    titles: tuple[str, ...] = (
+        (f"Leader of group {group}", "Leader") if frame.groups > 1 else ("Leader",)
+    )
     frame = frame.serving()
     titles = (*(f"Leader of {part.name}" for part in frame.parts if part.name), *titles)
     if not has_roles(frame):

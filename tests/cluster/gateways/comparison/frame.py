@@ -52,7 +52,7 @@ class Known:
 
     def explains(self, difference):
         texts = difference.label, str(difference.real), str(difference.port)
-        return all(map(re.search, (self.label, self.real, self.port), texts))
+        return all(map(re.search, (self.label, self.real, self.port), texts, strict=False))
 
 
 @dataclass(frozen=True)

@@ -99,7 +99,7 @@ def _loader(image: bytes) -> bytes | None:
             kind, begin, length = struct.unpack_from("<I4xQ16xQ", image, place)
             if kind == _INTERPRETER:
                 return image[begin : begin + length]
-    except (struct.error, OverflowError):
+    except struct.error, OverflowError:
         return None
     return b""
 
