@@ -47,6 +47,8 @@ _TOKEN: Final = re.compile(
 """The end of a simple command, a redirection, or a word."""
 _SUBSTITUTION: Final = re.compile(r"(?<=[^\\]\$\()[^()]*")
 _BEGIN_BYTES: Final = 64 << 10
+_WEBASSEMBLY: Final = b"\0asm"
+"""The first bytes of a program, although they are also valid UTF-16."""
 _CR_IN_INTERPRETER: Final = re.compile(rb"#![ \t]*(\S*/env[ \t]+)?[^\s-]\S*\r")
 """The kernel, or env, takes the carriage return for the end of the interpreter's name."""
 
@@ -65,6 +67,8 @@ def flaw_of(path: Path, interpreter: str = "") -> Flaw | None:
         with path.open("rb") as file:
             begin = file.read(_BEGIN_BYTES)
     except OSError:  # the start reports it, unless it is a program that may only be executed
+        return None
+    if begin.startswith(_WEBASSEMBLY):
         return None
     name = printable(os.path.abspath(path))
     first_line = begin.partition(b"\n")[0] if begin.startswith(b"#!") and not interpreter else b""
