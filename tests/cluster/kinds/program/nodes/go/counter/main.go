@@ -39,7 +39,9 @@ func handle(kind string, request peer.Body) peer.Body {
 	case "add":
 		own += request["delta"].(float64)
 		check(os.WriteFile(path+".new", fmt.Append(nil, own), 0o600))
+		makeDurable(path + ".new")
 		check(os.Rename(path+".new", path))
+		makeDurable(filepath.Dir(path))
 	case "sum":
 		return peer.Body{"sum": own}
 	case "read":
@@ -50,6 +52,13 @@ func handle(kind string, request peer.Body) peer.Body {
 		return peer.Body{"value": total}
 	}
 	return peer.Body{}
+}
+
+func makeDurable(name string) {
+	file, err := os.Open(name)
+	check(err)
+	check(file.Sync())
+	check(file.Close())
 }
 
 func poll(other string) {
