@@ -213,9 +213,69 @@ def test_asyncio_in_a_second_thread_is_refused():
 
 
 @pytest.mark.long(3)
-def test_a_script_is_the_main_module_in_each_life():
-    Path("x.js").write_text(f"#!/usr/bin/env node\nif (require.main === module) {{{ECHO_JS}}}")
-    assert assert_repeats(under_adapter("x.js"), short("echo", 1)) == 1
+@pytest.mark.parametrize(
+    ("name", "start"),
+    [
+        ("x.js", "if (require.main === module)"),
+        (
+            "x.mjs",
+            "import { isMain, require } from './library.mjs';\nif (import.meta.main && !isMain)",
+        ),
+    ],
+)
+def test_a_script_is_the_main_module_in_each_life(name, start):
+    Path("library.mjs").write_text(
+        "import { createRequire } from 'node:module';\n"
+        "export const isMain = import.meta.main, require = createRequire(import.meta.url);"
+    )
+    Path(name).write_text(f"#!/usr/bin/env node\n{start} {{{ECHO_JS}}}")
+    assert assert_repeats(under_adapter(name), short("echo", 1)) == 1
+
+
+@pytest.mark.long(3)
+def test_a_reset_loads_each_kind_of_module_again_without_a_warning(monkeypatch):
+    Path("once.cjs").write_text("let uses = 0; exports.use = () => { if (uses++) throw 'old'; };")
+    Path("once.mjs").write_text("let uses = 0; export function use() { if (uses++) throw 'old'; }")
+    Path("inner.cjs").write_text(Path("once.cjs").read_text())
+    Path("once.json").write_text("[]")
+    Path("echo.cjs").write_text(f"require('./inner.cjs').use();{ECHO_JS}")
+    Path("x.mjs").write_text("""
+        import common from './once.cjs';
+        import { use } from './once.mjs';
+        import data from './once.json' with { type: 'json' };
+        import './echo.cjs';
+        common.use();
+        use();
+        if (data.push(0) > 1) throw 'old';""")
+    monkeypatch.setenv("NODE_OPTIONS", "--throw-deprecation")
+    assert assert_repeats(under_adapter("x.mjs"), short("echo", 1)) == 1
+
+
+@pytest.mark.long(1)
+def test_an_older_nodejs_is_refused(monkeypatch):
+    Path("old.cjs").write_text("Object.defineProperty(process.versions, 'node', {value: '24.1.0'})")
+    monkeypatch.setenv("NODE_OPTIONS", f"--require={Path('old.cjs').absolute()}")
+    with pytest.raises(RefusedError, match=r"Node\.js 24\.1\.0; install Node\.js 26"):
+        run_source("x.js", ECHO_JS)
+
+
+@pytest.mark.long(3)
+def test_temporal_and_ordered_uuids_follow_the_virtual_clock():
+    Path("x.js").write_text(f"""
+        const assert = require("assert"), {{ Now }} = Temporal, zone = "Asia/Tokyo";
+        const expected = new Date().toTemporalInstant().toZonedDateTimeISO(zone);
+        const near = (found, wanted) => assert(found.since(wanted).abs().total("second") < 1);
+        near(Now.instant(), expected.toInstant());
+        near(Now.zonedDateTimeISO(zone), expected);
+        near(Now.plainDateTimeISO(zone), expected.toPlainDateTime());
+        near(Now.plainTimeISO(zone), expected.toPlainTime());
+        assert(Now.plainDateISO(zone).equals(expected.toPlainDate()));
+        assert.equal(Now.zonedDateTimeISO().timeZoneId, Now.timeZoneId());
+        const crypto = require("crypto"), id = crypto.randomUUIDv7();
+        assert.match(id, /^.{{8}}-.{{4}}-7...-[89ab]...-.{{12}}$/);
+        assert(Math.abs(parseInt(id.replace("-", "").slice(0, 12), 16) - Date.now()) < 3);
+        {ECHO_JS.replace("echo: body.echo", "id: crypto.randomUUIDv7()")}""")
+    assert_repeats(under_adapter("x.js"), short("unique-ids", 1))
 
 
 @pytest.mark.long(1)

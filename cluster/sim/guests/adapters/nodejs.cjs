@@ -5,8 +5,8 @@
 //
 // A new process or worker for each life would cost more than the rest of a seed. So a reset restores
 // the global objects, and loads all modules again. Where that cannot work, no reset is offered:
-// before Node.js 20.12, and if the program reads stdin with `readSync`, loads an ES module with `require`,
-// is started with `--import` or `--require`, or defines a global property that cannot be deleted.
+// if the program reads stdin with `readSync`, loads an ES module with `require`, is started with
+// `--import` or `--require`, or defines a global property that cannot be deleted.
 "use strict";
 
 const { AsyncResource } = require("node:async_hooks");
@@ -16,9 +16,11 @@ const Module = require("node:module");
 const { Readable, Writable } = require("node:stream");
 const timers = require("node:timers");
 const timerPromises = require("node:timers/promises");
+const { pathToFileURL } = require("node:url");
 const util = require("node:util");
 const workers = require("node:worker_threads");
 
+const NODE_MIN = 26;
 const EPOCH_MS = 1.7e12;
 const POLLS_MAX = 200_000; // so many without a wait show a polling loop; they take up to a second
 const SLOW_POLLS = 2000; // so many are enough in a step that would soon fail as a hang
@@ -42,9 +44,9 @@ const { readSync, writeSync } = fs;
 const { setImmediate, clearImmediate } = timers;
 const { exit } = process;
 const chunk = Buffer.alloc(CHUNK_BYTES);
-const lives = new Int32Array(new SharedArrayBuffer(4)); // the thread of the module hooks reads it
+let lives = 0;
 let life;
-let canReset = Boolean(Module.register);
+let canReset = true;
 
 function refuse(why) {
   const calls = new Error().stack.split("\n").slice(1);
@@ -176,7 +178,7 @@ function advance() {
   if (life.turns > 0) return void (life.turns -= 1);
   const isDue = () => life.timers[0]?.due <= life.now;
   while (!life.input && !isDue()) {
-    if (life.steps === 0 && lives[0] === 1) canReset &&= isRestorable();
+    if (life.steps === 0 && lives === 1) canReset &&= isRestorable();
     const init = nextStep(life.timers[0]?.due ?? null);
     if (init) return reset(init);
   }
@@ -209,7 +211,7 @@ function readStdinSync(buffer, ...rest) {
 /** While another thread works on a file, real time would decide whether a message precedes its sync. */
 function canSendNow() {
   const isFileRequest = (name) => name.includes("Req");
-  return life.output.startsWith("{") && !process.getActiveResourcesInfo?.().some(isFileRequest);
+  return life.output.startsWith("{") && !process.getActiveResourcesInfo().some(isFileRequest);
 }
 
 /**
@@ -401,7 +403,7 @@ class Timeout {
     return this;
   }
 
-  [Symbol.dispose ?? Symbol("dispose")]() {
+  [Symbol.dispose]() {
     this.close();
   }
 
@@ -496,6 +498,19 @@ function replaceClocks() {
     construct: (RealDate, args, target) =>
       Reflect.construct(RealDate, args.length ? args : [now()], target),
   });
+  const instant = () =>
+    new Temporal.Instant(BigInt(EPOCH_MS * 1000 + Math.round(readClock() * 1000)) * 1000n);
+  const zoned = (zone = Temporal.Now.timeZoneId()) => instant().toZonedDateTimeISO(zone);
+  if (globalThis.Temporal) {
+    // Node.js can be built without it.
+    Object.assign(Temporal.Now, {
+      instant,
+      zonedDateTimeISO: zoned,
+      plainDateTimeISO: (zone) => zoned(zone).toPlainDateTime(),
+      plainDateISO: (zone) => zoned(zone).toPlainDate(),
+      plainTimeISO: (zone) => zoned(zone).toPlainTime(),
+    });
+  }
   performance.now = () => readClock() - life.start;
   Object.defineProperty(performance, "timeOrigin", { get: () => EPOCH_MS + life.start });
   process.uptime = () => performance.now() / 1000;
@@ -527,12 +542,14 @@ function replaceRandomness() {
     randomBytes(size === undefined ? all.length : size * unit).copy(all, offset * unit);
     return target;
   };
-  const randomUUID = () => {
+  const uuid = (version) => {
     const bytes = randomBytes(16);
-    bytes[6] = 0x40 | (bytes[6] & 0x0f);
+    if (version === 7) bytes.writeUIntBE(EPOCH_MS + Math.floor(readClock()), 0, 6);
+    bytes[6] = (version << 4) | (bytes[6] & 0x0f);
     bytes[8] = 0x80 | (bytes[8] & 0x3f);
     return bytes.toString("hex").replace(/(.{8})(.{4})(.{4})(.{4})/, "$1-$2-$3-$4-");
   };
+  const randomUUID = () => uuid(4);
   const withCallback =
     (draw) =>
     (...args) =>
@@ -543,6 +560,7 @@ function replaceRandomness() {
   Object.assign(crypto.webcrypto, guardAll({ randomUUID, getRandomValues: fill }));
   const functions = guardAll({
     randomUUID,
+    randomUUIDv7: () => uuid(7),
     randomBytes: withCallback((size) => fill(Buffer.alloc(size))),
     randomInt: withCallback(between),
     randomFill: withCallback(fill),
@@ -611,28 +629,30 @@ function restoreGlobals() {
 
 // An ES module runs once for each URL, so each life gets its own URLs. The module still sees the
 // plain one, because programs compare it with process.argv[1].
-const MODULE_HOOKS = String.raw`
-  let lives;
-  export function initialize(shared) {
-    lives = shared;
-  }
-  export async function resolve(specifier, context, next) {
-    const found = await next(specifier, context);
-    if (!found.url.startsWith("file:")) return found;
-    return { ...found, url: found.url.split("#")[0] + "#" + lives[0] };
-  }
+function registerModuleHooks() {
   const sources = new Map();
-  export async function load(url, context, next) {
-    const [plain] = url.split("#");
-    if (!sources.has(plain)) {
-      const found = await next(url, context);
-      if (!found.format.startsWith("module")) return found;
-      const text = Buffer.from(found.source).toString().replace(/^#!/, "//");
-      const source = "import.meta.url = " + JSON.stringify(plain) + ";" + text;
-      sources.set(plain, { format: found.format, source, shortCircuit: true });
-    }
-    return sources.get(plain);
-  }`;
+  const isImport = ({ conditions }) => conditions.includes("import");
+  Module.registerHooks({
+    resolve(specifier, context, next) {
+      const found = next(specifier, context);
+      if (!isImport(context) || !found.url.startsWith("file:")) return found;
+      return { ...found, url: `${found.url.split("#")[0]}#${lives}` };
+    },
+    load(url, context, next) {
+      if (!isImport(context)) return next(url, context);
+      const [plain] = url.split("#");
+      if (!sources.has(plain)) {
+        const found = next(url, context);
+        if (!found.format?.startsWith("module")) return found;
+        const text = Buffer.from(found.source).toString().replace(/^#!/, "//");
+        const meta = JSON.stringify({ url: plain, main: plain === entryUrl() });
+        const source = `Object.assign(import.meta, ${meta});${text}`;
+        sources.set(plain, { format: found.format, source, shortCircuit: true });
+      }
+      return sources.get(plain);
+    },
+  });
+}
 
 function beginLife(init) {
   const { now, ...envelope } = init;
@@ -660,8 +680,8 @@ function beginLife(init) {
     input: Buffer.from(`${JSON.stringify(IS_PROBE ? init : { ...envelope, body })}\n`),
     output: "",
   };
-  lives[0] += 1;
-  canReset &&= lives[0] < LIVES_MAX;
+  lives += 1;
+  canReset &&= lives < LIVES_MAX;
   Module.syncBuiltinESMExports();
 }
 
@@ -672,15 +692,14 @@ function reset(init) {
   const script = process.mainModule;
   restoreGlobals();
   for (const path of Object.keys(require.cache)) delete require.cache[path];
-  if (lives[0] === 1) {
-    Module.register(`data:text/javascript,${encodeURIComponent(MODULE_HOOKS)}`, { data: lives });
-  }
+  if (lives === 1) registerModuleHooks();
   beginLife(init);
   if (script) runCommonJs(script);
-  else import(require("url").pathToFileURL(require.resolve(entry)).href);
+  else import(entryUrl());
 }
 
 const entry = process.argv[1];
+const entryUrl = () => pathToFileURL(require.resolve(entry)).href;
 
 // A plain require() would make `require.main === module` false.
 function runCommonJs(script) {
@@ -697,8 +716,11 @@ function runCommonJs(script) {
 }
 
 function main() {
+  if (parseInt(process.versions.node) < NODE_MIN) {
+    refuse(`it runs on Node.js ${process.versions.node}; install Node.js ${NODE_MIN} or newer`);
+  }
   process.env.UV_THREADPOOL_SIZE = "1"; // file operations then finish in the order of their calls
-  canReset &&= Boolean(require("vm").constants) && !/\.[cm]?ts$/.test(entry);
+  canReset &&= !/\.[cm]?ts$/.test(entry);
   canReset &&= !process.execArgv
     .slice(2)
     .some((x) => /^(-r|--require|--import|--.*loader)/.test(x));

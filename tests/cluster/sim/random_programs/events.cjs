@@ -130,7 +130,7 @@ async function handles(draw) {
   await new Promise((resolve) => setTimeout(resolve, delay));
   await timers.setImmediate();
   states.push(state());
-  const stop = draw.pick("close", Symbol.dispose ?? "close");
+  const stop = draw.pick("close", Symbol.dispose);
   interval.unref()[stop]();
   return [...states, state()];
 }
