@@ -21,8 +21,17 @@ TICK = b'{"src":"raftdeck","dest":"n1","body":{"type":"tick"},"id":0,"now":%d}\n
 
 def compiled(source, *flags, compiler="cc"):
     """Build `program` in the current directory. The source may use all that echo.h has."""
-    language = "c++" if compiler == "c++" else "c"
-    command = [need(compiler), "-x", language, "-", "-pthread", f"-I{NODES / 'c'}", *flags]
+    language, standard = ("c++", "gnu++23") if compiler == "c++" else ("c", "gnu23")
+    command = [
+        need(compiler),
+        "-x",
+        language,
+        f"-std={standard}",
+        "-",
+        "-pthread",
+        f"-I{NODES / 'c'}",
+        *flags,
+    ]
     text = f'#include "echo.h"\n{source}'
     subprocess.run([*command, "-o", "program"], input=text, text=True, check=True)
     return str(Path("program").absolute())

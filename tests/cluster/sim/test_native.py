@@ -388,7 +388,7 @@ def test_parallel_builds_leave_one_adapter_that_works_from_a_path_with_spaces(
 
 @pytest.mark.long(1)
 def test_the_source_compiles_without_warnings():
-    flags = "-std=gnu11", "-Wall", "-Wextra", "-Werror", "-fsyntax-only"
+    flags = "-std=gnu23", "-Wall", "-Wextra", "-Werror", "-fsyntax-only"
     subprocess.run([need("cc"), *flags, *building.SOURCE.glob("*.c")], check=True)
 
 

@@ -55,7 +55,9 @@ def build(home, name="steps"):
     """Return the program that runs steps, or another one of this folder."""
     _call(
         "gcc",
+        "-std=gnu23",
         "-Wall",
+        "-Wextra",
         "-static",
         "-pthread",
         "-o",

@@ -19,7 +19,6 @@
 #pragma once
 #define _GNU_SOURCE
 #include <errno.h>
-#include <stdbool.h>
 #include <stddef.h>
 #include <stdint.h>
 #include <string.h>
@@ -68,8 +67,8 @@ extern pid_t real_pid, virtual_pid;
 extern long calls;  // that `emulate` has decided in this life
 
 // lives.c
-__attribute__((noreturn, format(printf, 1, 2))) void refuse(const char *format, ...);
-__attribute__((noreturn)) void fail(const char *what, long result);
+[[noreturn, gnu::format(printf, 1, 2)]] void refuse(const char *format, ...);
+[[noreturn]] void fail(const char *what, long result);
 long must(const char *what, long result);
 void write_all(int fd, const char *bytes, size_t size);
 void fork_lives(void);
@@ -106,7 +105,7 @@ void forget_polls(void);
 void yield(void);
 long futex(const Call *call);
 void leave(void);
-__attribute__((noreturn)) void bury_threads(void);
+[[noreturn]] void bury_threads(void);
 
 // files.c
 void note_streams(void);

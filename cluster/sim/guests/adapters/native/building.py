@@ -21,7 +21,7 @@ from wal.common.system.sync import sync
 SOURCE: Final = Path(__file__).parent
 _LAUNCHER: Final = "launch"
 _LIBRARY: Final = "adapter.so"
-_FLAGS: Final = ("-std=gnu11", "-O2", "-g", "-pthread")
+_FLAGS: Final = ("-std=gnu23", "-O2", "-g", "-pthread")
 _LIBRARY_FLAGS: Final = ("-shared", "-fPIC", "-fvisibility=hidden", "-Wl,-z,now", "-ldl")
 _COMPILERS: Final = ("cc", "gcc", "clang")
 
@@ -96,7 +96,8 @@ def _compile(compiler: list[str], target: Path, *arguments: str) -> None:
         why = (lines or done.stderr.splitlines() or [f"exit code {done.returncode}"])[0]
         raise BuildError(
             f"{shlex.quote(compiler[0])} cannot build its adapter ({why});"
-            " install the headers of glibc and Linux, which Debian calls libc6-dev"
+            " it needs a compiler for C23, such as GCC 16, and the headers of glibc and Linux,"
+            " which Debian calls libc6-dev"
         )
     with target.open("rb") as file:
         sync(file.fileno())

@@ -56,7 +56,7 @@ static Nanos after_ms(int ms) { return ms < 0 ? NEVER : clock_ns + ms * MS; }
 static long sleep_for(clockid_t clock, int flags, const struct timespec *time) {
   if (!time) return -EFAULT;
   if (time->tv_sec < 0 || time->tv_nsec < 0 || time->tv_nsec >= SECOND) return -EINVAL;
-  wait_until(NULL, NULL, flags & TIMER_ABSTIME ? at(clock, time) : after(time));
+  wait_until(nullptr, nullptr, flags & TIMER_ABSTIME ? at(clock, time) : after(time));
   return 0;
 }
 
@@ -131,7 +131,7 @@ static long handle_signal(Call call) {
   return pass(&call);
 }
 
-static __attribute__((noreturn)) void refuse_signal(void) {
+[[noreturn]] static void refuse_signal(void) {
   refuse("it sends a signal to another thread or process; use a channel or a condition variable");
 }
 
@@ -156,7 +156,7 @@ static long send_signal(pid_t process, pid_t thread, int number) {
 static long suspend(uint64_t mask) {
   uint64_t pending;
   kernel(SYS_rt_sigpending, &pending, 8);
-  if (!(pending & ~mask)) return wait_until(NULL, NULL, NEVER);
+  if (!(pending & ~mask)) return wait_until(nullptr, nullptr, NEVER);
   shared->is_in_adapter = false;
   return kernel(SYS_rt_sigsuspend, &(uint64_t){mask & ~SIGSYS_BIT}, 8);
 }
@@ -169,7 +169,7 @@ static long control_file(const Call *call) {
 
 static long await_signal(const Call *call) {
   long number = kernel(SYS_rt_sigtimedwait, call->arg[0], call->arg[1], &(struct timespec){0}, call->arg[3]);
-  if (number == -EAGAIN) wait_until(NULL, NULL, after((struct timespec *)call->arg[2]));
+  if (number == -EAGAIN) wait_until(nullptr, nullptr, after((struct timespec *)call->arg[2]));
   return number;
 }
 
@@ -190,7 +190,7 @@ static long decide(const Call *call) {
     case SYS_exit: leave(); return pass(call);
     case SYS_nanosleep: return sleep_for(CLOCK_MONOTONIC, 0, (void *)arg[0]);
     case SYS_clock_nanosleep: return sleep_for(arg[0], arg[1], (void *)arg[2]);
-    case SYS_pause: return wait_until(NULL, NULL, NEVER);
+    case SYS_pause: return wait_until(nullptr, nullptr, NEVER);
     case SYS_rt_sigsuspend: return suspend(*(uint64_t *)arg[0]);
     case SYS_rt_sigtimedwait: return await_signal(call);
 
@@ -292,7 +292,7 @@ void catch_calls(void) {
   for (size_t i = 0; i < COUNT(CAUGHT); i++) *end++ = test(BPF_JEQ, CAUGHT[i], COUNT(CAUGHT) - i, 0);
   *end++ = verdict(SECCOMP_RET_ALLOW);
   *end++ = verdict(SECCOMP_RET_TRAP);
-  sigaction(SIGSYS, &(struct sigaction){.sa_sigaction = on_caught_call, .sa_flags = SA_SIGINFO | SA_NODEFER}, NULL);
+  sigaction(SIGSYS, &(struct sigaction){.sa_sigaction = on_caught_call, .sa_flags = SA_SIGINFO | SA_NODEFER}, nullptr);
   kernel(SYS_rt_sigprocmask, SIG_SETMASK, &(uint64_t){0}, 0, 8);
   kernel(SYS_prctl, PR_SET_NO_NEW_PRIVS, 1);
   long result = kernel(SYS_seccomp, SECCOMP_SET_MODE_FILTER, SECCOMP_FILTER_FLAG_SPEC_ALLOW,

@@ -159,7 +159,7 @@ static bool has_selected(const void *subject) {
   const long *arg = ((const Call *)subject)->arg;
   fd_set copies[3], *sets[3];
   for (int i = 0; i < 3; i++)
-    sets[i] = arg[1 + i] ? memcpy(&copies[i], (void *)arg[1 + i], ((int)arg[0] + 63) / 64 * 8) : NULL;
+    sets[i] = arg[1 + i] ? memcpy(&copies[i], (void *)arg[1 + i], ((int)arg[0] + 63) / 64 * 8) : nullptr;
   return kernel(SYS_select, arg[0], sets[0], sets[1], sets[2], &(struct timeval){0});
 }
 
@@ -182,7 +182,7 @@ static int timer_count;
 static Timer *timer_of(int fd) {
   for (int i = 0; i < timer_count; i++)
     if (timers[i].fd == fd) return &timers[i];
-  return NULL;
+  return nullptr;
 }
 
 void close_timer(int fd) {

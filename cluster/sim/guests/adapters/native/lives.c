@@ -32,7 +32,7 @@ void write_all(int fd, const char *bytes, size_t size) {
   }
 }
 
-static __attribute__((noreturn)) void end_with(const char *marker, const char *text) {
+[[noreturn]] static void end_with(const char *marker, const char *text) {
   char line[1024];
   write_all(2, line, snprintf(line, sizeof line, "\n%s: %.900s\n", marker, text));
   for (;;) kernel(SYS_exit_group, 1);
@@ -89,7 +89,7 @@ typedef struct {
 static char *stop_life(pid_t life, char name[static 128]) {
   about_thread(life, "comm", name);
   kernel(SYS_kill, life, SIGKILL);
-  waitpid(life, NULL, 0);
+  waitpid(life, nullptr, 0);
   return name;
 }
 
@@ -116,7 +116,7 @@ static void look_at(pid_t life, Watch *watch) {
 static int watch_life(pid_t life, const sigset_t *signals) {
   Watch watch = {.steps = -1};
   for (int status;;) {
-    if (sigtimedwait(signals, NULL, &(struct timespec){0, LOOK_NS}) == SIGUSR2) {
+    if (sigtimedwait(signals, nullptr, &(struct timespec){0, LOOK_NS}) == SIGUSR2) {
       kernel(SYS_kill, life, SIGKILL);
       waitpid(life, &status, 0);
       return -1;
@@ -138,7 +138,7 @@ static void show_unsent(void) {
   write_all(2, "\n", 1);
 }
 
-static __attribute__((noreturn)) void end_as(int status) {
+[[noreturn]] static void end_as(int status) {
   int number = WIFSIGNALED(status) ? WTERMSIG(status) : 0;
   if (number == SIGSYS || (shared->is_in_adapter && (number == SIGSEGV || number == SIGBUS)))
     fail(strsignal(number), 0);
@@ -181,6 +181,6 @@ void fork_lives(void) {
       end_as(status);
     }
   }
-  sigprocmask(SIG_SETMASK, &before, NULL);
+  sigprocmask(SIG_SETMASK, &before, nullptr);
   prctl(PR_SET_PDEATHSIG, SIGKILL);
 }

@@ -126,7 +126,7 @@ void feed_stdin(void) {
 static void take_line(const char *rest) {
   static const char line_end[] = "}\n";
   const char *now = last_field(",\"now\":");
-  now_ms = strtoll(now + 7, NULL, 10);
+  now_ms = strtoll(now + 7, nullptr, 10);
   if (clock_ns < now_ms * MS + phase_ns) clock_ns = now_ms * MS + phase_ns;
   if (!rest) return;
   active_ms = now_ms;
@@ -234,6 +234,6 @@ bool next_step(Nanos wake) {
   shared->has_next_init = takes_name();
   if (shared->has_next_init) kernel(SYS_exit_group, 0);
   bool is_message = strncmp(shared->line, tick, sizeof tick - 1);
-  take_line(is_message ? shared->line : NULL);
+  take_line(is_message ? shared->line : nullptr);
   return is_message;
 }

@@ -32,7 +32,7 @@ typedef struct Thread {
 static Thread slots[THREADS_MAX], *free_slots, *threads[THREADS_MAX], *leaving;
 static Thread *const first = &slots[0];
 static int used_slots, count, created, starting, step_polls;
-static __thread Thread *self __attribute__((tls_model("initial-exec")));
+static thread_local Thread *self __attribute__((tls_model("initial-exec")));
 
 bool is_scheduled(void) { return self; }
 
@@ -101,7 +101,7 @@ static void switch_to(Thread *next) {
 
 static void sleep_until(Nanos due) {
   self->due = due;
-  switch_to(choose(NULL));
+  switch_to(choose(nullptr));
   self->due = 0;
 }
 
@@ -135,7 +135,7 @@ bool wait_until(Condition *condition, const void *subject, Nanos due) {
   } else {
     self->condition = condition, self->subject = subject;
     sleep_until(due);
-    self->condition = NULL;
+    self->condition = nullptr;
   }
   return condition && condition(subject);
 }
@@ -147,7 +147,7 @@ static long wait_at_futex(const int *word, int expected, Nanos due) {
   self->futex = word, self->expected = expected;
   self->vain_wakes = self->woke_at_call == calls - 1 ? self->vain_wakes + 1 : 0;
   bool has_woken = wait_until(is_woken, self, due);
-  self->futex = NULL, self->woke_at_call = has_woken ? calls : -1;
+  self->futex = nullptr, self->woke_at_call = has_woken ? calls : -1;
   return has_woken ? 0 : -ETIMEDOUT;
 }
 
@@ -155,11 +155,11 @@ static long wait_at_futex(const int *word, int expected, Nanos due) {
 // A loop that pauses while it holds a lock would take it again before each waiter, as no real thread can for ever.
 static long wake_at_futex(const int *word, int most) {
   int woken = 0, start = draw_turn() % count;
-  Thread *starved = NULL;
+  Thread *starved = nullptr;
   for (int i = 0; i < count && (!woken || woken < most); i++) {
     Thread *thread = threads[(start + i) % count];
     if (thread->futex != word) continue;
-    thread->futex = NULL, woken++;
+    thread->futex = nullptr, woken++;
     if (thread->vain_wakes >= VAIN_WAKES) starved = thread;
   }
   if (starved) switch_to(starved);
@@ -209,7 +209,7 @@ static void *run_thread(void *slot) {
 
 EXPORTED int pthread_create(pthread_t *id, const pthread_attr_t *options, void *(*routine)(void *), void *argument) {
   if (!self) refuse("one of its libraries starts a thread while it is loaded; link without that library");
-  __typeof__(pthread_create) *create = dlsym(RTLD_NEXT, "pthread_create");
+  typeof(pthread_create) *create = dlsym(RTLD_NEXT, "pthread_create");
   Thread *thread = add_thread();
   thread->routine = routine, thread->argument = argument;
   thread->due = NEVER;  // `create` may wait for a lock before the thread exists
@@ -236,12 +236,12 @@ void bury_threads(void) {
   kernel(SYS_rt_sigprocmask, SIG_BLOCK, &(uint64_t){UINT64_MAX}, 0, 8);
   remove_thread(first);
   while (count) {
-    switch_to(choose(NULL));
+    switch_to(choose(nullptr));
     for (int tries = 0; !kernel(SYS_tgkill, real_pid, leaving->id, 0); tries++)
       tries < 4 ? kernel(SYS_sched_yield) : kernel(SYS_nanosleep, (&(struct timespec){0, 10 * US}));
     leaving->next_free = free_slots, free_slots = leaving;
     for (int i = 0; i < count; i++)
-      if (threads[i]->futex && *threads[i]->futex != threads[i]->expected) threads[i]->futex = NULL;
+      if (threads[i]->futex && *threads[i]->futex != threads[i]->expected) threads[i]->futex = nullptr;
   }
   for (;;) kernel(SYS_exit_group, 0);
 }

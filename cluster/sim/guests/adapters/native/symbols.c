@@ -77,7 +77,7 @@ EXPORTED long syscall(long number, ...) {
 
 // The C library would not call pthread_create by its name. A result of the type int survives as a pointer.
 EXPORTED int thrd_create(thrd_t *thread, thrd_start_t routine, void *argument) {
-  return pthread_create(thread, NULL, (void *(*)(void *))(void (*)(void))routine, argument) ? thrd_error : thrd_success;
+  return pthread_create(thread, nullptr, (void *(*)(void *))(void (*)(void))routine, argument) ? thrd_error : thrd_success;
 }
 
 EXPORTED int pthread_cancel(pthread_t thread) {
@@ -105,13 +105,13 @@ static int start_main(int count, char **words, char **variables) {
   program.count = count, program.words = words;
   pthread_attr_init(&options);
   pthread_attr_setstacksize(&options, MAIN_STACK_BYTES);
-  must("it cannot start the main thread", -pthread_create(&thread, &options, run_main, NULL));
+  must("it cannot start the main thread", -pthread_create(&thread, &options, run_main, nullptr));
   bury_threads();
 }
 
 // The program's entry point calls this, before its constructors and `main`.
 EXPORTED int __libc_start_main(Main *main, int count, char **words, void *init, void *fini, void *unload, void *stack) {
-  __typeof__(__libc_start_main) *start = dlsym(RTLD_NEXT, "__libc_start_main");
+  typeof(__libc_start_main) *start = dlsym(RTLD_NEXT, "__libc_start_main");
   pthread_attr_t options;
   pthread_attr_init(&options);
   pthread_attr_setstacksize(&options, THREAD_STACK_BYTES);
