@@ -33,7 +33,7 @@ CLIENT_JARS = DIRECTORY / f"kafka-clients-{KAFKA_VERSION}"
 
 _ETCD_MODULE = "go.etcd.io/etcd/server/v3"
 _BENCHMARK = "go.etcd.io/etcd/v3/tools/benchmark"
-_COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
+_COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.11.0:copy-dependencies"
 _POM = """\
 <project>
   <modelVersion>4.0.0</modelVersion>
@@ -56,7 +56,7 @@ _CLIENTS = (
 )
 _USERS_SETTINGS = {"XDG_CONFIG_HOME": os.environ.get("XDG_CONFIG_HOME", "")}
 """They may name a mirror. A test that installs a tool has a directory of its own by then."""
-_TOOLS = {"go": "Go 1.26 or newer", "mvn": "Maven, and Java 17 or newer"}
+_TOOLS = {"go": "Go 1.27 or newer", "mvn": "Maven 3.10 and Java 25 or newer"}
 
 
 def _build_go(package: str, version: str, name: str, work: Path, home: Path) -> None:

@@ -161,12 +161,12 @@ _DEBIAN = {
 } | {x: x for x in "curl ed fish kcat openssl sqlite3 strace tmux vim zsh".split()}  # noqa: SIM905
 _CONDA = {
     "cargo": ("rust", "cargo* rust*"),
-    "go": ("go-nocgo>=1.26", "go gofmt"),
-    "javac": ("openjdk=17", "jar java*"),
+    "go": ("go-nocgo>=1.26", "go gofmt"),  # it fetches the compiler that a go.mod names
+    "javac": ("openjdk=25", "jar java*"),
     "kube-apiserver": ("kubernetes-server=1.34 kubernetes-client=1.34", "kube*"),
     "mongod": ("mongodb", "mongo*"),
     "mvn": ("maven", "mvn"),
-    "node": ("nodejs", "node npm npx"),
+    "node": ("nodejs>=26", "node npm npx"),
     "valkey-server": ("valkey-server", "valkey*"),
     "weed": ("seaweedfs", "weed"),
 }

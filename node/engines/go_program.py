@@ -22,7 +22,7 @@ from wal.common.extras import NO_INSTALL
 from wal.common.system.sync import sync
 
 SOURCE: Final = Path(__file__).with_name("go")
-NEEDS_GO: Final = "BadgerDB needs Go 1.24 or newer"
+NEEDS_GO: Final = "BadgerDB needs Go 1.27 or newer"
 _HOW_TO_INSTALL: Final = "install it from https://go.dev/dl, and add it to PATH"
 _GO_MIN: Final = 21
 """From this minor version on, Go itself fetches the compiler that `go.mod` names."""

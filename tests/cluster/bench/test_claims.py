@@ -117,7 +117,7 @@ def test_a_missing_peer_leaves_only_its_own_rows_empty(tmp_path, capfd):
     path.write_bytes(encode_results(read_results(SHIPPED) | {"engines": without_badger()}))
     assert main(["claims", "--results", str(path), "--json"]) == 3
     empty = {name: x for name, x in printed(capfd).items() if x["verdict"] == "not measured"}
-    assert all(name.startswith("badger") and "Go 1.24" in x["reason"] for name, x in empty.items())
+    assert all(name.startswith("badger") and "Go 1.27" in x["reason"] for name, x in empty.items())
     assert lost_claims("engines", read_results(SHIPPED)["engines"], without_badger()) == list(empty)
 
 

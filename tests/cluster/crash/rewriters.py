@@ -35,7 +35,7 @@ class Rewriter(NamedTuple):
 
 PYTHON = "import os, sys\n# PAD\nx=[os,sys]\n"
 TEXT = "old\nPAD\n"
-CRATE = '[package]\nname = "{}"\nversion = "1.0.0"\nedition = "2021"\n'
+CRATE = '[package]\nname = "{}"\nversion = "1.0.0"\nedition = "2024"\n'
 REWRITERS = {
     "ruff format": Rewriter("ruff format --no-cache a.py", "a.py", PYTHON),
     "black": Rewriter("black -q a.py", "a.py", PYTHON),

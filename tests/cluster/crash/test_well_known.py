@@ -123,7 +123,7 @@ def test_a_database_with_unsafe_settings_fails(database, advice):
 def redb(version, place):
     """Build the program, which downloads redb the first time, and test it."""
     need("cargo")
-    package = 'name = "save"\nversion = "1.0.0"\nedition = "2021"'
+    package = 'name = "save"\nversion = "1.0.0"\nedition = "2024"'
     source = json.dumps(str(DATABASES / "redb.rs"))
     (place / "Cargo.toml").write_text(
         f'[package]\n{package}\n[[bin]]\nname = "save"\npath = {source}\n'

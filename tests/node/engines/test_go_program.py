@@ -24,7 +24,7 @@ def install_go(tmp_path, monkeypatch):
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     monkeypatch.delenv(NO_INSTALL, raising=False)
 
-    def install(build=BUILDS, version="go1.24.2"):
+    def install(build=BUILDS, version="go1.27.5"):
         script = f'#!/bin/sh\nif [ "$1" = env ]; then echo {version}; exit; fi\n{build}\n'
         (tmp_path / "go").write_text(script)
         (tmp_path / "go").chmod(0o700)
@@ -37,7 +37,7 @@ def install_go(tmp_path, monkeypatch):
 def test_up_without_go_says_so_in_one_line_and_creates_no_cluster(home, capsys):
     assert main(["up", "--engine=badger", "--detach", f"--data={home}/data"]) == Exit.UNFIT
     (line,) = capsys.readouterr().err.splitlines()
-    assert "BadgerDB needs Go 1.24 or newer, which is not installed" in line
+    assert "BadgerDB needs Go 1.27 or newer, which is not installed" in line
     assert not (home / "data").exists()
 
 

@@ -1,3 +1,3 @@
 module goroutines
 
-go 1.21
+go 1.27

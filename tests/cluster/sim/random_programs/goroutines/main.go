@@ -118,7 +118,7 @@ func locks(d draw) any {
 func conditions(d draw) any {
 	turn, count, order := sync.NewCond(&sync.Mutex{}), 2+d.Intn(3), []int{}
 	together(d, count, func(d draw, me int) any {
-		for round := 0; round < 2; round++ {
+		for range 2 {
 			turn.L.Lock()
 			for len(order)%count != me {
 				turn.Wait()

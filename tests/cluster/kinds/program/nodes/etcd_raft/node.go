@@ -9,13 +9,14 @@ import (
 
 	"go.etcd.io/raft/v3"
 	"go.etcd.io/raft/v3/raftpb"
+	"google.golang.org/protobuf/proto"
 )
 
 // A record holds what one Ready stores, so that a power cut keeps all of it or nothing.
 type record struct {
-	State    raftpb.HardState
-	Entries  []raftpb.Entry
-	Snapshot raftpb.Snapshot
+	State    *raftpb.HardState
+	Entries  []*raftpb.Entry
+	Snapshot *raftpb.Snapshot
 }
 
 // A snapshot follows this many entries, and half as many stay in the log.
@@ -25,7 +26,7 @@ type node struct {
 	init    message
 	self    string
 	names   []string
-	members raftpb.ConfState
+	members *raftpb.ConfState
 	storage *raft.MemoryStorage
 	raft    *raft.RawNode // nil until the log is loaded
 	loaded  int64
@@ -41,12 +42,12 @@ type node struct {
 func newNode(init message) *node {
 	n := &node{init: init, storage: raft.NewMemoryStorage(), asked: map[string]bool{}}
 	n.self, n.names = init.body().NodeID, init.body().NodeIDs
-	start := raftpb.SnapshotMetadata{Index: 1, Term: 1}
+	start := &raftpb.SnapshotMetadata{Index: new(uint64(1)), Term: new(uint64(1)), ConfState: &raftpb.ConfState{}}
 	for _, name := range n.names {
 		start.ConfState.Voters = append(start.ConfState.Voters, n.id(name))
 	}
-	empty := raftpb.Snapshot{Metadata: start, Data: []byte("{}")}
-	n.restore(record{State: raftpb.HardState{Term: 1, Commit: 1}, Snapshot: empty})
+	empty := &raftpb.Snapshot{Metadata: start, Data: []byte("{}")}
+	n.restore(record{State: &raftpb.HardState{Term: start.Term, Commit: start.Index}, Snapshot: empty})
 	// What survived a kill may not be durable yet. The reply to the read follows this sync.
 	n.send("wal", fields{"type": "sync", "msg_id": 1})
 	n.send("wal", fields{"type": "read", "from": 1, "msg_id": 1})
@@ -84,7 +85,7 @@ func (n *node) load(page body) {
 func (n *node) restore(r record) {
 	if !raft.IsEmptySnap(r.Snapshot) {
 		check(n.storage.ApplySnapshot(r.Snapshot))
-		n.applied, n.members, n.values = r.Snapshot.Metadata.Index, r.Snapshot.Metadata.ConfState, nil
+		n.applied, n.members, n.values = r.Snapshot.Metadata.GetIndex(), r.Snapshot.Metadata.ConfState, nil
 		check(json.Unmarshal(r.Snapshot.Data, &n.values))
 	}
 	check(n.storage.Append(r.Entries))
@@ -119,27 +120,28 @@ func (n *node) receive(m message) {
 	n.advance()
 }
 
-func encode(m raftpb.Message) (encoded fields) {
+func encode(m *raftpb.Message) (encoded fields) {
 	if *inProtobuf {
-		encoded = fields{"data": must(m.Marshal())}
+		encoded = fields{"data": must(proto.Marshal(m))}
 	} else {
 		check(json.Unmarshal(must(json.Marshal(m)), &encoded))
 	}
-	encoded["type"] = m.Type.String()
+	encoded["type"] = m.GetType().String()
 	return encoded
 }
 
-func decode(m message) (decoded raftpb.Message) {
+func decode(m message) *raftpb.Message {
+	decoded := &raftpb.Message{}
 	if *inProtobuf {
-		check(decoded.Unmarshal(m.body().Data))
+		check(proto.Unmarshal(m.body().Data, decoded))
 		return decoded
 	}
 	named := struct {
 		*raftpb.Message
 		Type string `json:"type"`
-	}{Message: &decoded}
+	}{Message: decoded}
 	check(json.Unmarshal(m.Body, &named))
-	decoded.Type = raftpb.MessageType(raftpb.MessageType_value[named.Type])
+	decoded.Type = new(raftpb.MessageType(raftpb.MessageType_value[named.Type]))
 	return decoded
 }
 
@@ -161,9 +163,9 @@ func (n *node) request(m message) {
 	case isChange && isAlone && change == raftpb.ConfChangeRemoveNode:
 		err = raft.ErrProposalDropped
 	case isChange:
-		err = n.raft.ProposeConfChange(raftpb.ConfChangeV2{
-			Transition: raftpb.ConfChangeTransitionJointImplicit,
-			Changes:    []raftpb.ConfChangeSingle{{Type: change, NodeID: n.id(request.Node)}},
+		err = n.raft.ProposeConfChange(&raftpb.ConfChangeV2{
+			Transition: new(raftpb.ConfChangeTransitionJointImplicit),
+			Changes:    []*raftpb.ConfChangeSingle{{Type: &change, NodeId: new(n.id(request.Node))}},
 			Context:    encoded,
 		})
 	// A single node answers ReadIndex from a commit index that a power cut may have set back.
@@ -196,8 +198,8 @@ func (n *node) advance() {
 	}
 }
 
-func isChange(entry raftpb.Entry) bool {
-	return entry.Type == raftpb.EntryConfChangeV2
+func isChange(entry *raftpb.Entry) bool {
+	return entry.GetType() == raftpb.EntryConfChangeV2
 }
 
 func (n *node) finish(ready raft.Ready) {
@@ -206,10 +208,10 @@ func (n *node) finish(ready raft.Ready) {
 		n.soft = *ready.SoftState
 	}
 	for _, m := range ready.Messages {
-		n.send(n.name(m.To), encode(m))
+		n.send(n.name(m.GetTo()), encode(m))
 	}
 	for _, entry := range ready.CommittedEntries {
-		n.applied = entry.Index
+		n.applied = entry.GetIndex()
 		if isChange(entry) {
 			n.change(entry.Data)
 		} else if len(entry.Data) > 0 {
@@ -223,8 +225,8 @@ func (n *node) finish(ready raft.Ready) {
 	n.report()
 	n.raft.Advance(ready)
 	for _, m := range ready.Messages {
-		if m.Type == raftpb.MsgSnap {
-			n.raft.ReportSnapshot(m.To, raft.SnapshotFinish) // the leader then probes again
+		if m.GetType() == raftpb.MsgSnap {
+			n.raft.ReportSnapshot(m.GetTo(), raft.SnapshotFinish) // the leader then probes again
 		}
 	}
 	n.compact()
@@ -232,16 +234,16 @@ func (n *node) finish(ready raft.Ready) {
 
 // compact works in memory alone, because the service `wal` keeps every entry.
 func (n *node) compact() {
-	if n.applied >= must(n.storage.Snapshot()).Metadata.Index+snapshotEvery {
-		must(n.storage.CreateSnapshot(n.applied, &n.members, must(json.Marshal(n.values))))
+	if n.applied >= must(n.storage.Snapshot()).Metadata.GetIndex()+snapshotEvery {
+		must(n.storage.CreateSnapshot(n.applied, n.members, must(json.Marshal(n.values))))
 		check(n.storage.Compact(n.applied - snapshotEvery/2))
 	}
 }
 
 func (n *node) change(encoded []byte) {
-	var change raftpb.ConfChangeV2
-	check(change.Unmarshal(encoded))
-	n.members = *n.raft.ApplyConfChange(change)
+	change := &raftpb.ConfChangeV2{}
+	check(proto.Unmarshal(encoded, change))
+	n.members = n.raft.ApplyConfChange(change)
 	n.answerOnce(change.Context, fields{})
 }
 
@@ -291,8 +293,8 @@ func (n *node) report() {
 	check(err)
 	status := fields{
 		"type": "status", "role": roles[n.soft.RaftState], "leader": n.name(n.soft.Lead),
-		"term": hard.Term, "vote": n.name(hard.Vote),
-		"last": must(n.storage.LastIndex()), "commit": hard.Commit, "applied": n.applied,
+		"term": hard.GetTerm(), "vote": n.name(hard.GetVote()),
+		"last": must(n.storage.LastIndex()), "commit": hard.GetCommit(), "applied": n.applied,
 		"voters": n.named(n.members.Voters), "old_voters": n.named(n.members.VotersOutgoing),
 	}
 	if *withStatus && !reflect.DeepEqual(status, n.status) {

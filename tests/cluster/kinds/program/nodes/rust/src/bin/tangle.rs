@@ -3,7 +3,7 @@
 //! A program is drawn as one sequence of operations that is then dealt to the workers, so it cannot deadlock. Each
 //! channel has one sender and one receiver, so `result` is the same under every order of threads. `trace` is not.
 //! A wait that ends early panics, and `late_us` is the most by which one has ended late.
-use rand::{rngs::StdRng, Rng, SeedableRng};
+use rand::{RngExt, SeedableRng, rngs::StdRng};
 use serde_json::json;
 use std::collections::{HashSet, VecDeque};
 use std::io::{Read, Write};
