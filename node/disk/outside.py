@@ -28,16 +28,15 @@ LIST: Final = "outside"
 """The file in the side directory that has the paths, each ended by a zero byte."""
 PATHS_MAX: Final = 512
 """Beyond this the older half is forgotten. With 25 nodes, that is well below the usual limit of inotify's watches."""
+_CACHES: Final = r"__pycache__|\.cache|node-compile-cache|hsperfdata_[^/]+|wasmtime/modules"
 _NO_DATA: Final = re.compile(
-    r"""^/(proc|sys)/ | ^/dev/shm/[^/]+$ | \ \(deleted\)$
-    | /(__pycache__|\.cache|node-compile-cache|hsperfdata_[^/]+)/
+    rf"""^/(proc|sys)/ | ^/dev/shm/[^/]+$ | \ \(deleted\)$
+    | /({_CACHES})/
     | [./](pid|lock|lck|LOCK)$ | \.(pyc|so|jar|jsa|class)$""",
     re.VERBOSE,
 )
 _USES: Final = "uses"
-_MADE_FOR_SHARING: Final = re.compile(
-    r"^/(proc|sys)/|^/dev/log$|/(__pycache__|\.cache|node-compile-cache|hsperfdata_[^/]+|nscd|userdb)/"
-)
+_MADE_FOR_SHARING: Final = re.compile(rf"^/(proc|sys)/|^/dev/log$|/({_CACHES}|nscd|userdb)/")
 _IN_ACCESS: Final = 1
 _IN_ONESHOT: Final = 0x8000_0000
 _EVENT: Final = struct.Struct("iIII")
