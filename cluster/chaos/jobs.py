@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import multiprocessing
 import os
 import signal
@@ -140,11 +141,10 @@ def _work(play: Callable[[], object], pipe: Connection) -> None:
     for number in (signal.SIGINT, signal.SIGHUP):
         signal.signal(number, lambda *_: None)  # a user's program would inherit SIG_IGN
     try:
-        signal.signal(signal.SIGTERM, end)
-        threading.Thread(target=follow_parent, name="lifeline", daemon=True).start()
-        pipe.send(_answer_of(play))
-    except KeyboardInterrupt:
-        pass
+        with contextlib.suppress(KeyboardInterrupt):  # the parent has ended this job
+            signal.signal(signal.SIGTERM, end)
+            threading.Thread(target=follow_parent, name="lifeline", daemon=True).start()
+            pipe.send(_answer_of(play))
     finally:
         signal.signal(signal.SIGTERM, lambda *_: None)
 

@@ -82,11 +82,10 @@ def search(
             note(f"left out: {kind}: {why}")
         publish = partial(_write, state, space, directory, given["junit"])
         try:
-            with _deadline(limit_s - state.spent_s, state):
+            # Ctrl-C and the deadline both end a search with its report.
+            with contextlib.suppress(KeyboardInterrupt), _deadline(limit_s - state.spent_s, state):
                 runs = Runs(space, state, directory, limit_s, publish, jobs=given.get("jobs"))
                 Campaign(runs, lambda line: note(fitted(line)), shrink_s).run()
-        except KeyboardInterrupt:
-            pass
         except BaseException:
             if state.runs:
                 note(report.as_text(state, _left_out(state, space)))

@@ -114,7 +114,7 @@ PROMISES = {
         Flaw("Offsets are integers that grow", "falling_offsets", "nonmonotonic-send"),
         Flaw("from the given offset on", "ignores_offset", "nonmonotonic-poll"),
         Flaw("`commit_offsets` stores the offset | returns these offsets", "lists_the_end", "commit-ahead"),
-        Tested("if no node lists them at the end", "test_commits_may_lag_but_must_be_listed_at_the_end"),
+        Tested("if no node lists the last ones at the end", "test_commits_may_lag_but_must_be_listed_at_the_end"),
     ],
     "lin-kv": [
         Rows("Each key is linearizable | behave like a single map", "follower-reads leader-reads majority-of-the-living reads-before-replay rewrite-in-place"),
