@@ -122,7 +122,7 @@ class Incremental:
         with _engine_errors():
             context, frame = self._planned(self.no_rows)
             _steps_of(frame.logical_plan())
-            self.warnings: list[str] = doubts_about(query, context)
+            self.warnings: list[str] = doubts_about(query)
             """What may be wrong, or cannot be checked for overflow."""
             try:
                 self._prepare(overflow.checked(query, context, self.warnings), frame.schema())

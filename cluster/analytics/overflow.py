@@ -370,9 +370,9 @@ def _sum_checks(total: _Operation, kind: str, warnings: list[str]) -> Iterator[W
             yield _cast(operand, f"DECIMAL({digits}, {scale})")
         elif bits == 128 and digits + _SUM_DIGITS > 38:
             yield _cast(operand, f"DECIMAL({39 + _SUM_DIGITS}, {scale})")
-            more = 0 if is_sum else 4  # as the engine's average has
-            whole = 38 if is_sum else min(38, digits + more)
-            yield _cast(node, f"DECIMAL({whole}, {min(38, scale + more)})")
+            # The engine's average has four more digits.
+            size = (38, scale) if is_sum else (digits + 4, scale + 4)
+            yield _cast(node, "DECIMAL({}, {})".format(*size))
         elif digits + _SUM_DIGITS > 76:
             warnings.append(f"a sum of decimals with {digits} digits is not checked for overflow")
 

@@ -1,4 +1,4 @@
-"""Starts a planned query, around the places where DataFusion 55 would give a wrong result."""
+"""Starts a planned query, around the places where DataFusion 56 would give a wrong result."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ def ways_to_run(
     failures = []
     for query, frame in islice(plans, _PLANS_MAX):
         known = len(warnings)
-        warnings += doubts_about(query, context)
+        warnings += doubts_about(query)
         yield from _checked_ways(query, frame.schema(), context, warnings)
         try:
             yield with_stack_for(query, _started, query, frame, frame.schema(), context)

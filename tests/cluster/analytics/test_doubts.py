@@ -10,6 +10,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from cluster.analytics.warehouse import Warehouse
+from cluster.dlog.errors import QueryError
 
 A = {"x": [1, 1, 1, 2, 2, 3, None, None], "y": [1, 1, 2, 2, None, 3, 1, None]}
 B = {"x": [1, 2, 2, 2, None, 5], "y": [1, None, 2, 2, 3, 1]}
@@ -38,8 +39,6 @@ MATCHES = "FROM @b WHERE b.x = a.x"
         f"WHERE NOT EXISTS (SELECT 1 {MATCHES}) OR y = 2",
         f"WHERE EXISTS (SELECT 1 {MATCHES} HAVING count(*) = 0)",
         f"WHERE EXISTS (SELECT 1 {MATCHES} HAVING count(*) > 1)",
-        f"WHERE EXISTS (SELECT 1 {MATCHES} LIMIT 1 OFFSET 1)",
-        f"WHERE 0 IN (SELECT count(*) {MATCHES})",
         f"WHERE y IN (SELECT max(y) {MATCHES})",
         f"WHERE y >= (SELECT count(*) {MATCHES}) AND EXISTS (SELECT 1 {MATCHES})",
         f"WHERE y >= (SELECT count(*) {MATCHES}) AND EXISTS (SELECT max(y) {MATCHES})",
@@ -54,3 +53,13 @@ def test_a_wrong_answer_has_a_warning_and_a_right_one_has_none(tmp_path, query):
         found = Counter(warehouse.sql(query)[0].to_pylist())
         wanted = Counter(x for (x,) in oracle.sql(query).fetchall())
         assert len(warehouse.warnings) == (found != wanted)
+
+
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize(
+    "test", [f"EXISTS (SELECT 1 {MATCHES} LIMIT 1 OFFSET 1)", f"0 IN (SELECT count(*) {MATCHES})"]
+)
+def test_a_subquery_that_the_engine_cannot_answer_is_refused(tmp_path, test):
+    pq.write_table(pa.table(A), path := tmp_path / "a.parquet")
+    with Warehouse(threads=1) as warehouse, pytest.raises(QueryError, match="not implemented"):
+        warehouse.sql(f"SELECT x FROM '{path}' a WHERE {test}".replace("@b", f"'{path}' b"))
