@@ -383,7 +383,8 @@ class LocalCluster:
             groups = range(frame.groups)
             alive = len(frame.nodes) - len(ended)
             is_led = all(len(frame.following(group)) == alive for group in groups)
-            return is_led and not frame.late_brokers()
+            ports = (Published.read(self.run_dir, api) for api in self.spec.apis)
+            return is_led and not frame.late_brokers() and not any(x.late for x in ports)
 
         timeout_s += specs.KEEPERS_S if self.spec.on else 0
         timeout_s += self.spec.broker_session_ms / 1000

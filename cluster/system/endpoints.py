@@ -29,6 +29,8 @@ class Published(msgspec.Struct):
 
     ports: dict[int, int] = {}
     problem: str = ""
+    late: tuple[int, ...] = ()
+    """The running nodes whose port does not listen yet."""
 
     @classmethod
     def read(cls, run_dir: Path, api: Api | Service | Literal["metrics"]) -> Published:

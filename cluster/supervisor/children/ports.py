@@ -146,6 +146,12 @@ class _Port:
         else:
             self.reserved, self.number, self.problem = reserved, reserved.getsockname()[1], ""
 
+    @property
+    def is_late(self) -> bool:
+        """Whether its node runs, and it does not listen."""
+        listens = self.process is not None and self.process.listens and not self.process.is_killed
+        return self.node.state is ProcessState.RUNNING and not listens
+
     def is_settled(self) -> bool:
         """Tell whether it matches its node. One that waits for its restart cannot do better."""
         process = self.process
@@ -287,7 +293,9 @@ class _Gateway:
     def _publish(self) -> None:
         ports = sorted(self.ports.items())
         problems = (f"port {x.number} for n{node}: {x.problem}" for node, x in ports if x.problem)
-        now = Published({node: x.number for node, x in ports if x.is_published}, next(problems, ""))
+        late = tuple(node for node, x in ports if x.is_late)
+        numbers = {node: x.number for node, x in ports if x.is_published}
+        now = Published(numbers, next(problems, ""), late)
         if now != self._published:
             with contextlib.suppress(OSError):  # the next turn tries again
                 now.write(self._run_dir, self.api)

@@ -123,6 +123,7 @@ def test_a_port_follows_signals_that_its_node_gets_from_outside(cluster, api):
     os.kill(pid, signal.SIGKILL)
     cluster.wait_for(lambda _: not port.is_running(), WAIT_S)
     cluster.node.start("n3")
+    cluster.wait_ready(WAIT_S)  # a broker listens only when its old session has ended
     assert answers(cluster, api, 3)
 
 

@@ -171,7 +171,7 @@ def test_the_javascript_skeleton_has_the_methods_of_the_lessons_and_elects_nobod
 
 @pytest.mark.long(3)
 def test_a_sleep_of_a_minute_takes_a_minute_of_virtual_time():
-    failure = run_source("x.py", "import time\ntime.sleep(60)\nraise SystemExit(4)").failure
+    failure = run_source("x.py", "import os, time\ntime.sleep(60)\nos._exit(4)").failure
     assert "exited with code 4" in failure.text
     assert failure.at_ns == 60 * SECOND
 

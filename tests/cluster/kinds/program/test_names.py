@@ -97,5 +97,5 @@ def test_verbs_take_both_names_and_show_that_of_the_program(node, tmp_path, caps
         assert json.loads(run("node start n0 --json"))["states"] == {"n3": "running"}
         assert_own_names(run("file wipe n0", code=1))  # it has stored nothing
         assert_own_names("\n".join(f"{one.text} {one.effect}" for one in cluster.frame().events))
-    run("rm --yes")
+    assert main(["rm", "--yes", str(spec.data_dir)]) == 0
     assert not spec.data_dir.exists()
