@@ -50,7 +50,7 @@ def command_inside(run_dir: StrPath, node: int, words: Sequence[str]) -> list[st
 def enter(run_dir: StrPath, node: int) -> None:
     """Move this process, which must have only one thread, into a namespace. Raises OSError."""
     with contextlib.closing(Ticket(run_dir, node, ENTER)) as ticket:
-        os.setns(ticket.own, NEW_NET)
+        set_namespace(ticket.own, NEW_NET)
     with contextlib.suppress(OSError):  # the hosts meet the same refusal, and log it
         take_names(run_dir, node)
 
@@ -103,6 +103,12 @@ class Ticket:
         self.lifeline.close()
 
 
+def set_namespace(descriptor: int, kind: int) -> None:
+    """Call `setns`, which only Linux has. Raises OSError."""
+    if sys.platform == "linux":
+        os.setns(descriptor, kind)
+
+
 def _call(name: str, *arguments: object) -> None:
     if ctypes.CDLL(None, use_errno=True)[name](*arguments):  # noqa: TID251 - only the standard library
         raise OSError(ctypes.get_errno(), f"{name}: {os.strerror(ctypes.get_errno())}")
@@ -110,7 +116,7 @@ def _call(name: str, *arguments: object) -> None:
 
 def _join_user(descriptor: int) -> None:
     try:
-        os.setns(descriptor, NEW_USER)
+        set_namespace(descriptor, NEW_USER)
     except OSError as error:
         if error.errno != errno.EINVAL:  # which means that the process is there already
             raise

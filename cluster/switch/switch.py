@@ -24,7 +24,7 @@ from typing import Final, Literal
 from cluster.faults.client_rules import read_client_rules
 from cluster.switch import packets
 from cluster.switch.counts import DROPPED, RECEIVED, RECEIVED_BYTES, ROW, SENT, SENT_BYTES, Counts
-from cluster.switch.entry import CLIENTS, NEW_NET, SUBNET, address_of
+from cluster.switch.entry import CLIENTS, NEW_NET, SUBNET, address_of, set_namespace
 from cluster.switch.links import Links, rules_of_clients
 from cluster.switch.metered import MeteredPackets
 from cluster.switch.packets import BYTES_MAX, IP, PROTOCOL, TARGET, WHOLE_BYTES_MAX, End
@@ -90,7 +90,7 @@ class Switch:
         if power == "off":
             self.metered.discard(lambda link: link[0] == node)
             old, self.wires[node] = self.wires[node], Wire(node)
-            os.setns(self.wires[CLIENTS].namespace, NEW_NET)
+            set_namespace(self.wires[CLIENTS].namespace, NEW_NET)
             threading.Thread(target=old.close, daemon=True).start()
         self._route()
 

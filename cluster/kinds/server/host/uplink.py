@@ -7,12 +7,11 @@ Its connection goes on inside the node's namespace, so it does not pass the swit
 from __future__ import annotations
 
 import asyncio
-import os
 
 from cluster.kinds.server.host.doors import Doors
 from cluster.kinds.server.layout import Layout
 from cluster.switch.counts import Counts
-from cluster.switch.entry import BOOT, NEW_NET, Ticket, take_names
+from cluster.switch.entry import BOOT, NEW_NET, Ticket, set_namespace, take_names
 from node.config import NodeConfig
 from node.console import say
 from node.lanes.admin import Verb
@@ -32,9 +31,9 @@ class Uplink:
         """Take the ports, and enter the namespace. Raises OSError."""
         self.doors.bind()
         self._ticket = ticket = Ticket(self._run_dir, self._node, BOOT)
-        os.setns(ticket.clients, NEW_NET)
+        set_namespace(ticket.clients, NEW_NET)
         self.doors.bind()
-        os.setns(ticket.own, NEW_NET)
+        set_namespace(ticket.own, NEW_NET)
         ticket.release()
         try:
             take_names(self._run_dir, self._node)
