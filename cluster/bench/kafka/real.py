@@ -64,7 +64,7 @@ class Comparison:
             row |= self._transactions(servers)
             yield row | self._failovers(cluster, servers)
         self.say("raftdeck's brokers")
-        # Kafka's session of 9 s would hide the failover of the log.
+        # With Kafka's session of 9 s, this would only measure that timeout again.
         with launched(
             self.directory, kafka=True, kafka_port=0, failover_ms=FAILOVER_MS_MIN
         ) as cluster:
