@@ -29,6 +29,9 @@ from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 CHUNK_BYTES: Final = 256 << 10
 """Longest value: a sixteenth of VALUE_BYTES_MAX, so that four fit into a request of 1 MiB."""
 
+OWN_PREFIX: Final = b"/raftdeck/bench/"
+"""`raftdeck load` writes below it, so that it leaves the keys of users alone."""
+
 _SKIPPED_DIRECTORIES: Final = frozenset((b"__pycache__", b"site-packages", b"dist-packages"))
 _SUFFIX_BYTES_MAX: Final = len(b":000000001#000001#r000001") + 8
 """Room in a key after the name, also for longer numbers."""
@@ -244,7 +247,7 @@ def _read_lines(path: bytes, name: bytes, size: int) -> Iterator[Item]:
 
 
 def _checked_key(key: bytes, path: bytes) -> bytes:
-    bound = KEY_BYTES_MAX - _SUFFIX_BYTES_MAX
+    bound = KEY_BYTES_MAX - len(OWN_PREFIX) - _SUFFIX_BYTES_MAX
     if len(key) > bound:
         raise WorkloadError(
             f"{os.fsdecode(path)}: its key has {len(key)} bytes, but the limit is {bound};"

@@ -106,13 +106,16 @@ def load(
     """Write and read continuously; print the rate and the latency of acknowledged operations.
 
     Exits with 0 if the cluster acknowledged at least one operation, with 6 if it acknowledged none.
-    With --history each run uses new keys, so that `raftdeck check` knows every write to them.
+
+    It never changes your keys. It writes below /raftdeck/bench/, also with --input, and these keys stay.
+    With --history each run uses new keys instead, so that `raftdeck check` knows every write to them.
 
     Without --rate, a new operation starts when an old one is answered. With --rate, operations start
     at fixed times. Their latency counts from these times, so it also shows how long an operation had
     to wait while the cluster was slow.
     """
     from cluster.load.run import OUTSTANDING_MAX, Interrupted, Load, LoadPlan
+    from cluster.load.workload import OWN_PREFIX
 
     if outstanding is None:
         outstanding = 64 if rate is None else OUTSTANDING_MAX
@@ -129,7 +132,7 @@ def load(
     workload = _workload(source, keys, value_bytes)
     with _recorded(history) as record, found.client() as client:
         plan = LoadPlan(
-            workload if record is None else workload.below(record.prefix),
+            workload.below(OWN_PREFIX if record is None else record.prefix),
             outstanding,
             (0 if history is None else 50) if reads is None else reads,
             seconds if seconds is not None or ops is not None else 10.0,

@@ -384,6 +384,20 @@ def test_a_local_read_needs_no_leader(call, three):
     assert "n1 does not lead" in call("kv", "get", "k", "--node", "n1", "--mode", "lease")[2]
 
 
+@pytest.mark.long(1, core=True)
+def test_load_leaves_the_keys_of_users_alone(call, held, three, tmp_path):
+    (tmp_path / "in").mkdir()
+    (tmp_path / "in" / "one.txt").write_text("1")
+    (tmp_path / "lines").write_text("1")
+    keys = "key-00000000", "one.txt", "lines:000000001"
+    for key in keys:
+        held("kv", "put", key, "mine")
+    for source in ((), ("--input", tmp_path / "in"), ("--input", tmp_path / "lines")):
+        assert held("load", "--ops", "1", *source)["acked"] == 1
+    assert [call("kv", "get", key)[1] for key in keys] == [b"mine"] * 3
+    assert [call("kv", "get", f"/raftdeck/bench/{key}")[0] for key in keys] == [0] * 3
+
+
 @pytest.mark.long(1)
 def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
     report = held("load", "--ops", "500", "--value-bytes", "100", "--keys", "10", "--reads", "20")
@@ -396,7 +410,7 @@ def test_load_measures_what_was_acknowledged(call, held, three, tmp_path):
     (tmp_path / "in").mkdir()
     (tmp_path / "in" / "one.txt").write_text("1")
     assert held("load", "--ops", "1", "--input", tmp_path / "in")["acked"] == 1
-    assert call("kv", "get", "one.txt")[1] == b"1"
+    assert call("kv", "get", "/raftdeck/bench/one.txt")[1] == b"1"
     assert call("load", "--input", tmp_path / "none", "--ops", "1")[0] == 2
     three.act("kill", "all")
     code, _, err = call("load", "--ops", "3", "--timeout", "0.3")
