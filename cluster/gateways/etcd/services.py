@@ -318,11 +318,18 @@ class Services:
         """Send a backup for `raftdeck snapshot restore`, and then its SHA-256, as etcd does."""
 
         def saved(cluster: LocalCluster) -> BinaryIO:
-            from cluster.operate.backup.save import save  # it would slow every start
+            from cluster.operate.backup.archive import Backup  # they would slow every start
+            from cluster.operate.backup.save import save
 
             with tempfile.TemporaryDirectory(".tmp", ".", cluster.spec.data_dir) as directory:
-                save(cluster, Path(directory, "backup"), 4 * TIMEOUT_S)
-                return Path(directory, "backup").open("rb")
+                save(cluster, path := Path(directory, "backup"), 4 * TIMEOUT_S)
+                if missing := Backup(path).logs.manifest.missing:
+                    raise CallError(
+                        StatusCode.DATA_LOSS,
+                        f"the backup would lack records ({missing[0].text});"
+                        " to save the rest, run: raftdeck snapshot save FILE --accept-loss",
+                    )
+                return path.open("rb")
 
         with await self._with_cluster(saved) as file:
             size, digest = os.fstat(file.fileno()).st_size, hashlib.sha256()

@@ -62,6 +62,11 @@ class Manifest(msgspec.Struct, frozen=True):
     losses: list[Loss] = []
 
     @property
+    def missing(self) -> list[Loss]:
+        """The losses of records and archived rows, which make a backup incomplete."""
+        return [loss for loss in self.losses if loss.kind in ("records", "tail", "archive")]
+
+    @property
     def files(self) -> list[Segment]:
         """The segments of all logs."""
         return [segment for own in self.segments.values() for segment in own]

@@ -29,6 +29,9 @@ if TYPE_CHECKING:
 TIMEOUT_S: Final = 60.0
 
 file_argument = click.argument("file", type=click.Path(path_type=Path))
+accept_loss_option = click.option(
+    "--accept-loss", is_flag=True, help="Exit with 0 even if the backup lacks records."
+)
 
 
 @verb_group("snapshot", example="raftdeck snapshot save deck.backup")
@@ -45,14 +48,16 @@ def snapshot() -> None:
     metavar="S",
     help="Give up after S seconds without progress. [60]",
 )
+@accept_loss_option
 @cluster_option
 @json_option
-def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None:
+def save(file: Path, timeout: float, accept_loss: bool, cluster: str | None, as_json: bool) -> int:
     """Save the keys, logs and archive of a running cluster to a new FILE.
 
     The file has every write that was acknowledged before the command. Writes go on meanwhile. Each group
     is saved as it was at one moment; with several groups, these moments differ. Records, group offsets,
     transactions, the archive and views agree with each other. The command lists what it could not keep.
+    If records are missing, it still writes the file, but exits with 1.
     """
     from cluster.operate.backup.archive import Backup
     from cluster.operate.backup.save import save as save_cluster
@@ -60,16 +65,19 @@ def save(file: Path, timeout: float, cluster: str | None, as_json: bool) -> None
     running = attach(cluster)
     fs = WatchedFilesystem("saving")
     totals = save_cluster(running, file.absolute(), timeout, fs=fs, show=fs.phase)
-    _print_backup(Backup(file), totals, as_json=as_json)
+    backup = Backup(file)
+    _print_backup(backup, totals, as_json=as_json)
+    return _judge(backup, accept_loss=accept_loss)
 
 
 @verb("status", example="raftdeck snapshot status deck.backup --json")
 @file_argument
+@accept_loss_option
 @json_option
-def status(file: Path, as_json: bool) -> None:
+def status(file: Path, accept_loss: bool, as_json: bool) -> int:
     """Check every checksum of a backup, and show what it has.
 
-    Exit codes: 0 intact, 1 damaged, 2 not a backup, 4 written by a newer version.
+    Exit codes: 0 intact, 1 damaged or incomplete, 2 not a backup, 4 written by a newer version.
     """
     from cluster.operate.backup.archive import Backup
 
@@ -77,6 +85,17 @@ def status(file: Path, as_json: bool) -> None:
     backup = Backup(file, fs)
     totals = backup.check(show=fs.phase)
     _print_backup(backup, totals, as_json=as_json)
+    return _judge(backup, accept_loss=accept_loss)
+
+
+def _judge(backup: Backup, *, accept_loss: bool) -> int:
+    """Return the exit code. A job that deletes older backups after a 0 must never lose records by that."""
+    if accept_loss or not backup.logs.manifest.missing:
+        return int(Exit.HELD)
+    note(
+        f"{backup.path} lacks records, so keep your older backups; to accept that, add --accept-loss"
+    )
+    return int(Exit.FAILED)
 
 
 def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -> None:
@@ -100,8 +119,7 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
         return
     at = time.strftime("%Y-%m-%d %H:%M:%S", time.localtime(backup.unix_ms / 1000))
     keys = sum(each.keys for each in totals)
-    lacks = any(loss.kind in ("records", "tail", "archive") for loss in manifest.losses)
-    state = "readable, but incomplete" if lacks else "intact"
+    state = "readable, but incomplete" if manifest.missing else "intact"
     click.echo(f"{backup.path}: {state}, {backup.size / 1e6:,.1f} MB, saved {at}")
     click.echo(f"cluster {spec.name}, {_counted(nodes, 'node')}, id {spec.cluster_id}")
     where = f"revision {totals[0].revision:,}"

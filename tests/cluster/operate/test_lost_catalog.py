@@ -1,6 +1,9 @@
 """Records whose log is missing from the catalog are named until somebody gives them up."""
 
+import grpc
 import pytest
+from aetcd.rpc import rpc_pb2 as pb
+from aetcd.rpc import rpc_pb2_grpc as stubs
 
 from cluster.dlog.errors import LogError
 from cluster.view import dlog
@@ -37,8 +40,13 @@ def test_an_older_catalog_hides_no_records(home):
         whole = admin.map.get(CATALOG_KEY).item.value
         admin.map.put(CATALOG_KEY, older)
         admin.create("later")
-        _, out, _ = call_raftdeck("snapshot", "save", home / "backup", "-c", home / "data")
-        assert ("not kept: 2 records" in out, "intact" in out) == (True, False), out
+        for options, expected in (([], 1), (["--accept-loss"], 0)):
+            backup = home / f"backup{expected}"
+            for words in (["save", backup, "-c", home / "data"], ["status", backup]):
+                code, out, error = call_raftdeck("snapshot", *words, *options)
+                assert ("not kept: 2 records" in out, "intact" in out) == (True, False), out
+                assert (code, "--accept-loss" in error) == (expected, not options)
+        assert call_raftdeck("snapshot", "status", backup, "--json")[0] == 1
         cluster.node.restart("n1")
         cluster.wait_for(lambda frame: UNLISTED in dlog.troubles(frame), WAIT_S)
         code, _, error = call_raftdeck("node", "replace", "n1", "-c", home / "data")
@@ -62,3 +70,15 @@ def test_forgetting_the_records_of_an_overwritten_catalog_lets_logs_be_created(h
         cluster.wait_for(lambda frame: not dlog.unlisted(frame), WAIT_S)
         assert call_raftdeck("dlog", "forget", "--yes", "-c", home / "data")[0] == 0
         assert not admin.logs()
+
+
+def test_etcds_clients_get_no_backup_that_lacks_records(home):
+    with launched(home, 1, dlog_groups=1, etcd=True, etcd_port=0) as (cluster, admin):
+        admin.create("log")
+        write(admin, numbered(0, 2))
+        with grpc.insecure_channel(cluster.etcd_endpoints()[1]) as channel:
+            snapshot = stubs.MaintenanceStub(channel).Snapshot
+            assert list(snapshot(pb.SnapshotRequest(), timeout=WAIT_S))
+            admin.map.delete(CATALOG_KEY)
+            with pytest.raises(grpc.RpcError, match=r"(?s)DATA_LOSS.*2 records.*--accept-loss"):
+                next(snapshot(pb.SnapshotRequest(), timeout=WAIT_S))

@@ -121,8 +121,9 @@ def lose_catalog(desk, rng):
         desk.call("node", "restart", "all")
     desk.call("dlog", "produce", "newcomer", "value", "--timeout", 5, codes=(0, 1, 2, 6))
     backup = desk.home / f"{rng.getrandbits(32):08x}.backup"
-    if desk.succeeds("snapshot", "save", backup, *timeout):
-        assert "not kept" in desk.call("snapshot", "status", backup), "the backup names no loss"
+    if desk.succeeds("snapshot", "save", backup, "--accept-loss", *timeout):
+        told = desk.call("snapshot", "status", backup, codes=(1,))
+        assert "not kept" in told, "the backup names no loss"
     desk.retry("the warning about the catalog", lambda: expect_warning(desk), AssertionError)
     desk.call("kv", "put", key, "--file", saved, *timeout)
     checks.check_all(desk)
