@@ -150,6 +150,7 @@ def repair(
         source = done.copy or directory
         found = salvage(fs, source, done, keep_later=keep_later)
         if not done.copy:
+            _require_unused(fs, f"{directory}.repaired")
             progress("copying the damaged log aside")
             done.copy = _copy_aside(fs, directory)
             _write_note(fs, directory, done.copy)
@@ -357,6 +358,15 @@ def _names(fs: ReadFilesystem, directory: str) -> list[str]:
     """Return the files of a log: its segments, and the notes of its end."""
     names = fs.listdir(directory)
     return [name for name in names if segment_number(name) or name in (SEALED_NAME, BOOKMARK_NAME)]
+
+
+def _require_unused(fs: ReadFilesystem, fresh: str) -> None:
+    """Refuse to write the repaired log where anything is stored but the leftovers of a finished repair."""
+    names = fs.listdir(fresh) if fs.exists(fresh) else []
+    if any(name not in (LOCK_NAME, SEALED_NAME) and not spare_number(name) for name in names):
+        raise RepairError(
+            f"{fresh}: is not empty, and the repair needs this name; nothing was changed. Rename it"
+        )
 
 
 def _copy_aside(fs: Filesystem, directory: str) -> str:

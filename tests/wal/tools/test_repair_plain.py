@@ -28,7 +28,7 @@ from wal.cwal.reader import read_file
 from wal.faults.memory_disk import MemoryDisk
 from wal.faults.power_cut import PowerCut
 from wal.plain import OWNER
-from wal.tools.repair import Loss, repair
+from wal.tools.repair import Loss, RepairError, repair
 from wal.tools.survey import walk
 
 POLICY = replace(SMALL, driver="inline")
@@ -235,3 +235,15 @@ def test_an_earlier_releases_log_of_another_owner_is_known_by_its_trim(fs):
     assert not done.losses
     assert f"treated as a log of open_wal that was trimmed up to {TRIMMED}" in done.damage
     assert after_repair(fs, OTHER) == (jobs(TRIMMED + 1, LAST), LAST + 1)
+
+
+def test_a_repair_spares_a_log_that_has_the_name_of_its_working_directory(tmp_path):
+    for name in ("log", "log.repaired"):
+        with open_wal(tmp_path / name, POLICY) as log:
+            log.append(name.encode())
+    (tmp_path / "log" / "SEALED").write_bytes(b"damaged")
+    with pytest.raises(RepairError, match=r"log\.repaired: is not empty"):
+        repair(OsFilesystem(), str(tmp_path / "log"))
+    assert sorted(path.name for path in tmp_path.iterdir()) == ["log", "log.repaired"]
+    with open_wal(tmp_path / "log.repaired", POLICY) as log:
+        assert list(log.replay()) == [(1, b"log.repaired")]
