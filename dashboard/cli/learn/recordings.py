@@ -207,7 +207,11 @@ def prune(cluster: str, keep: int, as_json: bool) -> None:
     from cluster.recording.writer import delete_recordings
     from cluster.system.paths import DATA_LOCK_FILE, FileLock
 
-    place, _ = find_place(cluster)
+    place, chosen = find_place(cluster)
+    if chosen is not None:
+        raise CommandError(
+            Exit.USAGE, f"{cluster}: cannot remove a single run; give the cluster, and --keep N"
+        )
     if place.name == RECORDING_DIRECTORY:
         place = place.parent
     if not place.is_dir():

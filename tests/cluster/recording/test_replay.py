@@ -174,6 +174,7 @@ def test_runs_are_listed_shown_and_pruned(recorded):
         (("replay", "deck@7"), "no run 7; there are 2"),
         (("replay", "./nowhere"), "no such file"),
         (("runs", "prune", "nothing.db"), "no such file"),
+        (("runs", "prune", "deck@2"), "cannot remove a single run"),
         (("export", "deck"), "give one of --svg FILE, --cast FILE and --jsonl"),
         (("export", "deck", "--cast", "-", "--size", "big"), "write it as 120x36"),
         (
