@@ -38,6 +38,7 @@ from dashboard.cli.streams.dlog_support import (
     partitions_option,
     show,
 )
+from dashboard.cli.streams.handover import hand_over, reader_left, write_out
 from node.dlog.records import RECORD_BYTES_MAX, Record
 from node.system.waiting import readable
 
@@ -248,6 +249,10 @@ def consume(
 
     With --json, each line is a document. It exits with 1 if records are lost. A terminal gets
     control characters as escapes; a file or a pipe gets the bytes as they are.
+
+    With --group, a record is committed only after the next program has read it from the pipe (on Linux),
+    or after it is synced to the file. So `| head -1` consumes one record. raftdeck cannot see what that
+    program then does: `| sort | head -1` consumes all records. To take exactly N records, use -n.
     """
     if start not in ("earliest", "latest") and not start.isdecimal():
         raise click.UsageError("--from takes earliest, latest or an offset")
@@ -264,10 +269,12 @@ def consume(
         while left and not consumer.has_ended:
             try:
                 entries = consumer.poll()
-                _print(b"".join(line_of(x, options) + b"\n" for x in entries[:left]))
-                rest, left = entries[left:], max(0, left - len(entries))
+                lines = [line_of(x, options) + b"\n" for x in entries[:left]]
+                left -= len(lines)
                 if isinstance(consumer, GroupConsumer):
-                    consumer.commit(rest)
+                    _print_and_commit(consumer, entries, lines)
+                else:
+                    write_out(b"".join(lines))
             except (GapError, NoQuorumError, RebalancedError) as error:
                 if isinstance(error, NoQuorumError) and not follow:
                     raise
@@ -278,12 +285,12 @@ def consume(
     return code
 
 
-def _print(lines: bytes) -> None:
-    """Write all, before a group commits it. With PYTHONUNBUFFERED, one write may take only a part."""
-    rest = memoryview(lines)
-    while rest:
-        rest = rest[sys.stdout.buffer.write(rest) :]
-    sys.stdout.buffer.flush()
+def _print_and_commit(consumer: GroupConsumer, entries: list[Entry], lines: list[bytes]) -> None:
+    """Print the lines of the first entries, and commit those that the reader has taken."""
+    taken = hand_over(lines)
+    consumer.commit(entries[taken:])
+    if taken < len(lines):
+        raise reader_left()
 
 
 def _note_hidden(admin: Admin, name: str, partitions: Sequence[int]) -> None:

@@ -5,7 +5,9 @@ from __future__ import annotations
 import contextlib
 import dataclasses
 import json
+import shlex
 import shutil
+import subprocess
 import time
 
 import pytest
@@ -27,9 +29,11 @@ from cluster.dlog.groups import key_of
 from cluster.dlog.percolator.timestamps import SOURCES, Timestamps
 from cluster.dlog.percolator.transaction import Transaction
 from cluster.dlog.transactions import Transactions, producer_of
+from cluster.supervisor.children.environment import module_environment
 from dashboard.cli.main import main
 from node.kv.model import Compact, Delete, Grant, Put, RefusedError, Txn
 from node.kv.reserved import Scope
+from tests.support.commands import RAFTDECK
 from tests.support.dlog import WAIT_S, launched, numbered, read, write
 from tests.support.waiting import until
 
@@ -172,6 +176,21 @@ def test_the_verbs_commit_and_continue(admin, said):
     assert (row["group"], row["offset"], row["lag"]) == ("a/b", 1, 3)
     assert [said("dlog consume log --group a/b") for _ in range(2)] == ["b\nc\n", ""]
     assert any("verb" in x and "committed" in x for x in said("dlog transactions").splitlines())
+
+
+@pytest.mark.long(3, core=True)
+@pytest.mark.linux
+def test_a_group_commits_only_what_was_read_from_its_pipe(cluster, admin, said):
+    said("dlog produce log a b c d e")
+    words = "dlog", "consume", "log", "--group", "piped", "-c", str(cluster.spec.data_dir)
+    line = shlex.join((*RAFTDECK, *words))
+    for reader, expected in (("true", ""), ("head -1", "a\n"), ("head -2", "b\nc\n")):
+        done = subprocess.run(
+            ["/bin/sh", "-c", f"{line} | {reader}"],
+            env=module_environment(), capture_output=True, text=True, check=True, timeout=WAIT_S,
+        )  # fmt: skip
+        assert (done.stdout, done.stderr) == (expected, "")
+    assert said("dlog consume log --group piped") == "d\ne\n"
 
 
 @pytest.mark.long(3)
