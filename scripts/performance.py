@@ -26,8 +26,10 @@ from cluster.bench.peers.etcd import etcd_version, newest_etcd
 from cluster.bench.replication import batching
 from cluster.bench.report import commit, median, spread_percent
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import OutputKind
 from dashboard.cli.common.output import note
-from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
+from dashboard.cli.measure.claims_run import Runner, measure_all
 from dashboard.cli.measure.execution import scratch
 from dashboard.cli.measure.options import data_option
 from scripts import documents
@@ -258,7 +260,7 @@ def _require_pinned_etcd() -> None:
 
 def _write_pages(stored: Mapping[str, Measurement]) -> None:
     for path, text in pages(stored).items():
-        write_whole(path, text.encode())
+        write_output(path, OutputKind("a page", b"", mode=0o666), text)
         note(f"wrote {path.relative_to(ROOT)}")
 
 

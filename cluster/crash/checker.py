@@ -227,5 +227,5 @@ class Checker:
             encoding="utf-8",
             errors="surrogateescape",
         )
-        script.chmod(0o755)
+        script.chmod(0o700)
         return True

@@ -231,4 +231,4 @@ class _CrashTest:
             encoding="utf-8",
             errors="surrogateescape",
         )
-        script.chmod(0o755)
+        script.chmod(0o700)

@@ -75,14 +75,6 @@ class LoadHistory:
             except OSError as error:
                 self.failure = error
 
-    def close(self) -> None:
-        """Write the remaining lines, and close the stream."""
-        self.flush()
-        try:
-            self._stream.close()
-        except OSError as error:
-            self.failure = self.failure or error
-
 
 def _digest(value: bytes) -> str:
     return hashlib.sha256(value).hexdigest()[:_DIGITS]

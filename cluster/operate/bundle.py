@@ -7,7 +7,6 @@ logs, and the environment. A part that cannot be read is left out, because the c
 
 from __future__ import annotations
 
-import contextlib
 import io
 import json
 import os
@@ -26,7 +25,9 @@ from cluster.local import LocalCluster
 from cluster.operate.redaction import GONE, Redactor
 from cluster.recording.reader import Recording
 from cluster.spec import load_spec
-from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
+from cluster.system.exits import CommandError, NoClusterError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import BUNDLE
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import MARK
 from node.status.metrics import plain
@@ -84,15 +85,7 @@ def write(parts: Iterable[Part], path: Path) -> None:
                 member = tarfile.TarInfo(f"raftdeck-bundle/{part.name}")
                 member.size, member.mtime = len(part.content), int(time.time())
                 archive.addfile(member, io.BytesIO(part.content))
-    try:
-        with path.open("xb") as file:
-            file.write(packed.getvalue())
-    except FileExistsError:
-        raise UsageError(f"{path} exists; remove it, or name another file") from None
-    except OSError as error:
-        with contextlib.suppress(OSError):  # it may not have been created
-            path.unlink()
-        raise UnfitEnvironmentError(f"{path}: {error.strerror}; name another file") from None
+    write_output(path, BUNDLE, packed.getvalue())
 
 
 def versions() -> dict[str, str | None]:

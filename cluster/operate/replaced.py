@@ -10,8 +10,9 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from cluster.operate.backup.unfinished import new_file
 from cluster.system.exits import UnfitEnvironmentError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import VALUE
 from node.kv.model import KeyValue
 from wal import OsFilesystem
 
@@ -25,9 +26,8 @@ def keep_value(data_dir: Path, item: KeyValue) -> Path:
     path = data_dir / DIRECTORY / f"{key}-{item.mod_revision}-{secrets.token_hex(2)}"
     try:
         OsFilesystem().mkdirs(str(path.parent))
-        with new_file(path) as (file, _):
-            file.write(item.value)
-    except OSError as error:
-        text = f"{path}: cannot keep the old value ({error.strerror}); nothing was changed"
+        write_output(path, VALUE, item.value)
+    except (OSError, UnfitEnvironmentError) as error:
+        text = f"cannot keep the old value ({error}); nothing was changed"
         raise UnfitEnvironmentError(text) from None
     return path

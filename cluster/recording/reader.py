@@ -107,6 +107,8 @@ def _rows(
 
 def _no_run(place: Path, number: int | None, count: int) -> CommandError:
     which = f"no run {number}; there are {count}" if count else "nothing is recorded"
+    if not count and place.is_file():
+        which += f" in it; if it is a copy, also copy the original's -wal file to {place.name}-wal"
     return InconclusiveError(f"{place}: {which}; see: raftdeck runs ls")
 
 

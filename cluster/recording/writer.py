@@ -7,7 +7,7 @@ thread of the recorder's own writes them into a SQLite file (`cluster.recording.
 transaction for each frame: the disk may fail or hang, the supervisor's loop does not notice. When
 the file has reached its bound, the oldest frames are deleted, whichever run they are of, and new
 ones take their place. A killed supervisor loses the frame that it was writing, a power cut the last
-seconds.
+seconds. A copy of the file alone lacks at most the last five seconds.
 
 Arithmetic: a frame of 11 nodes under load takes 1.8 KB. At 10 Hz, while a dashboard is open, 64 MiB hold
 the last 50 minutes; at 1 Hz the last eight hours.
@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import contextlib
 import errno
+import math
 import queue
 import sqlite3
 import threading
@@ -60,6 +61,10 @@ _TURN_S: Final = 0.02
 CLOSE_S: Final = 2.0
 """Maximum time for writing the last frames when the cluster stops."""
 
+_SETTLE_S: Final = 5.0
+"""How long frames stay in SQLite's write-ahead log, where a copy of the file lacks them. Moving them costs three syncs."""
+_SETTLE_EVENTS_S: Final = 1.0
+"""The same for events."""
 _LOG_SHARE: Final = 16
 """The share of the limit for SQLite's write-ahead log. Its index may take as much."""
 _ROW_RECORDS_MAX: Final = 2_000
@@ -166,6 +171,8 @@ class _Writer:
         self._gap: MessageRecord | None = None
         """Stands for the messages that were not written."""
         self._retry_at = 0.0
+        self._settled_at = -math.inf
+        self._settle_s = _SETTLE_S
 
     def write(
         self, frame: dict[str, Any], events: Sequence[Event], messages: Sequence[MessageRecord] = ()
@@ -199,6 +206,7 @@ class _Writer:
             is_gone = self._database is not None and self._is_replaced()
             self._fail(self._replaced() if is_gone else error)
             return
+        self._settle(self._database)
         self._events.clear()
         del self.commands[: len(commands)]
         self._gap = None
@@ -213,8 +221,19 @@ class _Writer:
             with contextlib.suppress(sqlite3.Error):  # a full disk may refuse again
                 database.close()
 
+    def _settle(self, database: sqlite3.Connection) -> None:
+        """Move the write-ahead log into the file when that is due. It waits for no reader."""
+        if self._events:
+            self._settle_s = _SETTLE_EVENTS_S
+        if time.monotonic() - self._settled_at >= self._settle_s:
+            with contextlib.suppress(*READ_ERRORS):  # the frames are safe in the log
+                database.execute("PRAGMA wal_checkpoint(PASSIVE)").fetchall()
+            self._settled_at, self._settle_s = time.monotonic(), _SETTLE_S
+
     def _open(self) -> sqlite3.Connection:
         self._path.parent.mkdir(mode=0o700, exist_ok=True)
+        if not self._path.exists():
+            self._path.touch(0o600)
         database = open_to_write(self._path)
         log_bytes = self._bytes_max // _LOG_SHARE
         database.execute(f"PRAGMA wal_autocheckpoint = {max(1, log_bytes // PAGE_BYTES)}")

@@ -63,7 +63,7 @@ def write_folder(folder: Path, best: Smallest, plan: Plan) -> Packer:
     }
     for name, text in files.items():
         (folder / name).write_text(text, encoding="utf-8")
-    (folder / "repro.sh").chmod(0o755)
+    (folder / "repro.sh").chmod(0o700)
     return packer
 
 

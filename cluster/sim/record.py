@@ -249,7 +249,7 @@ def messages_of(plan: Plan) -> tuple[WorldResult | SeedFailure, list[MessageReco
 
 def recorder_in(directory: Path, name: str, groups: int) -> Recorder:
     """Begin the recording of a simulated run. Raises OSError."""
-    directory.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     header = RunHeader(CLUSTER_ID.hex(), name, groups, supervisor_pid=0, started_unix_ms=0)
     return Recorder(directory, header, RECORDING_BYTES)
 

@@ -12,7 +12,9 @@ import textwrap
 from pathlib import Path
 from typing import Final
 
-from cluster.system.exits import UnfitEnvironmentError, UsageError
+from cluster.system.exits import UsageError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import SCRIPT, SOURCE
 
 REFERENCE: Final = Path(__file__).with_name("reference_raft.py")
 FULL: Final = REFERENCE.with_name("full_raft.py")
@@ -100,13 +102,5 @@ def copy(which: str, directory: Path) -> Path:
     """Write one of `FILES` as a program. It never replaces a file. Raises `CommandError`."""
     path = directory / FILES[which]
     source = skeleton() if which == "skeleton" else _SOURCES[which].read_text(encoding="utf-8")
-    try:
-        with path.open("x", encoding="utf-8") as file:
-            file.write(source)
-        if source.startswith("#!"):
-            path.chmod(path.stat().st_mode | 0o100)
-    except FileExistsError:
-        raise UsageError(f"{path} already exists; rename it, or use another directory") from None
-    except OSError as error:
-        raise UnfitEnvironmentError(f"cannot write {path}: {error.strerror}") from None
+    write_output(path, SCRIPT if source.startswith("#!") else SOURCE, source)
     return path

@@ -14,6 +14,9 @@ from typing import Final
 from textual import events
 from textual.app import SuspendNotSupported
 
+from cluster.system.exits import CommandError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import EXPORT
 from dashboard.screen import deck_screen, modals
 from dashboard.screen.controller import Controller
 from dashboard.screen.deck_screen import DeckScreen
@@ -241,9 +244,9 @@ class DeckApp(StyledApp[int]):
         name = f"raftdeck-{frame.name if frame else 'empty'}-{stamp}.svg"
         path = self.look.shots_dir / name
         try:
-            path.write_text(self.picture(), encoding="utf-8")
-        except OSError as error:
-            self.controller.say(f"no screenshot: {path}: {error.strerror}")
+            write_output(path, EXPORT, self.picture())
+        except CommandError as error:
+            self.controller.say(f"no screenshot: {error}")
         else:
             self.controller.say(f"screenshot: {os.path.abspath(path)}")
 

@@ -10,6 +10,8 @@ from cluster.chaos.scenario.recorded import recorded_scenario
 from cluster.chaos.scenario.script import Scenario
 from cluster.recording.reader import Recording
 from cluster.system.exits import CommandError, InconclusiveError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import EXPORT
 from dashboard.screen.look import Look
 from dashboard.sources.replay import ReplaySource
 from dashboard.sources.source import FrameSource
@@ -19,7 +21,7 @@ def write_scenario(source: FrameSource, look: Look) -> str:
     """Write the faults and knobs of the shown run beside the screenshots. Return a notice for the user."""
     path = look.shots_dir / f"raftdeck-scenario-{time.strftime('%H%M%S')}.toml"
     try:
-        path.write_text(as_short_toml(_scenario(source, look)), encoding="utf-8")
+        write_output(path, EXPORT, as_short_toml(_scenario(source, look)))
     except CommandError as error:
         return f"no scenario: {error}"
     except OSError as error:

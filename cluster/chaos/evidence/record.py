@@ -331,7 +331,7 @@ class Evidence:
             f'exec raftdeck test "{place}/scenario.toml" {options} "$@"{after}\n',
             encoding="utf-8",
         )
-        script.chmod(0o755)
+        script.chmod(0o700)
 
 
 @dataclass(slots=True)
@@ -357,12 +357,12 @@ def read_evidence(directory: Path) -> Evidence:
 
 
 def new_directory(parent: Path, name: str, seed: int) -> Path:
-    """Make the directory of a run. Raises `UnfitEnvironmentError`."""
+    """Make the private directory of a run. Raises `UnfitEnvironmentError`."""
     stem = f"{time.strftime('%Y%m%d-%H%M%S')}-{re.sub(r'[^A-Za-z0-9_]+', '-', name)[:60]}-{seed}"
     try:
         parent.mkdir(parents=True, exist_ok=True)
         try:
-            (parent / stem).mkdir()
+            (parent / stem).mkdir(mode=0o700)
         except FileExistsError:
             return Path(tempfile.mkdtemp(prefix=f"{stem}-", dir=parent))
     except OSError as error:

@@ -37,7 +37,6 @@ from cluster.analytics.catalog import Segment, id_of
 from cluster.operate.backup.logs import Logs, LogTotals, Loss, Manifest, Show, show_nothing
 from cluster.operate.backup.own_keys import OwnKeys, archive_root
 from cluster.operate.backup.segments import is_plain_name, pieces_of
-from cluster.operate.backup.unfinished import new_file
 from cluster.spec import SPEC_BYTES_MAX, ClusterSpec
 from cluster.system.exits import (
     CommandError,
@@ -45,6 +44,8 @@ from cluster.system.exits import (
     UnfitEnvironmentError,
     UsageError,
 )
+from cluster.system.output_files import open_output
+from cluster.system.output_kinds import BACKUP
 from node.dlog.records import Batch, Head
 from node.kv.chunks import SnapshotTotals
 from node.limits import MIB
@@ -295,12 +296,6 @@ class Backup:
             raise UsageError(f"{self.path}: {error.strerror}") from None
 
 
-def require_new(path: Path) -> None:
-    """Raise `UsageError` if a backup would replace something."""
-    if os.path.lexists(path):
-        raise UsageError(f"{path} exists; remove it, or choose another name")
-
-
 def write_backup(
     path: Path,
     spec: ClusterSpec,
@@ -315,9 +310,8 @@ def write_backup(
     `logs` is called after the last snapshot; without it, the file has format 1. `fs` reads the result back.
     `path` must not exist yet. After an error or an interruption, nothing is left. Closes the files.
     """
-    require_new(path)
     try:
-        with new_file(path) as (file, readable):
+        with open_output(path, BACKUP) as file:
             title = _title(spec, FORMAT if logs else 1)
             _add(file, _TITLE, len(title), [title])
             for name, snapshot in snapshots:
@@ -329,9 +323,9 @@ def write_backup(
                 _add_logs(file, logs(), show)
             file.write(bytes(2 * tarfile.BLOCKSIZE))
             file.flush()
-            return Backup(readable, fs).check(show=show)
-    except OSError as error:
-        raise UnfitEnvironmentError(f"{path}: {error.strerror}; nothing was saved") from None
+            return Backup(Path(file.name), fs).check(show=show)
+    except UnfitEnvironmentError as error:
+        raise UnfitEnvironmentError(f"{error}; nothing was saved") from None
 
 
 def _add_logs(file: BinaryIO, logs: Logs, show: Show) -> None:

@@ -32,9 +32,9 @@ from cluster.operate.backup.adapt import Adaptation
 from cluster.operate.backup.archive import GroupState, Source
 from cluster.operate.backup.logs import Logs, Loss, Show, show_nothing
 from cluster.operate.backup.record_files import write_store
-from cluster.operate.backup.unfinished import temporary_name
 from cluster.spec import ClusterSpec
 from cluster.system.exits import UnfitEnvironmentError, UsageError
+from cluster.system.output_files import temporary_name
 from cluster.system.paths import SPEC_FILE
 from node.config import NODES_MAX
 from node.identity import IDENTITY_FILE, Identity, encode_identity, write_atomically

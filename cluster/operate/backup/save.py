@@ -31,7 +31,7 @@ from cluster.client.types import ClientError, Range
 from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError
 from cluster.local import LocalCluster
-from cluster.operate.backup.archive import GroupTotals, require_new, write_backup
+from cluster.operate.backup.archive import GroupTotals, write_backup
 from cluster.operate.backup.gather import (
     PERCOLATOR_LOSS,
     Sources,
@@ -47,6 +47,8 @@ from cluster.spec import load_spec
 from cluster.supervisor.control import Control
 from cluster.system.closing import Closing
 from cluster.system.exits import CommandError, UnavailableError
+from cluster.system.output_files import check_output
+from cluster.system.output_kinds import BACKUP
 from cluster.view.dlog import unlisted
 from node.dlog.catalog import Catalog
 from node.dlog.epochs import PartitionState
@@ -78,7 +80,7 @@ def save(
     `UnavailableError` if no node answers, or writes a snapshot, for `timeout_s`.
     """
     cluster.spec.require_local("snapshot save")
-    require_new(path)
+    check_output(path, BACKUP)
     try:
         with hold_files(cluster.spec.data_dir), _Nodes(cluster, timeout_s, fs, show) as nodes:
             return write_backup(

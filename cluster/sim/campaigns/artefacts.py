@@ -52,7 +52,7 @@ def keep_original(
     directory: Path, plan: Plan | GuestPlan, failure: SeedFailure, say: Callable[[str], object]
 ) -> None:
     """Write a failing plan into `directory`, so that it exists even if the shrinking is interrupted. Raises OSError."""
-    directory.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     write_atomically(directory / "original.json", encode_plan(plan, failure.kind))
     write_atomically(directory / "failure.txt", f"{failure}\n")
     say(f"seed {failure.seed}: shrinking it")
@@ -66,7 +66,7 @@ def keep_shrunk(directory: Path, shrunk: Shrunk[Plan]) -> Shrunk[Plan]:
     write_atomically(directory / "trace.txt", trace)
     script = directory / "repro.sh"
     write_atomically(script, _REPRO.format(schedule=shlex.quote("schedule.json")))
-    script.chmod(0o755)
+    script.chmod(0o700)
     return shrunk
 
 

@@ -94,6 +94,4 @@ def file_errors(where: object, code: Exit = Exit.UNFIT) -> Iterator[None]:
     try:
         yield
     except OSError as error:
-        if str(where) == "-" and isinstance(error, BrokenPipeError):
-            raise  # the reader of stdout has left; click ends quietly
         raise CommandError(code, f"{where}: {error.strerror}") from None

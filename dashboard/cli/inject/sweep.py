@@ -12,10 +12,12 @@ import click
 from cluster.knobs.sweeps import SweepPlan
 from cluster.local import LocalCluster
 from cluster.system.exits import OperationFailedError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import CHART
 from cluster.view.limits import exceeds
 from cluster.view.sweeps import FIGURE_NAMES, Sweep, SweepTurn
 from dashboard.cli.common import progress
-from dashboard.cli.common.output import file_errors, note, noting_interrupt, print_json
+from dashboard.cli.common.output import note, noting_interrupt, print_json
 
 _COLUMNS: Final = {
     "leaderless_ms": "NO LEADER MS", "elections_per_min": "NEEDLESS ELECTIONS/MIN", "reads_per_s": "READS/S",
@@ -79,8 +81,7 @@ def _show(sweep: Sweep, svg: Path | None, *, as_json: bool) -> None:
     if svg is not None:
         from cluster.bench.sweeps import sweep_svg
 
-        with file_errors(svg):
-            svg.write_text(sweep_svg(sweep), "utf-8")
+        write_output(svg, CHART, sweep_svg(sweep), tell=note)
         note(f"wrote {svg}")
 
 

@@ -17,6 +17,7 @@ from cluster.knobs.timers import timer_warning, timers_of
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
 from cluster.system.kinds.protocol import OF_HARDWARE
+from cluster.system.output_kinds import CHART
 from cluster.view.events import Event
 from cluster.view.frames import ClusterFrame
 from cluster.view.knobs import Knobs
@@ -26,9 +27,9 @@ from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import all_of, cluster_option, json_option
 from dashboard.cli.common.output import note, noting_interrupt, print_json
+from dashboard.cli.common.output_option import output_option
 from dashboard.cli.inject.following import follow_roll
 from dashboard.cli.inject.sweep import confirmed, run_sweep, stop_sweep
-from dashboard.cli.measure.options import file_option
 from node.config import Timers
 from node.hardware.notation import SETTINGS
 from node.system import cluster_time
@@ -69,7 +70,7 @@ _knob_options = all_of(
     metavar="N",
     help=f"With --sweep: the number of runs at each value. [{ROUNDS}]",
 )
-@file_option("--svg", "With --sweep: write the curves to this file.")
+@output_option("--svg", CHART, "With --sweep: write the curves to this file.")
 @click.option("--unsafe", is_flag=True, help="Confirm a policy that gives up durability.")
 @click.option(
     "--restart", is_flag=True, help="Restart the nodes one by one, if the change needs it."

@@ -2,25 +2,20 @@
 
 from __future__ import annotations
 
-import errno
-import filecmp
-import itertools
 import json
-import os
-import shutil
-import sys
-from collections.abc import Iterable, Iterator
-from contextlib import closing, contextmanager
+from collections.abc import Iterable
 from inspect import cleandoc
 from pathlib import Path
-from typing import IO, TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import check_output, open_output, write_output
+from cluster.system.output_kinds import EXPORT
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, group_option
-from dashboard.cli.common.output import file_errors, note
+from dashboard.cli.common.output import note
 from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
 if TYPE_CHECKING:
@@ -107,6 +102,7 @@ def export(**options: Any) -> None:
             Exit.USAGE, "give one of --svg FILE, --cast FILE and --jsonl FILE, or --scenario FILE"
         )
     [(kind, path)] = targets.items()
+    check_output(path, EXPORT, _inputs(options["run"]) if path.is_file() else ())
     if kind == "scenario":
         _write_scenario(path, options)
         return
@@ -153,27 +149,6 @@ def _write_scenario(path: Path, options: dict[str, Any]) -> None:
     if scenario.changes:
         note(scenario.changes)
     _write(path, as_short_toml(scenario).splitlines())
-
-
-@contextmanager
-def _backed_up(path: Path) -> Iterator[None]:
-    """Keep a file that the block changes, under a name as `cp --backup=numbered` chooses it."""
-    names = (path.with_name(f"{path.name}.~{number}~") for number in itertools.count(1))
-    backup = None
-    if str(path) not in ("-", "/dev/stdout") and path.is_file() and path.stat().st_size:
-        try:
-            backup = shutil.copy(path, next(x for x in names if not os.path.lexists(x)))
-        except OSError as error:
-            if error.errno not in (errno.EACCES, errno.EROFS, errno.ENAMETOOLONG, errno.ENOENT):
-                raise  # on a full disk, both versions would be lost
-            note(f"warning: {path} is overwritten without a backup: {error.strerror}")
-    try:
-        yield
-    finally:
-        if backup and filecmp.cmp(path, backup, shallow=False):
-            os.remove(backup)
-        elif backup:
-            note(f"the earlier {path} is kept as {backup}")
 
 
 def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
@@ -263,12 +238,9 @@ def _write_picture(path: Path, screens: list[tuple[Row, ...]], theme: str, hz: f
     from dashboard.screen.svg import animation_of
 
     text = animation_of(screens, theme, "raftdeck", hz=hz)
-    with file_errors(path), _backed_up(path):
-        if str(path) == "-":
-            click.echo(text)
-        else:
-            path.write_text(text, encoding="utf-8")
-            note(f"{len(text.encode()) / 1000:.0f} kB: {path}")
+    write_output(path, EXPORT, f"{text}\n" if str(path) == "-" else text, tell=note)
+    if str(path) != "-":
+        note(f"{len(text.encode()) / 1000:.0f} kB: {path}")
 
 
 def _size_of(text: str) -> tuple[int, int]:
@@ -286,17 +258,16 @@ def _size_of(text: str) -> tuple[int, int]:
 
 def _write(path: Path, lines: Iterable[str]) -> None:
     count = 0
-    with file_errors(path), _backed_up(path), closing(_opened(path)) as file:
+    with open_output(path, EXPORT, tell=note) as file:
         for line in lines:
-            file.write(line + "\n")
+            file.write(f"{line}\n".encode())
             count += 1
     note(f"{count:,} lines: {path}")
 
 
-def _opened(path: Path) -> IO[str]:
-    if str(path) == "-":
-        return os.fdopen(os.dup(sys.stdout.fileno()), "w", encoding="utf-8")
-    return path.open("w", encoding="utf-8")
+def _inputs(run: str) -> list[Path]:
+    with open_recording(run) as recording:
+        return [recording.path, Path(f"{recording.path}-wal")]
 
 
 export.help = cleandoc(export.help or "").replace("{run_help}", RUN_HELP)

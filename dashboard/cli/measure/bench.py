@@ -10,15 +10,16 @@ from typing import Any, Final
 import click
 
 from cluster.system.exits import UsageError
+from cluster.system.output_kinds import CHART
 from dashboard.cli.common.commands import LazyVerb, Verb, verb, verb_group
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import note
+from dashboard.cli.common.output_option import output_option
 from dashboard.cli.measure.execution import conclude, execute, only_given
 from dashboard.cli.measure.options import (
     amount_option,
     choices_option,
     count_option,
-    file_option,
     flag,
     html_option,
     html_report_options,
@@ -537,7 +538,7 @@ def scale_command(path: Path, nodes: tuple[int, ...], **options: Any) -> int:
     "--peers",
     "Also measure SQLite, LMDB and RocksDB, if they are installed; with --batching, etcd.",
 )
-@file_option("--svg", "Write the charts to this file.")
+@output_option("--svg", CHART, "Write the charts to this file.")
 @report_options
 def wal_command(*, peers: bool, batching: bool = False, **options: Any) -> int:
     """Measure the write-ahead log: each optimisation alone, and all together.

@@ -9,12 +9,15 @@ from typing import Any
 import click
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import CLAIM_RESULTS, CLAIMS_PAGE
 from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output_option import output_option
 from dashboard.cli.measure.execution import scratch
-from dashboard.cli.measure.options import data_option, new_file
+from dashboard.cli.measure.options import data_option
 
 _FILE = click.Path(path_type=Path, dir_okay=False)
 
@@ -29,13 +32,9 @@ _FILE = click.Path(path_type=Path, dir_okay=False)
 @click.option(
     "--quick", is_flag=True, help="With --run: shorter benches, which give results but no verdicts."
 )
-@click.option(
-    "--out", type=_FILE, callback=new_file, help="With --run: add the results to this file."
-)
+@output_option("--out", CLAIM_RESULTS, "With --run: add the results to this file.")
 @click.option("--results", type=_FILE, help="Show the results in this file. [those of raftdeck]")
-@click.option(
-    "--markdown", type=_FILE, callback=new_file, help="Also write all claims to this page."
-)
+@output_option("--markdown", CLAIMS_PAGE, "Also write all claims to this page.")
 @click.option(
     "--verdict",
     type=click.Choice(
@@ -66,7 +65,7 @@ def claims_command(
     from cluster.bench.claims import claims
     from cluster.bench.claims import page as claims_page
     from cluster.bench.report import commit
-    from dashboard.cli.measure.claims_run import Runner, measure_all, write_whole
+    from dashboard.cli.measure.claims_run import Runner, measure_all
 
     every = claims.table().claim
     chosen = [claim for claim in every if source.lower() in claim.source.lower()]
@@ -101,6 +100,7 @@ def claims_command(
         show = click.echo if run or markdown else click.echo_via_pager
         show(claims_page.as_text(shown, width))
     if markdown:
-        write_whole(markdown, claims_page.as_markdown(claims.findings(every, stored, {})).encode())
+        page = claims_page.as_markdown(claims.findings(every, stored, {}))
+        write_output(markdown, CLAIMS_PAGE, page)
     is_complete = all(finding.verdict is not claims.ClaimVerdict.NOT_MEASURED for finding in found)
     return Exit.HELD if is_complete else Exit.UNKNOWN

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
 import subprocess
@@ -30,6 +29,8 @@ from cluster.bench.claims.claims import (
 from cluster.bench.report import machine
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import CLAIM_RESULTS
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
 COMMAND_S_MAX: Final = 3_600.0
@@ -156,21 +157,5 @@ def measure_all(
             continue
         stored[name] = runs[name]
         if out:
-            write_whole(out, encode_results(stored))
+            write_output(out, CLAIM_RESULTS, encode_results(stored))
     return runs, failures
-
-
-def write_whole(path: Path, content: bytes) -> None:
-    """Replace a file in one step, so that a full disk or Ctrl-C leaves the old one."""
-    draft = path.with_name(f".{path.name}.new")
-    try:
-        if path.exists() and not path.is_file():
-            path.write_bytes(content)  # a pipe or a device must stay what it is
-        else:
-            draft.write_bytes(content)
-            draft.replace(path)
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
-    finally:
-        with contextlib.suppress(OSError):  # it is gone after a success
-            draft.unlink()

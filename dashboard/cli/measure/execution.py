@@ -14,6 +14,8 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import BENCH_REPORT, CHART, OutputKind
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
@@ -70,17 +72,14 @@ def conclude(report: BenchReport, sections: Sequence[Section], options: Mapping[
     if wrong := [one.name for one in report.ratios if one.is_wrong]:
         note(f"a result is wrong: see {', '.join(wrong)}")
     if path := options.get("html"):
-        _write(path, as_html(report, sections))
+        _write(path, BENCH_REPORT, as_html(report, sections))
     if path := options.get("svg"):
-        _write(path, as_svg(sections))
+        _write(path, CHART, as_svg(sections))
     return int(report.exit_code)
 
 
-def _write(path: Path, text: str) -> None:
-    try:
-        path.write_text(text, encoding="utf-8")
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror}") from None
+def _write(path: Path, kind: OutputKind, text: str) -> None:
+    write_output(path, kind, text, tell=note)
     note(f"report: {path}")
 
 

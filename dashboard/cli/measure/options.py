@@ -3,14 +3,15 @@
 from __future__ import annotations
 
 import contextlib
-import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
 import click
 
+from cluster.system.output_kinds import BENCH_REPORT
 from dashboard.cli.common.options import Decorator, all_of, json_option
+from dashboard.cli.common.output_option import output_option
 from wal.common.quantities import read_whole, unit_in_name
 
 
@@ -86,20 +87,9 @@ def read_policies(
     return values
 
 
-def new_file(_ctx: click.Context, _param: click.Parameter, path: Path | None) -> Path | None:
-    """Refuse a file that cannot be written, before minutes are spent."""
-    if path is not None and not (path.parent.is_dir() and os.access(path.parent, os.W_OK)):
-        raise click.BadParameter(f"{path}: its directory does not exist, or is not writable")
-    return path
-
-
-def file_option(name: str, text: str) -> Decorator:
-    """Return an option for a file that is written at the end."""
-    kind = click.Path(path_type=Path, dir_okay=False, writable=True)
-    return click.option(name, type=kind, callback=new_file, help=text)
-
-
-html_option: Final = file_option("--html", "Also write a report with charts to this file.")
+html_option: Final = output_option(
+    "--html", BENCH_REPORT, "Also write a report with charts to this file."
+)
 data_option: Final = click.option(
     "--data",
     type=click.Path(path_type=Path, file_okay=False),

@@ -8,6 +8,8 @@ from pathlib import Path
 import click
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import check_output
+from cluster.system.output_kinds import BUNDLE
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
@@ -32,6 +34,7 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
 
     data_dir = _data_dir(cluster)
     file = file or Path(time.strftime("raftdeck-bundle-%Y%m%d-%H%M%S.tar.gz"))
+    check_output(file, BUNDLE)
     note(f"reading {data_dir}" if data_dir else "there is no cluster; reading only this machine")
     parts = collect(data_dir, document(findings_for(data_dir or default_data_dir("deck"))))
     sizes = [None if part.content is None else len(part.content) for part in parts]

@@ -32,6 +32,8 @@ from cluster.dlog.admin import Admin
 from cluster.dlog.errors import LogError, UnknownTableError
 from cluster.spec import require_extra
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import check_output, open_output, remove_leftovers
+from cluster.system.output_kinds import OutputKind, query_result
 from cluster.system.text import as_text, printable
 from cluster.view.tables import aligned
 from dashboard.cli.common import progress
@@ -105,12 +107,15 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
     form = "json" if options["as_json"] else form or (suffix if suffix in _FORMATS else "table")
     if (form == "parquet" and output is None) or (output and query is None):
         raise click.UsageError("parquet needs --output, and --output needs a QUERY")
+    kind = query_result(form)
     form = RAW_CSV if form == "csv" and options["raw"] else form
     for number in (signal.SIGTERM, signal.SIGHUP):  # Python's handlers would wait for the engine
         if signal.getsignal(number) is not signal.SIG_IGN:
             signal.signal(number, signal.SIG_DFL)
     if query is not None:
         _go_on_in_new_session(output)
+        if output is not None:
+            _check_result(query, kind, output)
     step = "" if query is None else "running the query"
     with progress.showing(step), _warehouse(options) as warehouse:
         if query is None:
@@ -118,7 +123,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
         elif output is None:
             _answer(warehouse, query, form, sys.stdout.buffer)
         else:
-            _answer_to_file(warehouse, query, form, output)
+            _answer_to_file(warehouse, query, form, kind, output)
             note(f"wrote {output}")
 
 
@@ -173,7 +178,7 @@ def _go_on_in_new_session(output: Path | None) -> None:
         os.kill(child, signal.SIGKILL)
         os.waitpid(child, 0)
         if output is not None:
-            _unfinished(output, child).unlink(missing_ok=True)
+            remove_leftovers(output.resolve())
         os._exit(128 + signal.SIGINT)
 
     signal.signal(signal.SIGALRM, kill)
@@ -183,32 +188,30 @@ def _go_on_in_new_session(output: Path | None) -> None:
     os._exit(code if code >= 0 else 128 - code)
 
 
-def _unfinished(output: Path, pid: int) -> Path:
-    return output.with_name(f".{output.name}.{pid}")
+def _check_result(query: str, kind: OutputKind, path: Path) -> None:
+    """Refuse an output that the query reads, alone or as a part of a table."""
+    require_extra("analytics", "datafusion")
+    from cluster.analytics.clauses import file_names_in
+    from cluster.analytics.listing import joined_table
+
+    tables = file_names_in(query)
+    inputs = [Path(os.path.expanduser(name)) for name in tables]
+    check_output(path, kind, [path] if path.is_file() and joined_table(tables, path) else inputs)
 
 
-def _answer_to_file(warehouse: Warehouse, query: str, form: str, path: Path) -> None:
+def _answer_to_file(
+    warehouse: Warehouse, query: str, form: str, kind: OutputKind, path: Path
+) -> None:
     """A query that fails leaves an older file as it was."""
     from cluster.analytics.clauses import file_names_in
     from cluster.analytics.listing import joined_table, result_marks
 
     tables = file_names_in(query)
-    new = path if path.is_char_device() or path.is_fifo() else _unfinished(path, os.getpid())
-    try:
-        with new.open("wb") as file:
-            _answer(warehouse, query, form, file, result_marks(tables, path))
-        new.replace(path)
-        if table := joined_table(tables, path):
-            note(
-                printable(
-                    f"warning: {path} is now a part of the table '{table}', and adds its rows to it"
-                )
-            )
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: {error.strerror or error}") from None
-    finally:
-        if new != path:
-            new.unlink(missing_ok=True)
+    with open_output(path, kind, tell=note) as file:
+        _answer(warehouse, query, form, file, result_marks(tables, path))
+    if table := joined_table(tables, path):
+        text = f"warning: {path} is now a part of the table '{table}', and adds its rows to it"
+        note(printable(text))
 
 
 def _answer(

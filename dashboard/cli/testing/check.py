@@ -11,6 +11,8 @@ import click
 
 from cluster.chaos.workloads.catalog import is_file
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import check_output, open_output, text_of, write_output
+from cluster.system.output_kinds import HISTORY_EXPORTS, REPORT, OutputKind
 from cluster.system.text import printable
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
@@ -130,6 +132,9 @@ def check(
     budget = Budget(chosen["timeout"], chosen["memory"])
     if model is None and str(file) != "-" and not file.exists():
         file = _data_dir_of(str(file)) or file
+    outputs = [(path, HISTORY_EXPORTS[kind]) for kind, path in export]
+    inputs = [Path("/dev/stdin") if str(file) == "-" else file]
+    _check_outputs([*outputs, (html, REPORT)] if html else outputs, inputs)
     if (file / "evidence.json").is_file() or (file / "repro.sh").is_file():
         return _check_run(file, budget, html, as_json=as_json)
     if file.is_dir():
@@ -148,6 +153,14 @@ def check(
     if export and {x["reason"] for x in document["checks"] if x["verdict"] != "pass"} == {NO_READS}:
         return Exit.HELD
     return int(judgement.verdict.exit_code)
+
+
+def _check_outputs(outputs: list[tuple[Path, OutputKind]], inputs: list[Path]) -> None:
+    places = [path.resolve() for path, _ in outputs]
+    for path, kind in outputs:
+        check_output(path, kind, inputs)
+        if places.count(path.resolve()) > 1 and (path.is_file() or not path.exists()):
+            raise CommandError(Exit.USAGE, f"{path} is given for two outputs; choose another name")
 
 
 def _data_dir_of(name: str) -> Path | None:
@@ -272,11 +285,11 @@ def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: b
         with budget.enforced():
             result = judge_directory(directory, budget)
         if html is not None:
-            html.write_text(page(result), encoding="utf-8", errors="backslashreplace")
+            write_output(html, REPORT, page(result))
     except OutOfBudgetError as error:
         raise CommandError(Exit.UNKNOWN, f"unknown: {error}") from None
     except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{html}: cannot be written: {error.strerror}") from None
+        raise CommandError(Exit.UNFIT, f"{directory}: cannot be read: {error.strerror}") from None
     if as_json:
         print_json(result.document())
     else:
@@ -338,16 +351,8 @@ def _export(
     from cluster.check.formats.exports import export_history
 
     budget.doing = lambda: f"writing {path}"
-    is_whole = False
-    try:
-        with path.open("w", encoding="utf-8", errors="backslashreplace") as stream:
-            count = export_history(history, kind, stream, model, consistency=level)
-        is_whole = True
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: cannot be written: {error.strerror}") from None
-    finally:
-        if not is_whole and path.is_file():
-            path.unlink()
+    with open_output(path, HISTORY_EXPORTS[kind], tell=note) as file:
+        count = export_history(history, kind, text_of(file), model, consistency=level)
     note(f"{count:,} lines: {path}")
 
 
@@ -366,12 +371,10 @@ def _draw(
     try:
         with budget.enforced():
             page = history_page(name, history, judgement)
-        path.write_text(page, encoding="utf-8", errors="backslashreplace")
     except OutOfBudgetError as error:
         note(f"no picture: {error}")
         return None
-    except OSError as error:
-        raise CommandError(Exit.UNFIT, f"{path}: cannot be written: {error.strerror}") from None
+    write_output(path, REPORT, page)
     note(f"drawn: {path}")
     return str(path)
 

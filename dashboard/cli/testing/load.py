@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
+from cluster.system.output_files import check_output, open_output, text_of
+from cluster.system.output_kinds import HISTORY
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.commands import verb
@@ -124,6 +126,8 @@ def load(
             Exit.USAGE,
             f"--bulk {bulk} is more than --outstanding {outstanding}; raise --outstanding",
         )
+    if history is not None:
+        check_output(history, HISTORY, [source] if source else [])
     found = attach(cluster)
     if found.spec.server and found.spec.etcd:
         raise CommandError(
@@ -164,25 +168,15 @@ def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
     if path is None:
         yield None
         return
-    if path.is_char_device() or path.is_dir():
-        raise CommandError(Exit.USAGE, f"{path}: cannot write a history here; give a file")
-    try:
-        history = LoadHistory(path.open("w", encoding="utf-8"))
-    except OSError as error:
-        raise _unwritten(path, error) from None
-    try:
-        yield history
-    finally:
-        history.close()
-        note(f"history: raftdeck check {path}")
-    if history.failure is not None:
-        raise _unwritten(path, history.failure)
-
-
-def _unwritten(path: Path, error: OSError) -> CommandError:
-    return CommandError(
-        Exit.UNFIT, f"{path}: cannot be written: {error.strerror}; the history is incomplete"
-    )
+    with open_output(path, HISTORY, grows=True) as file:
+        history = LoadHistory(text_of(file))
+        try:
+            yield history
+        finally:
+            history.flush()
+            note(f"history: raftdeck check {path}")
+        if history.failure is not None:
+            raise history.failure
 
 
 def _workload(source: Path | None, keys: int, value_bytes: int) -> Workload:

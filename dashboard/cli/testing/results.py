@@ -10,14 +10,17 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.check.finding import Verdict
-from dashboard.cli.common.output import file_errors, fitted, print_json
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import JUNIT
+from dashboard.cli.common.output import fitted, print_json
+from dashboard.cli.common.output_option import output_option
 
 if TYPE_CHECKING:
     from cluster.chaos.report.result import RunResult
 
 seed_option: Final = click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]")  # fmt: skip
 out_option: Final = click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]")  # fmt: skip
-junit_option: Final = click.option("--junit", type=click.Path(path_type=Path, dir_okay=False), metavar="FILE", help="Also write the verdicts as JUnit XML.")  # fmt: skip
+junit_option: Final = output_option("--junit", JUNIT, "Also write the verdicts as JUnit XML.")
 
 
 def run_seeds(
@@ -32,9 +35,7 @@ def run_seeds(
     def write_junit() -> None:
         """The file is never green before all runs have ended. `mvn clean` may remove its directory."""
         if path := given["junit"]:
-            with file_errors(path):
-                path.parent.mkdir(parents=True, exist_ok=True)
-                path.write_bytes(junit(runs, missing=count - len(runs)))
+            write_output(path, JUNIT, junit(runs, missing=count - len(runs)))
 
     write_junit()
     first = random.SystemRandom().randrange(1_000_000) if given["first"] is None else given["first"]

@@ -31,6 +31,7 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.settings import hardware_options
 from dashboard.cli.common.workloads import NameOrFile
 from dashboard.cli.testing import grading, searching, shrinking
+from dashboard.cli.testing.results import junit_option
 from dashboard.cli.testing.series import Series, run_all
 from node.config import ENGINES, GUESTS_MAX
 
@@ -129,12 +130,7 @@ if TYPE_CHECKING:
     metavar="DIR",
     help="Where each run gets its directory. [raftdeck-runs]",
 )
-@click.option(
-    "--junit",
-    type=click.Path(path_type=Path, dir_okay=False),
-    metavar="FILE",
-    help="Also write the verdicts as JUnit XML.",
-)
+@junit_option
 @click.option(
     "--jobs",
     type=click.IntRange(1, 256),

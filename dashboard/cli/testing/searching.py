@@ -20,6 +20,8 @@ import click
 
 from cluster.chaos.plan.request import TestRequest
 from cluster.system.exits import Exit, UsageError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import JUNIT
 from dashboard.cli.common.output import file_errors, fitted, note, print_json
 from wal.common.quantities import read_quantity
 
@@ -121,9 +123,7 @@ def _write(state: State, space: Space, directory: Path, junit: Path | None) -> N
     left_out = _left_out(state, space)
     (directory / "results.json").write_text(json.dumps(as_document(state, left_out), indent=1))
     if junit is not None:
-        with file_errors(junit):
-            junit.parent.mkdir(parents=True, exist_ok=True)
-            junit.write_bytes(as_junit(state, left_out))
+        write_output(junit, JUNIT, as_junit(state, left_out))
 
 
 def _versions(request: TestRequest) -> list[int]:

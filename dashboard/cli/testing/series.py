@@ -12,6 +12,8 @@ from typing import TYPE_CHECKING, Any, NamedTuple
 from cluster.chaos.plan.request import TestRequest
 from cluster.check.finding import Finding, Verdict
 from cluster.system.exits import CommandError
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import JUNIT
 from dashboard.cli.common import progress
 from dashboard.cli.common.output import fitted, note
 from dashboard.cli.testing import grading
@@ -64,9 +66,8 @@ def run_all(
     def write_junit() -> None:
         """The file is never green before all runs have ended."""
         if series.junit:
-            series.junit.parent.mkdir(parents=True, exist_ok=True)
             text = junit(documents(), missing=total - len(runs), left_out=left_out)
-            series.junit.write_bytes(text)
+            write_output(series.junit, JUNIT, text)
 
     write_junit()
     with contextlib.closing(_results(plans, request, series, total)) as results:

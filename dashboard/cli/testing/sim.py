@@ -326,7 +326,7 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
     if plan.dlog_groups:
         raise CommandError(Exit.USAGE, "a seed with a distributed log cannot run on real processes")
     _require_new(directory)
-    directory.mkdir(parents=True, exist_ok=True)
+    directory.mkdir(mode=0o700, parents=True, exist_ok=True)
     found = run_scenario(scenario_of(plan), plan.seed, directory, note)
     if as_json:
         print_json(found.document())

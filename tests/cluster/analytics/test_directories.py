@@ -290,3 +290,14 @@ def test_a_result_that_is_saved_beside_its_input_stays_out_or_says_so(home, suff
 @pytest.mark.parametrize("seed", range(25))
 def test_generated_queries_of_generated_directories_equal_duckdb(seed):
     assert not list(differences(seed, starts_processes=False))
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
+@pytest.mark.parametrize("table", ["t/a.parquet", "t"])
+def test_a_result_does_not_replace_its_input(home, table):
+    write("t/a.parquet")
+    command = [*RAFTDECK, "sql", f"SELECT n + 8 AS n FROM '{table}'", "-o", "t/a.parquet"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, read("t")[0]) == (2, {"n": [1]})
+    assert "is an input" in done.stderr

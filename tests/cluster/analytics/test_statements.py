@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import csv
 import io
+import os
 import signal
 import threading
 from contextlib import closing
+from pathlib import Path
 
 import psutil
 import pyarrow as pa
@@ -48,6 +50,12 @@ def test_a_script_from_windows_runs_each_of_its_queries_whole(home):
     assert done.stdout == b'{"b":"x;\\ny"}\n'
 
 
+def has_draft(pid, place):
+    """On Linux, an unfinished output has no name."""
+    opened = map(os.path.realpath, Path(f"/proc/{pid}/fd").glob("*"))
+    return any(place.glob(".n.csv.*")) or any(x.startswith(f"{place}/#") for x in opened)
+
+
 @pytest.mark.process
 @pytest.mark.long(3, core=True)
 def test_ctrl_c_ends_a_join_that_the_engine_cannot_interrupt(home, tmp_path):
@@ -57,8 +65,9 @@ def test_ctrl_c_ends_a_join_that_the_engine_cannot_interrupt(home, tmp_path):
         "SELECT count(*) FROM 'v.parquet' a, 'v.parquet' b, 'v.parquet' c WHERE a.x + b.x + c.x < 0"
     )
     with child_process([*RAFTDECK, "sql", query, "-o", "n.csv"], cwd=place) as command:
-        until(lambda: list(place.glob(".n.csv.*")))
+        until(psutil.Process(command.pid).children)
         (worker,) = psutil.Process(command.pid).children()
+        until(lambda: has_draft(worker.pid, place))
         began = worker.cpu_times().user
         until(lambda: worker.cpu_times().user > began + 0.3)
         command.send_signal(signal.SIGINT)

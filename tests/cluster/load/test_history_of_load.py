@@ -64,5 +64,5 @@ def test_a_full_disk_ends_the_recording_and_not_the_load() -> None:
     assert history.submitted(b"k", b"2") == history.submitted(b"k", None) == -1
     history.answered(-1, Outcome(OutcomeCode.OK, 2))
     assert [line["type"] for line in lines(stream)] == ["invoke"]
-    history.close()
-    assert stream.closed
+    history.flush()
+    assert history.failure.errno == errno.ENOSPC

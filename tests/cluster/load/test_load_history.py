@@ -107,7 +107,7 @@ def test_a_second_load_is_judged_by_itself_and_bulks_have_an_outcome_each(tmp_pa
 def test_a_place_that_takes_no_history_is_named(tmp_path: Path) -> None:
     with three_nodes(tmp_path):
         for place, code in (
-            ("/dev/full", Exit.USAGE),
+            ("/dev/full", Exit.UNFIT),
             (str(tmp_path), Exit.USAGE),
             ("/nonexistent/h.jsonl", Exit.UNFIT),
         ):

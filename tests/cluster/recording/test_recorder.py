@@ -9,8 +9,10 @@ import sqlite3
 import subprocess
 import sys
 import threading
-from contextlib import closing
+from contextlib import closing, suppress
 from dataclasses import replace
+from pathlib import Path
+from tempfile import mkdtemp
 
 import pytest
 
@@ -161,6 +163,23 @@ def test_any_sqlite_tool_can_ask_what_happened(begin, place):
     with closing(sqlite3.connect(place / RECORDING_FILE)) as database:
         query = "SELECT name, node, text FROM events JOIN runs ON run = id WHERE kind = 'killed'"
         assert database.execute(query).fetchall() == [("deck", 2, "n2 killed")] * 2
+
+
+def test_a_copy_of_the_file_alone_has_what_happened_seconds_before(
+    begin, tmp_path, place, monkeypatch
+):
+    monkeypatch.setattr(cluster.recording.writer, "_SETTLE_EVENTS_S", 0)
+    story = begin()
+    story.tell(5, happens={4})
+
+    def copied_events():
+        with suppress(CommandError):  # the recorder may be writing
+            shutil.copy(place / RECORDING_FILE, copy := Path(mkdtemp(dir=tmp_path), "copy.db"))
+            with Recording.open(copy) as recording:
+                return list(recording.events())
+
+    wait_until(lambda: copied_events() == story.events)
+    assert (place / RECORDING_FILE).stat().st_mode & 0o077 == 0
 
 
 # --- bounds ---------------------------------------------------------------------------

@@ -157,11 +157,18 @@ def test_each_export_keeps_a_file_that_it_changes(option, tmp_path, capsys):
     assert capsys.readouterr().err.count("out.~1~") == 1
 
 
-def test_an_export_warns_and_goes_on_if_no_backup_is_possible(tmp_path, capsys):
+def test_an_export_fails_if_no_backup_is_possible(tmp_path, capsys):
     record(tmp_path)
     (path := tmp_path / ("x" * 255)).write_text("mine")
-    assert main(["export", str(tmp_path), "--jsonl", str(path)]) == 0
-    assert "without a backup" in " ".join(capsys.readouterr().err.split())
+    assert main(["export", str(tmp_path), "--jsonl", str(path)]) == 4
+    assert "cannot be written" in " ".join(capsys.readouterr().err.split())
+    assert path.read_text() == "mine"
+
+
+def test_an_export_does_not_replace_its_recording(tmp_path, capsys):
+    record(tmp_path)
+    assert main(["export", str(tmp_path), "--jsonl", str(tmp_path / "recording.db")]) == 2
+    assert "is an input" in " ".join(capsys.readouterr().err.split())
 
 
 @pytest.mark.parametrize("place", [".", "data"])
