@@ -44,6 +44,8 @@ CLAIM_RESULTS: Final = OutputKind(
 CLAIMS_PAGE: Final = OutputKind(
     "a page of claims", rb"# The claims of the source documents\n", mode=_PUBLIC
 )
+CAMPAIGN: Final = OutputKind("a file of a campaign", rb"\s*\{")
+"""A corpus or a progress file. A campaign reads it first, and refuses another schema."""
 HISTORY_EXPORTS: Final = {
     "jsonl": HISTORY,
     "edn": OutputKind("an exported history", rb"\{:index 0, :time ", "unmarked"),

@@ -6,21 +6,21 @@ Version 2 has more faults and marks, and calls the mark RESTED by its present na
 
 from __future__ import annotations
 
-import errno
 import logging
+import os
 from functools import lru_cache
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.system.output_files import write_output
+from cluster.system.output_kinds import CAMPAIGN
 from cluster.system.text import TextError, read_json
 from node.formats import NewerFormatError, check_format
-from node.identity import write_atomically
 
 VERSION: Final = 2
 _FORMER_MARKS: Final = {"RESTED": "QUIESCENT"}
 _FILE_BYTES_MAX: Final = 1 << 30
 """A campaign of a hundred million seeds lists four million finished chunks, in 40 MB."""
-_READ_ONLY: Final = (errno.EACCES, errno.EPERM, errno.EROFS)
 _log: Final = logging.getLogger(__name__)
 
 
@@ -48,17 +48,13 @@ def read_document(path: Path, schema: str, refusal: type[ValueError]) -> Any:
 
 
 def write_document(path: Path, text: str) -> None:
-    """Replace a file, or its conversion if it has version 1. Raises OSError."""
+    """Replace a file, or its conversion if it has version 1. Raises `CommandError`."""
     if not _has_version_1(path):
-        write_atomically(path, text)
-        return
-    try:
-        write_document(_converted(path), text)
-    except OSError as error:
-        if error.errno not in _READ_ONLY:
-            raise
+        write_output(path, CAMPAIGN, text)
+    elif not os.access(path.parent, os.W_OK, effective_ids=True):
         _warn(f"{path} is in a read-only place, so this run is not saved; to save it, give a copy")
     else:
+        write_document(_converted(path), text)
         _warn(f"{path} has version 1 and is not changed; new data is saved in {_converted(path)}")
 
 

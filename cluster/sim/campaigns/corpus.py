@@ -91,7 +91,7 @@ def _kept(entry: Any) -> Kept:
 
 
 def write_corpus(path: Path, corpus: Corpus) -> None:
-    """Write a corpus, whole or not at all. Raises OSError."""
+    """Write a corpus, whole or not at all. Raises `CommandError`."""
     lines = [
         json.dumps({"profile": kept.profile, "seed": kept.seed, **kept.brought.encode()})
         for kept in corpus.seeds
@@ -124,7 +124,7 @@ def grow(
     """Run fresh seeds, and save those that increase the coverage of the corpus.
 
     The file is written each time. Returns the sum over the fresh seeds; its coverage includes that of
-    the corpus. Raises OSError.
+    the corpus. Raises `CommandError`.
     """
     profile = task.profile
     assert isinstance(profile, str), "a user's program has no coverage"
@@ -177,7 +177,7 @@ def minimal(profile: Profile, reached: Mapping[int, Coverage]) -> list[Kept]:
 def minimise(corpus: Corpus, path: Path, jobs: Jobs, on_part: OnPart) -> Campaign:
     """Replay every profile, and keep only the seeds that are needed for the coverage.
 
-    Returns the sum. Raises OSError.
+    Returns the sum. Raises `CommandError`.
     """
     total = Campaign()
     for profile in corpus.profiles():

@@ -119,7 +119,7 @@ def run_task(
 
     Ctrl-C ends the processes and is raised; the progress file then has all chunks that `on_chunk` got.
     Within `deferred_interrupt`, the sum so far is returned instead.
-    `ProgressError` if the file is of another campaign. OSError if it cannot be written.
+    `ProgressError` if the file is of another campaign. `CommandError` if it cannot be written.
     """
     total, done = _read(progress, task) if progress is not None else (Campaign(), set())
     if progress is not None:

@@ -99,7 +99,7 @@ def test_a_crash_point_that_fails_is_repeated_by_the_printed_command(failing: No
 @pytest.mark.parametrize(
     ("arguments", "code", "said"),
     [
-        (["run", "--resume", "/nonexistent/progress.json"], Exit.UNFIT, "No such file"),
+        (["run", "--resume", "/nonexistent/progress.json"], Exit.UNFIT, "does not exist"),
         (["run", "--resume", "/dev/full"], Exit.USAGE, "not a regular file"),
         (["replay", "/dev/full"], Exit.USAGE, "neither a seed (a number) nor a schedule's file"),
         (["watch", "1", "--record", "/dev/null/there"], Exit.UNFIT, "Not a directory"),

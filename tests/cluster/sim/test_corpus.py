@@ -207,7 +207,7 @@ def test_a_seed_of_the_corpus_that_fails_is_told_and_stays(
     ("arguments", "code", "said"),
     [
         (["--corpus", "/dev/full"], Exit.USAGE, "not a regular file"),
-        (["--corpus", "/nonexistent/c.json"], Exit.UNFIT, "No such file or directory"),
+        (["--corpus", "/nonexistent/c.json"], Exit.UNFIT, "directory does not exist"),
         (["--corpus", "c.json", "--trace"], Exit.USAGE, "No such option"),
         (["--corpus", "c.json", "--resume", "p.json"], Exit.USAGE, "cannot be used with --resume"),
         (["--corpus", "c.json", "--crash-points"], Exit.USAGE, "or --crash-points"),

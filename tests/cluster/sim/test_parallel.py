@@ -9,6 +9,7 @@ from cluster.sim.campaigns.campaign import Campaign
 from cluster.sim.campaigns.parallel import ProgressError, Task, run_task
 from cluster.sim.campaigns.progress import Progress
 from cluster.sim.checks.coverage import MARKS, Coverage, Mark
+from cluster.system.exits import UnfitEnvironmentError
 
 
 def sums(campaign: Campaign) -> tuple[object, ...]:
@@ -60,7 +61,7 @@ def test_a_place_that_cannot_be_written_fails_before_the_work(
     monkeypatch.setattr(
         "cluster.sim.campaigns.parallel.run_chunk", lambda *_: pytest.fail("work has begun")
     )
-    with pytest.raises(FileNotFoundError):
+    with pytest.raises(UnfitEnvironmentError, match="does not exist"):
         run_task(Task(1, 1, "lite"), 1, lambda *_: None, tmp_path / "missing" / "progress.json")
 
 
