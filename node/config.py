@@ -80,6 +80,10 @@ ENGINE_GROUPS_MAX: Final = 16
 EntryOption = str | int | float | bool
 
 _DEAD_BROKERS: Final = ("listed", "omitted")
+OWNER: Final = "owner"
+EVERYBODY: Final = "all"
+"""The values of `open_to` that name no users."""
+_USERS: Final = re.compile(r"[^\s,:]{1,64}(,[^\s,:]{1,64}){0,255}")
 _CLUSTER_ID = re.compile(r"[0-9a-f]{32}")
 _CLUSTER_NAME = re.compile(r"[a-z0-9][a-z0-9_-]{0,31}")
 
@@ -167,6 +171,9 @@ class NodeSettings:
     retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")
     tcp_port: int = _setting(
         0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/how-to/hosts.md.", "PORT"
+    )  # fmt: skip
+    open_to: str = _setting(
+        OWNER, "Who may use the cluster's ports besides you and root: names or ids of users, separated by commas, or `all`. `owner`: nobody else.", "USERS",
     )  # fmt: skip
     engine: str = _setting(
         "memory", "Where a node keeps the keys (docs/explanation/engines.md).", choices=ENGINES
@@ -299,6 +306,10 @@ class NodeSettings:
         _require_int("retain_bytes", self.retain_bytes, 0, RETAIN_BYTES_MAX)
         _require_int("preferred_leader", self.preferred_leader, 0, 0xFFFF_FFFF)
         _require_int("tcp_port", self.tcp_port, 0, 65_533)
+        if type(self.open_to) is not str or not _USERS.fullmatch(self.open_to):
+            raise ConfigError(
+                f"open_to: {self.open_to!r:.40} is not `owner`, `all`, or users such as alice,1001"
+            )
         _require_int("retain_s", self.retain_s, 0, RETAIN_S_MAX)
         _require_int("history_bytes", self.history_bytes, 0, HISTORY_BYTES_MAX)
         _require_int("etcd_port", self.etcd_port, 0, 65_535 - NODES_MAX)
@@ -552,6 +563,19 @@ _JSON_TYPES: Final[dict[str, type]] = {
     "recovery": str,
     "entry_options": dict,
 }
+
+
+def user_ids(open_to: str) -> dict[str, int | None]:
+    """Return the id of each user that a value of `open_to` names; None if this machine has no such user."""
+    import pwd
+
+    def id_of(word: str) -> int | None:
+        try:
+            return pwd.getpwnam(word).pw_uid
+        except KeyError, ValueError:
+            return int(word) if word.isdecimal() else None
+
+    return {} if open_to in (OWNER, EVERYBODY) else {x: id_of(x) for x in open_to.split(",")}
 
 
 def policy_from(document: Mapping[str, Any]) -> SyncPolicy:

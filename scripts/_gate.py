@@ -32,7 +32,7 @@ TAMPERING = ("PYTEST_ADDOPTS", "RAFTDECK_GOLDENS", "RAFTDECK_REWRITE", "TEST_FUL
 """Variables that would choose other tests, or let tests rewrite what they compare with."""
 GUARD_SKIPS = (
     r"^needs Linux( on x86-64( or ARM64)?)?$",
-    r"^no (tracing|namespaces|loop mounts): ",
+    r"^no (tracing|namespaces|loop mounts|second user): ",
     r"^no /dev/(full|shm)$",
     r"^the file system has no (extended attributes|birth times|unnamed files|map of extents)",
     r"^less than 5 GiB are free",

@@ -5,6 +5,8 @@ to the other. While no fault stands, it only passes calls on. Under `hang`, `del
 of each direction wait in a `_Queue`. A full queue stops its sender, so no byte is lost, and their order stays.
 When the fault ends, all that waits is delivered. On emulated hardware, bytes also wait there for their `Way`.
 
+A caller whom the `Guard` refuses is reset before any fault or protocol sees it.
+
 Under `cut`, the door still accepts a connection, and resets it at once. The kernel could refuse it instead, but
 then nobody could count it as the proof of the fault. A cut of one direction lets connections live until bytes come
 in that direction. So under a cut of replies, the server applies a request, and its client sees a reset.
@@ -27,6 +29,7 @@ from typing import Any, Final
 
 from cluster.faults.client_rules import ClientRule
 from cluster.proxy.faults import PortFaults
+from cluster.proxy.guard import Guard
 from cluster.system.cards import Way
 from cluster.system.endpoints import HOST
 from node.limits import MIB
@@ -101,6 +104,7 @@ class Door:
     def __init__(
         self,
         faults: PortFaults,
+        guard: Guard,
         make_protocol: Callable[[], asyncio.Protocol],
         *,
         steer: Callable[[Passage], None] | None = None,
@@ -110,7 +114,7 @@ class Door:
         `steer` applies the faults to a connection, when it is new and when they change. By default, every
         caller is a client.
         """
-        self.faults, self.make_protocol = faults, make_protocol
+        self.faults, self.guard, self.make_protocol = faults, guard, make_protocol
         self.passages: set[Passage] = set()
         self.steer = steer or Passage.treat_as_client
         self._server: asyncio.Server | None = None
@@ -398,8 +402,11 @@ class Passage(Receiver, asyncio.Transport):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See `asyncio.BufferedProtocol`."""
         self._socket = transport
-        self._door.passages.add(self)
-        self._door.steer(self)
+        if self._door.guard.admits(transport.get_extra_info("socket")):
+            self._door.passages.add(self)
+            self._door.steer(self)
+        else:
+            reset(self)
 
     def buffer_updated(self, nbytes: int) -> None:
         """See `asyncio.BufferedProtocol`."""

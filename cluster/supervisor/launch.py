@@ -29,6 +29,7 @@ from cluster.system.paths import (
     run_dir_of,
 )
 from cluster.system.set_aside import undo_interrupted_recovery
+from node.config import user_ids
 from node.system.machine import raise_descriptor_limit
 from node.system.waiting import readable
 from wal.common.extras import NO_INSTALL
@@ -49,6 +50,11 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     if program is not None:
         check_has("program", program, "is_guest", "a NodeProgram (see NodeProgram.of_guest)")
     spec, program = _fitted(spec, program)
+    for name, number in user_ids(spec.open_to).items():
+        if number is None:
+            raise UsageError(
+                f"--open-to: this machine has no user {name!r}; give users, or only `all` or `owner`"
+            )
     require_extras(spec)
     if program is not None and spec.on:
         raise UsageError("on: a custom node program runs only on this machine")

@@ -48,7 +48,9 @@ The run directory holds:
     paused  nI.restart                         empty; a real server is frozen; one has just exited on purpose
     addresses.json                             with --on: the hosts and the key
     awaits-client                              empty; exists until the command of raftdeck run connects
+    refusals                                   the users whom a port has refused (`cluster.system.refusals`)
     etcd.json  kafka.json  metrics.json        the ports of the gateways
+    registry.json  flight.json                 the ports of the services
 
 A socket has the suffix `.shut` while it refuses new connections. With `--bin`, `nI.data`, `nI.client` and
 `supervisor.guests` carry JSON lines.
@@ -361,8 +363,8 @@ def how_to_end(holder: Holder | None) -> str:
 
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
-    r"|supervisor\.lock|(rules|etcd|kafka|metrics|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
-    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|slow|clock"
+    r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
+    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|refusals|slow|clock"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
     r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )

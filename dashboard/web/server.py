@@ -24,6 +24,7 @@ from aiohttp.typedefs import Handler
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
+from cluster.proxy.guard import Guard
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.endpoints import LOOPBACK
 
@@ -73,14 +74,14 @@ def _bounded(width: int | str, height: int | str) -> tuple[int, int]:
 
 
 class DeckServer(Server):
-    """Serves the dashboard of one cluster to those who know the token."""
+    """Serves the dashboard of one cluster to those who may use its ports and know the token."""
 
-    def __init__(self, run_dir: Path, mode: str, tabs_max: int) -> None:
+    def __init__(self, run_dir: Path, mode: str, tabs_max: int, users: Guard) -> None:
         """`mode` is an argument of `dashboard.cli.connect.serve_tab`."""
         program = [sys.executable, "-P", "-m", "dashboard.cli.connect.serve_tab"]
         super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid()), mode]))
         self._token = secrets.token_urlsafe(24)
-        self._tabs_max = tabs_max
+        self._tabs_max, self._users = tabs_max, users
         self._sockets: set[web.WebSocketResponse] = set()
 
     async def run(self, listener: socket.socket, announce: Callable[[str], None]) -> None:
@@ -110,7 +111,10 @@ class DeckServer(Server):
 
     @web.middleware
     async def _guard(self, request: web.Request, handler: Handler) -> web.StreamResponse:
-        """Refuse a request unless its Host, its Origin and its token are right."""
+        """Refuse a request unless its user, its Host, its Origin and its token are right."""
+        caller, port = map(request.get_extra_info, ("peername", "sockname"))
+        if text := self._users.refusal(caller, port) if caller else "the connection is closed":
+            raise web.HTTPForbidden(text=f"{text}\n")
         host = request.headers.get("Host", "")
         if not LOOPBACK.fullmatch(host):  # a foreign name that points here: DNS rebinding
             raise web.HTTPForbidden(text="wrong Host: use 127.0.0.1 or localhost\n")

@@ -13,7 +13,7 @@ import struct
 from collections.abc import Collection, Iterator
 from typing import Final, Literal, NamedTuple
 
-_SOCK_DIAG, _BY_FAMILY, _DUMP, _DONE, _ERROR = 4, 20, 0x301, 3, 2
+_SOCK_DIAG, _BY_FAMILY, _ONE, _DUMP, _DONE, _ERROR = 4, 20, 1, 0x301, 3, 2
 _HEADER: Final = struct.Struct("=IHHII")
 _NOT_TIME_WAIT: Final = 0xFFF & ~(1 << 6)
 _ESTABLISHED, _SYN_SENT, _LISTEN = 1 << 1, 1 << 2, 1 << 10
@@ -77,7 +77,7 @@ def listeners(pid: int) -> list[tuple[str, int]]:
     """Return the address and the port of each TCP listener of a process. Raises `psutil.Error`."""
     with contextlib.suppress(OSError):
         os.stat("/proc/self/fd")
-        own, rows = {*_inodes(pid)}, _rows(socket.IPPROTO_TCP, _LISTEN)
+        own, rows = {*inodes_of(pid)}, _rows(socket.IPPROTO_TCP, _LISTEN)
         found = [(family, _connection(family, row)) for family, row in rows if _inode(row) in own]
         return [(socket.inet_ntop(family, x.local_address), x.local_port) for family, x in found]
     import psutil
@@ -134,7 +134,7 @@ def _from_psutil(pids: Collection[int], transport: Transport) -> dict[OpenSocket
 def _from_linux(pids: Collection[int], transport: Transport) -> dict[OpenSocket, int]:
     os.stat("/proc/self/fd")
     # Descriptors first: a socket that is closed between the two steps must not seem to be a stranger's.
-    owners = {inode: pid for pid in pids for inode in _inodes(pid)}
+    owners = {inode: pid for pid in pids for inode in inodes_of(pid)}
     found: dict[OpenSocket, int] = {}
     for inode, local, remote in _unix() if transport == "Unix" else _internet(transport):
         key = OpenSocket(transport, local, remote)
@@ -143,7 +143,8 @@ def _from_linux(pids: Collection[int], transport: Transport) -> dict[OpenSocket,
     return found
 
 
-def _inodes(pid: int) -> Iterator[int]:
+def inodes_of(pid: int) -> Iterator[int]:
+    """Yield the inodes of the sockets of a process, if we may examine it. Only Linux tells."""
     with contextlib.suppress(FileNotFoundError, ProcessLookupError, PermissionError):  # ended
         for name in os.listdir(f"/proc/{pid}/fd"):
             try:
@@ -181,18 +182,31 @@ def _unix() -> Iterator[tuple[int, int, int]]:
 
 
 def _dump(request: bytes) -> Iterator[bytes]:
+    with open_kernel() as kernel:
+        yield from ask_kernel(kernel, request)
+
+
+def open_kernel() -> socket.socket:
+    """Return a socket for `ask_kernel`. Only Linux has one. Raises OSError."""
     if (family := getattr(socket, "AF_NETLINK", None)) is None:
         raise OSError("no netlink")
-    with socket.socket(family, socket.SOCK_DGRAM, _SOCK_DIAG) as kernel:
-        kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, _DUMP, 0, 0) + request)
-        while True:
-            answer, at = kernel.recv(1 << 16), 0
-            while at < len(answer):
-                size, kind, *_ = _HEADER.unpack_from(answer, at)
-                row = answer[at + _HEADER.size : at + size]
-                if kind in (_DONE, _ERROR):
-                    if code := -struct.unpack_from("=i", row)[0]:
-                        raise OSError(code, os.strerror(code))
-                    return
-                yield row
-                at += (size + 3) & ~3
+    return socket.socket(family, socket.SOCK_DGRAM, _SOCK_DIAG)
+
+
+def ask_kernel(kernel: socket.socket, request: bytes, *, is_exact: bool = False) -> Iterator[bytes]:
+    """Yield a row for each socket that matches a request; if `is_exact`, for the one that it names. Raises OSError."""
+    flags = _ONE if is_exact else _DUMP
+    kernel.send(_HEADER.pack(_HEADER.size + len(request), _BY_FAMILY, flags, 0, 0) + request)
+    while True:
+        answer, at = kernel.recv(1 << 16), 0
+        while at < len(answer):
+            size, kind, *_ = _HEADER.unpack_from(answer, at)
+            row = answer[at + _HEADER.size : at + size]
+            if kind in (_DONE, _ERROR):
+                if code := -struct.unpack_from("=i", row)[0]:
+                    raise OSError(code, os.strerror(code))
+                return
+            yield row
+            at += (size + 3) & ~3
+        if is_exact:
+            return

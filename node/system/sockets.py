@@ -66,7 +66,7 @@ def open_before_accept_s(connection: socket.socket) -> float:
 
 
 def peer_has_closed(connection: socket.socket) -> bool:
-    """Tell whether the other side has closed a non-blocking TCP connection.
+    """Tell whether the other side has closed a TCP connection.
 
     Linux and macOS tell at once. POSIX tells only after the last bytes were read.
     """
@@ -77,6 +77,6 @@ def peer_has_closed(connection: socket.socket) -> bool:
             if (option := getattr(socket, name, None)) is not None:
                 return connection.getsockopt(socket.IPPROTO_TCP, option, 1) != established
         with connection.dup() as copy:  # asyncio's wrapper of a socket has no `recv`
-            return not copy.recv(1, socket.MSG_PEEK)
+            return not copy.recv(1, socket.MSG_PEEK | socket.MSG_DONTWAIT)
     except OSError as error:
         return isinstance(error, ConnectionError)

@@ -1,8 +1,10 @@
 """Skips a test if the machine refuses what it needs. `EXPECTED_SKIPS` in scripts/_gate.py lists the reasons."""
 
+import contextlib
 import os
 import subprocess
 import sys
+from collections.abc import Iterator
 
 import pytest
 
@@ -10,6 +12,7 @@ from node.disk.support import refusal
 from tests.support.paths import ROOT
 from tests.support.tools import need
 
+NOBODY = 65_534
 AS_A_USER = ("unshare", "--map-user=65534", "--map-group=65534")
 """In such a namespace, root has another id and no capabilities, but still owns its files."""
 
@@ -32,6 +35,28 @@ def need_namespaces(*trial: object) -> None:
     need("unshare")
     if error := error_of(*trial):
         pytest.skip(f"no namespaces: {error}")
+
+
+def need_another_user() -> None:
+    """Skip unless the test may use `acting_as_nobody`."""
+    own = os.geteuid()
+    try:
+        os.seteuid(NOBODY - 1 if own == NOBODY else NOBODY)
+    except OSError as error:
+        pytest.skip(f"no second user: {error.strerror}")
+    os.seteuid(own)
+
+
+@contextlib.contextmanager
+def acting_as_nobody() -> Iterator[None]:
+    """Let the sockets that are made in the block belong to the user `NOBODY`."""
+    need_another_user()
+    own = os.geteuid()
+    os.seteuid(NOBODY)
+    try:
+        yield
+    finally:
+        os.seteuid(own)
 
 
 def error_of(*command: object) -> str:

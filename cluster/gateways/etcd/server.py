@@ -23,6 +23,7 @@ from cluster.gateways.etcd.site import Site
 from cluster.gateways.etcd.splice import Switch
 from cluster.proxy.door import Door
 from cluster.proxy.faults import PortFaults
+from cluster.proxy.guard import Guard
 from cluster.spec import ClusterSpec
 from cluster.view.frames import ClusterFrame
 from node.limits import VALUE_BYTES_MAX
@@ -65,7 +66,11 @@ class EtcdServer:
         self._grpc: Any = None
         # A node starts with an old or empty state. Like etcd, its port is silent until it has caught up.
         self._ready = asyncio.create_task(member.catch_up())
-        self._door = Door(faults, lambda: Switch(self._grpc_path, site.protocol, self._ready))
+        self._door = Door(
+            faults,
+            Guard(run_dir, spec.open_to),
+            lambda: Switch(self._grpc_path, site.protocol, self._ready),
+        )
         self._watching = asyncio.create_task(self._services.watches.run())
 
     def see(self, frame: ClusterFrame) -> None:

@@ -34,6 +34,7 @@ from cluster.gateways.flight.reads import RECORDS, LogStream, Read, read_of
 from cluster.gateways.flight.seats import Seats
 from cluster.gateways.services import FLIGHT_LOAD, FLIGHT_SERVICE, open_port
 from cluster.local import LocalCluster
+from cluster.proxy.guard import Guard
 from cluster.system.arrivals import DIRECT
 from cluster.system.endpoints import HOST
 from node.system.orphans import die_with_parent
@@ -159,11 +160,25 @@ def _flight_of(descriptor: flight.FlightDescriptor, read: Read, schema: pa.Schem
     return bytes(flight.FlightInfo(schema, descriptor, [endpoint], -1, -1).serialize())
 
 
+class _Entrance:
+    """Asks the guard at each call, because gRPC accepts the connections itself."""
+
+    def __init__(self, guard: Guard) -> None:
+        self.port, self._guard = 0, guard
+
+    async def check(self, context: Any) -> None:
+        _, host, port = context.peer().split(":")  # as in ipv4:127.0.0.1:50000
+        if text := self._guard.refusal((host, int(port)), (HOST, self.port)):
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, text)
+
+
 def _answering(
+    entrance: _Entrance,
     method: Callable[[_Call, bytes], Awaitable[bytes | None]],
     count: Callable[[], contextlib.AbstractContextManager[None]] = contextlib.nullcontext,
 ) -> Any:
     async def answer(request: bytes, context: Any) -> bytes | None:
+        await entrance.check(context)
         call = _Call(context)
         with count(), call.held:
             try:
@@ -187,22 +202,24 @@ def _refusing(name: str) -> Any:
 async def serve(cluster: LocalCluster) -> None:
     """Serve for ever."""
     service, count = _Service(cluster), Activity(cluster.run_dir, DIRECT).request
+    entrance = _Entrance(Guard(cluster.run_dir, cluster.spec.open_to))
     one, many = grpc.unary_unary_rpc_method_handler, grpc.unary_stream_rpc_method_handler
     methods = {name: _refusing(name) for name in _REFUSED} | {
-        "ListFlights": many(_answering(service.list_flights, count)),
-        "ListActions": many(_answering(service.list_actions)),
-        "GetFlightInfo": one(_answering(service.get_flight_info, count)),
-        "GetSchema": one(_answering(service.get_schema, count)),
-        "DoGet": many(_answering(service.do_get, count)),
+        "ListFlights": many(_answering(entrance, service.list_flights, count)),
+        "ListActions": many(_answering(entrance, service.list_actions)),
+        "GetFlightInfo": one(_answering(entrance, service.get_flight_info, count)),
+        "GetSchema": one(_answering(entrance, service.get_schema, count)),
+        "DoGet": many(_answering(entrance, service.do_get, count)),
     }
     handlers = [grpc.method_handlers_generic_handler(FLIGHT_SERVICE, methods)]
     server = grpc.aio.server(handlers=handlers, options=_OPTIONS)
 
     def bind(port: int) -> int:
         try:
-            return int(server.add_insecure_port(f"{HOST}:{port}"))
+            entrance.port = int(server.add_insecure_port(f"{HOST}:{port}"))
         except RuntimeError:  # gRPC does not say why
             raise OSError("the port is in use, or not allowed") from None
+        return entrance.port
 
     open_port(cluster, "flight", bind)
     await server.start()

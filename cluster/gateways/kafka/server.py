@@ -34,6 +34,7 @@ from cluster.gateways.kafka.requests import Broker, Connection
 from cluster.gateways.kafka.wire import Fields, framed
 from cluster.gateways.ports import Port
 from cluster.proxy.door import Door, has_hung_up
+from cluster.proxy.guard import Guard
 from cluster.system.early_acks import EarlyAcks
 from cluster.view.frames import ClusterFrame
 from node.console import say
@@ -141,7 +142,9 @@ class KafkaServer:
         self._connections = 0
         self._activity = Activity(port.run_dir, port.node)
         self._door = Door(
-            port.faults, lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve)
+            port.faults,
+            Guard(port.run_dir, port.spec.open_to),
+            lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve),
         )
         self._running_since = port.frame.node(port.node).process.since_unix_ms
 

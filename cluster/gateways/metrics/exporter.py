@@ -21,16 +21,18 @@ from http import HTTPStatus
 from http.server import BaseHTTPRequestHandler
 from pathlib import Path
 from socketserver import ThreadingTCPServer
-from typing import Final
+from typing import Any, Final
 
 from cluster.gateways.hosts import WRONG_HOST, is_own_host
 from cluster.gateways.metrics.families import all_points, etcd_points, own_points, text_of
 from cluster.local import LocalCluster
+from cluster.proxy.guard import Guard
 from cluster.supervisor.control import report_start
 from cluster.system.endpoints import WHOLE_CLUSTER, Published
 from cluster.system.exits import CommandError
 from cluster.view.frames import ClusterFrame
 from cluster.view.states import ProcessState
+from node.config import EVERYBODY
 from node.console import say
 from node.system.orphans import die_with_parent
 
@@ -88,9 +90,10 @@ class _Exporter(ThreadingTCPServer):
         super().__init__(address, _Request)
         self._cluster, self._lock = cluster, threading.Lock()
         self.is_private = self.socket.getsockname()[0].startswith("127.")
+        self._guard = Guard(cluster.run_dir, cluster.spec.open_to if self.is_private else EVERYBODY)
 
-    def verify_request(self, request: object, client_address: object) -> bool:
-        return threading.active_count() < CONNECTIONS_MAX
+    def verify_request(self, request: Any, client_address: object) -> bool:
+        return self._guard.admits(request) and threading.active_count() < CONNECTIONS_MAX
 
     def page(self, path: str, address: str) -> Page:
         try:

@@ -26,6 +26,7 @@ from cluster.gateways.hosts import WRONG_HOST, is_own_host
 from cluster.gateways.registry.api import Code, RestError, answer
 from cluster.gateways.services import open_port
 from cluster.local import LocalCluster
+from cluster.proxy.guard import Guard
 from cluster.system.endpoints import HOST
 from node.limits import MIB
 from node.system.orphans import die_with_parent
@@ -54,9 +55,9 @@ class _Server(ThreadingTCPServer):
     allow_reuse_address = daemon_threads = True
     request_queue_size = 128
 
-    def __init__(self, client: Client) -> None:
+    def __init__(self, client: Client, guard: Guard) -> None:
         super().__init__((HOST, 0), _Request, bind_and_activate=False)
-        self.client = client
+        self.client, self._guard = client, guard
         self._lock = threading.Lock()
         self._waiting_since: dict[socket.socket, float | None] = {}
         """By connection: since when it waits for its client. None while a request is being answered."""
@@ -68,6 +69,8 @@ class _Server(ThreadingTCPServer):
         return int(self.socket.getsockname()[1])
 
     def verify_request(self, request: Any, client_address: object) -> bool:
+        if not self._guard.admits(request):
+            return False
         with self._lock:
             if len(self._waiting_since) >= CONNECTIONS_MAX:
                 waiting = {
@@ -166,7 +169,9 @@ def serve(cluster: LocalCluster) -> None:
     """Serve for ever."""
     # The registry is in group 0.
     endpoints = replace(cluster.endpoints(), groups=1, is_observed=True)
-    server = _Server(Client(endpoints, timeout_for(endpoints)))
+    server = _Server(
+        Client(endpoints, timeout_for(endpoints)), Guard(cluster.run_dir, cluster.spec.open_to)
+    )
     open_port(cluster, "registry", server.listen)
     while True:
         server.handle_request()  # `serve_forever` would wake twice a second

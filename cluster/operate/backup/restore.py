@@ -36,7 +36,7 @@ from cluster.spec import ClusterSpec
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.output_files import temporary_name
 from cluster.system.paths import SPEC_FILE
-from node.config import NODES_MAX
+from node.config import NODES_MAX, OWNER
 from node.identity import IDENTITY_FILE, Identity, encode_identity, write_atomically
 from node.raft.types import GroupId, LogStart, Membership, NodeId, Term
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, Done, SnapshotStore, SnapshotWriter
@@ -74,7 +74,9 @@ def new_cluster(old: ClusterSpec, name: str, data_dir: Path, nodes: int) -> Clus
     members = tuple(range(1, nodes + len(kept) + 1)) if kept else ()
     return replace(
         old,
-        metrics="",  # a file from somebody else must not open a port to the network
+        # A file from somebody else must not open a port to the network, or to other users.
+        metrics="",
+        open_to=OWNER,
         name=name,
         data_dir=data_dir,
         nodes=nodes,

@@ -181,5 +181,5 @@ OF_OWN_FILES: Final = verbs_of(
 """The other verbs for such files. They work on every system."""
 OF_HARDWARE: Final = frozenset({"hardware", "disk", "nic", "regions", "round_trips", "client_region"})  # fmt: skip
 """The knobs, settings and keys of scenarios that describe emulated machines."""
-FREE_SETTINGS: Final = frozenset({"seed", "kind_name", "keeps_timers"})
+FREE_SETTINGS: Final = frozenset({"seed", "kind_name", "keeps_timers", "open_to"})
 """The settings that every kind has."""

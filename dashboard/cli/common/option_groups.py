@@ -15,7 +15,7 @@ OTHER: Final = "Other options"
 
 _PORTS: Final = {
     "Gateways for other programs": "--etcd --etcd-port --kafka --kafka-port --kafka-partitions --kafka-dead-brokers"
-    " --realistic --failover-ms --strict --registry --registry-port --flight --flight-port",
+    " --realistic --failover-ms --strict --registry --registry-port --flight --flight-port --open-to",
 }
 _HARDWARE: Final = {
     "Emulated hardware": "--hardware --disk --nic --regions --round-trips --client-region",
@@ -70,7 +70,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "run": {
         COMMON: "--etcd --kafka --nemesis --nodes --timeout --seed --repeat",
         "Faults": f"{_FAULTS} --scenario --seconds",
-        "The gateways": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine",
+        "The gateways": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine --open-to",
         **_SERVER,
         **_HARDWARE,
         "Results": "--out --junit --json",

@@ -32,16 +32,19 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
     """Show the dashboard of a running cluster in a browser, until Ctrl-C.
 
     The printed address holds a secret token, and works only on this machine or through an ssh tunnel.
-    Visitors can only watch, unless you give --allow-faults.
+    Other users of this machine also need `up --open-to`. Visitors can only watch, unless you give --allow-faults.
     """
     import asyncio
 
-    from cluster.local import find_run_dir
+    from cluster.local import LocalCluster, find_run_dir
+    from cluster.proxy.guard import Guard
     from cluster.spec import require_extra
     from cluster.system.endpoints import HOST
 
     require_extra("web", "textual_serve")
     run_dir = find_run_dir(cluster)
+    with LocalCluster(run_dir) as found:
+        users = Guard(run_dir, found.spec.open_to)
     from dashboard.web.server import DeckServer
 
     try:
@@ -55,7 +58,7 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
         rights = "Visitors can cause faults" if allow_faults else "Visitors can only watch"
         note(f"Open this address in a browser. {rights}. Ctrl-C ends the server, not the cluster.")
 
-    server = DeckServer(run_dir, "faults" if allow_faults else "read-only", tabs)
+    server = DeckServer(run_dir, "faults" if allow_faults else "read-only", tabs, users)
     with listener:
         asyncio.run(server.run(listener, announce))
     raise KeyboardInterrupt  # only a signal ends the server

@@ -69,7 +69,7 @@ def status(
     This works without a leader. "–" means unknown. A role with "?" is the last one that a silent
     node reported. --wait exits with 6 if the condition is not met in time. While a distributed log
     is stopped or misses records, healthy=all and caughtup=all are not met. A line each says whether
-    the schema registry and the Flight gateway answer.
+    the schema registry and the Flight gateway answer, and which users a port has refused.
     """
     options["ascii_only"] = options["ascii_only"] or not is_unicode(sys.__stdout__)
     if watch:
@@ -77,6 +77,7 @@ def status(
         return
     from cluster.local import outline_of
     from cluster.system.exits import CommandError, Exit
+    from cluster.system.refusals import describe_refusals, read_refusals
 
     conditions = view.conditions.parse_conditions(wait) if wait else None
     found = attach(cluster)
@@ -92,6 +93,7 @@ def status(
         raise CommandError(Exit.USAGE, f"no group {group}; there are 0 to {frame.groups - 1}")
     outline = outline_of(found)
     services = _services(found) if outline.services else {}
+    refusals = read_refusals(found.run_dir)
     if options["as_json"]:
         from cluster.view.servers import user_document
 
@@ -99,7 +101,9 @@ def status(
             "realistic": outline.has_gateway and outline.realistic,
             "failover_ms": outline.failover_ms,
         }
-        ports = {"services": {x: y._asdict() for x, y in services.items()}} if services else {}
+        ports: dict[str, Any] = {"refused": [x._asdict() for x in refusals]} if refusals else {}
+        if services:
+            ports["services"] = {name: health._asdict() for name, health in services.items()}
         print_json(user_document(frame) | _verdicts(frame, group) | mode | ports)
     else:
         _print(frame, group, ascii_only=options["ascii_only"])
@@ -107,6 +111,8 @@ def status(
             note(f"timers: {_gateway_timers(found.spec, frame)}")
         for name, health in services.items():
             note(f"{name}: {health.text}")
+        for line in describe_refusals(refusals):
+            note(line)
     if problem is not None:
         raise problem
 

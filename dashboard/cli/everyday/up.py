@@ -78,22 +78,22 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
 @click.option(
     "--etcd/--no-etcd",
     default=None,
-    help="Serve etcd's API on 127.0.0.1, to every user of this machine. [--no-etcd]",
+    help="Serve etcd's API on 127.0.0.1. [--no-etcd]",
 )
 @click.option(
     "--kafka/--no-kafka",
     default=None,
-    help="Serve Kafka's API on 127.0.0.1, to every user of this machine. [--no-kafka]",
+    help="Serve Kafka's API on 127.0.0.1. [--no-kafka]",
 )
 @click.option(
     "--registry/--no-registry",
     default=None,
-    help="Serve Confluent's schema registry on 127.0.0.1, to every user of this machine. [--no-registry]",
+    help="Serve Confluent's schema registry on 127.0.0.1. [--no-registry]",
 )
 @click.option(
     "--flight/--no-flight",
     default=None,
-    help="Serve logs and queries with Arrow Flight on 127.0.0.1, to every user of this machine. [--no-flight]",
+    help="Serve logs and queries with Arrow Flight on 127.0.0.1. [--no-flight]",
 )
 @click.option(
     "--archive/--no-archive",
@@ -108,7 +108,7 @@ _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare"
 @click.option(
     "--metrics",
     metavar="[HOST:]PORT",
-    help="Serve metrics for Prometheus, to everybody who reaches HOST (127.0.0.1 if you give none)."
+    help="Serve metrics for Prometheus, on 127.0.0.1. Another HOST serves them to everybody who reaches it."
     " 0: any free port. [off]",
 )
 @servers.server_options
@@ -183,8 +183,12 @@ def up(
 def _warn_of_settings(spec: ClusterSpec) -> None:
     from cluster.knobs.hardware import setting_warnings
     from cluster.knobs.timers import fitting_timers, timer_warning
-    from node.config import ETCD_ELECTION_MS
+    from node.config import ETCD_ELECTION_MS, OWNER
 
+    if spec.open_to != OWNER:
+        note(
+            f"the ports are open to {spec.open_to}; --open-to {OWNER} closes them at the next start"
+        )
     for warning in setting_warnings(spec):
         note(f"warning: {warning}")
     if spec.kind.runs_raft:

@@ -24,7 +24,7 @@ if TYPE_CHECKING:
     from cluster.chaos.report.result import RunResult
 
 _SETTINGS: Final = (
-    "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers",
+    "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers", "open_to",
 )  # fmt: skip
 _cluster_options: Final = all_of(
     click.option("--etcd", is_flag=True, help="Serve etcd's API, at $ETCD_ENDPOINTS."),

@@ -11,12 +11,13 @@ import pytest
 from cluster.faults.client_rules import ClientRule, Tally
 from cluster.proxy.door import QUEUED_BYTES_MAX, Door, streams
 from cluster.proxy.faults import PortFaults
+from cluster.proxy.guard import Guard
 
 
 class Rig:
     def __init__(self, run_dir):
         self.run_dir, self.faults, self.got = run_dir, PortFaults(run_dir, 1), bytearray()
-        self.door = Door(self.faults, streams(self.echo))
+        self.door = Door(self.faults, Guard(run_dir, "owner"), streams(self.echo))
         self.writers = []
 
     async def echo(self, reader, writer):

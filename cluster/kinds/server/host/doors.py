@@ -29,6 +29,7 @@ from cluster.kinds.server.host.relay import Relay
 from cluster.kinds.server.layout import Layout
 from cluster.proxy.door import Door, Passage
 from cluster.proxy.faults import PortFaults
+from cluster.proxy.guard import Guard
 from cluster.system.arrivals import open_arrivals
 from cluster.system.cards import CLIENT, Cards
 from node.console import say
@@ -70,6 +71,7 @@ class Doors:
         """The connections that are being let in, with their callers as far as they are known."""
         self._run_dir, self._node, self._ports, self._steer = run_dir, node, layout[node], steer
         self._awaits_first_call = steer is not None and not api and can_shut()
+        self._guards: dict[Gate, Guard] = {}
         self._doors: dict[Gate, Door] = {}
         self._closed: dict[Gate, int] = {}
         """The gates without a server behind them, with the port on which it will listen."""
@@ -77,13 +79,14 @@ class Doors:
         self._changed = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def bind(self) -> None:
+    def bind(self, guard: Guard) -> None:
         """Take the ports in the present namespace. Raises OSError."""
         for pair in self._ports.values():
             try:
-                self._closed[Gate(pair.outer)] = pair.inner
+                gate = Gate(pair.outer)
             except OSError as error:
                 raise port_taken(pair.outer, error) from None
+            self._closed[gate], self._guards[gate] = pair.inner, guard
 
     def watch(self) -> None:
         """From now on, open each door as soon as the server listens behind it."""
@@ -192,7 +195,7 @@ class Doors:
     def _open_door(self, gate: Gate) -> None:
         port = self._closed[gate]
         relay = partial(Relay, port, host_for(port, has_switch=self._steer is None), hear=self.hear)
-        self._doors[gate] = Door(self.faults, relay, steer=self._steer)
+        self._doors[gate] = Door(self.faults, self._guards[gate], relay, steer=self._steer)
         del self._closed[gate]
         self._adjust(gate)
         gate.listen()

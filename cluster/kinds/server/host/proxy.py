@@ -34,6 +34,7 @@ from cluster.kinds.server.host.doors import Doors, Ports
 from cluster.kinds.server.host.gate import can_shut, leave_gate
 from cluster.kinds.server.layout import Layout
 from cluster.proxy.door import QUEUED_BYTES_MAX, Brake, Passage, has_hung_up, reset
+from cluster.proxy.guard import Guard
 from cluster.system.arrivals import OBSERVED_FILE, PAUSED_FILE
 from node.config import NodeConfig
 from node.console import say
@@ -83,6 +84,9 @@ class Proxy:
         self._links, self._cards, self._faults = doors.links, doors.cards, doors.faults
         self._faults.verbs["reset"] = self._note_reset
         doors.hear, self._marks = self._hear, (run_dir / PAUSED_FILE, run_dir / OBSERVED_FILE)
+        # Dropping the last bytes of a caller would be a fault that nobody has asked for. It would protect nothing
+        # either, because the server's own port is on the same loopback.
+        self._guard = Guard(run_dir, config.open_to, admits_closed=True)
         self._calls: dict[Passage, _Call] = {}
         self._bypasses: list[str] = []
         self._wants_survey = doors.wants_survey
@@ -97,7 +101,7 @@ class Proxy:
     async def open(self) -> None:
         """Take the ports. Each refuses connections until the server listens behind it. Raises OSError."""
         self._loop = asyncio.get_running_loop()
-        self.doors.bind()
+        self.doors.bind(self._guard)
         signal.signal(signal.SIGCONT, self._on_thaw)
         self._read_rules()
         self.doors.watch()

@@ -10,9 +10,10 @@ import asyncio
 
 from cluster.kinds.server.host.doors import Doors
 from cluster.kinds.server.layout import Layout
+from cluster.proxy.guard import Guard
 from cluster.switch.counts import Counts
 from cluster.switch.entry import BOOT, NEW_NET, Ticket, set_namespace, take_names
-from node.config import NodeConfig
+from node.config import EVERYBODY, NodeConfig
 from node.console import say
 from node.lanes.admin import Verb
 from node.status.metrics import NodeSnapshot
@@ -25,14 +26,15 @@ class Uplink:
         self._node, self._run_dir = int(config.node), config.run_dir
         self.doors = Doors(self._run_dir, self._node, layout, api)
         self.verbs: dict[str, Verb] = {"rules": self._on_rules, "settled": lambda *_: True}
+        self._guard = Guard(self._run_dir, config.open_to)
         self._counts = Counts(config.run_dir)
 
     async def open(self) -> None:
         """Take the ports, and enter the namespace. Raises OSError."""
-        self.doors.bind()
+        self.doors.bind(self._guard)
         self._ticket = ticket = Ticket(self._run_dir, self._node, BOOT)
         set_namespace(ticket.clients, NEW_NET)
-        self.doors.bind()
+        self.doors.bind(Guard(self._run_dir, EVERYBODY))  # only the owner can enter this namespace
         set_namespace(ticket.own, NEW_NET)
         ticket.release()
         try:

@@ -6,6 +6,7 @@ import socket
 from cluster.kinds.server.host.doors import Doors
 from cluster.kinds.server.layout import PortPair
 from cluster.proxy.door import Door
+from cluster.proxy.guard import Guard
 
 
 def test_the_crash_of_a_door_is_a_failure_of_the_node(tmp_path, monkeypatch):
@@ -15,7 +16,7 @@ def test_the_crash_of_a_door_is_a_failure_of_the_node(tmp_path, monkeypatch):
 
     async def failure(port):
         doors = Doors(tmp_path, 1, {1: {"client": PortPair(0, port)}}, "")
-        doors.bind()
+        doors.bind(Guard(tmp_path, "owner"))
         doors.watch()
         others = asyncio.all_tasks() - {asyncio.current_task()}
         await asyncio.wait(others, return_when=asyncio.FIRST_EXCEPTION)

@@ -1,0 +1,99 @@
+"""Which user owns the other end of a TCP connection on loopback, without root.
+
+Linux finds the caller's socket by its addresses (`man 7 sock_diag`). Other systems let a user examine only that
+user's own processes, so there the callers of all other users are unknown.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import os
+import socket
+import struct
+import weakref
+from pathlib import Path
+from typing import Final, Literal
+
+from node.system.connections import ask_kernel, inodes_of, open_kernel
+
+Address = tuple[str, int]
+User = int | Literal["closed", "unknown"]
+"""A user id, or why there is none. The kernel forgets the user of a socket soon after it was closed."""
+
+_WANTED: Final = struct.Struct("=BBxxI4s16s16sI8s")
+"""`inet_diag_req_v2`: family, protocol, states, ports, addresses, interface and cookie."""
+_FOUND: Final = struct.Struct("=xB62xII")
+"""Of `inet_diag_msg`: state, user and inode."""
+_ANY_STATE, _ANY_COOKIE, _LOOPBACK_INTERFACE = 0xFFFF_FFFF, b"\xff" * 8, 1
+_SYN_SENT, _LISTEN = 2, 10
+
+
+class SocketUsers:
+    """Sees the network and the user ids of the namespaces in which it was made. For one thread."""
+
+    def __init__(self) -> None:
+        self._kernel: socket.socket | None = None
+        self._unmapped = _id_of_unmapped_users()
+        self._last_pid = 0
+        with contextlib.suppress(OSError):  # not Linux, or a sandbox that imitates it
+            kernel = open_kernel()
+            weakref.finalize(self, kernel.close)
+            no_sockets = struct.pack("=BB54x", socket.AF_INET, socket.IPPROTO_TCP)
+            list(ask_kernel(kernel, no_sockets))
+            self._kernel = kernel
+
+    def user_of(self, caller: Address, own: Address) -> User:
+        """Return the user whose socket is connected from `caller` to `own`. Both are IPv4 addresses."""
+        try:
+            if self._kernel is None:
+                return self._search_processes(caller, own)
+            return self._look_up(self._kernel, caller, own)
+        except OSError as error:
+            return "closed" if error.errno == errno.ENOENT else "unknown"
+
+    def _look_up(self, kernel: socket.socket, caller: Address, own: Address) -> User:
+        """This also finds an IPv6 socket with a mapped IPv4 address, such as Java's."""
+        request = _WANTED.pack(
+            socket.AF_INET, socket.IPPROTO_TCP, _ANY_STATE, struct.pack("!HH", caller[1], own[1]),
+            socket.inet_aton(caller[0]), socket.inet_aton(own[0]), _LOOPBACK_INTERFACE, _ANY_COOKIE,
+        )  # fmt: skip
+        state, user, inode = _FOUND.unpack_from(next(ask_kernel(kernel, request, is_exact=True)))
+        if state in (_SYN_SENT, _LISTEN):  # another socket has taken the caller's port
+            return "closed"
+        if not inode and user in (0, self._unmapped):  # what remains of any user's socket
+            return "closed"
+        if user == self._unmapped and not _is_in_own_process(inode):
+            return "unknown"
+        return int(user)
+
+    def _search_processes(self, caller: Address, own: Address) -> User:
+        import psutil
+
+        for pid in sorted(psutil.pids(), key=lambda x: (x != self._last_pid, -x)):
+            with contextlib.suppress(psutil.Error):  # it has ended, or is another user's
+                process = psutil.Process(pid)
+                for one in process.net_connections("tcp"):
+                    ends = [
+                        (getattr(end, "ip", "").removeprefix("::ffff:"), getattr(end, "port", 0))
+                        for end in (one.laddr, one.raddr)
+                    ]
+                    if ends == [caller, own]:
+                        self._last_pid = pid
+                        return int(process.uids().effective)
+        return "unknown"
+
+
+def _id_of_unmapped_users() -> int | None:
+    """Return the one id under which a user namespace shows all users that it does not map, if there are any."""
+    with contextlib.suppress(OSError):  # this system has no namespaces
+        counts = Path("/proc/self/uid_map").read_text().split()[2::3]
+        if sum(map(int, counts)) < 0xFFFF_FFFF:
+            return int(Path("/proc/sys/kernel/overflowuid").read_text())
+    return None
+
+
+def _is_in_own_process(inode: int) -> bool:
+    """Tell whether a process that we may examine has a socket. Those of unmapped users are closed to us."""
+    pids = sorted((int(name) for name in os.listdir("/proc") if name.isdecimal()), reverse=True)
+    return any(inode in inodes_of(pid) for pid in pids)
