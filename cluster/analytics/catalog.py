@@ -78,8 +78,8 @@ class Table(_TableKeywords, frozen=True):
     sort_by: tuple[str, ...] = ()
     search: bool = False
     """Whether each segment has a full-text index."""
-    trim: bool = True
-    """Whether the nodes give up what is archived."""
+    trim: bool = False
+    """Whether the nodes give up what is archived. Consumers cannot read the archive."""
     segment_s: float = 10.0
     """After this time, the records that have come form a segment."""
 
@@ -108,6 +108,8 @@ class _ViewKeywords(msgspec.Struct, frozen=True, kw_only=True):
     """How far in the future timestamps may lie. `create_view` defaults to 0; earlier views have no bound."""
     starts: tuple[tuple[int, ...], ...] = ()
     """For each of `logs`: as `Table.starts`. Empty in views of earlier versions."""
+    drops_late: bool | None = None
+    """Whether a late record is dropped, or stops the view. `create_view` defaults to False; earlier views drop it."""
     sql: str = ""
     """With "sql": the query."""
     columns: tuple[tuple[str, Kind], ...] = ()

@@ -221,8 +221,8 @@ class Column:
             return _TEXT, self._why_text()
         form, notes, first = self._formats[0], [], self._first
         marked = first[","] or first["."]
-        if first["code"] and not marked:
-            self._obstacle = first["code"]
+        if obstacle := (not marked and first["code"]) or (form in _MARKS and first["long"]):
+            self._obstacle = obstacle
             return _TEXT, self._why_text()
         # Between commas, 1.250 has its standard meaning.
         is_standard = separator == "," and form is POINT and not first[","] and usual is not COMMA
@@ -250,6 +250,8 @@ class Column:
     def widened(self, kind: pa.DataType) -> Choice | None:
         """Choose a format with the type that the column has in other files, if one fits."""
         form = next((x for x in self._formats if type_of(x) == kind), None)
+        if form in _MARKS and self._first["long"]:
+            return None
         return None if form is None else (form, ", and ".join(self._losses(form)))
 
     def _losses(self, form: Format) -> Iterator[str]:
@@ -266,8 +268,6 @@ class Column:
                 or (not first["digit"] and first["infinite"])
             ):
                 yield f"is read as numbers, although {code} may be a code"
-        if form in _MARKS and first["long"]:
-            yield f"is read as floats, which keep only 15 digits ({first['long']})"
         if self._missing:
             yield f"has NULL for {self._missing:,} of its cells, first {self._first_missing}"
 

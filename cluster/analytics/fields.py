@@ -32,7 +32,7 @@ def text_of(value: str | bytes) -> str:
 def object_of(value: str | bytes) -> dict[str, Any] | None:
     """Return the fields of a JSON object, or None for any other value.
 
-    A NaN or a string in an unknown encoding does not hide the other fields; `typed` rejects it.
+    A NaN or a string in an unknown encoding does not hide the other fields.
     """
     with contextlib.suppress(ValueError, RecursionError):
         return _FIELDS.decode(value)
@@ -79,24 +79,33 @@ def kinds_in(objects: Iterable[dict[str, Any]]) -> Columns:
 
 
 def typed(kind: Kind, value: Any) -> tuple[Any, str]:
-    """Return a value as its column holds it, and what was lost on the way, if anything."""
+    """Return a value as its column holds it, and the problem with it, if any. Text holds every value.
+
+    Segments store these sentences, and `misfits` reads them.
+    """
     own = _KINDS.get(type(value))
     if value is None:
         return None, ""
+    if kind == "text" != own:
+        return _escaped(
+            json.dumps(value, ensure_ascii=False)
+        ), "is not a string, and is read as text"
+    if kind == "text" and not is_unicode(value):
+        return _escaped(value), "is not UTF-8, and is read with escapes"
     if own == "float" and not math.isfinite(value):
         return None, "is NaN or infinite, and is read as NULL"
-    if own == "text" and not is_unicode(value):
-        return None, "is not UTF-8, and is read as NULL"
     if own == kind != "int":
         return value, ""
-    if kind == "text" and own:
-        return json.dumps(value), "is not a string, and is read as text"
     if kind in ("int", "float") and own in ("int", "float"):
         return _number(kind, value)
     return (
         None,
         f"is not {'true or false' if kind == 'bool' else f'of type {kind}'}, and is read as NULL",
     )
+
+
+def _escaped(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()
 
 
 def _number(kind: Kind, value: float) -> tuple[float | None, str]:

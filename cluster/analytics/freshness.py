@@ -94,7 +94,7 @@ class _Judge:
             state, own = self._judged(view, logs)
         except LogError as error:
             return Reading(view, None, [f"{stale} {error}", *inherited])
-        return Reading(view, state, [*own, *state.warnings(view.name), *inherited])
+        return Reading(view, state, [*own, *state.warnings(view), *inherited])
 
     def _judged(self, view: View, logs: Mapping[int, LogSpec]) -> tuple[State, list[str]]:
         stale = f"{view.name}: it is out of date, because"
@@ -119,7 +119,7 @@ class _Judge:
 
     def _caught_up(self, view: View, ends: _Ends) -> tuple[State, str]:
         """Return the state, and why it has not reached the ends. The state itself names a failing query."""
-        while lag_of(state := state_of(self._admin, view), ends) and not state.failure:
+        while lag_of(state := state_of(self._admin, view), ends) and not state.why_stopped():
             if why := self._obstacle(view):
                 return state, why
             if time.monotonic() >= self._deadline:

@@ -37,33 +37,42 @@ _TOKEN_MAX: Final = 16
 
 
 def convert_json(paths: Listing, target: Path) -> list[str]:
-    """Give each top-level field one type, as in a log, and return warnings. Raises `TextError`, OSError."""
+    """Give each top-level field a type that holds all its values, and return warnings. Raises `TextError`, OSError."""
     types = _Types()
     for path in paths:
         types.add(path)
     check_keys(paths, types.names)
-    with target.open("wb") as file:
-        warnings = [x for path, keys in paths.items() for x in _append(path, keys, types, file)]
-    return warnings + [
-        f'{types.names[name]}: the field "{name}" holds integers that are too long for a float, and are rounded'
-        for name in sorted(types.nested.rounded() - types.nested.mixed() - types.kinds.keys())
-    ]
+    while True:  # a field that turns out to need text starts the copy again
+        kinds = dict(types.kinds)
+        with target.open("wb") as file:
+            warnings = [x for path, keys in paths.items() for x in _append(path, keys, types, file)]
+        if kinds == types.kinds:
+            return warnings
 
 
 def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> list[str]:
-    kinds, mixed, disputed = types.kinds, types.nested.mixed(), types.disputed()
+    kinds, mixed, disputed = (
+        types.kinds,
+        types.nested.mixed() | types.nested.rounded(),
+        types.disputed(),
+    )
     counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
     start, dates = file.tell(), _Dates()
     for number, line, fields in _objects(path):
         dates.add(fields, number)
-        problems = dict.fromkeys(_repeated(line))
+        if repeated := _repeated(line):
+            reason = f'"{repeated[0]}" is repeated in one object; rename or remove one'
+            raise TextError(path, reason, line=number)
         for name, value in fields.items():
             problem = ""
             if name in kinds and name not in disputed:
                 if kinds[name] != "float" or type(value) is not int or abs(value) > EXACT_MAX:
                     fields[name], problem = typed(kinds[name], value)
+                if problem and kinds[name] != "text":
+                    kinds[name] = "text"
             elif not is_storable(value):
-                fields[name], problem = None, "has a NaN or invalid text, and is read as NULL"
+                fields[name], problem = typed("text", value)
+                kinds[name] = "text"
             elif (name in mixed or name in disputed) and not isinstance(value, str | None):
                 fields[name] = msgspec.json.encode(value).decode()
                 problem = (
@@ -72,10 +81,8 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
                     else "holds values of different types, and is read as JSON text"
                 )
             if problem:
-                problems[name, problem] = None
-        for each in problems:
-            counts[each] += 1
-            first.setdefault(each, number)
+                counts[name, problem] += 1
+                first.setdefault((name, problem), number)
         file.write(msgspec.json.encode(fields | keys) + b"\n")
     if file.tell() == start:
         raise TextError(path, "it is empty")
@@ -239,17 +246,18 @@ class _Rest:
         return bool(more)
 
 
-def _repeated(line: str) -> list[tuple[str, str]]:
-    """Return each name that an object of the line has twice, with its warning."""
+def _repeated(line: str) -> list[str]:
+    """Return each name that has different values in one object of the line."""
     names: list[str] = []
 
-    def look(pairs: list[tuple[str, Any]]) -> None:
-        if len(dict(pairs)) < len(pairs):
-            names.extend(name for name, n in Counter(x for x, _ in pairs).items() if n > 1)
+    def look(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        if len(last := dict(pairs)) < len(pairs):
+            names.extend(name for name, value in pairs if value != last[name])
+        return last
 
     with contextlib.suppress(ValueError, RecursionError):  # `object_of` decides what is readable
         json.loads(line, strict=False, object_pairs_hook=look)
-    return [(name, "is repeated in one object, and only its last value is read") for name in names]
+    return names
 
 
 class _NestedTypes:
@@ -283,5 +291,5 @@ class _NestedTypes:
         return {at[0] for at, x in self._types.items() if len(x) > 1 and x != {int, float}}
 
     def rounded(self) -> set[str]:
-        """Return the top-level fields in which long integers become floats."""
+        """Return the top-level fields in which long integers would become floats."""
         return {place[0] for place in self._long if float in self._types[place]}

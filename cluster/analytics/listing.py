@@ -23,14 +23,20 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from cluster.analytics.unpack import format_suffix, unpacked_text
+from cluster.dlog.errors import QueryError
 from cluster.system.text import TextError
 
 CSV: Final = (".csv", ".tsv")
 _JSON: Final = (".json", ".jsonl", ".ndjson")
 _RESULT_OF: Final = b"raftdeck.result_of"
 """In the metadata of a Parquet file: the name of the directory of text files that it was computed from."""
-_TABLE_LOGS: Final = {"_delta_log": "Delta Lake", ".hoodie": "Hudi", "_spark_metadata": "Spark"}
-"""Such a log says which of the files beside it belong to the table."""
+TABLE_LOGS: Final = {
+    "_delta_log": "Delta Lake",
+    ".hoodie": "Hudi",
+    "_spark_metadata": "Spark",
+    "metadata/*.metadata.json": "Iceberg",
+}
+"""Such a log says which of the files beside and below it belong to the table."""
 Listing = dict[Path, dict[str, str]]
 """Files, each with the keys and values of its KEY=VALUE directories."""
 
@@ -140,16 +146,31 @@ def skipped_warnings(name: str, entries: list[Path]) -> list[str]:
     return warnings
 
 
+def check_plain(name: str) -> None:
+    """Raise `QueryError` if a directory or a pattern has files of a table format. Raises OSError."""
+    if _path_of(name).is_file() or not (is_directory(name) or glob.has_magic(name)):
+        return
+    below = {x.parent.resolve() for x in _matches(name)[1]}
+    for directory in sorted({x for each in below for x in (each, *each.parents)}):
+        for log in TABLE_LOGS:
+            if any(directory.glob(log)):
+                raise table_format_error(name, str(directory), log)
+
+
+def table_format_error(name: str, directory: str, log: str) -> QueryError:
+    """Return the refusal of a table whose directory has one of `TABLE_LOGS`."""
+    return QueryError(
+        f"{name}: {directory} is a table of {TABLE_LOGS[log]}, and may have removed or unfinished files."
+        f" raftdeck does not read its log ({log}); export the table to plain Parquet, or name one file"
+    )
+
+
 def directory_warnings(name: str) -> list[str]:
-    """Return the warnings for directories that a pattern cannot search, and for the log of a table format."""
+    """Return the warnings for directories that a pattern cannot search."""
     root = _root_of(path := _path_of(name))
     if path.is_file():
         return []
-    warnings = [
-        f"{name}: {log} of {writer} is not read, so the table may have removed or unfinished files"
-        for log, writer in _TABLE_LOGS.items()
-        if (root / log).is_dir()
-    ]
+    warnings = []
     parts = path.relative_to(root).parts
     patterns = ("/".join(parts[:n]) + "/" for n in range(1, len(parts) + ("**" in parts[-1:])))
     searched = {

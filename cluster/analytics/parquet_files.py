@@ -10,8 +10,10 @@ from typing import Final
 
 import datafusion
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
+from cluster.analytics.fields import EXACT_MAX
 from cluster.analytics.listing import Listing, check_keys, whole_directory
 from cluster.analytics.partitions import Keys
 from cluster.analytics.syntax import quoted
@@ -114,6 +116,11 @@ def _schema(name: str, schemas: dict[Path, pa.Schema], warnings: list[str]) -> p
         places = " and ".join(f"{x} in {found[x]}" for x in types)
         if (common := _common(types)) is None:
             raise QueryError(f'the column "{column}" is {places}; query these files separately')
+        if len(types) > 1 and pa.types.is_floating(common) and _has_long_ids(column, schemas):
+            raise QueryError(
+                f'the column "{column}" is {places}, and a float cannot hold its integers;'
+                " query these files separately"
+            )
         if len(types) > 1:
             warnings.append(f'{name}: the column "{column}" is read as {common}; it is {places}')
         if lacking := [path for path, own in names.items() if column not in own]:
@@ -123,6 +130,16 @@ def _schema(name: str, schemas: dict[Path, pa.Schema], warnings: list[str]) -> p
             )
         schema[column] = common
     return pa.schema(schema)
+
+
+def _has_long_ids(column: str, schemas: dict[Path, pa.Schema]) -> bool:
+    for path, schema in schemas.items():
+        if column in schema.names and schema.field(column).type in (pa.int64(), pa.uint64()):
+            with _opened(path) as file:
+                ends = pc.min_max(file.read([column])[column]).as_py().values()
+            if any(abs(x or 0) > EXACT_MAX for x in ends):
+                return True
+    return False
 
 
 def _are_nested(root: Path, paths: Listing, keys: list[str]) -> bool:

@@ -20,6 +20,7 @@ from cluster.analytics import overflow
 from cluster.analytics.files import Files
 from cluster.analytics.listing import (
     beside_parquet,
+    check_plain,
     directory_warnings,
     is_directory,
     parquet_files,
@@ -206,6 +207,7 @@ def _file_table(
     if is_address(name):
         return with_every_nan(s3_table(name, context, warnings, keys))
     try:
+        check_plain(name)
         warnings += directory_warnings(name)
         if paths := text_files(name, warnings):
             return files.table(context, name, paths, warnings, keys)

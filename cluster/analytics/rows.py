@@ -1,7 +1,7 @@
 """Turns batches of records into an Arrow table. The fields of JSON values become columns.
 
-A field that is missing, or does not fit its column, is NULL. `value` always has the whole record. The hidden
-column `_unread` says what was lost of each row, so the account follows the rows into segments and merges.
+A field that is missing is NULL. `value` always has the whole record. The hidden column `_unread` names the cells that
+differ from their fields, so that `misfits` can refuse to read them, also after they have moved into segments.
 """
 
 from __future__ import annotations
@@ -20,17 +20,23 @@ import pyarrow.json
 
 from cluster.analytics.catalog import COLUMNS_MAX, FIXED, HIDDEN, Columns
 from cluster.analytics.fields import EXACT_MAX, is_unicode, kinds_in, object_of, text_of, typed
+from cluster.analytics.misfits import (
+    TIME_MS_MAX,
+    TOO_FAR,
+    UNREAD,
+    Misfit,
+    lacks_text,
+    misfits_in,
+    notices_in,
+)
 from node.dlog.records import Batch, unpack_records
 
 SAMPLE: Final = 10_000
 """So many records decide which columns a table has."""
 _TIME: Final = pa.timestamp("ms", "UTC")
-_TIME_MS_MAX: Final = 9_000_000_000_000
-"""The year 2255. Later times do not fit into the nanoseconds of the engines, and count as this one."""
 _TYPES: Final = {"int": pa.int64(), "float": pa.float64(), "text": pa.string(), "bool": pa.bool_()}
-UNREAD: Final = "_unread"
-"""NULL, or a JSON list of what could not be read in the row. Segments of earlier versions lack it."""
 _TAKEN: Final = frozenset((*FIXED, *HIDDEN, UNREAD, ""))
+_BINARY: Final = "the {} is not UTF-8, and is read as hex digits".format
 _PREFIX: Final = "value."
 _BASE: Final = pa.schema(
     {
@@ -66,7 +72,7 @@ def base_rows(batches: Iterable[Batch], partition: int, start: int = 0) -> pa.Ta
 
     (key, odd_key), (value, odd_value) = (_text(column(x, pa.binary())) for x in ("key", "value"))
     times, stamps = column("time_ms", pa.int64()), pa.array(appended, pa.int64())
-    times = pc.min_element_wise(pc.if_else(pc.equal(times, 0), stamps, times), _TIME_MS_MAX)
+    times = pc.min_element_wise(pc.if_else(pc.equal(times, 0), stamps, times), TIME_MS_MAX)
     times = pc.max_element_wise(times, 0)  # see TIME_ZERO
     headers = [msgspec.msgpack.encode(x.headers) if x.headers else None for x in records]
     arrays = (
@@ -151,7 +157,7 @@ def is_free(name: str) -> bool:
 
 def with_columns(table: pa.Table, columns: Columns) -> pa.Table:
     """Add the columns of the fields to `base_rows`, in place of earlier ones."""
-    if table.schema == schema_of(columns):
+    if table.schema == schema_of(columns) and not lacks_text(table[UNREAD], table.schema):
         return table
     table = base_of(table)
     schema = pa.schema({field_of(name): _TYPES[kind] for name, kind in columns.items()})
@@ -203,13 +209,12 @@ class Unread:
 
     def add(self, rows: pa.Table) -> None:
         """Count rows that have at least `COLUMNS`, and `value` if any has a `_value`."""
-        binary = 'the column "{0}" is NULL, because the {0} is not UTF-8'.format
-        is_far = pc.equal(rows["time"].cast(pa.int64()), _TIME_MS_MAX)
-        self._add(rows, is_far, "the time is after the year 2255, and is read as that year")
-        self._add(rows, rows["_key"].is_valid(), binary("key"))
+        is_far = pc.equal(rows["time"].cast(pa.int64()), TIME_MS_MAX)
+        self._add(rows, is_far, TOO_FAR)
+        self._add(rows, rows["_key"].is_valid(), _BINARY("key"))
         if rows["_value"].null_count < len(rows):
             self._add(
-                rows, pc.and_not(rows["_value"].is_valid(), is_decoded(rows)), binary("value")
+                rows, pc.and_not(rows["_value"].is_valid(), is_decoded(rows)), _BINARY("value")
             )
         self._add(rows, rows[UNREAD].is_valid(), None)
 
@@ -229,6 +234,14 @@ class Unread:
         """Return the number of records for each problem."""
         return {problem: count for problem, (count, _) in self._found.items()}
 
+    def misfits(self) -> set[Misfit]:
+        """Return what the columns could not hold."""
+        return set(misfits_in(self._found))
+
+    def binary(self) -> list[str]:
+        """Return those of the columns `key` and `value` that have bytes which are no text."""
+        return [x for x in ("key", "value") if _BINARY(x) in self._found]
+
     def merge(self, other: Unread) -> None:
         """Add the counts of other rows."""
         for problem, (count, place) in other._found.items():
@@ -239,10 +252,12 @@ class Unread:
         self._found[problem] = before + count, min(first, place)
 
     def warnings(self, log: str) -> list[str]:
-        """Return one line for each problem."""
+        """Return one line for each problem that is no misfit."""
+        notices = notices_in(self._found)
         return [
-            f"{log}: {problem} (records: {count:,}, first: partition {number}, offset {offset})"
+            f"{log}: {notices[problem]} (records: {count:,}, first: partition {number}, offset {offset})"
             for problem, (count, (number, offset)) in sorted(self._found.items())
+            if problem in notices
         ]
 
 

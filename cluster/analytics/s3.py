@@ -22,6 +22,7 @@ import datafusion
 import pyarrow as pa
 from datafusion.object_store import AmazonS3
 
+from cluster.analytics.listing import TABLE_LOGS, table_format_error
 from cluster.analytics.partitions import Keys
 from cluster.analytics.syntax import quoted
 from cluster.dlog.errors import QueryError
@@ -166,6 +167,7 @@ def s3_table(
         )
     store, url = _store(bucket), f"s3://{bucket}/{quote(path)}"
     context.register_object_store("s3://", store, bucket)
+    _check_plain(name, store, bucket, path)
     try:
         frame = _read(context, url, path, found or Keys())
         skipped = _count_skipped(store, bucket, url)
@@ -184,6 +186,27 @@ def s3_table(
             f" {skipped:,}; to read a subdirectory, name it"
         )
     return frame
+
+
+def _check_plain(name: str, store: AmazonS3, bucket: str, path: str) -> None:
+    """Refuse the directory of a table format, also its partitions and Iceberg's `data/`."""
+    if path.endswith(".parquet"):
+        return
+    context = datafusion.SessionContext()
+    context.register_object_store("s3://", store, bucket)
+    root = f"s3://{bucket}/{quote(re.sub(r'(?<![^/])([^/]*=[^/]*/)+$', '', path))}"
+    for directory in dict.fromkeys((root, re.sub(r"(?<=/)data/$", "", root) if path else root)):
+        for log in TABLE_LOGS:
+            below, _, suffix = log.partition("/*")
+            try:
+                files = context.read_csv(
+                    f"{directory}{below}/", pa.schema({"any": pa.int8()}), file_extension=suffix
+                )
+                plan = files.execution_plan().display_indent()
+            except Exception:  # DataFusion raises plain exceptions; reading the table reports them
+                return
+            if "file_groups" in plan:
+                raise table_format_error(name, directory, log)
 
 
 def _count_skipped(store: AmazonS3, bucket: str, url: str) -> int:

@@ -22,6 +22,7 @@ import tantivy
 
 from cluster.analytics.catalog import Segment, Table
 from cluster.analytics.fields import text_of
+from cluster.analytics.misfits import UNREAD, lacks_text
 from cluster.analytics.rows import values_in
 from cluster.dlog.errors import LogError
 from node.limits import MIB
@@ -140,9 +141,10 @@ def read_segment(path: Path, span: range | None = None) -> pa.Table:
 
 
 def is_outdated(path: Path, schema: pa.Schema) -> bool:
-    """Tell whether a segment has other columns than its table. Raises OSError, `LogError`."""
+    """Tell whether a segment must be read again to have the columns of its table. Raises OSError, `LogError`."""
     try:
-        return bool(pq.read_schema(path) != schema)
+        with pq.ParquetFile(path) as file:
+            return file.schema_arrow != schema or lacks_text(file.read([UNREAD])[UNREAD], schema)
     except pa.ArrowInvalid as error:
         raise LogError(f"{path} is damaged: {error}") from None
 

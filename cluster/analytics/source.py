@@ -164,6 +164,8 @@ class Source:
         self.columns: Columns = {}
         self.warnings: list[str] = []
         """Both are those of the last `tail`."""
+        self.integers: set[str] = set()
+        """The columns that are read as int instead of float, because later records have long ids."""
         self._admin, self._catalog, self._directory = admin, Catalog(admin), directory
         self.avro = AvroValues(admin.map)
         self._compacted = defaultdict[int, list[Gap]](list)
@@ -246,7 +248,8 @@ class Source:
     def _columns(self, table: Table | None) -> Columns:
         declared = self.avro.columns(part for parts in self._tails.values() for part in parts)
         if table and table.columns is not None:
-            if (columns := evolved(table.columns, declared)) == table.columns:
+            columns = evolved(table.columns, declared)
+            if columns == table.columns and not self.integers:
                 return columns
         else:
             if self._guessed is None:
@@ -255,6 +258,7 @@ class Source:
                     pa.concat_tables(x.select(["value", "_value"]) for x in parts) for parts in own
                 )
             columns = self._result_columns() | self._guessed | declared
+        columns |= {x: "int" for x in self.integers if columns.get(x) == "float"}
         return with_fixed(columns, self._catalog.view_columns(id_of(self.log)))
 
     def _result_columns(self) -> Columns:

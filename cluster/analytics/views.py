@@ -7,7 +7,6 @@ NAME.state. So after any crash, each result is there exactly once.
 from __future__ import annotations
 
 import contextlib
-import copy
 import math
 from pathlib import Path
 from typing import Final
@@ -22,6 +21,7 @@ from cluster.analytics.clauses import words_in
 from cluster.analytics.fields import is_storable, is_unicode, object_of
 from cluster.analytics.gaps import start_of
 from cluster.analytics.incremental import Incremental, source_of
+from cluster.analytics.misfits import TOO_FAR, hex_rows, misfits_in
 from cluster.analytics.rows import (
     Unread,
     column_of,
@@ -145,7 +145,9 @@ def _add(admin: Admin, view: View, sources: list[LogSpec], **settings: bool) -> 
     for log in sources:
         keep_records(admin, log)
     starts = tuple(_first_offsets(admin, log) for log in sources)
-    view = replace(view, starts=starts, ahead_ms=view.ahead_ms or 0)
+    view = replace(
+        view, starts=starts, ahead_ms=view.ahead_ms or 0, drops_late=bool(view.drops_late)
+    )
     state = admin.create(view.state_log)
     results = admin.create(view.name, 1, **settings)
     view = replace(view, ids=tuple(map(id_of, (results, state, *sources))))
@@ -265,29 +267,44 @@ class Runner(Closing):
         for side, source in enumerate(self._sources):
             source.checkpoint(number for its, number in chosen if its == side)
         rows_max = 1 + STEP_ROWS // len(chosen)
-        if self._query is None:
-            self._commit([_record_of(x) for x in self._run_operator(chosen, rows_max)])
-        else:
-            self._step_query(self._query, chosen, rows_max)
-        return bool(self._behind())
-
-    def _step_query(self, query: Incremental, chosen: list[tuple[int, int]], rows_max: int) -> None:
-        """If the query fails, store only the error, so that readers of the view learn of it."""
-        committed, columns = copy.deepcopy(self._state), dict(self._view.columns)
-        rows = pa.concat_tables(with_columns(self._read(*x, rows_max), columns) for x in chosen)
-        (unread := Unread()).add(rows)
-        for problem, count in unread.counts().items():
-            self._state.count_unread(problem, count)
         try:
-            records = self._run_query(query, rows)
-        except QueryError as error:
-            self._state = committed
-            if committed.failure != str(error):
-                committed.failure = str(error)
+            if self._query is None:
+                records = [_record_of(x) for x in self._run_operator(chosen, rows_max)]
+                self._check_fit()
+            else:
+                records = self._run_query(self._query, self._typed(self._query, chosen, rows_max))
+        except QueryError as error:  # store only the error, so that readers of the view learn of it
+            self._state = state_of(self._admin, self._view)
+            if self._state.failure != str(error):
+                self._state.failure = str(error)
                 self._commit([])
             raise
-        self._state.failure = ""
+        state.failure = ""
         self._commit(records)
+        return bool(self._behind())
+
+    def _typed(self, query: Incremental, chosen: list[tuple[int, int]], rows_max: int) -> pa.Table:
+        """Read the next rows, with the columns that the query needs."""
+        columns = dict(self._view.columns)
+        rows = pa.concat_tables(with_columns(self._read(*x, rows_max), columns) for x in chosen)
+        (unread := Unread()).add(rows)
+        named = {*query.schema.names, *(word.text for word in words_in(self._view.sql))}
+        for problem, count in unread.counts().items():
+            if problem != TOO_FAR or "time" in named:
+                self._state.count_unread(problem, count)
+        self._check_fit()
+        return hex_rows(rows, "value")
+
+    def _check_fit(self) -> None:
+        """Raise `QueryError` if the results would be based on other values than the records have."""
+        for misfit in misfits_in(self._state.unread):
+            if self._query is None:
+                remedy = "Create a view with --sql instead, which can convert or skip such values"
+            elif misfit.column == "time":
+                remedy = 'Create the view again with "appended"'
+            else:
+                remedy = f"Remove the view, and create it again with {misfit.option}"
+            raise QueryError(f"in a record, {misfit}. {remedy}")
 
     def _run_query(self, query: Incremental, rows: pa.Table) -> list[Record]:
         if not query.is_grouped:
@@ -359,7 +376,7 @@ class Runner(Closing):
         self._state.count_unread(
             "compaction removed the record before the view read it", source.compacted(number, span)
         )
-        return source.avro.decoded(rows)
+        return hex_rows(source.avro.decoded(rows), "key")
 
     def _take(self, side: int, number: int, rows: pa.Table, results: list[Result]) -> None:
         state, newest = self._state, self._state.newest[side].get(number, 0)
@@ -374,8 +391,13 @@ class Runner(Closing):
                 )
             elif time_ms > newest:
                 newest, newest_at = time_ms, at
-            if time_ms < state.watermark:
+            if self._operator.is_late(time_ms):
                 state.count_late(time_ms)
+                if self._view.drops_late is False:
+                    raise QueryError(
+                        f"{state.why_late()}, which is too late. Remove the view, and create it again"
+                        " with more --lateness, or with --drop-late"
+                    )
             else:
                 results += self._operator.add(side, time_ms, _fields(self._view, state, key, value))
             if len(results) > RESULTS_MAX:

@@ -21,6 +21,7 @@ import pyarrow as pa
 import pyarrow.compute as pc
 import pyarrow.parquet as pq
 import tantivy
+from sqlglot import exp
 
 from cluster.analytics import overflow
 from cluster.analytics.catalog import (
@@ -35,9 +36,17 @@ from cluster.analytics.clauses import Use, strings_in, uses_in
 from cluster.analytics.depth import check_depth
 from cluster.analytics.files import Files, remove_stale
 from cluster.analytics.freshness import read_view
+from cluster.analytics.misfits import (
+    TOO_LONG,
+    UNREAD,
+    guarded,
+    guarded_polars,
+    refusal_in,
+    with_hex,
+)
 from cluster.analytics.planner import Planner, plain_engine
 from cluster.analytics.results import Result, until_stopped, ways_to_run
-from cluster.analytics.rows import UNREAD, Unread, schema_of, with_columns
+from cluster.analytics.rows import Unread, schema_of, with_columns
 from cluster.analytics.s3 import explained
 from cluster.analytics.segments import (
     build_index,
@@ -49,6 +58,7 @@ from cluster.analytics.segments import (
 )
 from cluster.analytics.source import Source
 from cluster.analytics.syntax import quoted
+from cluster.analytics.tree import tree_of
 from cluster.analytics.view_rows import typed_rows, unpacked
 from cluster.analytics.views import query_of
 from cluster.analytics.windows import State
@@ -75,6 +85,10 @@ class _Pinned(NamedTuple):
     tail: pa.Table
     reread: frozenset[str] = frozenset()
     """The segments that had other columns. `directory` has copies of them, with the present ones."""
+    unfit: Sequence[str] = ()
+    """The columns that have misfits."""
+    binary: Sequence[str] = ()
+    """See `Unread.binary`."""
 
 
 def remove_stale_pins(directory: Path) -> None:
@@ -190,7 +204,12 @@ class Warehouse(Closing):
         context, self.warnings = plain_engine(self._threads, spills=not self._only_logs), []
         with contextlib.ExitStack() as stack:
             for log in {use.log for use in uses.values()}:
-                table_of = self._open(context, logs[log], stack)
+                try:
+                    table_of = self._open(context, logs[log], stack)
+                except QueryError:
+                    if _has_table(query, [name for name, use in uses.items() if use.log == log]):
+                        raise
+                    continue  # only a column or an alias has the name of this log
                 for name, use in uses.items():
                     if use.log == log:
                         context.register_view(f'"{name}"', table_of(use))
@@ -229,6 +248,8 @@ class Warehouse(Closing):
     def _judge_view(self, log: LogSpec) -> tuple[View | None, State | None]:
         """Call it before the rows are read. The warnings of a view come first."""
         view, state, warnings = read_view(self._admin, self._directory, log)
+        if state is not None and (why := state.why_stopped()):
+            raise QueryError(f"the view {log.name} has stopped, because {why}")
         self.warnings += warnings
         return view, state
 
@@ -261,17 +282,31 @@ class Warehouse(Closing):
         pinned = self._pin(spec, self._frames)
         files = [pinned.directory / segment.file for segment in pinned.segments]
         parts = [polars.scan_parquet(files, glob=False)] if files else []
-        return polars.concat([*parts, polars.DataFrame(pinned.tail).lazy()])
+        rows = polars.concat([*parts, polars.DataFrame(pinned.tail).lazy()])
+        return guarded_polars(rows, spec.name, pinned.unfit, pinned.binary)
 
     def _pin(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
+        """Read a column of floats as int, if only that type holds all its numbers."""
+        pinned, unread = self._counted(log, stack)
+        source, misfits = self._sources[log.name], unread.misfits()
+        if long := {x.column for x in misfits if x.reason == TOO_LONG}:
+            source.integers |= long
+            pinned, unread = self._counted(log, stack)
+        if fractional := source.integers & {x.column for x in unread.misfits()}:
+            source.integers -= fractional
+            pinned, unread = self._counted(log, stack)
+        self.warnings += [*source.warnings, *unread.warnings(log.name)]
+        unfit = sorted({x.column for x in unread.misfits()})
+        return pinned._replace(unfit=unfit, binary=unread.binary())
+
+    def _counted(self, log: LogSpec, stack: contextlib.ExitStack) -> tuple[_Pinned, Unread]:
         pinned, unread = self._link(log, stack), Unread()
         unread.add(pinned.tail)
         for segment in pinned.segments:
             if (key := (segment.file, pinned.tail.schema)) not in self._unread:
                 self._unread[key] = _unread_in(pinned.directory / segment.file)
             unread.merge(self._unread[key])
-        self.warnings += [*self._sources[log.name].warnings, *unread.warnings(log.name)]
-        return pinned
+        return pinned, unread
 
     def _link(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
         source = self._sources.get(log.name)
@@ -326,7 +361,7 @@ class Warehouse(Closing):
             frame = frame.join(
                 found, left_on=["partition", "offset"], right_on=hits.column_names, how="semi"
             )
-        return frame.select(
+        return guarded(with_hex(frame, pinned.binary), use.log, pinned.unfit).select(
             *(
                 datafusion.col(quoted(x))
                 for x in pinned.tail.column_names
@@ -351,6 +386,12 @@ class Warehouse(Closing):
             with contextlib.suppress(ValueError):  # a merge has just deleted it
                 return open_index(self._directory / segment.file)
         return build_index(read_segment(pinned.directory / segment.file))
+
+
+def _has_table(query: str, names: list[str]) -> bool:
+    if (tree := tree_of(query)) is None:
+        return True
+    return bool({x.name.lower() for x in tree.find_all(exp.Table)} & {x.lower() for x in names})
 
 
 def _reread(pins: Path, segments: list[Segment], source: Source) -> frozenset[str]:
@@ -399,6 +440,8 @@ def _as_query_error(logs: Sequence[str] | dict[str, LogSpec]) -> Iterator[None]:
     except QueryError:
         raise
     except Exception as error:  # DataFusion raises plain exceptions
+        if refusal := refusal_in(str(error)):
+            raise QueryError(refusal) from None
         text = str(error).removeprefix("DataFusion error: ").replace("datafusion.public.", "")
         text = overflow.explained(explained(text))
         if "table" in text and "not found" in text:

@@ -1,7 +1,7 @@
 """The streaming operators that the engines lack: windows, and a join of two logs. They do no I/O.
 
 Time is the time of the records. The *watermark* is the promise that no older record will follow. A result
-leaves when the watermark has passed it, and never changes. The caller drops records below the watermark.
+leaves when the watermark has passed it, and never changes. The caller keeps late records away.
 """
 
 from __future__ import annotations
@@ -12,13 +12,14 @@ from typing import Any, Final
 import msgspec
 
 from cluster.analytics.catalog import View
+from cluster.analytics.misfits import misfits_in, notices_in
 
 Fields = dict[str, Any]
 Result = tuple[int, Fields]
 """The time and the value of a record of the view."""
 FUNCTIONS: Final = ("sum", "min", "max", "avg")
 _NUMBER_MAX: Final = 1e100
-"""A larger number counts as NULL, so that no sum overflows."""
+"""A larger number stops the view, so that no sum overflows."""
 _MERGES: Final[dict[str, Callable[[Any, Any], Any]]] = {"min": min, "max": max}
 
 
@@ -48,7 +49,7 @@ class _StateKeywords(msgspec.Struct, kw_only=True):
     groups: bytes = b""
     """Of an SQL view: the partial aggregates, from `view_rows.packed`."""
     failure: str = ""
-    """Of an SQL view: the error that its query raises on the next records."""
+    """Why the view cannot take the next records."""
     unwritten: str = ""
     """Of an SQL view: the error that its query raises on the present groups, whose rows the log therefore lacks."""
 
@@ -82,28 +83,40 @@ class State(_StateKeywords):
         if self.front is not None and self.front.time_ms >= self.watermark:
             self.last_late = time_ms, self.front
 
-    def _why_late(self) -> str:
-        text = "the time is older than the watermark, so the record is dropped; see view create --lateness"
+    def why_late(self) -> str:
+        """Describe the last late record."""
         if self.last_late is None:
-            return text
+            return "a record is older than the watermark"
         time_ms, front = self.last_late
         return (
-            f"{text}. The last one was {(front.time_ms - time_ms) / 1000:,.3f} s older than offset"
-            f" {front.offset} in partition {front.partition} of {front.log}; if the time at that"
-            " offset is wrong, create the view again from a log without it"
+            f"a record is {(front.time_ms - time_ms) / 1000:,.3f} s older than offset"
+            f" {front.offset} in partition {front.partition} of {front.log}"
         )
 
-    def warnings(self, view: str) -> list[str]:
+    def why_stopped(self) -> str:
+        """Return why the view's rows are not those of its source, and never will be; or ""."""
+        if self.failure:
+            return f"it fails on newer records: {self.failure}"
+        misfits = misfits_in(self.unread)  # only earlier versions went on after one
+        return f"in some records {misfits[0]}; create it again" if misfits else ""
+
+    def warnings(self, view: View) -> list[str]:
         """Return one line for each problem."""
+        late = f"{self.why_late()}, and is dropped; create the view again with more --lateness or with --drop-late"
         problems = {
-            **self.unread,
-            self._why_late(): self.late,
+            **{text: self.unread[x] for x, text in notices_in(self.unread).items()},
+            late: 0 if view.drops_late else self.late,
             "the record was trimmed or lost before the view read it, or its result is too large": self.missed,
         }
-        failures = {"newer records": self.failure, "its present groups": self.unwritten}
-        stopped = f"{view}: it is out of date, because its query fails on"
-        return [f"{stopped} {what}: {error}" for what, error in failures.items() if error] + [
-            f"{view}: {x} (records of its source: {n:,})" for x, n in sorted(problems.items()) if n
+        unwritten = self.unwritten and f"its query fails on its present groups: {self.unwritten}"
+        return [
+            f"{view.name}: it is out of date, because {x}"
+            for x in (self.why_stopped(), unwritten)
+            if x
+        ] + [
+            f"{view.name}: {x} (records of its source: {n:,})"
+            for x, n in sorted(problems.items())
+            if n
         ]
 
 
@@ -112,6 +125,14 @@ class Operator:
 
     def __init__(self, view: View, state: State) -> None:
         self._view, self._state = view, state
+
+    def is_late(self, time_ms: int) -> bool:
+        """Tell whether a record may belong to a result that has left."""
+        view, watermark = self._view, self._state.watermark
+        if view.kind not in ("tumble", "slide") or view.drops_late is not False:
+            return time_ms < watermark
+        step = view.step_ms or view.size_ms
+        return time_ms + step - (time_ms - view.size_ms) % step <= watermark
 
     def add(self, side: int, time_ms: int, fields: Fields) -> Iterator[Result]:
         """Take a record of the view's log number `side`. Only a join has results at once."""

@@ -97,7 +97,7 @@ def store_logs(name):
                 if value == b"aborted":
                     sent.result()
                     raise LookupError
-    run("archive", "add", "orders", "--search")
+    run("archive", "add", "orders", "--search", "--trim")
 
 
 def await_segment(cluster):

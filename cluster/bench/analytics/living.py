@@ -51,7 +51,7 @@ def freshness(directory: Path, seconds: float) -> Iterator[Row]:
         contextlib.ExitStack() as stack,
     ):
         admin.create("orders", 2)
-        archive(admin, "orders", COLUMNS)
+        archive(admin, "orders", COLUMNS, trim=True)
         load = pool.submit(_load, admin, over)
         stack.callback(over.set)
         producer = stack.enter_context(Producer(admin.endpoints, "orders", timeout=TIMEOUT_S))
@@ -126,7 +126,7 @@ def views(directory: Path, records: int, rounds: int) -> Iterator[Row]:
             producer.send_many(
                 [Record(b"{}", time_ms=FIRST_MS + 2 * records)]
             )  # it closes all windows
-        archive(admin, "orders", COLUMNS, segment_s=1.0)
+        archive(admin, "orders", COLUMNS, segment_s=1.0, trim=True)
         view = View(
             "sales",
             "tumble",

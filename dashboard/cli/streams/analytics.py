@@ -333,7 +333,7 @@ def _words(table: Table) -> str:
 
 @verb(
     "add",
-    example="raftdeck archive add orders\nraftdeck archive add orders --sort-by key --search --no-trim",
+    example="raftdeck archive add orders\nraftdeck archive add orders --sort-by key --search --trim",
 )
 @log_argument
 @click.option(
@@ -353,7 +353,7 @@ def _words(table: Table) -> str:
 @click.option(
     "--trim/--no-trim",
     default=None,
-    help="Delete archived records on the nodes. Then only SQL and views can read them. [--trim]",
+    help="Delete archived records on the nodes. Then only SQL and views can read them, and no consumer. [--no-trim]",
 )
 @click.option(
     "--segment-s",
@@ -465,6 +465,7 @@ def _duration(_: click.Context, __: click.Parameter, text: str | None) -> int | 
 
 _WINDOW_OPTIONS: Final = (
     "source", "window", "every", "session", "join", "within", "by", "aggregates", "lateness", "ahead",
+    "drop_late",
 )  # fmt: skip
 _VIEW_EXAMPLES: Final = """raftdeck view create totals --sql 'SELECT dish, sum(price) AS total FROM orders GROUP BY dish'
 raftdeck view create sales --from orders --window 1m --by dish --aggregate 'sum(price)'
@@ -526,8 +527,9 @@ raftdeck view create paid --from orders --join payments --by id --within 10s"""
     callback=_duration,
     default="1s",
     metavar="TIME",
-    help="Wait this long for records that are out of order. Later ones are dropped. [1s]",
+    help="Wait this long for records that are out of order. A later one stops the view. [1s]",
 )
+@click.option("--drop-late", is_flag=True, help="Drop the records that come too late, and go on.")
 @click.option(
     "--ahead",
     callback=_duration,
@@ -576,7 +578,7 @@ def create(
     view = View(
         name, kinds[sizes[0]], (source,) if join is None else (source, join), options[sizes[0]], options["every"] or 0,
         _names(options["by"]) or (), tuple((x[1].lower(), x[2]) for x in parsed if x), options["lateness"],
-        ahead_ms=options["ahead"],
+        ahead_ms=options["ahead"], drops_late=options["drop_late"],
     )  # fmt: skip
     with _admin(options) as admin:
         from cluster.analytics.source import first_columns
@@ -689,7 +691,7 @@ def rm(name: str, yes: bool, **options: Any) -> None:
 
 @verb_group("archive", example="raftdeck archive add orders")
 def archive_group() -> None:
-    """Move the records of logs into Parquet files (docs/how-to/analytics.md)."""
+    """Copy the records of logs into Parquet files (docs/how-to/analytics.md)."""
 
 
 @verb_group("view", example="raftdeck view create sales --from orders --window 1m")

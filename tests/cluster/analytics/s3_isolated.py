@@ -33,7 +33,7 @@ FILES = (
     "uneven/year=2025/a", "uneven/day=1/a", "taken/dish=1/day=1/a", "bad/1",
     "nested/a", "nested/old/a", "nested/old/older/a", "deep/year=2025/a", "deep/year=2025/old/a",
     "months/month=9/a", "months/month=10/a", "months/month=__HIVE_DEFAULT_PARTITION__/a",
-    "polars/dish=soup/a", "mac/a",
+    "polars/dish=soup/a", "mac/a", "delta/k=1/a", "ice/data/a", "hudi/a",
     "set.parquet/a", "set.parquet/old/a",
 )  # fmt: skip
 pytestmark = [
@@ -56,6 +56,9 @@ def server(tmp_path_factory):
             "months/month=9/.a.parquet.crc",
             "bad/2.parquet",
             "mac/._a.parquet",
+            "delta/_delta_log/0.json",
+            "ice/metadata/v1.metadata.json",
+            "hudi/.hoodie/hoodie.properties",
         ):
             with files.open_output_stream(f"shop/{name}") as file:
                 file.write(b"this is not Parquet")
@@ -86,6 +89,14 @@ def test_files_and_directories_are_tables():
     query = "SELECT year, sum(cost) AS n FROM 's3://shop/years/' GROUP BY year ORDER BY year"
     assert rows(query) == {"year": [2025, 2026], "n": [6, 6]}
     assert rows("SELECT * FROM 's3://shop/years/year=2025/'") == MENU.to_pydict()
+
+
+@pytest.mark.parametrize(
+    ("path", "writer"),
+    [("delta/", "Delta"), ("delta/k=1/", "Delta"), ("ice/data/", "Iceberg"), ("hudi/", "Hudi")],
+)
+def test_a_table_with_a_log_of_its_files_is_refused(path, writer):
+    assert f"is a table of {writer}" in refusal_of(f"shop/{path}")
 
 
 def test_keys_get_their_types_beside_markers_and_may_be_in_the_files():

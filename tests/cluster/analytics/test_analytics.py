@@ -35,7 +35,7 @@ def table_of(*values):
     "odd",
     [
         None, b"", b"\xff", b"[1]", b"7", b'{"n": "text"}', b'{"n": 1.5}', b'{"n": 9}{"n": 9}', b'{"n": 9,}',
-        b'{"n": 99999999999999999999}', b'{"x": NaN}', b'{"s": "\\ud800"}', b'{"n": true}', b'{"b": 1}', b'{"x": 1e999}',
+        b'{"n": 99999999999999999999}', b'{"x": NaN}', b'{"n": true}', b'{"b": 1}', b'{"x": 1e999}',
     ],
 )  # fmt: skip
 def test_an_odd_value_has_no_fields_and_disturbs_no_other_row(odd):
@@ -69,12 +69,11 @@ def test_columns_come_from_the_first_records():
     [
         ('{"x": 100}\r'.encode("utf-8-sig"), ""),
         ('{"x": 100}'.encode("utf-16-le"), ""),
-        ('{"x": 100}'.encode("utf-16"), 'the column "value" is NULL'),
+        ('{"x": 100}'.encode("utf-16"), "the value is not UTF-8, and is read as hex digits"),
         ('{"x": 100, "s": "Crème"}'.encode("cp1252"), '"s" is not UTF-8'),
         (b'{"x": 100, "ratio": NaN}', ""),
-        (b'{"x": 100, "n": -Infinity}', '"n" is NaN or infinite'),
         (b'{"x": 100, "s": 7}', '"s" is not a string, and is read as text'),
-        (b'{"x": 100, "n": "7"}', "NULL (records: 1, first: partition 0, offset 1)"),
+        (b'{"x": 100, "s": [NaN]}', "text (records: 1, first: partition 0, offset 1)"),
     ],
 )
 def test_a_flaw_hides_no_other_field_and_is_counted(value, warning):

@@ -66,7 +66,7 @@ def test_each_type_has_a_column_and_each_unreadable_value_a_row_and_a_warning(
     cells |= {"value.key": "crêpe", "raw": "/w==", "tags": "[null]", "price": -1.25}
     assert rows[:2] == [cells | {"wealth": "1.10"}] * 2
     assert [set(x.values()) for x in rows[2:]] == [{None}] * 4
-    assert "is not Avro with a schema of the registry, so its fields are NULL (records: 4," in str(
+    assert "is not Avro with a schema of the registry, so it has no fields (records: 4," in str(
         warehouse.warnings
     )
     assert len(warehouse.sql("SELECT * FROM log MATCHING 'crêpe'")) >= 2
@@ -79,7 +79,7 @@ def test_columns_and_views_follow_the_evolution_of_a_schema(
     old, encode = encoder(n="int", dropped="string")
     write(admin, [first := framed(old, encode(n=300, dropped="x"))])
     if is_archived:
-        archive(admin, "log", segment_s=0)
+        archive(admin, "log", segment_s=0, trim=True)
         drain(work)
     new, encode = encoder(n="double", dish="string")
     write(admin, [framed(new, encode(n=0.5, dish="soup"))])

@@ -220,14 +220,37 @@ def test_a_directory_that_may_not_be_read_is_named(tmp_path, heeds_permissions):
         closed.rmdir()
 
 
-def test_a_missing_column_and_the_log_of_delta_lake_are_named():
+def test_a_missing_column_is_named():
     write("t/a.parquet", n=1, x=2)
     write("t/b.parquet", n=2)
-    write("t/_delta_log/0.json")
     table, warnings = read("t")
     assert table == {"n": [1, 2], "x": [2, None]}
     assert 'b.parquet: the column "x" is missing' in warnings
-    assert "_delta_log of Delta Lake is not read" in warnings
+
+
+@pytest.mark.parametrize("name", ["t", "t/data", "t/data/k=1", "t/**/*.parquet", "*/*/*/*.parquet"])
+@pytest.mark.parametrize(
+    ("log", "writer"),
+    [
+        ("_delta_log/0.json", "Delta Lake"),
+        (".hoodie/a.json", "Hudi"),
+        ("_spark_metadata/0.json", "Spark"),
+        ("metadata/v1.metadata.json", "Iceberg"),
+    ],
+)
+def test_a_table_with_a_log_of_its_files_is_refused(name, log, writer):
+    write("t/data/k=1/a.parquet", n=1)
+    write(f"t/{log}")
+    with pytest.raises(QueryError, match=f"is a table of {writer}.*export the table"):
+        read(name)
+    assert read("t/data/k=1/a.parquet")[0] == {"n": [1]}
+
+
+def test_long_ids_beside_floats_are_refused():
+    write("t/a.parquet", n=2**53 + 1)
+    write("t/b.parquet", n=0.5)
+    with pytest.raises(QueryError, match="a float cannot hold its integers"):
+        read("t")
 
 
 @pytest.mark.parametrize(("suffix", "value"), [("parquet", "1"), ("csv", "01067")])

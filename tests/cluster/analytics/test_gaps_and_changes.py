@@ -28,7 +28,7 @@ append = partial(write, partition=0)
 
 @pytest.mark.long(10)
 def test_an_archiver_with_outdated_settings_does_not_trim(cluster, admin):
-    log, outdated = admin.log("log"), archive(admin, "log", {"n": "int"}, segment_s=0)
+    log, outdated = admin.log("log"), archive(admin, "log", {"n": "int"}, segment_s=0, trim=True)
     archive(admin, "log", trim=False)
     append(admin, orders(0, 10))
     frozen = Archiver(admin, cluster.spec.data_dir / DIRECTORY)
@@ -39,7 +39,7 @@ def test_an_archiver_with_outdated_settings_does_not_trim(cluster, admin):
 
 @pytest.mark.long(3)
 def test_a_trim_that_arrives_after_no_trim_deletes_nothing(admin, work, monkeypatch):
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     append(admin, orders(0, 10))
     delayed = []
     with monkeypatch.context() as patch:
@@ -54,7 +54,7 @@ def test_a_trim_that_arrives_after_no_trim_deletes_nothing(admin, work, monkeypa
 
 @pytest.mark.long(3)
 def test_a_group_holds_trimming_back_before_its_first_commit(admin, work):
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     append(admin, orders(0, 10))
     with GroupConsumer(admin.endpoints, "log", "slow", session_s=WAIT_S) as consumer:
         drain(work)
@@ -71,7 +71,7 @@ def test_records_trimmed_before_the_archiver_came_are_reported(
 ):
     append(admin, orders(0, 3))
     admin.trim("log", 0, 3)  # before the archive begins, so this is no gap
-    archive(admin, "log", {"n": "int"}, segment_s=0)
+    archive(admin, "log", {"n": "int"}, segment_s=0, trim=True)
     view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
     for turn in range(1, 9):  # the last one merges the segments
         append(admin, orders(3 * turn, 3 * turn + 3))
@@ -93,7 +93,7 @@ def test_a_future_timestamp_makes_no_record_late(admin, work, age_ms, ahead_ms):
         append(admin, [Record(b"{}", time_ms=int(1000 * time.time()) + shift_ms)])
         drain(work)
     state = state_of(admin, view)
-    assert (state.late, "in the future" in str(state.warnings(""))) == (0, True)
+    assert (state.late, "in the future" in str(state.warnings(view))) == (0, True)
 
 
 @pytest.mark.long(3)
@@ -121,18 +121,23 @@ def test_a_view_of_release_0_2_still_follows_future_timestamps(admin, work, ware
 
 
 @pytest.mark.long(3)
-def test_the_warning_about_late_records_names_the_record_that_overtook_them(admin, work):
-    view = create_view(admin, View("counts", "tumble", ("log",), 1_000))
+def test_a_view_of_an_earlier_release_goes_on_after_late_records_and_warns(admin, work):
+    create_view(admin, View("counts", "tumble", ("log",), 1_000))
+    key = f"/archive/{admin.endpoints.cluster_id.hex()}/views/counts".encode()
+    stored = json.loads(admin.map.get(key).item.value)
+    del stored["drops_late"]
+    admin.map.put(key, json.dumps(stored).encode())
+    view = Catalog(admin).view("counts")
     for times in ((1_000, 86_403_000, 2_000), (90_000_000, 3_000)):
         append(admin, [Record(b"{}", time_ms=x) for x in times])
         drain(work)
-    (warning,) = state_of(admin, view).warnings("counts")
+    (warning,) = state_of(admin, view).warnings(view)
     assert "86,400.000 s older than offset 1 in partition 0 of log" in warning
 
 
 @pytest.mark.long(3)
 def test_a_group_that_joins_before_a_trim_is_decided_prevents_it(admin, work, monkeypatch):
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     append(admin, orders(0, 10))
     decide = Catalog.decide_trim
     with contextlib.ExitStack() as stack:
@@ -148,7 +153,7 @@ def test_a_group_that_joins_before_a_trim_is_decided_prevents_it(admin, work, mo
 
 @pytest.mark.long(3)
 def test_a_group_that_joins_after_a_trim_is_decided_begins_behind_it(admin, work, monkeypatch):
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     append(admin, orders(0, 10))
     monkeypatch.setitem(vars(admin), "trim", lambda *_: None)  # the request is delayed
     drain(work)
@@ -233,7 +238,7 @@ def test_no_reader_skips_the_records_after_an_accepted_loss(home, reader):
             # An archive and a view that begin now meet the lost records.
             late = create_view(admin, View("late", "tumble", ("log",), 60_000))
             drain(work)
-            archive(admin, "log", segment_s=0)
+            archive(admin, "log", segment_s=0, trim=True)
             drain(work)
             assert (numbers(warehouse), state_of(admin, late).missed) == ([*range(5, 12)], 5)
             assert "offsets: 5, first: partition 0, 0 to 4" in str(warehouse.warnings)

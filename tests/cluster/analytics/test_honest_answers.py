@@ -47,7 +47,7 @@ def archiver_lock(directory):
 @pytest.mark.usefixtures("archiver_lock")
 def test_a_stuck_view_and_the_view_that_reads_it_name_the_cause(admin, directory, work, warehouse):
     write(admin, orders(0, 5))
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     drain(work)
     for segment in directory.glob("log-*.parquet"):
         segment.unlink()
@@ -118,12 +118,17 @@ def test_a_reader_keeps_one_range_for_a_run_of_compacted_records(admin):
     assert (rows["offset"].to_pylist(), gaps) == ([1_002, 1_003], [(2, 1_002)])
 
 
-def test_a_time_beyond_the_range_of_the_engine_is_reported(admin, work, warehouse):
+def test_a_time_beyond_the_range_of_the_engine_is_refused(admin, directory, warehouse):
     write(admin, [Record(b"{}", time_ms=1 << 60)])
     create_sql_view(admin, "v", "SELECT max(time) FROM log")
-    drain(work)
+    create_sql_view(admin, "timeless", COUNT)
+    with contextlib.closing(Work(admin, directory, [].append)) as work:
+        drain(work)
     for name in ("log", "v"):
-        assert "after the year 2255" in warned(warehouse, name)
+        with pytest.raises(QueryError, match="after the year 2255"):
+            warned(warehouse, name)
+    for query in (COUNT, "SELECT n FROM timeless"):
+        assert warehouse.sql(query).to_pylist() == [{"n": 1}]
 
 
 def test_a_ratio_fails_as_its_query_does_and_recovers_in_a_new_archiver(

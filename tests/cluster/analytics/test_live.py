@@ -54,7 +54,7 @@ def test_sql_equals_a_scan_of_all_records_whatever_the_archiver_has_done(
 ):
     chance, sent = random.Random(seed), orders(0, 5)
     write(admin, sent)
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     with TransactionalProducer(admin.endpoints, "test") as producer:
         for _ in range(60 if seed else 12):
             more, roll = (
@@ -90,7 +90,7 @@ def test_sql_equals_a_scan_of_all_records_whatever_the_archiver_has_done(
 @pytest.mark.long(10)
 def test_segments_merge_have_their_indexes_and_go_with_their_log(cluster, admin, work, warehouse):
     directory = cluster.spec.data_dir / DIRECTORY
-    archive(admin, "log", {"n": "int"}, bloom=("n",), segment_s=0, search=True)
+    archive(admin, "log", {"n": "int"}, bloom=("n",), segment_s=0, search=True, trim=True)
     with Producer(admin.endpoints, "log") as producer:
         for n in range(8):
             producer.send_many(orders(n, n + 1), 0).result()
@@ -111,7 +111,7 @@ def test_segments_merge_have_their_indexes_and_go_with_their_log(cluster, admin,
 
 
 def test_time_travel_sees_the_log_as_it_was(cluster, admin, work, warehouse):
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     with Producer(admin.endpoints, "log") as producer:
         producer.send_many(orders(0, 3), 0).result()
         drain(work)
@@ -123,9 +123,11 @@ def test_time_travel_sees_the_log_as_it_was(cluster, admin, work, warehouse):
 
 def test_a_view_reads_segments_and_tail_and_drops_what_is_late(admin, work, warehouse):
     write(admin, orders(0, 25))
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     drain(work)
-    create_view(admin, View("sums", "tumble", ("log",), 1_000, aggregates=(("sum", "n"),)))
+    create_view(
+        admin, View("sums", "tumble", ("log",), 1_000, aggregates=(("sum", "n"),), drops_late=True)
+    )
     write(admin, orders(25, 35))
     drain(work)
     write(admin, orders(0, 1))
@@ -175,7 +177,7 @@ def test_an_archiver_that_is_killed_at_any_step_loses_and_repeats_nothing(
 ):
     """A second thread queries all the time. It must see all records that were there before it began."""
     directory, written, over = cluster.spec.data_dir / DIRECTORY, [0], threading.Event()
-    archive(admin, "log", {"n": "int"}, segment_s=0, search=True)
+    archive(admin, "log", {"n": "int"}, segment_s=0, search=True, trim=True)
     create_view(admin, View("counts", "tumble", ("log",), 1_000))
 
     def watch():
@@ -236,7 +238,7 @@ def test_telemetry_tells_of_kills_while_they_happen(home):
 
 @pytest.mark.long(3)
 def test_a_new_log_of_the_same_name_is_not_trimmed_to_the_old_archive(cluster, admin, work):
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     write(admin, orders(0, 10))
     drain(work)
     archiver = Archiver(admin, cluster.spec.data_dir / DIRECTORY)
@@ -253,7 +255,7 @@ def test_a_new_log_of_the_same_name_is_not_trimmed_to_the_old_archive(cluster, a
 @pytest.mark.long(3)
 def test_a_deleted_key_deletes_no_segment(cluster, admin, work, prefix):
     directory = cluster.spec.data_dir / DIRECTORY
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     write(admin, orders(0, 10))
     drain(work)
     (directory / "mine.parquet").touch()
@@ -272,17 +274,15 @@ def test_a_deleted_key_deletes_no_segment(cluster, admin, work, prefix):
 
 
 @pytest.mark.long(3)
-def test_an_open_transaction_holds_the_watermark_and_odd_numbers_stop_no_view(
-    admin, work, warehouse
-):
+def test_an_open_transaction_holds_the_watermark(admin, work, warehouse):
     create_view(admin, View("sums", "tumble", ("log",), 60_000, aggregates=(("sum", "n"),)))
-    odd = [Record(b'{"n": %s}' % x, time_ms=1) for x in (400 * b"9", b"1.5", b"1e308", b"1e308")]
+    early = [Record(b'{"n": %s}' % x, time_ms=1) for x in (b"null", b"1.5", b"1", b"-1")]
     with (
         TransactionalProducer(admin.endpoints, "slow") as slow,
         Producer(admin.endpoints, "log") as fast,
     ):
         with slow.transaction():
-            slow.send_many("log", odd, 0).result()
+            slow.send_many("log", early, 0).result()
             fast.send_many([Record(b"{}", time_ms=70_000)], 1).result()
             drain(work)
         drain(work)
@@ -303,7 +303,7 @@ def test_a_query_learns_of_new_fields_and_fractions(admin, warehouse):
 ODD = [
     Record(x, b"", 1)
     for x in (
-        b'{"price": "n/a"}',
+        b'{"price": null}',
         '{"price": 100, "dish": "one\\ntwo"}'.encode("utf-8-sig"),
         '{"price": 20, "dish": "two"}'.encode("utf-16"),
         b'{"price": 3, "ratio": NaN}',
@@ -316,20 +316,26 @@ def test_odd_records_count_in_the_tail_in_segments_and_in_views(admin, work, war
     write(admin, ODD)
     for _ in ("tail", "segments"):
         assert warehouse.sql("SELECT sum(price) FROM log")[0].to_pylist() == [123]
-        assert (
-            'log: the field "price" is not of type float, and is read as NULL (records: 1,'
-            in str(warehouse.warnings)
-        )
         assert warehouse.sql("SELECT sum(price) FROM log MATCHING 'two'")[0].to_pylist() == [120]
-        archive(admin, "log", segment_s=0, search=True)
+        archive(admin, "log", segment_s=0, search=True, trim=True)
         drain(work)
     create_view(admin, View("sums", "tumble", ("log",), 1_000, aggregates=(("sum", "price"),)))
     write(admin, [Record(b"{}", time_ms=5_000)])
     drain(work)
     assert warehouse.sql("SELECT sum_price FROM sums")[0].to_pylist() == [123]
-    assert warehouse.warnings == [
-        'sums: the field "price" is not a usable number, and is left out (records of its source: 1)'
-    ]
+    assert not warehouse.warnings
+
+
+@pytest.mark.long(3)
+@pytest.mark.parametrize("number", [b'"n/a"', b"NaN", 400 * b"9", b"1e308"], ids=lambda x: x[:5])
+def test_an_unusable_number_stops_a_view_of_windows(cluster, admin, warehouse, number):
+    create_view(admin, View("sums", "tumble", ("log",), 1_000, aggregates=(("sum", "n"),)))
+    write(admin, [Record(b'{"n": %s}' % number, time_ms=1), Record(b"{}", time_ms=5_000)])
+    with contextlib.closing(Work(admin, cluster.spec.data_dir / DIRECTORY, [].append)) as work:
+        drain(work)
+    with pytest.raises(QueryError, match=r'has stopped.*"n" is .*--sql'):
+        warehouse.sql("SELECT * FROM sums")
+    assert not admin.offsets("sums")[0]
 
 
 @pytest.mark.long(1)
@@ -342,7 +348,7 @@ def test_a_segment_of_an_earlier_version_is_read_again(
         return rows.drop_columns("_unread"), table, place
 
     write(admin, ODD)
-    log, table = admin.log("log"), archive(admin, "log", segment_s=0)
+    log, table = admin.log("log"), archive(admin, "log", segment_s=0, trim=True)
     directory, real = cluster.spec.data_dir / DIRECTORY, archiver.write_segment
     with monkeypatch.context() as patch:
         patch.setattr(archiver, "write_segment", lambda to, *rest: real(to, *as_before(*rest)))
@@ -352,9 +358,10 @@ def test_a_segment_of_an_earlier_version_is_read_again(
     assert old == {x: x.read_bytes() for x in old} != {}
     drain(work)
     assert not any(x.exists() for x in old)
-    assert [warehouse.frame(x).collect()["price"].sum() for x in ("log", log)] == [123, 123]
+    for name in ("log", log):
+        assert warehouse.frame(name).select("price").sum().collect().item() == 123
     archive(admin, "log", {"price": "text"})
-    assert {*warehouse.sql("SELECT price FROM log")[0].to_pylist()} == {"n/a", "100", "20", "3"}
+    assert {*warehouse.sql("SELECT price FROM log")[0].to_pylist()} == {None, "100", "20", "3"}
 
 
 @pytest.mark.long(3)
@@ -364,13 +371,13 @@ def test_any_name_of_a_field_has_a_column(admin, work, warehouse):
     for _ in ("tail", "segments"):
         assert [*warehouse.sql("SELECT * FROM log").to_pylist()[0].values()][6:] == [*range(10)]
         assert warehouse.sql('SELECT "value.key" + "unit price" FROM log')[0].to_pylist() == [6]
-        archive(admin, "log", segment_s=0)
+        archive(admin, "log", segment_s=0, trim=True)
         drain(work)
 
 
 @pytest.mark.long(3)
 def test_a_damaged_segment_gives_an_error_and_no_wrong_number(cluster, admin, work, warehouse):
-    archive(admin, "log", segment_s=0)
+    archive(admin, "log", segment_s=0, trim=True)
     write(admin, orders(0, 10))
     drain(work)
     path = next(

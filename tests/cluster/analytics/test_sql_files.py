@@ -131,7 +131,7 @@ def test_a_header_is_not_taken_for_a_title(read, content, table):
 def test_a_compressed_file_is_read_like_a_plain_one(read, suffix, pack):
     packed = pack(b"zip,n\n01067,1\n")
     assert read(packed, f"a.csv.{suffix}")[0] == {"zip": ["01067"], "n": [1]}
-    assert read(pack(b'{"a": 1}\n{"a": NaN}'), f"a.json.{suffix}")[0] == {"a": [1, None]}
+    assert read(pack(b'{"a": 1}\n{"a": NaN}'), f"a.json.{suffix}")[0] == {"a": ["1", "NaN"]}
     with pytest.raises(QueryError, match=f"a.csv.{suffix}: it cannot be unpacked"):
         read(packed[:-5], f"a.csv.{suffix}")
 
@@ -139,11 +139,10 @@ def test_a_compressed_file_is_read_like_a_plain_one(read, suffix, pack):
 @pytest.mark.parametrize(
     ("lines", "values", "warning"),
     [
-        ('{"a":1,"a":2}', [2], '"a" is repeated in one object'),
-        ('{"a":{"b":1,"b":2}}', [{"b": 2}], '"b" is repeated in one object'),
+        ('{"a":2,"a":2}', [2], ""),
         ('{"a":{"b":1}}\n{"a":{"b":"x"}}', ['{"b":1}', '{"b":"x"}'], "read as JSON text"),
         ('{"a":[1]}\n{"a":{"b":1}}', ["[1]", '{"b":1}'], "read as JSON text"),
-        ('{"a":[9007199254740993,1.5]}', [[2.0**53, 1.5]], "rounded"),
+        ('{"a":[9007199254740993,1.5]}', ["[9007199254740993,1.5]"], "JSON text"),
         ('{"a":[9007199254740993,null]}', [[2**53 + 1, None]], ""),
     ],
 )
@@ -179,7 +178,7 @@ def test_only_partitions_of_a_directory_are_entered_and_they_become_columns(tmp_
         (["+49301234567"], ["+49301234567"], "read as text"),
         ([25 * "1"], [25 * "1"], "read as text"),
         (["9007199254740993"], [9007199254740993], ""),
-        (["9007199254740993", "1.5"], [2.0**53, 1.5], "keep only 15 digits"),
+        (["9007199254740993", "1.5"], ["9007199254740993", "1.5"], "text because of"),
         (["1234", "12E3"], ["1234", "12E3"], "text because of '12E3' in line 3"),
         (["1.5", "12E3"], [1.5, 12e3], "'12E3' in line 3 may be a code"),
         (["1e5"], [1e5], "may be a code"),
@@ -262,6 +261,7 @@ def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
         ('[{"a": 1},\n2]', "a.json", "line 2: it is not a JSON object"),
         ('[{"a": 1},\n{"a": 2}', "a.json", "line 2: it is not a JSON array"),
         ('[{"a": 1}]\n[{"a": 2}]', "a.json", "line 2: .*Text follows the array"),
+        ('{"a":{"b":1,"b":2}}', "a.json", 'line 1: "b" is repeated in one object'),
         ('{"a": 1}\n{"a": \n', "a.json", "line 2: it is not a JSON object"),
         ("{}\n" + '{"a":' * 200 + "1" + "}" * 200, "a.json", "a.json: line 2: .*nested too deeply"),
     ],
@@ -272,12 +272,11 @@ def test_a_file_that_cannot_be_read_is_refused_with_its_line(read, content, name
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_json_lines_keep_their_numbers_and_name_the_rest(read, encoding):
+def test_json_lines_with_numbers_and_other_values_are_text(read, encoding):
     lines = '{"a b": "n/a", "c": [1]}\r\n \r\n{"a b": 5}\r\n{"a b": NaN}\r\n'
     table, warnings = read(lines.encode(encoding), "a.jsonl")
-    assert table == {"a b": [None, 5, None], "c": [[1], None, None]}
-    assert '"a b" is not of type float, and is read as NULL (lines: 1, first: 1)' in warnings
-    assert '"a b" is NaN or infinite, and is read as NULL (lines: 1, first: 4)' in warnings
+    assert table == {"a b": ["n/a", "5", "NaN"], "c": [[1], None, None]}
+    assert '"a b" is not a string, and is read as text (lines: 2, first: 3)' in warnings
 
 
 def test_patterns_directories_and_parquet_are_tables(tmp_path):
@@ -303,14 +302,14 @@ MIDNIGHT, NOON = (datetime.fromisoformat(f"2026-01-02 {x}") for x in ("00:00", "
         ("csv", ["", "3"], [None, 3], ""),
         ("csv", ["", "n/a"], [None, "n/a"], ""),
         ("csv", ["1,250", "0,5"], [1.25, 0.5], "with a decimal comma"),
-        ("csv", [2**53 + 1, 0.5], [2.0**53, 0.5], "only 15 digits"),
+        ("csv", [2**53 + 1, 0.5], ["9007199254740993", "0.5"], "read as text"),
         ("csv", [NOON.date(), NOON], [MIDNIGHT, NOON], ""),
         ("json", [8, 2.75], [8.0, 2.75], ""),
         ("json", [8, '"a"'], ["8", "a"], "another type in another file"),
         ("json", ["true", [1]], ["true", "[1]"], "another type in another file"),
         ("json", ["null", 3], [None, 3], ""),
         ("json", [2**53 + 1, 3], [2**53 + 1, 3], ""),
-        ("json", [2**53 + 1, 0.5], [2.0**53, 0.5], "rounded"),
+        ("json", [2**53 + 1, 0.5], ["9007199254740993", "0.5"], "read as text"),
         ("json", ['{"a":1}', '{"a":0.5,"b":1}'], [{"a": 1, "b": None}, {"a": 0.5, "b": 1}], ""),
         ("parquet", [8, 2.75], [8.0, 2.75], "is read as double"),
         ("parquet", [8, "a"], ["8", "a"], "is read as string"),

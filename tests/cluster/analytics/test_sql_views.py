@@ -105,7 +105,7 @@ def test_a_view_equals_its_query_over_a_log_with_aborts_splits_and_segments(
         if event == "split":
             admin.split("log", rng.randrange(2))
         elif event == "archive":
-            archive(admin, "log", COLUMNS, segment_s=0)
+            archive(admin, "log", COLUMNS, segment_s=0, trim=True)
         else:
             producer = TransactionalProducer(admin.endpoints, "test", timeout=WAIT_S)
             with producer, contextlib.suppress(InterruptedError), producer.transaction():
@@ -234,7 +234,7 @@ def test_a_field_keeps_its_type_in_the_log_while_a_view_reads_it(admin, work, wa
 
 
 @pytest.mark.long(3)
-def test_a_query_that_fails_on_a_record_stops_its_view_and_warns_readers(cluster, admin, warehouse):
+def test_a_query_that_fails_on_a_record_stops_its_view_and_its_readers(cluster, admin, warehouse):
     write_values(admin, {"code": "1"})
     create_sql_view(admin, "v", "SELECT sum(CAST(code AS INT)) AS total FROM log")
     told = []
@@ -242,9 +242,9 @@ def test_a_query_that_fails_on_a_record_stops_its_view_and_warns_readers(cluster
         drain(work)
         write_values(admin, {"code": "2"}, {"code": "many"})
         drain(work)
-    assert warehouse.sql("SELECT total FROM v").to_pylist() == [{"total": 1}]
-    assert "out of date" in warehouse.warnings[0]
-    assert "'many'" in warehouse.warnings[0]
+    with pytest.raises(QueryError, match=r"(?s)the view v has stopped.*'many'"):
+        warehouse.sql("SELECT total FROM v")
+    assert warehouse.sql("SELECT count(*) AS v FROM log").to_pylist() == [{"v": 3}]
     assert "'many'" in told[0]
 
 

@@ -67,7 +67,7 @@ def differences(seed, cluster, admin, warehouse):
     rng, views, found = Random(seed), {}, []
     rows = generated.table_of(rng, generated.IN_JSON)
     columns = {x.name: KINDS[str(x.type)] for x in rows.schema}
-    archive(admin, "log", columns, segment_s=rng.choice([0, 600]))
+    archive(admin, "log", columns, segment_s=rng.choice([0, 600]), trim=True)
     for number, query in enumerate(queries_of(rng, rows)):
         text = query.text.format(table="log")
         try:

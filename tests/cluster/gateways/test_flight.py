@@ -173,7 +173,7 @@ def test_trimmed_records_are_left_out_only_on_request(admin, client):
 def test_a_stream_has_the_archived_records_and_the_tail(cluster, admin, client):
     log, values = admin.create("archived"), [b"\xff%d" % n for n in range(6)]
     write(admin, "archived", [*map(Record, values[:4])])
-    table = archive(admin, "archived", segment_s=0)
+    table = archive(admin, "archived", segment_s=0, trim=True)
     (directory := cluster.spec.data_dir / DIRECTORY).mkdir(exist_ok=True)
     archiver = Archiver(admin, directory)
 

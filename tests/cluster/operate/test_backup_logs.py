@@ -46,7 +46,7 @@ def run_archiver(cluster, admin):
 def add_clicks(admin):
     admin.create("clicks")
     click(admin, 0, 1)
-    archive(admin, "clicks", segment_s=0, search=True)
+    archive(admin, "clicks", segment_s=0, search=True, trim=True)
     create_view(admin, View("seconds", "tumble", ("clicks",), 1_000))
 
 
