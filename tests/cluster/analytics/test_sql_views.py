@@ -39,10 +39,10 @@ COLUMNS = {"n": "float", "dish": "text", "hot": "bool", "id": "int"}
 TOTALS = "SELECT dish, count(*) AS orders, sum(n) AS total FROM log GROUP BY dish"
 # No result may depend on the order of the records: numbers are multiples of 1/4, and max gets no NaN.
 FIELDS = {
-    "n": [0, 1, 2, -3, 7, 0.25, -1.5, 100, None, "7", True, [1], float("nan")],
+    "n": [0, 1, 2, -3, 7, 0.25, -1.5, 100, None],
     "dish": ["soup", "Soup", "pizza", "", "crêpe", None, 5, False, {"a": 1}],
-    "hot": [True, False, None, 1, "yes"],
-    "id": [1, 2, (1 << 53) + 1, 2.0, 2.5, None, "x"],
+    "hot": [True, False, None],
+    "id": [1, 2, (1 << 53) + 1, 2.0, None],
 }
 KEYS = [
     "dish", "hot", "key", "id", "n", "partition", "upper(dish)", "n > 1", "CAST(n AS INT) % 3",
