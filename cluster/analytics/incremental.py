@@ -23,8 +23,8 @@ from cluster.analytics import overflow
 from cluster.analytics.catalog import FIXED, Columns
 from cluster.analytics.clauses import Word, uses_in, words_in
 from cluster.analytics.depth import check_depth
-from cluster.analytics.doubts import doubts_about
 from cluster.analytics.results import coerced_schema
+from cluster.analytics.rewrites import rewritten
 from cluster.analytics.rows import schema_of
 from cluster.analytics.stack import with_stack_for
 from cluster.analytics.syntax import quoted
@@ -122,15 +122,7 @@ class Incremental:
         with _engine_errors():
             context, frame = self._planned(self.no_rows)
             _steps_of(frame.logical_plan())
-            self.warnings: list[str] = doubts_about(query)
-            """What may be wrong, or cannot be checked for overflow."""
-            try:
-                self._prepare(overflow.checked(query, context, self.warnings), frame.schema())
-            except Exception as error:  # DataFusion raises plain exceptions
-                if overflow.is_overflow(str(error)):
-                    raise
-                self._prepare(query, frame.schema())
-                self.warnings.append(overflow.UNCHECKED)
+            self._prepare(overflow.checked(rewritten(query, context), context), frame.schema())
             for field in self.schema:
                 _check_type(f"the column {field.name}", field.type)
             if len(set(self.schema.names)) < len(self.schema):

@@ -19,14 +19,17 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Container, Hashable, Iterator
 from functools import lru_cache
+from itertools import pairwise
 from typing import Final, NamedTuple
 
 import datafusion
 import pyarrow as pa
 from sqlglot import exp
 
+from cluster.analytics.clauses import words_in
 from cluster.analytics.stack import with_stack_for
-from cluster.analytics.tree import Wrap, function_of, spelling, text_of, tree_of, wrapped
+from cluster.analytics.tree import Wrap, function_of, span_of, spelling, text_of, tree_of, wrapped
+from cluster.dlog.errors import QueryError
 
 READING: Final = (
     datafusion.SQLOptions().with_allow_ddl(False).with_allow_dml(False).with_allow_statements(False)
@@ -41,19 +44,28 @@ _WIDE: Final = "DECIMAL(20, 0)"
 _SUM_DIGITS: Final = 10
 """The engine gives the sum of decimals so many more digits, if their width has room."""
 UNCHECKED: Final = (
-    "this query cannot be checked for overflow, so integers that exceed their type wrap around;"
-    " to be sure, cast them to DECIMAL(38, 0)"
+    "this query cannot be checked for overflow; split it into smaller queries, nest fewer calls, or"
+    " put double quotes around names that are keywords"
 )
+_RISKS: Final = ("+", "-", "*", "sum", "avg", "mean", "cast", "try_cast", ":")
+"""A query without these words and signs needs no check."""
+_INTERVAL_PARTS: Final = {
+    "date_part('hour', {0}) * 36e11 + date_part('minute', {0}) * 6e10 + date_part('second', {0}) * 1e9": "BIGINT",
+    "date_part('day', {0}) * 1.0": "INT",
+    "date_part('year', {0}) * 12.0 + date_part('month', {0})": "INT",
+}
+"""An interval has nanoseconds, days and months, which wrap around separately."""
 _SIGNS: Final = {"add": "+", "sub": "-", "mul": "*", "div": "/", "mod": "%", "neg": "-"}
 _SUMS: Final = ("sum", "avg", "mean")
 _RANKS: Final = ("row_number", "rank", "dense_rank", "ntile")
 """The engine makes them unsigned, but queries subtract them from each other in either order."""
 _INT64: Final = range(-(1 << 63), 1 << 63)
-_PROBES_MAX: Final = 8
+_PROBES_MAX: Final = 32
 """Operands that contain each other need a probe each, and each probe plans the query once."""
-_OPERATIONS_MAX: Final = 300
-_WORK_MAX: Final = 2_500
-"""The engine visits an operation again for each one around it. A chain of 70 has 70 * 71 / 2 visits."""
+_OPERANDS_MAX: Final = 5_000
+"""In all probes together."""
+_WORK_MAX: Final = 6_000
+"""The engine visits an operation again for each one around it. A chain of 100 has 100 * 101 / 2 visits."""
 _COPIES: Final = {"coalesce": 5, "nvl": 5, "ifnull": 5, "nvl2": 2, "case": 2, "between": 2}
 """These multiply the engine's work on the casts inside them."""
 _LAZY_MAX: Final = 6
@@ -62,7 +74,7 @@ _CHAIN_MAX: Final = 8
 """In a longer chain of operators, only the result must fit its type. That keeps the casts flat."""
 _DECIMAL: Final = re.compile(r"Decimal(\d+)\((\d+), (\d+)\)")
 _OUT_OF_RANGE: Final = re.compile(
-    r"value of (?P<value>-?\d+) is out of range (?P<type>U?Int\d+)|Can't cast value (?P<small>-?\d+) to"
+    r"value of (?P<value>-?\d+) is out of range (?P<type>U?Int\d+)|Can't cast value (?P<small>-?\d[\d.e]*) to"
     r" type (?P<narrow>U?Int\d+)"
 )
 
@@ -74,33 +86,50 @@ class _Operation(NamedTuple):
     operands: list[exp.Expr]
 
 
-def checked(
-    query: str,
-    context: datafusion.SessionContext,
-    warnings: list[str],
-    exact_in: Container[str] = (),
-) -> str:
-    """Return a query that fails where this one would wrap around, or else this one, and add to `warnings`.
+def checked(query: str, context: datafusion.SessionContext, exact_in: Container[str] = ()) -> str:
+    """Return a query that fails where this one would wrap around. Raises `QueryError` if there is none.
 
     `context` must be able to plan the query. It gets the settings that the result needs. An operand of the nodes
     in `exact_in` keeps all its digits, so it need not fit its type.
     """
-    with contextlib.suppress(Exception), panics_as_errors():  # the check may not stop the query
-        if (tree := tree_of(query)) is not None and _is_affordable(tree):
-            context.sql("SET {} = {}".format(*NESTING))
-            wraps = list(_checks(*_typed_operations(tree, query, context), warnings, exact_in))
-            distinct = {function_of(x.parent) for x in tree.find_all(exp.Distinct)}
-            has_sum = any(function_of(x) == "sum" for x in tree.dfs())
-            if wraps and has_sum and distinct <= {"", "count", "min", "max", "sum"}:
-                # This rule changes the type of a sum of decimals. Other DISTINCT aggregates need it.
-                context.remove_optimizer_rule("single_distinct_aggregation_to_group_by")
-            # If sqlglot found the operands as the engine does, brackets around them change no plan.
-            texts = query, wrapped(query, {id(x): Wrap(x, "(", ")") for x, _, _ in wraps}.values())
-            plans = (context.sql_with_options(x, READING).logical_plan() for x in texts)
-            if not wraps or len({x.display_indent() for x in plans}) == 1:
-                return wrapped(query, wraps)
-    warnings.append(UNCHECKED)
-    return query
+    try:
+        with panics_as_errors():
+            return _checked(query, context, exact_in)
+    except Exception as error:  # DataFusion raises plain exceptions
+        # If the query itself is wrong, the engine's error says more.
+        with_stack_for(query, context.sql_with_options(query, READING).optimized_logical_plan)
+        raise QueryError(UNCHECKED) from error
+
+
+def _checked(query: str, context: datafusion.SessionContext, exact_in: Container[str]) -> str:
+    if (tree := tree_of(query)) is None:
+        words = (x.text if x.kind in ("word", "sign") else "" for x in words_in(query))
+        pairs = pairwise(("", *words))
+        if any(y in _RISKS and (y != "*" or x not in ("select", "(", ".", ",")) for x, y in pairs):
+            raise LookupError("the query has no tree")
+        return query
+    context.sql("SET {} = {}".format(*NESTING))
+    if not (wraps := list(_checks(*_typed_operations(tree, query, context), query, exact_in))):
+        return query
+    if not _is_affordable(tree, {id(x.node) for x in wraps}):
+        raise LookupError("the casts would take too long")
+    distinct = {function_of(x.parent) for x in tree.find_all(exp.Distinct)}
+    has_sum = any(function_of(x) == "sum" for x in tree.dfs())
+    if has_sum and distinct <= {"", "count", "min", "max", "sum"}:
+        # This rule changes the type of a sum of decimals. Other DISTINCT aggregates need it.
+        context.remove_optimizer_rule("single_distinct_aggregation_to_group_by")
+    # If sqlglot found the operands as the engine does, brackets around them change no plan.
+    brackets = {id(x): Wrap(x, "(", ")") for x, _, _ in wraps}.values()
+    if not plans_alike(query, wrapped(query, brackets), context):
+        raise LookupError("the engine reads the query in another way")
+    context.sql_with_options(text := wrapped(query, wraps), READING)
+    return text
+
+
+def plans_alike(query: str, other: str, context: datafusion.SessionContext) -> bool:
+    """Tell whether the engine reads two queries in the same way."""
+    plans = (context.sql_with_options(x, READING).logical_plan() for x in (query, other))
+    return len({x.display_indent() for x in plans}) == 1
 
 
 def is_overflow(error: str) -> bool:
@@ -165,7 +194,7 @@ def explained(error: str) -> str:
     )
 
 
-def _is_affordable(tree: exp.Expr) -> bool:
+def _is_affordable(tree: exp.Expr, cast: Container[int]) -> bool:
     """Bound the engine's work on the casts. It may replace a column of a subquery with its expression."""
     nodes, pending = [], [tree]
     while pending:
@@ -173,17 +202,17 @@ def _is_affordable(tree: exp.Expr) -> bool:
         pending += sorted(
             node.iter_expressions(), key=lambda x: (x.key != "with", x.key not in ("from", "join"))
         )
-    sizes, named, count, work = dict[int, int](), dict[str, int](), 0, 0
+    sizes, named, work = dict[int, int](), dict[str, int](), 0
     for node in reversed(nodes):  # the tables of a SELECT come before its expressions
         size = sum(sizes[id(x)] for x in node.iter_expressions())
         size = named.get(node.name.lower(), 0) if node.key == "column" else size
-        if (found := _operation(node)) and not all(x.key == "literal" for x in found.operands):
-            size, count, work = size + 1, count + 1, work + size + 1
+        if (found := _operation(node)) and any(id(x) in cast for x in (node, *found.operands)):
+            size, work = size + 1, work + size + 1
         elif copies := _COPIES.get(function_of(node) or node.key):
             size, work = size * copies, work + size
         elif node.key in ("cte", "subquery"):
             named |= {x.alias.lower(): sizes[id(x)] for x in node.this.expressions if x.alias}
-        if count > _OPERATIONS_MAX or work > _WORK_MAX:
+        if work > _WORK_MAX:
             return False
         sizes[id(node)] = size
     return True
@@ -246,7 +275,7 @@ def _typed_operations(
             for operand in (x for x in found.operands if not types[id(x)] and not _is_sign(x)):
                 probes[heights[id(operand)]].append(operand)
                 heights[id(node)] = max(heights[id(node)], heights[id(operand)] + 1)
-    if len(probes) > _PROBES_MAX:
+    if len(probes) > _PROBES_MAX or sum(map(len, probes.values())) > _OPERANDS_MAX:
         raise LookupError("the types of the operands need too many probes")
     for operands in probes.values():
         types.update(types_of(query, operands, context))
@@ -311,7 +340,7 @@ def _result_type(sign: str, *operands: str) -> str:
 def _checks(
     operations: list[_Operation],
     types: dict[int, str],
-    warnings: list[str],
+    query: str,
     exact_in: Container[str],
 ) -> Iterator[Wrap]:
     """Yield the casts, the inner ones first."""
@@ -331,7 +360,7 @@ def _checks(
             if id(node) not in wide:
                 yield from (_cast(node, _INTEGERS[types[id(node)]]), _hidden(node))
         elif name in _SUMS:
-            yield from _sum_checks(_Operation(name, node, operands), kinds[0], warnings)
+            yield from _sum_checks(_Operation(name, node, operands), kinds[0], query)
         elif name not in _SIGNS:
             if _changes_values(name, kinds[0]):
                 yield _hidden(node)
@@ -347,12 +376,13 @@ def _changes_values(cast: str, kind: str) -> bool:
     return decimal is not None and decimal[3] != "0"
 
 
-def _sum_checks(total: _Operation, kind: str, warnings: list[str]) -> Iterator[Wrap]:
+def _sum_checks(total: _Operation, kind: str, query: str) -> Iterator[Wrap]:
     """The average of integers is computed with floats, and needs no check."""
     node, (operand,), is_sum = total.node, total.operands, total.name == "sum"
     slides = (frame := node.args.get("spec")) and frame.text("start").upper() != "UNBOUNDED"
     if kind in _SIGNED and is_sum and slides and node.find(exp.Distinct):
-        warnings.append("sum(DISTINCT …) in a sliding window is not checked for overflow")
+        # The engine has this sum only for BIGINT.
+        yield _beside(total, query, {f"abs(CAST({{}} AS {_WIDE}))": "BIGINT"})
     elif kind in _INTEGERS and is_sum:
         yield _cast(operand, _WIDE)
         yield _cast(node, "BIGINT" if kind in _SIGNED else "BIGINT UNSIGNED")
@@ -360,10 +390,7 @@ def _sum_checks(total: _Operation, kind: str, warnings: list[str]) -> Iterator[W
         yield from (_cast(operand, "BIGINT"), _cast(operand, _WIDE), _cast(node, "BIGINT"))
         yield Wrap(node, " arrow_cast(", f", '{kind}') ")
     elif kind.startswith("Interval"):
-        warnings.append(
-            "a sum of intervals is not checked for overflow: its hours wrap around at 292 years;"
-            " to be sure, add up date_part('epoch', x)"
-        )
+        yield _beside(total, query, _INTERVAL_PARTS)
     elif decimal := _DECIMAL.fullmatch(kind):
         bits, digits, scale = map(int, decimal.groups())
         if bits < 128:
@@ -374,7 +401,16 @@ def _sum_checks(total: _Operation, kind: str, warnings: list[str]) -> Iterator[W
             size = (38, scale) if is_sum else (digits + 4, scale + 4)
             yield _cast(node, "DECIMAL({}, {})".format(*size))
         elif digits + _SUM_DIGITS > 76:
-            warnings.append(f"a sum of decimals with {digits} digits is not checked for overflow")
+            # Without the factor, the engine would give both sums the same name.
+            yield _beside(total, query, {"CAST({} AS DOUBLE) * 1.0": f"DECIMAL(76, {scale})"})
+
+
+def _beside(total: _Operation, query: str, bounds: dict[str, str]) -> Wrap:
+    """Guard a sum that has no wider type with other sums of the same rows, each of which must fit its type."""
+    (start, end), (first, last) = span_of(total.node), span_of(total.operands[0])
+    call, operand = "sum" + "(" * query[start:first].count("("), query[first:last]
+    sums = (f"CAST({call}{x.format(operand)}{query[last:end]} AS {y})" for x, y in bounds.items())
+    return Wrap(total.node, f"CASE WHEN greatest({', '.join(sums)}) IS NOT NULL THEN ", " END")
 
 
 def _cast(node: exp.Expr, kind: str) -> Wrap:

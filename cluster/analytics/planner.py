@@ -29,6 +29,7 @@ from cluster.analytics.listing import (
 )
 from cluster.analytics.parquet_files import widened_table, with_every_nan
 from cluster.analytics.partitions import Keys, comparisons_of
+from cluster.analytics.rewrites import without_shared_columns
 from cluster.analytics.s3 import is_address, s3_table
 from cluster.analytics.stack import with_stack_for
 from cluster.analytics.syntax import quoted
@@ -43,8 +44,8 @@ _TEXT_CHOICES_MAX: Final = 64
 _OPERANDS_MAX: Final = 100
 """The engine is asked for the types of at most so many uses of keys."""
 _COUNTS_DAYS: Final = (
-    "the query uses a key such as 20260203 as a number and as a date, so the date may count days since"
-    " 1970; where it is a date, write CAST(key AS DATE)"
+    "the query uses a key such as 20260203 as a number and as a date, so the date would count days"
+    " since 1970; where it is a date, write CAST(key AS DATE)"
 )
 
 
@@ -74,7 +75,7 @@ class Planner:
         """Yield the query with each plan that has valid types, first that with the fewest keys as text."""
         while True:
             count, errors, is_planned = len(self.tables), [], False
-            for text, as_text, doubts in self._choices(query):
+            for text, as_text, counts_days in self._choices(query):
                 try:
                     frame = self._planned(text, dict.fromkeys(as_text, pa.string()))
                     if any(keys.types for _, keys in self.tables.values()):
@@ -84,16 +85,26 @@ class Planner:
                     if self._opens_missing_table(str(error)):
                         break
                 else:
+                    if counts_days:
+                        raise QueryError(_COUNTS_DAYS)
                     known, is_planned = len(self.warnings), True
                     for name, (_, keys) in self.tables.items():
                         self.warnings += keys.warnings(name, as_text)
-                    self.warnings += doubts
                     yield text, frame
                     del self.warnings[known:]
             if is_planned:
                 return
-            if count == len(self.tables):
+            if count < len(self.tables):
+                continue
+            try:
+                plain = without_shared_columns(query, self.context)
+            except QueryError as error:
+                if self._opens_missing_table(str(error.__cause__)):
+                    continue
+                plain = query
+            if plain == query:
                 raise errors[0]
+            query = plain
 
     def _opens_missing_table(self, error: str) -> bool:
         found, keys = NOT_FOUND.search(error), Keys()
@@ -115,11 +126,14 @@ class Planner:
             self.context.register_view(quoted(name), keys.typed(rows, query, types))
         return self.context.sql_with_options(query, overflow.READING)
 
-    def _choices(self, query: str) -> Iterator[tuple[str, frozenset[str], list[str]]]:
-        """Yield the query, the keys that are text, and warnings. A key that is also a number gets casts."""
+    def _choices(self, query: str) -> Iterator[tuple[str, frozenset[str], bool]]:
+        """Yield the query, the keys that are text, and whether a number is taken for a date.
+
+        A key that is also a number gets casts.
+        """
         typed = [(x, keys) for _, keys in self.tables.values() for x in keys.types]
         if not typed:
-            yield query, frozenset(), []
+            yield query, frozenset(), False
             return
         tree = tree_of(query)
         named = {x.name.lower() for x in (tree or exp.Null()).find_all(exp.Identifier)}
@@ -130,11 +144,11 @@ class Planner:
         needed, plain, cast = self._uses(query, tree, typed) if tree else (days, query, query)
         for as_text in dict.fromkeys(x | needed for x in choices):
             if not self._date_error(plain, as_text, days - as_text):
-                yield plain, as_text, []
+                yield plain, as_text, False
         for as_text in choices if needed or days else []:
             error = self._date_error(cast, as_text, days - as_text)
             adds_days = "arithmetic" in error or "temporal operation" in error
-            yield cast, as_text, [_COUNTS_DAYS] if error and not adds_days else []
+            yield cast, as_text, bool(error) and not adds_days
 
     def _uses(
         self, query: str, tree: exp.Expr, typed: list[tuple[str, Keys]]

@@ -14,7 +14,8 @@ import pyarrow as pa
 from sqlglot import exp
 
 from cluster.analytics import overflow
-from cluster.analytics.doubts import doubts_about
+from cluster.analytics.rewrites import rewritten
+from cluster.analytics.shared_columns import MARK
 from cluster.analytics.stack import with_stack_for
 from cluster.analytics.syntax import quoted
 from cluster.analytics.tree import COMPARISONS, function_of, spelling, tree_of
@@ -63,19 +64,17 @@ def ways_to_run(
     context: datafusion.SessionContext,
     warnings: list[str],
 ) -> Generator[_Start]:
-    """Start a query with the check for overflow, and then as written. The caller throws in what failed.
+    """Start a query with its rewrites and the check for overflow. The caller throws in what failed.
 
     If text does not convert, it may have met a typed key. The next of the `plans` has more keys as text.
     """
     failures = []
     for query, frame in islice(plans, _PLANS_MAX):
-        known = len(warnings)
-        warnings += doubts_about(query)
-        yield from _checked_ways(query, frame.schema(), context, warnings)
         try:
-            yield with_stack_for(query, _started, query, frame, frame.schema(), context)
+            text = rewritten(query, context)
+            own = frame if text == query else context.sql_with_options(text, overflow.READING)
+            yield from _checked_ways(text, _renamed(own.schema(), frame.schema().names), context)
         except Exception as error:  # DataFusion raises plain exceptions
-            del warnings[known:]
             failures.append((error, list(warnings)))
             if "Cannot cast string" not in str(error) and "Error parsing" not in str(error):
                 break
@@ -83,29 +82,35 @@ def ways_to_run(
     raise first
 
 
+def _renamed(schema: pa.Schema, names: list[str]) -> pa.Schema:
+    """Give the columns of a rewritten query their original `names`. Those of `*` may have moved."""
+    fields = [x.with_name(x.name.removesuffix(MARK)) for x in schema]
+    names = [x.removesuffix(MARK) for x in names]
+    if len(fields) == len(
+        names
+    ):  # after several joins, the engine's `*` may repeat a shared column
+        pairs = zip(fields, names, strict=True)
+        fields = [x if x.name in names else x.with_name(name) for x, name in pairs]
+    return pa.schema(fields, schema.metadata)
+
+
 def _checked_ways(
-    query: str, declared: pa.Schema, context: datafusion.SessionContext, warnings: list[str]
+    query: str, declared: pa.Schema, context: datafusion.SessionContext
 ) -> Generator[_Start]:
-    """Raise the error of a real overflow. After any other, the query must run as written."""
-    if (text := overflow.checked(query, context, warnings)) == query:
-        return
+    """No way runs without the check. If all fail, raise the error of the first."""
+
+    def started(text: str) -> _Start:
+        frame = context.sql_with_options(text, overflow.READING)
+        return with_stack_for(query, _started, query, frame, declared, context)
+
+    first = overflow.checked(query, context)
     try:
-        yield with_stack_for(
-            query,
-            _started,
-            query,
-            context.sql_with_options(text, overflow.READING),
-            declared,
-            context,
-        )
+        yield started(first)
     except Exception as error:  # DataFusion raises plain exceptions
-        if not overflow.is_overflow(str(error)):
-            warnings.append(overflow.UNCHECKED)
-            return
-        for again in _second_checks(query, text, context):
-            with contextlib.suppress(Exception):
-                frame = context.sql_with_options(again, overflow.READING)
-                yield with_stack_for(query, _started, query, frame, declared, context)
+        if first != query and overflow.is_overflow(str(error)):
+            for again in _second_checks(query, first, context):
+                with contextlib.suppress(Exception):
+                    yield started(again)
         raise
 
 
@@ -113,7 +118,11 @@ def _second_checks(query: str, first: str, context: datafusion.SessionContext) -
     """Yield other checked forms of a query, because the overflow may be in a row that a condition drops."""
     fenced = overflow.with_fenced_tables(query)
     for form in dict.fromkeys((query, fenced, overflow.with_lazy_filters(fenced) or query)):
-        if (text := overflow.checked(form, context, [], COMPARISONS)) not in (form, first):
+        try:
+            text = overflow.checked(form, context, COMPARISONS)
+        except Exception:  # noqa: S112 - the caller reports the overflow
+            continue
+        if text not in (form, first):
             yield text
 
 
@@ -132,7 +141,7 @@ def _started(
     if changed and len(dict(names)) == len(set(declared.names)) == len(names):
         frame = frame.select(*(datafusion.col(quoted(x)).alias(given) for x, given in names))
     else:  # this is slower, but it keeps the tables that tell equal names apart
-        for name, given in changed:
+        for name, given in (x for x in changed if x[1] not in dict(names)):
             frame = frame.with_column_renamed(quoted(name), given)
     tree, logical = tree_of(query) or exp.Null(), frame.logical_plan()
     if any(map(_repeats_a_projection, tree.find_all(exp.Select))):

@@ -1,6 +1,6 @@
 """sqlglot's syntax tree of a query, with the place of each expression in the text (ADR 28).
 
-The SQL that sqlglot writes may mean something else to DataFusion. So we only insert text into the user's query.
+The SQL that sqlglot writes may mean something else to DataFusion. So we only edit the text of the user's query.
 """
 
 from __future__ import annotations
@@ -40,6 +40,26 @@ class Wrap(NamedTuple):
     after: str
 
 
+class Edit(NamedTuple):
+    """Text to put in the place of a part of the query, which may be empty."""
+
+    start: int
+    end: int
+    text: str
+
+
+def _starting(parse: Callable[..., Any]) -> Callable[..., Any]:
+    """For the parsers of clauses, which return their argument if there is no such clause."""
+
+    def started(self: Parser, *arguments: Any, **options: Any) -> Any:
+        start, index = self._curr.start, self._index
+        if (node := parse(self, *arguments, **options)) is not None and self._index > index:
+            node.meta["clause"] = start
+        return node
+
+    return started
+
+
 def _placing(parse: Callable[..., Any]) -> Callable[..., Any]:
     def placed(self: Parser, *arguments: Any, **options: Any) -> Any:
         start = self._curr.start
@@ -71,6 +91,24 @@ class _Parser(Parser):
     _parse_select, _parse_with = _placing(Parser._parse_select), _placing(Parser._parse_with)
     _parse_atom, _parse_equality = _placing(Parser._parse_atom), _placing(Parser._parse_equality)
     _parse_disjunction = _placing(Parser._parse_disjunction)
+    _parse_table, _parse_join = _placing(Parser._parse_table), _placing(Parser._parse_join)
+    _parse_cte, _parse_from = _placing(Parser._parse_cte), _placing(Parser._parse_from)
+    _parse_order, _parse_limit = _starting(Parser._parse_order), _starting(Parser._parse_limit)
+    _parse_offset = _starting(Parser._parse_offset)
+    parse_set_operation = _starting(Parser.parse_set_operation)
+
+    def _parse_set_operations(self, this: exp.Expr | None) -> exp.Expr | None:
+        """Drop the brackets that sqlglot adds around an INTERSECT, because the text has none."""
+        node = whole = super()._parse_set_operations(this)
+        while isinstance(node, exp.SetOperation):
+            if node.expression.key == "subquery" and "span" not in node.expression.meta:
+                node.set("expression", node.expression.this)
+            node = node.this
+        return whole
+
+    def _values_to_select(self, values: exp.Values) -> exp.Select:
+        (select := super()._values_to_select(values)).meta.update(values.meta)
+        return select
 
     def _parse_dcolon(self) -> exp.Expr | None:
         start = self._prev.start
@@ -130,9 +168,10 @@ def span_of(node: exp.Expr) -> tuple[int, int]:
     return first.meta["span"][0], last.meta["span"][1]
 
 
-def text_of(node: exp.Expr, query: str) -> str:
-    """Return an expression as it was written."""
-    return query[slice(*span_of(node))]
+def text_of(node: exp.Expr, query: str, edits: Iterable[Edit] = ()) -> str:
+    """Return an expression as it was written, or after some edits inside it."""
+    start, end = span_of(node)
+    return edited(query[:end], edits)[start:]
 
 
 def function_of(node: exp.Expr | None) -> str:
@@ -152,8 +191,13 @@ def wrapped(query: str, wraps: Iterable[Wrap]) -> str:
     for n, (node, before, after) in enumerate(wraps):
         start, end = span_of(node)
         inserts += [((start, 1, -end, -n), f" {before}"), ((end, 0, -start, n), f"{after} ")]
+    return edited(query, (Edit(place, place, text) for (place, *_), text in sorted(inserts)))
+
+
+def edited(query: str, edits: Iterable[Edit]) -> str:
+    """Apply edits that do not overlap. Those at the same place keep their order."""
     parts, copied = [], 0
-    for (place, *_), text in sorted(inserts):
-        parts += [query[copied:place], text]
-        copied = place
+    for start, end, text in sorted(edits, key=lambda x: x[:2]):
+        parts += [query[copied:start], text]
+        copied = end
     return "".join(parts) + query[copied:]

@@ -229,7 +229,6 @@ class Warehouse(Closing):
         if view is None or view.kind != "sql":
             return partial(self._table, context, self._pin(log, stack))
         query = query_of(view)
-        self.warnings += [f"{view.name}: {text}" for text in query.warnings]
         if query.is_grouped:
             if state is None:
                 raise QueryError(f"the view {view.name} has lost its groups; create it again")

@@ -133,8 +133,6 @@ def differences(seed, *, queries=6, starts_processes=True):
                 problem = difference(query, rows, answer)
                 if silent := [x for x in named if x not in warnings]:
                     problem = problem or f"no warning names {silent[0]}"
-                if "overflow" in warnings:
-                    problem = problem or f"needless warning: {warnings}"
             if problem:
                 yield f"seed {seed}: {layout}\n  {query.text}\n  {problem[:400]}"
 

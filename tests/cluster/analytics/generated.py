@@ -75,11 +75,24 @@ def _values(name, has_ends):
     return [*ends, 0, 1, 3, -2 if is_signed else 2]
 
 
+def table_with_nulls(rng):
+    """Return small numbers with many repeated values and NULLs."""
+    cells = {x: [1, *rng.choices([1, 2, 3, 5, None], k=7)] for x in ("k_int", "i64")}
+    return pa.table({"id": range(8)} | cells)
+
+
+def nested_query_of(rng, rows):
+    """Return set operations, joins with shared columns and tests of subqueries, inside each other."""
+    text = _Writer(rng, rows).nested()
+    return Query(text, text, fits_view=False, may_overflow=False)
+
+
 def query_of(rng, rows, *, for_view=False):
     """Return a query of a table from `table_of`."""
     writer = _Writer(rng, rows)
     shapes = [writer.selection, writer.totals, writer.groups, writer.groups]
     others = [writer.window, writer.distinct, writer.union, writer.join, writer.subquery]
+    others += [writer.nested] * 3
     shape = rng.choice(shapes if for_view else shapes + others)
     text = shape()
     ours = re.sub("[«»]", "", text).replace("÷", "/")
@@ -221,6 +234,45 @@ class _Writer:
             lambda: f"SELECT id FROM {{table}} WHERE {self.integer(0)} IN (SELECT {self.integer(1)} FROM {{table}})",
             lambda: f"SELECT id, {self.integer()} AS x FROM {{table}} ORDER BY x NULLS LAST, id LIMIT 3",
         )  # fmt: skip
+
+    def nested(self, depth=2):
+        """Every level has the columns x and y."""
+        rng = self.rng
+        if not depth:
+            y, rest = rng.choice(["id % 2", "nullif(id % 3, 1)"]), rng.randrange(4)
+            return f"SELECT k_int AS x, {y} AS y FROM {{table}} WHERE id % 4 <> {rest} AND id < 9"
+
+        def part():
+            return f"({self.nested(rng.randrange(depth))})"
+
+        def sets():
+            signs = ["EXCEPT ALL", "INTERSECT ALL"] * 2 + ["UNION ALL", "EXCEPT", "INTERSECT"]
+            return part() + "".join(
+                f" {x} {part()}" for x in rng.choices(signs, k=rng.randint(1, 2))
+            )
+
+        def joins():
+            a, b, c = rng.sample("abc", 3)
+            first, second = rng.choices(["LEFT", "RIGHT", "FULL", "FULL"], k=2)
+            return self.one(
+                lambda: f"SELECT * FROM {part()} {a} NATURAL {first} JOIN {part()} {b}",
+                lambda: f"SELECT x, {b}.y FROM {part()} {a} {first} JOIN {part()} {b} USING (x)",
+                lambda: f"SELECT x, count({a}.y) AS y FROM {part()} {a} {first} JOIN {part()} {b} USING (x) GROUP BY x",
+                lambda: f"SELECT * FROM {part()} {a} {first} JOIN {part()} {b} USING (x, y) {second} JOIN {part()} {c} USING (x, y)",
+            )  # fmt: skip
+
+        def tests():
+            inner = f"FROM {part()} i"
+            test = rng.choice([
+                f"o.x NOT IN (SELECT i.x {inner})",
+                f"o.x NOT IN (SELECT i.x {inner} WHERE i.y = o.y)",
+                f"(o.x IN (SELECT i.x {inner})) IS NULL",
+                f"EXISTS (SELECT count(*) {inner} WHERE i.x = o.x)",
+                f"NOT EXISTS (SELECT 1 {inner} WHERE i.x = o.x HAVING count(*) = 0)",
+            ])  # fmt: skip
+            return f"SELECT x, y FROM {part()} o WHERE {test}{rng.choice(['', ' OR o.y = 1'])}"
+
+        return self.one(sets, joins, tests)
 
 
 def expected(query, rows):

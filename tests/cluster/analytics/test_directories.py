@@ -117,8 +117,10 @@ def test_a_key_of_digits_works_as_text_as_a_number_and_as_a_date(test):
     assert keyed(f"SELECT n FROM 't' WHERE {test}")[0] == [1]
 
 
-def test_a_key_that_counts_days_since_1970_gets_a_warning():
-    assert "1970" in keyed("SELECT ymd % 100 FROM 't' WHERE greatest(ymd, day) > day")[1][0]
+def test_a_key_that_counts_days_since_1970_is_refused():
+    with pytest.raises(QueryError, match=r"1970.*CAST\(key AS DATE\)"):
+        keyed("SELECT ymd % 100 FROM 't' WHERE greatest(ymd, day) > day")
+    assert keyed("SELECT ymd % 100 FROM 't' WHERE greatest(CAST(ymd AS DATE), day) >= day")[0]
     assert not keyed("SELECT day + ymd % 100 FROM 't'")[1]
 
 

@@ -165,20 +165,40 @@ def nested(template, count, text="id"):
 
 
 @pytest.mark.parametrize(
-    ("query", "added"),
+    "query",
     [
-        (f"SELECT {nested('coalesce({} + 1, 0)', 7)} FROM @", 7),
-        (f"SELECT {nested('abs({} + 1)', 14)} FROM @", 14),
-        (f"SELECT {nested('{} + 1', 100)} FROM @", 100),
-        (f"SELECT {', '.join(f'id + {n}' for n in range(301))} FROM @", 0),
-        (nested("SELECT coalesce(id + 1, 0) id FROM ({}) WHERE id > 0", 7, "SELECT id FROM @"), 7),
-        ("SELECT like + 1 FROM (SELECT id AS like FROM @)", 1),
+        f"SELECT {nested('coalesce({} + 1, 0)', 7)} FROM @",
+        f"SELECT id{' + 1' * 200} FROM @",
+        nested("SELECT coalesce(id + 1, 0) id FROM ({}) WHERE id > 0", 7, "SELECT id FROM @"),
+        "SELECT like + 1 FROM (SELECT id AS like FROM @)",
     ],
-    ids=["coalesce", "calls", "chain", "columns", "subqueries", "no tree"],
+    ids=["coalesce", "chain", "subqueries", "no tree"],
 )
-def test_a_query_beyond_the_check_runs_as_written_with_a_warning(path, query, added):
-    table, warnings = answer(path, query)
-    assert (table[0].to_pylist(), warnings) == ([1 + added, 2 + added], [overflow.UNCHECKED])
+def test_a_query_beyond_the_check_is_refused(path, query):
+    with pytest.raises(QueryError, match=overflow.UNCHECKED):
+        answer(path, query)
+
+
+@pytest.mark.long(3, core=True)
+@pytest.mark.parametrize(
+    ("template", "added"),
+    [
+        (nested("abs({} + 1)", 14), 14),
+        (nested("{} + 1", 100), 100),
+        (", ".join(f"id + {n}" for n in range(301)), 0),
+    ],
+    ids=["calls", "chain", "columns"],
+)
+def test_a_long_query_is_checked(path, template, added):
+    table, warnings = answer(path, f"SELECT {template} FROM @")
+    assert (table[0].to_pylist(), warnings) == ([1 + added, 2 + added], [])
+    with pytest.raises(QueryError, match="integer overflow"):
+        answer(path, f"SELECT {template.replace('id', 'big')} FROM @")
+
+
+def test_a_query_that_needs_no_check_may_be_beyond_it(path):
+    assert answer(path, f"SELECT f{' + f' * 199} FROM @")[0][0].to_pylist() == [50, 300]
+    assert answer(path, "SELECT like FROM (SELECT id AS like FROM @)")[0][0].to_pylist() == [1, 2]
 
 
 @pytest.mark.parametrize("stop", [None, threading.Event()], ids=["plain", "awaited"])
@@ -187,23 +207,19 @@ def test_a_query_beyond_the_check_runs_as_written_with_a_warning(path, query, ad
     ["no type", "BOOLEAN", "INT) / CAST(id - id AS INT"],
     ids=["parsing", "planning", "running"],
 )
-def test_a_check_that_fails_leaves_the_answer_and_a_warning(path, monkeypatch, wide, stop):
+def test_a_query_whose_check_fails_does_not_run(path, monkeypatch, wide, stop):
     monkeypatch.setattr(overflow, "_WIDE", wide)
     with (
+        pytest.raises(QueryError),
         Warehouse() as warehouse,
         warehouse.stream(f"SELECT id * 2 FROM '{path}'", stop=stop) as rows,
     ):
-        assert (rows.read_all()[0].to_pylist(), warehouse.warnings) == (
-            [2, 4],
-            [overflow.UNCHECKED],
-        )
+        rows.read_all()
 
 
-def test_a_view_whose_check_cannot_be_planned_runs_as_written(monkeypatch):
-    monkeypatch.setattr(overflow, "_WIDE", "BOOLEAN")
-    view = Incremental("SELECT count(*) + 1 AS n FROM log", "log", {})
-    rows, _ = view.results(view.merged(None))
-    assert (rows.to_pydict(), view.warnings) == ({"n": [1]}, [overflow.UNCHECKED])
+def test_a_view_that_cannot_be_checked_is_refused():
+    with pytest.raises(QueryError, match=overflow.UNCHECKED):
+        Incremental(f"SELECT count(*){' + 1' * 200} AS n FROM log", "log", {})
 
 
 @pytest.mark.parametrize("end", ["", "LIMIT 2"])
@@ -244,12 +260,26 @@ def test_a_join_holds_its_smaller_side_in_memory(path, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("query", "warning"),
+    ("total", "small", "large"),
     [
-        ("SELECT sum(INTERVAL '1 hour')", "not checked for overflow"),
-        ("SELECT sum(DISTINCT id) OVER (ORDER BY id ROWS 1 PRECEDING) FROM @", "not checked"),
-        ("SELECT 18446744073709551617", "18446744073709551617 is rounded"),
+        ("sum(INTERVAL '{} hours')", 1_000_000, 2_000_000),
+        ("sum(INTERVAL '{} days')", 1_000_000_000, 2_000_000_000),
+        ("sum(INTERVAL '{} months')", 1_000_000_000, 2_000_000_000),
+        ("sum(DISTINCT id + {}) OVER (ORDER BY id ROWS 1 PRECEDING)", 1, MAX - 2),
+        ("sum(CAST('{}' AS DECIMAL(76, 0)))", 1, "9" * 76),
     ],
 )
-def test_what_cannot_be_checked_gets_a_warning(path, query, warning):
-    assert warning in answer(path, query)[1][0]
+def test_a_sum_without_a_wider_type_is_checked(path, total, small, large):
+    query = f"SELECT {total.format(small)} FROM "
+    wanted = datafusion.SessionContext().sql(f"{query} range(1, 3) t(id)").to_arrow_table()
+    assert answer(path, f"{query} @")[0][0].to_pylist() == wanted[0].to_pylist()
+    with pytest.raises(QueryError, match=r"(?i)overflow:|overflowing|too large"):
+        answer(path, f"SELECT {total.format(large)} FROM @")
+
+
+@pytest.mark.parametrize("test", ["s.f > 5", "s['f'] <> 1 AND id > 1", "l[1] > 5"])
+def test_statistics_hide_no_nan_in_a_struct_or_a_list(tmp_path, test):
+    values = [2, 3, 1, float("nan"), None]
+    rows = {"id": range(5), "s": [{"f": x} for x in values], "l": [[x] for x in values]}
+    pq.write_table(pa.table(rows), path := tmp_path / "t.parquet", row_group_size=2)
+    assert answer(path, f"SELECT id FROM @ WHERE {test}")[0][0].to_pylist() == [3]

@@ -5,6 +5,7 @@ import contextlib
 import json
 import os
 import signal
+from random import Random
 
 import psutil
 import pyarrow as pa
@@ -26,6 +27,7 @@ from cluster.gateways.flight.reads import LogStream, Read
 from cluster.gateways.services import probe
 from node.dlog.records import Record
 from node.limits import KIB, MIB
+from tests.cluster.analytics import generated
 from tests.cluster.gateways.requests import listener
 from tests.support import dlog
 from tests.support.commands import run_raftdeck
@@ -196,15 +198,26 @@ def stream_of(cluster, admin, log, **fields):
 
 
 @pytest.mark.long(3)
-def test_a_query_whose_check_fails_at_run_time_is_answered_with_a_warning(cluster, monkeypatch):
+def test_a_query_whose_check_fails_at_run_time_gives_no_rows(cluster, monkeypatch):
     monkeypatch.setattr(overflow, "_WIDE", "INT) / CAST(value - value AS INT")
     monkeypatch.setattr(worker, "_FIRST_ROWS_WAIT_S", 60)
     frames = []
     worker.answer(
         cluster.run_dir, Job("SELECT value * 2 FROM range(2)"), lambda *x: frames.append(x)
     )
-    assert [kind for kind, _ in frames] == [Frame.MESSAGE, Frame.MESSAGE, Frame.DONE]
-    assert overflow.UNCHECKED.encode() in frames[0][1]
+    assert [kind for kind, _ in frames] == [Frame.MESSAGE, Frame.FAILED]  # the schema, and no rows
+
+
+@pytest.mark.long(10, core=True)
+def test_generated_sets_joins_and_subqueries_equal_duckdb(client, admin):
+    rng = Random(0)
+    rows = generated.table_with_nulls(rng)
+    admin.create("drawn", 1)
+    write(admin, "drawn", [Record(json.dumps(x).encode()) for x in rows.to_pylist()])
+    for _ in range(8):
+        query = generated.nested_query_of(rng, rows)
+        answer = get(client, query.text.format(table="drawn"))
+        assert not generated.difference(query, rows, answer), query.text
 
 
 @pytest.mark.long(1)
