@@ -173,7 +173,7 @@ def test_a_copy_of_the_file_alone_has_what_happened_seconds_before(
     story.tell(5, happens={4})
 
     def copied_events():
-        with suppress(CommandError):  # the recorder may be writing
+        with suppress(CommandError, FileNotFoundError):  # the recorder may not be ready
             shutil.copy(place / RECORDING_FILE, copy := Path(mkdtemp(dir=tmp_path), "copy.db"))
             with Recording.open(copy) as recording:
                 return list(recording.events())
