@@ -15,7 +15,7 @@ OTHER: Final = "Other options"
 
 _PORTS: Final = {
     "Gateways for other programs": "--etcd --etcd-port --kafka --kafka-port --kafka-partitions --kafka-dead-brokers"
-    " --realistic --failover-ms --strict --registry --registry-port --flight --flight-port --open-to",
+    " --realistic --failover-ms --strict --registry --registry-port --flight --flight-port",
 }
 _HARDWARE: Final = {
     "Emulated hardware": "--hardware --disk --nic --regions --round-trips --client-region",
@@ -43,7 +43,7 @@ _SIMULATED: Final = {
 
 GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     "up": {
-        COMMON: "--nodes --detach --name --data --slow --power-loss",
+        COMMON: "--nodes --detach --name --data --slow --power-loss --open-to",
         **_HARDWARE,
         **_PORTS,
         **_SERVER,
@@ -52,7 +52,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         **_NODES,
     },
     "config show": {
-        COMMON: "--cluster --nodes --name --data --slow",
+        COMMON: "--cluster --nodes --name --data --slow --open-to",
         **_HARDWARE,
         **_PORTS,
         **_NODES,

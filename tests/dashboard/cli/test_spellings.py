@@ -205,7 +205,7 @@ def test_under_latin_1_the_dashboard_draws_ascii_and_reads_keys(monkeypatch):
 
 def test_status_with_ascii_prints_only_ascii(home, healthy_frame, monkeypatch, capfd):
     document = {"json": ClusterSpec("deck", home).to_json()}
-    cluster = SimpleNamespace(frame=lambda: healthy_frame, _document=document)
+    cluster = SimpleNamespace(frame=lambda: healthy_frame, _document=document, run_dir=home)
     monkeypatch.setattr(status, "attach", lambda _: cluster)
     for words, is_ascii in (([], False), (["--ascii"], True)):
         assert main(["status", *words]) == 0
