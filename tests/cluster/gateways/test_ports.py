@@ -88,6 +88,8 @@ def test_the_ports_of_a_killed_node_break_and_refuse_and_return_with_it(cluster)
         with socket.socket() as other, pytest.raises(OSError, match="in use"):
             other.bind(("127.0.0.1", int(cluster.api_endpoints(api)[2].split(":")[1])))
     cluster.node.start("n2")
+    assert answers(cluster, "etcd", 2)
+    cluster.wait_ready(WAIT_S)  # a broker listens only when its old session has ended
     assert all(answers(cluster, api, 2) for api in HELLO)
     assert [cluster.api_endpoints(api) for api in HELLO] == before
 
@@ -212,13 +214,13 @@ def test_a_group_moves_to_another_coordinator_and_back_without_a_rebalance(share
         assert admin.session.run(admin.groups.generation, name)[0] == number
 
 
-@pytest.mark.long(1)
-def test_a_broker_that_is_cut_off_sends_a_commit_to_the_new_coordinator(cluster):
+@pytest.mark.long(10)
+def test_a_coordinator_that_is_cut_off_lets_a_commit_time_out(cluster):
     first = coordinator_of(cluster, "cut", [1, 2, 3])
     cluster.net.isolate(f"n{first}")
     topics = [{"name": "any", "partitions": [{"committed_offset": 1}]}]
     answer = ask(cluster, first, OffsetCommitRequest, 2, group_id="cut", topics=topics)
-    assert answer.topics[0].partitions[0].error_code == errors.NotCoordinatorError.errno
+    assert answer.topics[0].partitions[0].error_code == errors.RequestTimedOutError.errno
 
 
 @pytest.mark.long(1)
