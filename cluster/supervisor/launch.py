@@ -53,7 +53,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     for name, number in user_ids(spec.open_to).items():
         if number is None:
             raise UsageError(
-                f"--open-to: this machine has no user {name!r}; give users, or only `all` or `owner`"
+                f"--open-to: this machine has no user {name!r}; give existing users, or only `all` or `owner`"
             )
     require_extras(spec)
     if program is not None and spec.on:

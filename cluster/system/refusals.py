@@ -55,6 +55,6 @@ def describe_refusals(refusals: Iterable[Refusal]) -> list[str]:
         ports.setdefault(user, []).append(str(port))
     return [
         f"refused {f'user {user}' if user else 'an unknown user'} at port{'s' * (len(found) > 1)}"
-        f" {', '.join(found)}; to allow this, the owner starts the cluster with --open-to {user or 'all'}"
+        f" {', '.join(found)}; to allow this, the owner stops the cluster, and starts it with --open-to {user or 'all'}"
         for user, found in ports.items()
     ]

@@ -187,7 +187,7 @@ def _warn_of_settings(spec: ClusterSpec) -> None:
 
     if spec.open_to != OWNER:
         note(
-            f"the ports are open to {spec.open_to}; --open-to {OWNER} closes them at the next start"
+            f"other users can use the ports (--open-to {spec.open_to}); --open-to {OWNER} closes them at the next start"
         )
     for warning in setting_warnings(spec):
         note(f"warning: {warning}")
