@@ -134,6 +134,11 @@ class View(_ViewKeywords, frozen=True):
     """`id_of` its own log, its state log, and each of `logs`."""
 
     @property
+    def is_strict(self) -> bool:
+        """Whether a misfit or a too large result stops the view. Views of earlier releases go on, and warn."""
+        return self.drops_late is not None
+
+    @property
     def state_log(self) -> str:
         """The log that has its position, and its open windows."""
         return self.name + STATE_SUFFIX

@@ -11,10 +11,12 @@ from typing import Final, NamedTuple
 
 import datafusion
 import psutil
+import pyarrow as pa
 
 from cluster.analytics.csv_files import convert_csv
-from cluster.analytics.json_files import convert_json
+from cluster.analytics.json_files import Converted, convert_json
 from cluster.analytics.listing import CSV, Listing
+from cluster.analytics.misfits import guarded_file
 from cluster.analytics.partitions import Keys
 from cluster.analytics.syntax import quoted
 from cluster.analytics.unpack import format_suffix
@@ -29,7 +31,7 @@ class _Copy(NamedTuple):
     stamp: list[tuple[Path, int, int, int]]
     """Each original's path, inode, size and time of change."""
     path: Path
-    warnings: list[str]
+    converted: Converted
 
 
 class Files(Closing):
@@ -59,11 +61,11 @@ class Files(Closing):
             raise QueryError(str(error)) from None
         except OSError as error:
             raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
-        warnings += copy.warnings
+        warnings += copy.converted.warnings
         if copy.path.suffix == ".parquet":
             frame = context.read_parquet(copy.path.as_uri())
         else:
-            frame = context.read_json(copy.path.as_uri(), schema_infer_max_records=1 << 62)
+            frame = _json_table(context, copy)
             if keys := {key for own in paths.values() for key in own}:
                 keys_last = sorted(frame.schema().names, key=lambda x: x in keys)
                 frame = frame.select(*(datafusion.col(quoted(x)) for x in keys_last))
@@ -82,14 +84,28 @@ class Files(Closing):
         is_csv = format_suffix(min(paths)) in CSV
         new = Path(self._directory.name, secrets.token_hex(8) + (".parquet" if is_csv else ".json"))
         try:
-            self._copies[name] = _Copy(
-                stamp, new, (convert_csv if is_csv else convert_json)(paths, new)
-            )
+            if is_csv:
+                converted = Converted(convert_csv(paths, new), set(), [])
+            else:
+                converted = convert_json(paths, new)
+            self._copies[name] = _Copy(stamp, new, converted)
         except BaseException:
             for part in new.parent.glob(f"{new.stem}.*"):
                 part.unlink()
             raise
         return self._copies[name]
+
+
+def _json_table(context: datafusion.SessionContext, copy: _Copy) -> datafusion.DataFrame:
+    url, (_, numbers, unfit) = copy.path.as_uri(), copy.converted
+    inferred = context.read_json(url, schema_infer_max_records=1 << 62).schema()
+    schema = pa.schema(
+        [
+            x.with_type(pa.float64()) if x.name in numbers and x.type != pa.int64() else x
+            for x in inferred
+        ]
+    )
+    return guarded_file(context.read_json(url, schema=schema), url, unfit)
 
 
 def remove_stale(directory: Path, prefix: str) -> None:

@@ -1,8 +1,8 @@
 """Why the rows of a view may be incomplete or out of date.
 
 A reader notes where the view's sources end, and gives the view a moment to read that far. It asks before it reads
-any row, so the rows are at least as new as the state that was judged. A view inherits the warnings of the views that
-it reads.
+any row, so the rows are at least as new as the state that was judged. A view inherits the warnings and the stop of
+the views that it reads.
 """
 
 from __future__ import annotations
@@ -45,6 +45,8 @@ class Reading(NamedTuple):
     state: State | None
     """None if it cannot be read."""
     warnings: list[str]
+    stop: str = ""
+    """Why the view has stopped, if it or a view that it reads has."""
 
 
 def warnings_of(admin: Admin, directory: Path, log: LogSpec) -> list[str]:
@@ -82,19 +84,22 @@ class _Judge:
             return Reading(None, None, [])
         logs = {id_of(x): x for x in self._admin.logs()}
         sources = [logs[x] for x in view.ids[2:] if x in logs]
+        below = {source.name: self.reading(source) for source in dict.fromkeys(sources)}
         inherited = [
-            f"{view.name}: it reads the view {text}"
-            for source in dict.fromkeys(sources)
-            for text in self.reading(source).warnings
+            f"{view.name}: it reads the view {text}" for x in below.values() for text in x.warnings
         ]
+        stops = (f"it reads the view {name}, and {x.stop}" for name, x in below.items() if x.stop)
+        stop = next(stops, "")
         stale = f"{view.name}: it is out of date, because"
         try:
             if view.ids[1] not in logs:
                 raise LogError(f"its log {view.state_log} was removed; create the view again")
             state, own = self._judged(view, logs)
         except LogError as error:
-            return Reading(view, None, [f"{stale} {error}", *inherited])
-        return Reading(view, state, [*own, *state.warnings(view), *inherited])
+            return Reading(view, None, [f"{stale} {error}", *inherited], stop)
+        return Reading(
+            view, state, [*own, *state.warnings(view), *inherited], state.why_stopped() or stop
+        )
 
     def _judged(self, view: View, logs: Mapping[int, LogSpec]) -> tuple[State, list[str]]:
         stale = f"{view.name}: it is out of date, because"

@@ -10,7 +10,7 @@ A query without GROUP BY and aggregates stores nothing, because each row has its
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Sequence
 from functools import cached_property
 from itertools import pairwise
 from typing import Any, Final, NamedTuple
@@ -23,6 +23,7 @@ from cluster.analytics import overflow
 from cluster.analytics.catalog import FIXED, Columns
 from cluster.analytics.clauses import Word, uses_in, words_in
 from cluster.analytics.depth import check_depth
+from cluster.analytics.misfits import guarded, refusal_in
 from cluster.analytics.results import coerced_schema
 from cluster.analytics.rewrites import rewritten
 from cluster.analytics.rows import schema_of
@@ -151,22 +152,42 @@ class Incremental:
     def _stored(self) -> pa.Schema:
         return self.merged(None).schema
 
-    def _planned(self, rows: pa.Table) -> tuple[datafusion.SessionContext, datafusion.DataFrame]:
-        context = _context({self._log: rows.select(self._columns)})
+    def _planned(
+        self, rows: pa.Table, unfit: Sequence[str] = ()
+    ) -> tuple[datafusion.SessionContext, datafusion.DataFrame]:
+        if unfit:
+            context = _context({})
+            frame = guarded(
+                context.from_arrow(rows), self._log, unfit, "create the view again with"
+            )
+            columns = (datafusion.col(quoted(x)) for x in self._columns)
+            context.register_view(quoted(self._log), frame.select(*columns))
+        else:
+            context = _context({self._log: rows.select(self._columns)})
         return context, context.sql_with_options(self._query, overflow.READING)
 
-    def selected(self, rows: pa.Table) -> pa.Table:
-        """Return the results of some rows of the log, for a query that is not grouped."""
-        with _engine_errors():
-            return with_stack_for(self._query, _collected, *self._planned(rows)).cast(self.schema)
+    def selected(self, rows: pa.Table, unfit: Sequence[str] = ()) -> pa.Table:
+        """Return the results of some rows of the log, for a query that is not grouped.
 
-    def merged(self, groups: pa.Table | None, rows: pa.Table | None = None) -> pa.Table:
-        """Return the groups after some more rows of the log. None stands for no rows."""
+        The query fails if it reads a misfit of the `unfit` columns.
+        """
+        with _engine_errors():
+            return with_stack_for(self._query, _collected, *self._planned(rows, unfit)).cast(
+                self.schema
+            )
+
+    def merged(
+        self, groups: pa.Table | None, rows: pa.Table | None = None, unfit: Sequence[str] = ()
+    ) -> pa.Table:
+        """Return the groups after some more rows of the log. None stands for no rows. For `unfit`, see `selected`."""
         assert self._parts is not None
         parts = self._parts
         with _engine_errors():
-            context, frame = self._planned(self.no_rows if rows is None else rows)
-            (below,) = _steps_of(frame.logical_plan())["Aggregate"].inputs()
+            context, frame = self._planned(self.no_rows if rows is None else rows, unfit)
+            step = frame.logical_plan()
+            while not step.display().startswith("Aggregate:"):
+                (step,) = step.inputs()
+            (below,) = step.inputs()
             frame = context.create_dataframe_from_logical_plan(below)
             names = [*self._key_names(), *(x.schema_name() for x in parts.partials)]
             new = with_stack_for(
@@ -318,4 +339,4 @@ def _engine_errors() -> Iterator[None]:
         raise
     except Exception as error:  # DataFusion raises plain exceptions
         text = str(error).removeprefix("DataFusion error: ")
-        raise QueryError(overflow.explained(text)) from None
+        raise QueryError(refusal_in(text) or overflow.explained(text)) from None

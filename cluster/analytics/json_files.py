@@ -4,19 +4,21 @@ from __future__ import annotations
 
 import contextlib
 import json
+import math
 import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final
+from typing import Any, BinaryIO, Final, NamedTuple
 
 import msgspec
 
-from cluster.analytics.catalog import Columns
+from cluster.analytics.catalog import Columns, Kind
 from cluster.analytics.dates import LOCAL_DATE, conversion
 from cluster.analytics.fields import EXACT_MAX, is_storable, is_unicode, kinds_in, object_of, typed
 from cluster.analytics.listing import Listing, check_keys
+from cluster.analytics.misfits import REFUSAL
 from cluster.analytics.unpack import unpacked_text
 from cluster.system.text import (
     DEPTH_MAX,
@@ -36,8 +38,18 @@ _TOKEN_MAX: Final = 16
 """A word, a number or an escape that is cut off gives an error within so many characters of the cut."""
 
 
-def convert_json(paths: Listing, target: Path) -> list[str]:
-    """Give each top-level field a type that holds all its values, and return warnings. Raises `TextError`, OSError."""
+class Converted(NamedTuple):
+    """What a reader must know about a copy."""
+
+    warnings: list[str]
+    numbers: set[str]
+    """The fields that have numbers. NaN and the infinities are strings in the copy."""
+    unfit: list[str]
+    """Those of them that also have other values. Such a cell is NULL, and a field named by `REFUSAL` says why."""
+
+
+def convert_json(paths: Listing, target: Path) -> Converted:
+    """Give each top-level field one type. Raises `TextError`, OSError."""
     types = _Types()
     for path in paths:
         types.add(path)
@@ -47,7 +59,7 @@ def convert_json(paths: Listing, target: Path) -> list[str]:
         with target.open("wb") as file:
             warnings = [x for path, keys in paths.items() for x in _append(path, keys, types, file)]
         if kinds == types.kinds:
-            return warnings
+            return Converted(warnings, set(types.numbers()), sorted(types.unfit))
 
 
 def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> list[str]:
@@ -57,17 +69,25 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
         types.disputed(),
     )
     counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
-    start, dates = file.tell(), _Dates()
+    start, dates, numbers = file.tell(), _Dates(), types.numbers()
     for number, line, fields in _objects(path):
-        dates.add(fields, number)
+        dates.add({x: y for x, y in fields.items() if x not in numbers}, number)
         if repeated := _repeated(line):
             reason = f'"{repeated[0]}" is repeated in one object; rename or remove one'
             raise TextError(path, reason, line=number)
+        refusals = {}
         for name, value in fields.items():
             problem = ""
-            if name in kinds and name not in disputed:
-                if kinds[name] != "float" or type(value) is not int or abs(value) > EXACT_MAX:
-                    fields[name], problem = typed(kinds[name], value)
+            if name in numbers:
+                fields[name], reason = _number(numbers[name], value)
+                if reason:
+                    types.unfit.add(name)
+                    refusals[REFUSAL(name)] = (
+                        f'{path}: line {number}: "{name}" {reason}. Leave out the column or the row,'
+                        " replace the value with null, or quote each value of the field"
+                    )
+            elif name in kinds and name not in disputed:
+                fields[name], problem = typed(kinds[name], value)
                 if problem and kinds[name] != "text":
                     kinds[name] = "text"
             elif not is_storable(value):
@@ -83,13 +103,27 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
             if problem:
                 counts[name, problem] += 1
                 first.setdefault((name, problem), number)
-        file.write(msgspec.json.encode(fields | keys) + b"\n")
+        file.write(msgspec.json.encode(fields | keys | refusals) + b"\n")
     if file.tell() == start:
         raise TextError(path, "it is empty")
     return [
         f'{path}: the field "{name}" {problem} (lines: {count:,}, first: {first[name, problem]})'
         for (name, problem), count in counts.items()
     ] + [f"{path}: {warning}" for warning in dates.warnings()]
+
+
+def _number(kind: Kind, value: Any) -> tuple[Any, str]:
+    """Return a value as a column of numbers holds it, and the reason if it cannot."""
+    if kind == "float" and type(value) is float and not math.isfinite(value):
+        return str(value), ""
+    if type(value) is int and abs(value) <= EXACT_MAX:
+        return value, ""
+    cell, problem = typed(kind, value)
+    if not problem:
+        return cell, ""
+    if type(value) in (int, float):
+        return None, f"has no exact value in a column of the type {kind}"
+    return None, "is not a number, but other values of the field are"
 
 
 class _Dates:
@@ -126,11 +160,13 @@ class _Types:
         self.nested = _NestedTypes()
         self._seen = defaultdict[str, set[str]](set)
         """The type that each file by itself gives to a field."""
-        self._fractional = set[str]()
+        self._numeric, self._long = set[str](), set[str]()
+        self.unfit = set[str]()
+        """See `Converted`."""
 
     def add(self, path: Path) -> None:
         """Read a file."""
-        containers, fractional = set[str](), set[str]()
+        containers = set[str]()
 
         def objects() -> Iterator[dict[str, Any]]:
             for _, _, fields in _objects(path):
@@ -138,23 +174,30 @@ class _Types:
                     self.names.setdefault(name, path)
                     if type(value) in (dict, list):
                         containers.add(name)
-                    elif type(value) is float and value % 1 > 0:
-                        fractional.add(name)
+                    elif type(value) in (int, float):
+                        self._numeric.add(name)
+                        if (
+                            type(value) is int
+                            and abs(value) > EXACT_MAX
+                            and -(1 << 63) <= value < 1 << 63
+                        ):
+                            self._long.add(name)
                 yield self.nested.add(fields)
 
         own = kinds_in(objects())
-        self._fractional.update(name for name in fractional if own[name] == "float")
         for name in containers - own.keys():
             self._seen[name].add("nested")
         for name, kind in own.items():
             self._seen[name].add(kind)
             self.kinds[name] = kind
-            if self._seen[name] == {"int", "float"}:
-                self.kinds[name] = "float" if name in self._fractional else "int"
+
+    def numbers(self) -> Columns:
+        """Return the fields that have any number. As text, they would compare 9 above 100."""
+        return {name: "int" if name in self._long else "float" for name in self._numeric}
 
     def disputed(self) -> set[str]:
         """Return the fields for which the files have no common type."""
-        return {name for name, x in self._seen.items() if len(x) > 1 and x != {"int", "float"}}
+        return {name for name, x in self._seen.items() if len(x) > 1}
 
 
 def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:

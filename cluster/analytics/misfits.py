@@ -10,7 +10,7 @@ import ast
 import json
 import re
 import shlex
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -31,6 +31,8 @@ TIME_MS_MAX: Final = 9_000_000_000_000
 """The year 2255. Later times do not fit into the nanoseconds of the engines, and are stored as this one."""
 UNREAD: Final = "_unread"
 """The hidden column with a JSON list of the problems of a row, or NULL. Segments of earlier versions lack it."""
+REFUSAL: Final = "\x01refusal of {}".format
+"""Names the hidden column of a file that has the error for each misfit of a column."""
 _MISFIT: Final = re.compile(
     r'(?:the field "(.*)"|a field) ([^"]*), and is (?:read as NULL|rounded|left out)', re.DOTALL
 )
@@ -78,7 +80,7 @@ def lacks_text(unread: pa.ChunkedArray, schema: pa.Schema) -> bool:
     return any(schema.field(x.column).type == pa.string() for x in misfits_in(problems))
 
 
-def _checked(log: str, column: str, cells: pa.Array, *row: pa.Array) -> pa.Array:
+def _checked(log: str, change: str, column: str, cells: pa.Array, *row: pa.Array) -> pa.Array:
     """Return the cells of a column, or raise. `row` has `UNREAD`, the partitions and the offsets."""
     unread, partitions, offsets = row
     if column == "time":
@@ -88,7 +90,8 @@ def _checked(log: str, column: str, cells: pa.Array, *row: pa.Array) -> pa.Array
         for misfit in misfits_in(json.loads(problems.as_py())):
             if misfit.column == column:
                 at = pc.index(unread, problems).as_py()
-                remedy = f"change the column's type: raftdeck archive add {log} {misfit.option}"
+                how = change or f"raftdeck archive add {log}"
+                remedy = f"change the column's type: {how} {misfit.option}"
                 text = (
                     f"{log}: in partition {partitions[at]} at offset {offsets[at]}, {misfit}."
                     " Leave out the column or the record, or "
@@ -98,15 +101,53 @@ def _checked(log: str, column: str, cells: pa.Array, *row: pa.Array) -> pa.Array
     return cells
 
 
-def guarded(frame: datafusion.DataFrame, log: str, columns: Iterable[str]) -> datafusion.DataFrame:
-    """Let a query fail if it reads a misfit of these columns."""
-    schema, row = frame.schema(), (UNREAD, "partition", "offset")
-    for column in columns:
-        types = [schema.field(x).type for x in (column, *row)]
-        name = f"checked_{f'{log} {column}'.encode().hex()}"
-        function = datafusion.udf(partial(_checked, log, column), types, types[0], "stable", name)
-        frame = _replaced(frame, column, function(*map(_column, (column, *row))))
-    return frame
+def guarded(
+    frame: datafusion.DataFrame, log: str, columns: Iterable[str], change: str = ""
+) -> datafusion.DataFrame:
+    """Let a query fail if it reads a misfit of these columns. `change` says where --column goes, if not to the log."""
+    row = (UNREAD, "partition", "offset")
+    return _through(frame, log, {x: (partial(_checked, log, change, x), row) for x in columns})
+
+
+def guarded_file(
+    frame: datafusion.DataFrame, file: str, columns: Iterable[str]
+) -> datafusion.DataFrame:
+    """Do the same as `guarded` for a file, and remove its `REFUSAL` columns."""
+
+    def check(cells: pa.Array, refusals: pa.Array) -> pa.Array:
+        if len(found := refusals.drop_null()):
+            raise QueryError(found[0].as_py())
+        return cells
+
+    hidden = {REFUSAL(x): x for x in columns}
+    frame = _through(frame, file, {x: (check, (refusal,)) for refusal, x in hidden.items()})
+    return (
+        frame.select(*(_column(x) for x in frame.schema().names if x not in hidden))
+        if hidden
+        else frame
+    )
+
+
+def _through(
+    frame: datafusion.DataFrame,
+    table: str,
+    checks: Mapping[str, tuple[Callable[..., pa.Array], Sequence[str]]],
+) -> datafusion.DataFrame:
+    """Replace some columns, each with a function of it and of further columns. Filters on the others run first.
+
+    The engine applies a filter after the functions if it finds the filter's column unchanged beside them. So
+    each other column passes through a CASE. And it keeps a volatile function out of the other conditions.
+    """
+    if not checks:
+        return frame
+    schema = frame.schema()
+    cells = {x: functions.when(_column(x).is_not_null(), _column(x)).end() for x in schema.names}
+    for column, (check, further) in checks.items():
+        types = [schema.field(x).type for x in (column, *further)]
+        name = f"checked_{f'{table} {column}'.encode().hex()}"
+        function = datafusion.udf(check, types, types[0], "volatile", name)
+        cells[column] = function(*map(_column, (column, *further)))
+    return frame.select(*(x.alias(name) for name, x in cells.items()))
 
 
 def refusal_in(error: str) -> str | None:
@@ -144,7 +185,7 @@ def guarded_polars(
 
     def check(rows: polars.Series) -> polars.Series:
         table = rows.struct.unnest()
-        _checked(log, table.columns[0], *(x.to_arrow() for x in table))
+        _checked(log, "", table.columns[0], *(x.to_arrow() for x in table))
         return table.to_series()
 
     schema = frame.collect_schema()

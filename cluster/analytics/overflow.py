@@ -44,8 +44,8 @@ _WIDE: Final = "DECIMAL(20, 0)"
 _SUM_DIGITS: Final = 10
 """The engine gives the sum of decimals so many more digits, if their width has room."""
 UNCHECKED: Final = (
-    "this query cannot be checked for overflow; split it into smaller queries, nest fewer calls, or"
-    " put double quotes around names that are keywords"
+    "this query cannot be checked for overflow; cast its integers to DOUBLE, split it into smaller queries,"
+    " nest fewer calls, or put double quotes around names that are keywords"
 )
 _RISKS: Final = ("+", "-", "*", "sum", "avg", "mean", "cast", "try_cast", ":")
 """A query without these words and signs needs no check."""

@@ -21,7 +21,7 @@ from cluster.analytics.clauses import words_in
 from cluster.analytics.fields import is_storable, is_unicode, object_of
 from cluster.analytics.gaps import start_of
 from cluster.analytics.incremental import Incremental, source_of
-from cluster.analytics.misfits import TOO_FAR, hex_rows, misfits_in
+from cluster.analytics.misfits import hex_rows, misfits_in
 from cluster.analytics.rows import (
     Unread,
     column_of,
@@ -272,7 +272,8 @@ class Runner(Closing):
                 records = [_record_of(x) for x in self._run_operator(chosen, rows_max)]
                 self._check_fit()
             else:
-                records = self._run_query(self._query, self._typed(self._query, chosen, rows_max))
+                records = self._run_query(self._query, *self._typed(chosen, rows_max))
+            records = self._writable(records)
         except QueryError as error:  # store only the error, so that readers of the view learn of it
             self._state = state_of(self._admin, self._view)
             if self._state.failure != str(error):
@@ -283,36 +284,46 @@ class Runner(Closing):
         self._commit(records)
         return bool(self._behind())
 
-    def _typed(self, query: Incremental, chosen: list[tuple[int, int]], rows_max: int) -> pa.Table:
-        """Read the next rows, with the columns that the query needs."""
+    def _typed(self, chosen: list[tuple[int, int]], rows_max: int) -> tuple[pa.Table, list[str]]:
+        """Read the next rows. Also return the columns whose misfits the query must not read."""
         columns = dict(self._view.columns)
         rows = pa.concat_tables(with_columns(self._read(*x, rows_max), columns) for x in chosen)
         (unread := Unread()).add(rows)
-        named = {*query.schema.names, *(word.text for word in words_in(self._view.sql))}
+        unfit = set[str]()
         for problem, count in unread.counts().items():
-            if problem != TOO_FAR or "time" in named:
+            if self._view.is_strict and (misfits := misfits_in([problem])):
+                unfit.add(misfits[0].column)
+            else:
                 self._state.count_unread(problem, count)
-        self._check_fit()
-        return hex_rows(rows, "value")
+        return hex_rows(rows, "value"), sorted(unfit)
 
     def _check_fit(self) -> None:
-        """Raise `QueryError` if the results would be based on other values than the records have."""
-        for misfit in misfits_in(self._state.unread):
-            if self._query is None:
-                remedy = "Create a view with --sql instead, which can convert or skip such values"
-            elif misfit.column == "time":
-                remedy = 'Create the view again with "appended"'
-            else:
-                remedy = f"Remove the view, and create it again with {misfit.option}"
-            raise QueryError(f"in a record, {misfit}. {remedy}")
+        """Raise `QueryError` if the operator has met a misfit. A strict view commits none, so it is of this step."""
+        if self._view.is_strict and (misfits := misfits_in(self._state.unread)):
+            raise QueryError(
+                f"in a record, {misfits[0]}. Create a view with --sql instead, which can convert or skip such values"
+            )
 
-    def _run_query(self, query: Incremental, rows: pa.Table) -> list[Record]:
+    def _writable(self, results: list[Record]) -> list[Record]:
+        """Return the results that fit into records. Any other stops a strict view."""
+        records = [
+            x for x in results if len(x.value or b"") + len(x.key or b"") < _RESULT_BYTES_MAX
+        ]
+        if self._view.is_strict and len(records) < len(results):
+            raise QueryError(
+                f"a result is too large for a record of {RECORD_BYTES_MAX / MIB:.0f} MiB."
+                " Remove the view, and create it again with fewer or shorter columns"
+            )
+        self._state.missed += len(results) - len(records)
+        return records
+
+    def _run_query(self, query: Incremental, rows: pa.Table, unfit: list[str]) -> list[Record]:
         if not query.is_grouped:
-            return [Record(x) for x in json_rows(query.selected(rows))]
+            return [Record(x) for x in json_rows(query.selected(rows, unfit))]
         state, groups = self._state, unpacked(self._state.groups)
         if self._written is None:
             self._written = self._logged_rows()
-        groups = query.merged(groups, rows)
+        groups = query.merged(groups, rows, unfit)
         state.groups, state.unwritten = packed(groups), ""
         if len(state.groups) > _GROUPS_BYTES_MAX:
             raise QueryError(f"its groups take over {_GROUPS_BYTES_MAX // MIB} MiB; group by less")
@@ -409,11 +420,7 @@ class Runner(Closing):
             offset = rows["offset"][newest_at].as_py()
             self._front = Stamp(newest, self._view.logs[side], number, offset)
 
-    def _commit(self, results: list[Record]) -> None:
-        records = [
-            x for x in results if len(x.value or b"") + len(x.key or b"") < _RESULT_BYTES_MAX
-        ]
-        self._state.missed += len(results) - len(records)
+    def _commit(self, records: list[Record]) -> None:
         encoded = msgspec.json.encode(self._state)
         if len(encoded) > STATE_BYTES_MAX:
             raise LogError(

@@ -246,9 +246,9 @@ class Warehouse(Closing):
 
     def _judge_view(self, log: LogSpec) -> tuple[View | None, State | None]:
         """Call it before the rows are read. The warnings of a view come first."""
-        view, state, warnings = read_view(self._admin, self._directory, log)
-        if state is not None and (why := state.why_stopped()):
-            raise QueryError(f"the view {log.name} has stopped, because {why}")
+        view, state, warnings, stop = read_view(self._admin, self._directory, log)
+        if stop:
+            raise QueryError(f"the view {log.name} has stopped, because {stop}")
         self.warnings += warnings
         return view, state
 

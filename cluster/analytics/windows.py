@@ -65,12 +65,12 @@ class State(_StateKeywords):
     late: int = 0
     """How many records were dropped, because they were below the watermark."""
     missed: int = 0
-    """How many offsets were trimmed or lost before the view could read them, and results too large for a record."""
+    """How many offsets were trimmed or lost before the view could read them. Earlier views add results that are too large."""
     windows: dict[str, list[Window]] = {}
     waiting: dict[str, list[tuple[int, int, Fields]]] = {}
     """For a join: side, time and fields of the records that may still find a partner."""
     unread: dict[str, int] = {}
-    """For each problem: the number of records that had it."""
+    """For each problem: the number of records that had it. Only views of earlier releases store misfits."""
 
     def count_unread(self, problem: str, records: int = 1) -> None:
         """Count records of which the view could not read something."""
@@ -94,17 +94,15 @@ class State(_StateKeywords):
         )
 
     def why_stopped(self) -> str:
-        """Return why the view's rows are not those of its source, and never will be; or ""."""
-        if self.failure:
-            return f"it fails on newer records: {self.failure}"
-        misfits = misfits_in(self.unread)  # only earlier versions went on after one
-        return f"in some records {misfits[0]}; create it again" if misfits else ""
+        """Return why the view cannot follow its source; or ""."""
+        return self.failure and f"it fails on newer records: {self.failure}"
 
     def warnings(self, view: View) -> list[str]:
         """Return one line for each problem."""
         late = f"{self.why_late()}, and is dropped; create the view again with more --lateness or with --drop-late"
         problems = {
             **{text: self.unread[x] for x, text in notices_in(self.unread).items()},
+            **{x: n for x, n in self.unread.items() if misfits_in([x])},
             late: 0 if view.drops_late else self.late,
             "the record was trimmed or lost before the view read it, or its result is too large": self.missed,
         }

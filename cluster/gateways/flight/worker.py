@@ -54,7 +54,9 @@ def _messages(cluster: LocalCluster, job: Job) -> Iterator[bytes]:
             for batch in chain(first.result(), batches):
                 yield from wire.batch_messages(batch)
             if late := [each for each in warehouse.warnings if each not in told]:
-                raise QueryError(f"the result may be wrong: {'; '.join(late)}")
+                raise QueryError(
+                    f"Flight cannot send a warning after the schema, so run this query with raftdeck sql: {'; '.join(late)}"
+                )
     except UnknownTableError as error:
         text = f"{error.problem}. Over Flight, only logs are tables, and no files"
         raise UnknownTableError(f"{text}; the logs are: {error.logs or 'none'}") from None

@@ -619,7 +619,7 @@ def list_views(**options: Any) -> int:
     """List the views.
 
     BEHIND counts the offsets that a view has yet to read, and LATE the records that it has dropped. MISSED
-    counts the offsets that were trimmed or lost before it came, and results of over 4 MiB. It exits with 1 if
+    counts the offsets that were trimmed or lost before it came. It exits with 1 if
     a view is broken, or the archiver has a problem.
     """
     with _admin(options) as admin:
@@ -652,7 +652,7 @@ def _view_row(
             raise view
         row |= {"kind": view.kind, "from": ",".join(view.logs)}
         more |= {"sql": view.sql} if view.sql else {}
-        own, state, warnings = read_view(admin, directory, admin.log(name), wait_s=0)
+        own, state, warnings, _ = read_view(admin, directory, admin.log(name), wait_s=0)
         if own is None:
             raise LogError(f"its log {name} was removed; create the view again")
     except ClientError as error:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 
 import pytest
 from raftdeck import Record
@@ -109,6 +110,64 @@ def test_a_view_stops_before_it_merges_ids(admin, catch_up, warehouse):
     create_sql_view(admin, "v", query, {"id": "int"})
     catch_up()
     assert cells(warehouse, "SELECT id FROM v ORDER BY id") == IDS
+
+
+@pytest.mark.parametrize(
+    "cell", ["sum(price)", "price", "max(kind) AS k, sum(price)", "kind, price"]
+)
+def test_a_view_stops_only_at_a_misfit_that_it_reads_and_so_do_its_readers(
+    admin, catch_up, warehouse, cell
+):
+    write_values(admin, {"kind": "order", "price": 2}, {"kind": "note", "price": "n/a"})
+    write(admin, [Record(b"{}", time_ms=1 << 50)])
+    query = f"SELECT {cell} AS x FROM log WHERE kind LIKE 'o%' AND price > 0"
+    create_sql_view(admin, "v", query, {"kind": "text", "price": "float"})
+    catch_up()
+    assert (cells(warehouse, "SELECT x FROM v"), warehouse.warnings) == ([2], [])
+    assert cells(warehouse, f"SELECT x FROM ({query})") == [2]
+    write_values(admin, {"kind": "order", "price": "n/a"})
+    catch_up()
+    with pytest.raises(QueryError, match=r"v has stopped.*view again with --column price:text$"):
+        warehouse.sql("SELECT x FROM v")
+
+
+def test_a_view_inherits_the_stop_of_a_view_that_it_reads(admin, catch_up, warehouse):
+    create_view(admin, View("a", "tumble", ("log",), 1_000, aggregates=(("sum", "n"),)))
+    create_view(admin, View("b", "tumble", ("a",), 1_000))
+    create_sql_view(admin, "c", "SELECT count(*) FROM b")
+    write_values(admin, {"n": "n/a"})
+    catch_up()
+    with pytest.raises(QueryError, match=r'c has stopped.*view b, and.*view a, and.*"n"'):
+        warehouse.sql("SELECT * FROM c")
+
+
+def test_a_view_of_an_earlier_release_goes_on_after_misfits_and_warns(admin, catch_up, warehouse):
+    create_view(admin, View("w", "tumble", ("log",), 1_000, aggregates=(("sum", "n"),)))
+    create_sql_view(admin, "v", "SELECT sum(n) AS sum_n FROM log", {"n": "float"})
+    for name in "vw":
+        key = f"/archive/{admin.endpoints.cluster_id.hex()}/views/{name}".encode()
+        stored = json.loads(admin.map.get(key).item.value)
+        del stored["drops_late"]
+        admin.map.put(key, json.dumps(stored).encode())
+    for value, time_ms in (
+        (b'{"n": "n/a"}', 1),
+        (b'{"n": 2}', 2),
+        (b"{}", 5_000),
+        (b"{}", 1 << 50),
+    ):
+        write(admin, [Record(value, time_ms=time_ms)], partition=0)
+        catch_up()
+    for name in "vw":
+        assert cells(warehouse, f"SELECT sum_n FROM {name}") == [2]
+        assert any('the field "n" is not' in x for x in warehouse.warnings)
+
+
+def test_a_result_that_is_too_large_for_a_record_stops_its_view(admin, catch_up, warehouse):
+    write_values(admin, {"n": 1})
+    create_sql_view(admin, "v", "SELECT repeat(value, 600000) AS x FROM log")
+    catch_up()
+    with pytest.raises(QueryError, match=r"v has stopped.*too large for a record of 4 MiB"):
+        warehouse.sql("SELECT count(*) FROM v")
 
 
 def test_a_late_record_stops_a_view_unless_it_may_be_dropped(admin, catch_up, warehouse, said):

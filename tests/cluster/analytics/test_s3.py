@@ -6,6 +6,7 @@ import os
 import socket
 import subprocess
 import sys
+from unittest import mock
 
 import pytest
 from raftdeck import Warehouse
@@ -132,3 +133,14 @@ def test_parquet_on_a_real_server_in_a_namespace_without_a_route():
     )
     assert ran.returncode == 0, ran.stdout
     assert "skipped" not in ran.stdout.splitlines()[-1], ran.stdout
+
+
+def test_a_directory_is_not_read_if_the_search_for_a_table_log_fails(monkeypatch):
+    context, read = mock.Mock(), mock.Mock()
+    context.read_csv.side_effect = Exception("the listing broke off")
+    monkeypatch.setattr(s3.datafusion, "SessionContext", lambda: context)
+    monkeypatch.setattr(s3, "_store", mock.Mock())
+    monkeypatch.setattr(s3, "_read", read)
+    with pytest.raises(QueryError, match="s3://shop/delta/: the listing broke off"):
+        s3.s3_table("s3://shop/delta/", context, [])
+    read.assert_not_called()

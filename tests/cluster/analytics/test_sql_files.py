@@ -131,7 +131,7 @@ def test_a_header_is_not_taken_for_a_title(read, content, table):
 def test_a_compressed_file_is_read_like_a_plain_one(read, suffix, pack):
     packed = pack(b"zip,n\n01067,1\n")
     assert read(packed, f"a.csv.{suffix}")[0] == {"zip": ["01067"], "n": [1]}
-    assert read(pack(b'{"a": 1}\n{"a": NaN}'), f"a.json.{suffix}")[0] == {"a": ["1", "NaN"]}
+    assert read(pack(b'{"a": 1}\n{"a": Infinity}'), f"a.json.{suffix}")[0] == {"a": [1, 1e999]}
     with pytest.raises(QueryError, match=f"a.csv.{suffix}: it cannot be unpacked"):
         read(packed[:-5], f"a.csv.{suffix}")
 
@@ -272,11 +272,32 @@ def test_a_file_that_cannot_be_read_is_refused_with_its_line(read, content, name
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
-def test_json_lines_with_numbers_and_other_values_are_text(read, encoding):
-    lines = '{"a b": "n/a", "c": [1]}\r\n \r\n{"a b": 5}\r\n{"a b": NaN}\r\n'
+def test_json_numbers_stay_numbers_beside_nan_and_the_infinities(read, encoding):
+    lines = "".join(f'{{"a b": {x}}}\r\n \r\n' for x in (9, 100, "NaN", "-Infinity", "Infinity"))
     table, warnings = read(lines.encode(encoding), "a.jsonl")
-    assert table == {"a b": ["n/a", "5", "NaN"], "c": [[1], None, None]}
-    assert '"a b" is not a string, and is read as text (lines: 2, first: 3)' in warnings
+    assert (repr(table["a b"]), warnings) == ("[9.0, 100.0, nan, -inf, inf]", "")
+
+
+@pytest.mark.parametrize("is_split", [False, True])
+@pytest.mark.parametrize(
+    ("most", "odd"),
+    [(100, '"n/a"'), (100, "true"), (100, "[1]"), (100, "9" * 20), (2**53 + 1, 0.5)],
+)
+def test_a_query_that_reads_a_misfit_among_json_numbers_fails(tmp_path, most, odd, is_split):
+    for n, x in enumerate((odd, 9, most)):
+        with (tmp_path / f"{n * is_split}.json").open("a") as file:
+            file.write(f'{{"n": {n}, "A b": {x}, "o": {{"l": [1]}}, "z": null}}\n')
+    with Warehouse() as warehouse:
+        with pytest.raises(QueryError, match=r'^/.*0.json: line 1: "A b" .*replace the value'):
+            warehouse.sql(f"""SELECT max("A b") FROM '{tmp_path}'""")
+        assert warehouse.sql(f"SELECT sum(n) FROM '{tmp_path}'")[0].to_pylist() == [3]
+        rest = warehouse.sql(f"SELECT * FROM '{tmp_path}' WHERE n > 0 ORDER BY n")
+        assert rest.to_pydict() == {
+            "n": [1, 2],
+            "A b": [9, most],
+            "o": 2 * [{"l": [1]}],
+            "z": [None, None],
+        }
 
 
 def test_patterns_directories_and_parquet_are_tables(tmp_path):
@@ -305,11 +326,10 @@ MIDNIGHT, NOON = (datetime.fromisoformat(f"2026-01-02 {x}") for x in ("00:00", "
         ("csv", [2**53 + 1, 0.5], ["9007199254740993", "0.5"], "read as text"),
         ("csv", [NOON.date(), NOON], [MIDNIGHT, NOON], ""),
         ("json", [8, 2.75], [8.0, 2.75], ""),
-        ("json", [8, '"a"'], ["8", "a"], "another type in another file"),
+        ("json", ["true", '"a"'], ["true", "a"], "another type in another file"),
         ("json", ["true", [1]], ["true", "[1]"], "another type in another file"),
         ("json", ["null", 3], [None, 3], ""),
         ("json", [2**53 + 1, 3], [2**53 + 1, 3], ""),
-        ("json", [2**53 + 1, 0.5], ["9007199254740993", "0.5"], "read as text"),
         ("json", ['{"a":1}', '{"a":0.5,"b":1}'], [{"a": 1, "b": None}, {"a": 0.5, "b": 1}], ""),
         ("parquet", [8, 2.75], [8.0, 2.75], "is read as double"),
         ("parquet", [8, "a"], ["8", "a"], "is read as string"),

@@ -44,6 +44,7 @@ FIELDS = {
     "hot": [True, False, None],
     "id": [1, 2, (1 << 53) + 1, 2.0, None],
 }
+MISFITS = {"n": ["n/a", True, [1]], "hot": [1, "yes"], "id": [0.5, "x"]}
 KEYS = [
     "dish", "hot", "key", "id", "n", "partition", "upper(dish)", "n > 1", "CAST(n AS INT) % 3",
     "coalesce(dish, 'none')", "date_trunc('second', time)", "CASE WHEN hot THEN dish END",
@@ -74,14 +75,27 @@ def random_query(rng):
     return query + (f" HAVING {rng.choice(HAVINGS)}" if rng.random() < 0.5 else "")
 
 
-def random_records(rng):
+def random_records(rng, misfits=0):
     records = []
     for _ in range(rng.randint(1, 25)):
         fields = {x: rng.choice(own) for x, own in FIELDS.items() if rng.random() < 0.85}
+        if misfits and rng.random() < misfits:
+            name = rng.choice(list(MISFITS))
+            fields[name] = rng.choice(MISFITS[name])
         value = rng.choices([json.dumps(fields).encode(), None, b"text", b"\xff"], [20, 1, 1, 1])[0]
         key = rng.choice([None, b"a", b"b", b"c", b"\xff"])
         records.append(Record(value, key, rng.randint(1, 3_000)))
     return records
+
+
+def is_refused(run):
+    try:
+        run()
+    except QueryError as error:
+        if "change the column's type" not in str(error):
+            raise
+        return True
+    return False
 
 
 @pytest.mark.parametrize(
@@ -98,7 +112,8 @@ def test_a_view_equals_its_query_over_a_log_with_aborts_splits_and_segments(
     monkeypatch.setattr(views, "STEP_ROWS", rng.choice([25, 50_000]))
     events = ["abort", "split", "archive", "commit"]
     rng.shuffle(events)
-    write(admin, random_records(rng))
+    misfits, told = 0.03 if seed % 3 == 0 else 0, []
+    write(admin, random_records(rng, misfits))
     for number, event in enumerate(events):
         queries[f"v{number}"] = query = random_query(rng)
         create_sql_view(admin, f"v{number}", query, COLUMNS)
@@ -109,15 +124,19 @@ def test_a_view_equals_its_query_over_a_log_with_aborts_splits_and_segments(
         else:
             producer = TransactionalProducer(admin.endpoints, "test", timeout=WAIT_S)
             with producer, contextlib.suppress(InterruptedError), producer.transaction():
-                producer.send_many("log", random_records(rng)).result()
+                producer.send_many("log", random_records(rng, misfits)).result()
                 if event == "abort":
                     raise InterruptedError
-        write(admin, random_records(rng))
+        write(admin, random_records(rng, misfits))
         with contextlib.closing(
-            Work(admin, cluster.spec.data_dir / DIRECTORY, pytest.fail)
+            Work(admin, cluster.spec.data_dir / DIRECTORY, told.append)
         ) as work:
             drain(work)
+    assert misfits or not told
     for name, query in queries.items():
+        if misfits and is_refused(partial(warehouse.sql, query)):
+            assert is_refused(partial(warehouse.sql, f"SELECT * FROM {name}")), query
+            continue
         assert_equal(warehouse, name, query)
         latest = dict(records_of(admin, name))
         if admin.log(name).compact and latest:
