@@ -168,11 +168,11 @@ def s3_table(
     store, url = _store(bucket), f"s3://{bucket}/{quote(path)}"
     context.register_object_store("s3://", store, bucket)
     try:
-        if not (refusal := _table_format(name, store, bucket, path)):
-            frame = _read(context, url, path, found or Keys())
-            skipped = _count_skipped(store, bucket, url)
+        _check_plain(name, store, bucket, path)
+        frame = _read(context, url, path, found or Keys())
+        skipped = _count_skipped(store, bucket, url)
     except Exception as error:  # DataFusion raises plain exceptions
-        text = str(error).removeprefix("DataFusion error: ")
+        text = str(error).removeprefix("DataFusion error: ").removeprefix(f"{name}: ")
         if "No files found" in text:
             text = "the bucket has no Parquet file there"
             if not path.endswith(".parquet"):
@@ -180,8 +180,6 @@ def s3_table(
         elif "Invalid Parquet file" in text and path.endswith("/"):
             text += "; if macOS has left files such as ._part.parquet there, delete them"
         raise QueryError(f"{name}: {explained(text)}") from None
-    if refusal:
-        raise refusal
     if skipped:
         warnings.append(
             f"{name}: Parquet files in subdirectories that are not KEY=VALUE are skipped:"
@@ -190,10 +188,10 @@ def s3_table(
     return frame
 
 
-def _table_format(name: str, store: AmazonS3, bucket: str, path: str) -> QueryError | None:
-    """Return the error for the directory of a table format, also its partitions and Iceberg's `data/`."""
+def _check_plain(name: str, store: AmazonS3, bucket: str, path: str) -> None:
+    """Refuse the directory of a table format, also its partitions and Iceberg's `data/`."""
     if path.endswith(".parquet"):
-        return None
+        return
     context = datafusion.SessionContext()
     context.register_object_store("s3://", store, bucket)
     root = f"s3://{bucket}/{quote(re.sub(r'(?<![^/])([^/]*=[^/]*/)+$', '', path))}"
@@ -204,8 +202,7 @@ def _table_format(name: str, store: AmazonS3, bucket: str, path: str) -> QueryEr
                 f"{directory}{below}/", pa.schema({"any": pa.int8()}), file_extension=suffix
             )
             if "file_groups" in files.execution_plan().display_indent():
-                return table_format_error(name, directory, log)
-    return None
+                raise table_format_error(name, directory, log)
 
 
 def _count_skipped(store: AmazonS3, bucket: str, url: str) -> int:
