@@ -66,11 +66,11 @@ class Keys:
     def __init__(self) -> None:
         self._values = defaultdict[str, set[str]](set)
 
-    def add(self, directories: Iterable[Mapping[str, str]]) -> None:
-        """Note the keys of some files. The table has them as text."""
+    def add(self, directories: Iterable[Mapping[str, str | None]]) -> None:
+        """Note the keys of some files. The table has them as text, or as NULL if the engine has read them."""
         for own in directories:
             for key, value in own.items():
-                self._values[key].add(value)
+                self._values[key].add(_HIVE_NULL if value is None else value)
 
     @cached_property
     def types(self) -> dict[str, pa.DataType]:
