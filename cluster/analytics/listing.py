@@ -161,7 +161,7 @@ def table_format_error(name: str, directory: str, log: str) -> QueryError:
     """Return the refusal of a table whose directory has one of `TABLE_LOGS`."""
     return QueryError(
         f"{name}: {directory} is a table of {TABLE_LOGS[log]}, and may have removed or unfinished files."
-        f" raftdeck does not read its log ({log}); export the table to plain Parquet, or name one file"
+        f" raftdeck does not read its log ({log}); export the table to plain Parquet"
     )
 
 

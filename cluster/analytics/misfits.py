@@ -92,9 +92,11 @@ def _checked(log: str, change: str, column: str, cells: pa.Array, *row: pa.Array
                 at = pc.index(unread, problems).as_py()
                 how = change or f"raftdeck archive add {log}"
                 remedy = f"change the column's type: {how} {misfit.option}"
+                if misfit.reason != TOO_LONG:
+                    remedy = f"use TRY_CAST({quoted(column)} AS …) after you {remedy}"
                 text = (
                     f"{log}: in partition {partitions[at]} at offset {offsets[at]}, {misfit}."
-                    " Leave out the column or the record, or "
+                    f' Leave out the column or the record (WHERE "offset" <> {offsets[at]}), or '
                     + ('use "appended"' if column == "time" else remedy)
                 )
                 raise QueryError(text)

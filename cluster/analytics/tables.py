@@ -40,7 +40,7 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
     fixed = catalog.view_columns(id_of(log))
     if used := [x for x, kind in (columns or {}).items() if fixed.get(x, kind) != kind]:
         raise LogError(
-            f"a view reads {used[0]} as {fixed[used[0]]}; remove that view first (raftdeck view ls)"
+            f"a view reads {used[0]} as {fixed[used[0]]}; remove that view first (raftdeck view ls, raftdeck view rm)"
         )
     while True:
         old = catalog.tables().get(id_of(log))

@@ -141,7 +141,9 @@ def query_of(view: View) -> Incremental:
 def _add(admin: Admin, view: View, sources: list[LogSpec], **settings: bool) -> View:
     """Create the logs of a view, and list it. `settings` are those of the log of its results."""
     if taken := {view.name, view.state_log} & {log.name for log in admin.logs()}:
-        raise LogExistsError(f"the log {min(taken)} already exists")
+        raise LogExistsError(
+            f"the log {min(taken)} already exists; choose another name, or remove a view with: raftdeck view rm {view.name}"
+        )
     for log in sources:
         keep_records(admin, log)
     starts = tuple(_first_offsets(admin, log) for log in sources)
