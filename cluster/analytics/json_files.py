@@ -84,7 +84,7 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
                     types.unfit.add(name)
                     refusals[REFUSAL(name)] = (
                         f'{path}: line {number}: "{name}" {reason}. Leave out the column or the row,'
-                        " replace the value with null, or quote each value of the field"
+                        " replace the value with null, or quote each value of the field and use TRY_CAST"
                     )
             elif name in kinds and name not in disputed:
                 fields[name], problem = typed(kinds[name], value)

@@ -16,6 +16,7 @@ class EngineWrites:
         self._engines, self._disk = engines, disk
         self._counted: dict[EngineDirectory, int] = {}
         self._look_at = 0
+        self.look(0)  # or the writes before the first look would be free
 
     def look(self, now: int) -> None:
         """Charge once a second, and at most the size of the files, because the page cache absorbs overwrites."""

@@ -63,7 +63,8 @@ def has_other_threads() -> bool:
     """Tell whether real time would go on with another thread, or a job of an executor, while this one computes."""
     import threading
 
-    return threading.active_count() > 1 or bool(_jobs)
+    # From Python 3.13 on, gevent leaves the main thread listed under two ids.
+    return len(set(threading.enumerate())) > 1 or bool(_jobs)
 
 
 def join_threads() -> None:
