@@ -144,6 +144,16 @@ READ_REPLY_BYTES_MAX: Final = 16 * MIB
 REPLY_TEXT_BYTES_MAX: Final = 1 * KIB
 """Text of a refusal, for people."""
 
+CLIENT_HIGH_WATER_MARK: Final = 2 * REQUESTS_IN_FLIGHT_MAX
+"""Replies that ZeroMQ queues per client: a full window of writes and one of reads. ZeroMQ cannot count bytes, so
+further replies wait in `node.lanes.replies`.
+"""
+
+UNSENT_REPLIES_BYTES_MAX: Final = 2 * WRITE_DETAILS_BYTES_MAX
+"""Replies that wait for all clients of a node together, 128 MiB: two of the largest, or 8,192 requests of a client
+of the logs with 16 KiB each.
+"""
+
 # --- snapshots ------------------------------------------------------------------------
 
 SNAPSHOT_CHUNK_BYTES_MAX: Final = 1 << 30

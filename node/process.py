@@ -44,16 +44,18 @@ from node.lanes.tcp import CurveLanes
 from node.limits import (
     APPLY_SLICE_NS,
     ASK_ALL_NS,
+    CLIENT_HIGH_WATER_MARK,
     DISK_FULL_RETRY_NS,
     FORGET_SPREAD_NS,
     PEER_FRAME_BYTES_MAX,
+    PEER_HIGH_WATER_MARK,
 )
 from node.raft.follower import LostCommitError
 from node.raft.messages import Message
 from node.raft.types import FOREVER, NEVER, GroupId, Index, NodeId
 from node.relief import Relief
 from node.runtime import GroupRuntime
-from node.sockets import Socket, bind_router, new_context
+from node.sockets import Dialer, Socket, bind_router, new_context
 from node.status.return_meter import ReturnMeter
 from node.status.status import StatusSource
 from node.storage.guard import LogGuard
@@ -61,7 +63,7 @@ from node.storage.snapshots import SNAPSHOT_DIRECTORY, OperationThread, Snapshot
 from node.storage.store import WalStore, stored_groups
 from node.system import cluster_time
 from node.system.descriptors import of_node
-from node.system.lane_paths import LANES, Lane, lane_path
+from node.system.lane_paths import LANES, Lane, PeerLane, lane_path
 from node.system.waiting import Wake
 from node.tuning import Tuner
 from node.upkeep import Upkeep
@@ -116,8 +118,8 @@ class NodeProcess:
         self._store = WalStore(log, recovered, wake, start.guard.reached)
         self._store.emulated = start.disk.emulated
         self._peers: tuple[NodeId, ...] = ()
-        self._monitors: dict[Socket, NodeId] = {}
-        """The monitors of connections that the waiter knows."""
+        self._dialers: dict[tuple[NodeId, PeerLane], Dialer] = {}
+        """The connections whose monitors the waiter knows."""
         self._retry_at = self._release_at = 0
         self._context: zmq.Context[Any] = new_context()
         self._lanes: dict[Lane, Socket] = {}
@@ -288,8 +290,14 @@ class NodeProcess:
             self._release_at = transport.release()
             if transport.ring.next_ns != FOREVER and admin.report_notes():
                 waiter.touched(("admin",))
-            if node.pulse.peers != self._peers or transport.monitors != self._monitors:
+            if node.pulse.peers != self._peers or transport.dialers != self._dialers:
                 self._follow_members()
+            if now >= transport.redial_at:
+                transport.redial()
+                waiter.touched([_monitor_name(*link) for link in self._dialers])
+            if clients.unsent.clients:
+                clients.send_unsent()
+                self._release_at = min(self._release_at, clients.unsent.retry_at)
             if clients.sends != replied:
                 replied = clients.sends
                 waiter.touched(("client",))
@@ -344,7 +352,8 @@ class NodeProcess:
         """
         timeout_s = 0.0
         if due != NEVER:
-            due = min(due - self._clock.offset_ns, self._admin.next_ns, self._release_at)
+            due -= self._clock.offset_ns
+            due = min(due, self._admin.next_ns, self._release_at, self._transport.redial_at)
             timeout_s = (due - time.monotonic_ns()) / 1e9
             if self._clock.clock_rules:
                 timeout_s = _WRONG_CLOCK_S
@@ -358,8 +367,8 @@ class NodeProcess:
             self._orphaned = True
         if ready <= _NOT_MONITORS:
             return ready
-        for monitor, peer in self._transport.monitors.items():
-            if _monitor_name(peer) in ready and self._transport.lost_peer(monitor) is not None:
+        for peer, lane in self._dialers:
+            if _monitor_name(peer, lane) in ready and self._transport.lost_peer(peer, lane):
                 self._node.peer_lost(peer, self._clock.now_ns(), FORGET_SPREAD_NS)
                 self._clients.peer_lost(peer)
                 ready |= _LANE_NAMES  # an election timer may be due now
@@ -367,17 +376,17 @@ class NodeProcess:
 
     def _follow_members(self) -> None:
         """Watch the connections to new members, and close those to nodes that are no longer members."""
-        monitors, peers = self._transport.monitors, self._node.pulse.peers
+        dialers, peers = self._transport.dialers, self._node.pulse.peers
         if peers != self._peers:
             self._peers = peers
-            for peer in monitors.values():
-                if peer not in peers and self._waiter.watches(_monitor_name(peer)):
-                    self._waiter.forget(_monitor_name(peer))
+            for peer, lane in self._dialers:
+                if peer not in peers:
+                    self._waiter.forget(_monitor_name(peer, lane))
             self._transport.set_peers(peers)
-        for monitor, peer in monitors.items():
-            if not self._waiter.watches(_monitor_name(peer)):
-                self._waiter.add_socket(_monitor_name(peer), monitor)
-        self._monitors = dict(monitors)
+        for link, dialer in dialers.items():
+            if not self._waiter.watches(_monitor_name(*link)):
+                self._waiter.add_socket(_monitor_name(*link), dialer.monitor)
+        self._dialers = dict(dialers)
 
     # ---- opening ---------------------------------------------------------------------------
 
@@ -422,7 +431,8 @@ class NodeProcess:
         try:
             # On some systems, the socket file of a killed process would make the bind fail.
             path.unlink(missing_ok=True)
-            return bind_router(self._context, f"ipc://{path}", PEER_FRAME_BYTES_MAX)
+            unsent_max = CLIENT_HIGH_WATER_MARK if lane == "client" else PEER_HIGH_WATER_MARK
+            return bind_router(self._context, f"ipc://{path}", PEER_FRAME_BYTES_MAX, unsent_max)
         except (OSError, zmq.ZMQError) as error:
             raise StartError(
                 NodeExit.DATA_DIR_UNUSABLE,
@@ -487,5 +497,5 @@ class NodeProcess:
         return [EngineDirectory(config, group, say) for group in on_disk]
 
 
-def _monitor_name(peer: NodeId) -> str:
-    return f"monitor {peer}"
+def _monitor_name(peer: NodeId, lane: PeerLane) -> str:
+    return f"monitor {peer} {lane}"

@@ -2,10 +2,48 @@
 
 pyzmq's `send_multipart` and `recv_multipart` compute with enums for each part. That takes 2 to 6 µs, which
 is more than the part itself takes. These functions use plain numbers.
+
+What each socket does
+---------------------
+=========================  ===============================  ==========================  ====================
+socket                     its queue is full                a handshake fails           death in mid-message
+=========================  ===============================  ==========================  ====================
+DEALER to a peer, also     the frame is dropped and         `Dialer`, on a timer        `send_parts`
+for relayed requests       counted; Raft or the client
+                           sends again
+DEALER of a client or a    the send is refused; the client  `Dialer`, at the next       `send_parts`
+gateway (`Connections`)    tries again                      refused request
+DEALER of `AdminPool`      the request is refused           `Dialer`, at the next       one part
+                                                            refused request
+DEALER of `Control`        cannot happen: one request at    the request times out, and  one part
+                           a time                           the socket is replaced
+REQ of `Ids`               cannot happen: one request at    the request times out, and  blocking send
+                           a time                           the socket is replaced
+SUB of `FrameStream`       the XPUB drops new frames, so    `Dialer`, in `newest`       discarded
+                           `newest` skips the old ones
+ROUTER for peers           it stops reading; it never       listener                    discarded
+                           sends
+ROUTER for clients         replies wait in `ReplyQueues`,   listener                    discarded
+                           up to a limit for the node
+ROUTER for admin requests  the reply is dropped and         listener                    discarded
+and of the supervisor      counted; the request times out
+ROUTER of a coordinator    the reply is dropped             listener                    discarded
+XPUB of the supervisor     that subscriber misses frames    listener                    discarded
+PAIR of a monitor          libzmq's thread waits, so the    has no handshake            has no remote peer
+                           owner must read the events
+=========================  ===============================  ==========================  ====================
+
+listener       libzmq closes that connection, and goes on accepting others.
+discarded      libzmq delivers all parts of a message or none. It discards the rest of a message for a dead receiver.
+blocking send  libzmq discards the message, and the request times out.
+
+The sockets of the benchmarks' baselines and of `doctor` live for one measurement, and have no recovery.
 """
 
 from __future__ import annotations
 
+import contextlib
+import sys
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Any, Final, cast
 
@@ -13,9 +51,11 @@ import msgspec
 import zmq
 
 from node.limits import DRAIN_FRAMES_MAX, PEER_HIGH_WATER_MARK
+from node.raft.types import FOREVER
 from node.system.machine import as_batch_work
 from node.system.waiting import readable
-from wal.common.system.clock import monotonic
+from wal.common.quantities import MS
+from wal.common.system.clock import monotonic, monotonic_ns
 
 if TYPE_CHECKING:
     Socket = zmq.Socket[bytes]
@@ -27,6 +67,10 @@ _POLLIN: Final = int(zmq.POLLIN)
 _POLLOUT: Final = int(zmq.POLLOUT)
 _NOW: Final = int(zmq.NOBLOCK)
 _NOW_AND_MORE: Final = int(zmq.NOBLOCK | zmq.SNDMORE)
+REDIAL_NS_MIN: Final = 100 * MS
+"""Ten of libzmq's own attempts, so that an ordinary reconnect comes first."""
+REDIAL_NS_MAX: Final = 1_000 * MS
+"""The pause doubles up to this. A node that gets its port back waits so long for its peers."""
 
 
 def new_context() -> zmq.Context[Socket]:
@@ -118,12 +162,77 @@ def send_parts(socket: Socket, parts: Sequence[Any]) -> None:
         left -= 1
         frame: Any = part.obj if type(part) is memoryview else None
         is_whole = type(frame) is zmq.Frame and len(frame) == len(part)
-        socket.send(frame if is_whole else part, _NOW_AND_MORE if left else _NOW)
+        try:
+            socket.send(frame if is_whole else part, _NOW_AND_MORE if left else _NOW)
+        except zmq.Again:
+            if 0 < left < len(parts) - 1:
+                # The peer died in mid-message, and libzmq now discards all parts up to a last one.
+                # Without this part, it would discard the next message and report it as sent.
+                socket.send(b"", _NOW)
+            raise
 
 
-def bind_router(context: zmq.Context[Any], endpoint: str, frame_bytes_max: int) -> Socket:
+class Dialer:
+    """Keeps a socket connected, also after a protocol error.
+
+    libzmq reconnects after a refused or broken connection. But it gives up for good after a protocol error, as when
+    another program answers on the port. So if a connection ends and no handshake succeeds within a pause, `redial`
+    connects anew. A peer that is merely down causes one such call, and no further events.
+
+    The owner calls `read_events` when `monitor` is readable, and `redial` when it is due or a send was refused.
+    """
+
+    def __init__(self, socket: Socket, endpoint: str) -> None:
+        """Take over a socket, and connect it. Raises ZMQError; then the socket is closed."""
+        self.socket = socket
+        self.due_ns = FOREVER
+        """When `redial` has work, on the monotonic clock."""
+        self._endpoint = endpoint
+        self._pause_ns = REDIAL_NS_MIN
+        with contextlib.ExitStack() as opening:
+            opening.callback(socket.close, 0)
+            events = zmq.EVENT_DISCONNECTED | zmq.EVENT_HANDSHAKE_SUCCEEDED
+            self.monitor: Socket = socket.get_monitor_socket(events)
+            opening.callback(self.close)
+            socket.connect(endpoint)
+            opening.pop_all()
+
+    def read_events(self) -> bool:
+        """Read all events of the monitor, and tell whether a connection has ended."""
+        has_ended = False
+        while parts := receive_parts(self.monitor):
+            if int.from_bytes(parts[0][:2], sys.byteorder) == zmq.EVENT_DISCONNECTED:
+                has_ended, self.due_ns = True, monotonic_ns() + self._pause_ns
+            else:
+                self.due_ns, self._pause_ns = FOREVER, REDIAL_NS_MIN
+        return has_ended
+
+    def redial(self) -> None:
+        """Connect anew if that is due. This uses the socket and the monitor: see `node.waiter`."""
+        if monotonic_ns() < self.due_ns or has_message(self.monitor):  # it may report a handshake
+            return
+        self.due_ns, self._pause_ns = FOREVER, min(2 * self._pause_ns, REDIAL_NS_MAX)
+        with contextlib.suppress(zmq.ZMQError):  # libzmq may have forgotten the endpoint
+            self.socket.disconnect(self._endpoint)
+        self.socket.connect(self._endpoint)
+
+    def close(self) -> None:
+        """Close the socket and its monitor, and drop unsent messages. A second call does nothing."""
+        if not self.socket.closed:
+            self.socket.disable_monitor()
+        self.monitor.close(0)
+        self.socket.close(0)
+
+
+def bind_router(
+    context: zmq.Context[Any],
+    endpoint: str,
+    frame_bytes_max: int,
+    unsent_max: int = PEER_HIGH_WATER_MARK,
+) -> Socket:
     """Return a ROUTER bound to `endpoint`. Its parts are limited, and it has no linger.
 
+    `unsent_max` messages may wait for each connection.
     A send to a peer that is gone or does not read raises an error (MANDATORY), so that it can be
     counted. Raises ZMQError if the endpoint cannot be bound; then the socket is closed.
     """
@@ -133,7 +242,7 @@ def bind_router(context: zmq.Context[Any], endpoint: str, frame_bytes_max: int) 
     socket.setsockopt(zmq.ROUTER_MANDATORY, 1)
     socket.setsockopt(zmq.MAXMSGSIZE, frame_bytes_max)
     socket.setsockopt(zmq.RCVHWM, PEER_HIGH_WATER_MARK)
-    socket.setsockopt(zmq.SNDHWM, PEER_HIGH_WATER_MARK)
+    socket.setsockopt(zmq.SNDHWM, unsent_max)
     try:
         socket.bind(endpoint)
     except zmq.ZMQError:

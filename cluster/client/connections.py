@@ -20,10 +20,10 @@ from cluster.system.arrivals import DIRECT, open_arrivals
 from cluster.system.network import read_allowance, read_round_trips
 from cluster.system.paths import nodes_of
 from node.lanes.client_wire import REGION_MARK, TARGET
-from node.lanes.tcp import connect
+from node.lanes.tcp import dial
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
-from node.sockets import Socket, new_context, receive_parts, send_parts, wait_for_event
+from node.sockets import Dialer, Socket, new_context, send_parts, wait_for_event
 from node.system.descriptors import shortage
 from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
@@ -119,7 +119,7 @@ class Connections:
         self._context = new_context()
         self._waiter = Waiter[int]()
         """Names the socket of a node by its number, and the monitor of that by the negative number."""
-        self._monitors: dict[NodeId, Socket] = {}
+        self._dialers: dict[NodeId, Dialer] = {}
         self._wake = Wake()
         self._wake_lock = Mutex()
         self._closed = False
@@ -149,10 +149,8 @@ class Connections:
             elif name == _WAKE:
                 self._wake.drain()
                 self.awake = False  # before the caller looks for work, so a later call wakes again
-            else:
-                node = NodeId(-name)
-                while receive_parts(self._monitors[node]):  # it reports only EVENT_DISCONNECTED
-                    lost.append(node)
+            elif self._dialers[NodeId(-name)].read_events():
+                lost.append(NodeId(-name))
         return ready, lost
 
     def fileno(self) -> int:
@@ -186,6 +184,9 @@ class Connections:
             send_parts(socket, parts if self._via is None else [TARGET.pack(node), *parts])
         except KeyError, zmq.Again:
             self.members_at = 0
+            if node in self._dialers:
+                self._dialers[node].redial()
+                self._waiter.touched((-node,))
             return False
         return True
 
@@ -208,7 +209,6 @@ class Connections:
 
     def _connect(self, node: NodeId, address: str) -> None:
         socket = self._context.socket(zmq.DEALER)
-        self.sockets[node] = socket
         if self._region:
             socket.setsockopt(zmq.ROUTING_ID, REGION_MARK + self._region + b"/" + os.urandom(8))
         socket.setsockopt(zmq.IMMEDIATE, 1)
@@ -217,18 +217,16 @@ class Connections:
         socket.setsockopt(zmq.SNDHWM, self._messages_max)
         socket.setsockopt(zmq.RCVHWM, self._messages_max)
         socket.setsockopt(zmq.MAXMSGSIZE, WRITE_DETAILS_BYTES_MAX)
-        self._monitors[node] = socket.get_monitor_socket(zmq.EVENT_DISCONNECTED)
+        self._dialers[node] = dial(socket, self._via or address)
+        self.sockets[node] = socket
         self._waiter.add_socket(node, socket)
-        self._waiter.add_socket(-node, self._monitors[node])
-        connect(socket, self._via or address)
+        self._waiter.add_socket(-node, self._dialers[node].monitor)
 
     def _disconnect(self, node: NodeId) -> None:
-        self.sockets[node].disable_monitor()
         for name in filter(self._waiter.watches, (node, -node)):
             self._waiter.forget(name)
-        for socket in (self.sockets.pop(node), self._monitors.pop(node, None)):
-            if socket is not None:  # `_connect` may have failed before it had a monitor
-                socket.close(linger=0)
+        del self.sockets[node]
+        self._dialers.pop(node).close()
 
     def disown(self) -> None:
         """In a forked child, leave the sockets to the parent."""

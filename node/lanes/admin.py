@@ -33,9 +33,9 @@ import msgpack
 import msgspec
 import zmq
 
-from node.lanes.tcp import connect
+from node.lanes.tcp import dial
 from node.raft.types import FOREVER
-from node.sockets import has_message
+from node.sockets import Dialer, has_message
 
 if TYPE_CHECKING:
     from node.lanes.ring import MessageRing, Report
@@ -343,14 +343,14 @@ class AdminPool:
 
     def __init__(self, context: zmq.Context[zmq.Socket[bytes]], endpoints: Mapping[int, str]):
         self._context = context
-        self._sockets: dict[int, zmq.Socket[bytes]] = {}
+        self._dialers: dict[int, Dialer] = {}
         self._number = 0
         self.malformed = 0
         for node, endpoint in endpoints.items():
             self.add(node, endpoint)
 
-    def add(self, node: int, endpoint: str) -> zmq.Socket[bytes]:
-        """Connect to a further node; return its socket."""
+    def add(self, node: int, endpoint: str) -> Dialer:
+        """Connect to a further node. The caller polls the socket and the monitor of the result."""
         socket = self._context.socket(zmq.DEALER)
         socket.set(zmq.IMMEDIATE, 1)
         socket.set(zmq.LINGER, 0)
@@ -358,25 +358,26 @@ class AdminPool:
         socket.set(zmq.SNDHWM, HIGH_WATER_MARK)
         socket.set(zmq.RCVHWM, HIGH_WATER_MARK)
         socket.set(zmq.MAXMSGSIZE, MESSAGE_BYTES_MAX)
-        connect(socket, endpoint)
-        self._sockets[node] = socket
-        return socket
+        self._dialers[node] = dial(socket, endpoint)
+        return self._dialers[node]
 
-    def remove(self, node: int) -> zmq.Socket[bytes]:
-        """Forget a node. The caller closes the returned socket."""
-        return self._sockets.pop(node)
+    def remove(self, node: int) -> Dialer:
+        """Forget a node. The caller closes the result."""
+        return self._dialers.pop(node)
 
     def sockets(self) -> Iterable[zmq.Socket[bytes]]:
         """Return the sockets to poll for reading."""
-        return self._sockets.values()
+        return [each for x in self._dialers.values() for each in (x.socket, x.monitor)]
 
     def request(self, node: int, verb: str, args: Mapping[str, Any] | None = None) -> int | None:
         """Send a request; return its number, or None if the node cannot be reached now."""
         self._number += 1
         frame = encode_request(self._number, verb, args)
         try:
-            self._sockets[node].send(frame, zmq.NOBLOCK)
+            self._dialers[node].socket.send(frame, zmq.NOBLOCK)
         except zmq.Again:
+            self._dialers[node].read_events()
+            self._dialers[node].redial()
             return None
         return self._number
 
@@ -385,8 +386,10 @@ class AdminPool:
 
         If `ready` is given, only those sockets are read, each up to `REPLIES_PER_TURN`; poll again for the rest.
         """
-        for node, socket in self._sockets.items():
-            replies = 0
+        for node, dialer in self._dialers.items():
+            if ready is None or dialer.monitor in ready:
+                dialer.read_events()
+            socket, replies = dialer.socket, 0
             while ready is None or (socket in ready and replies < REPLIES_PER_TURN):
                 try:
                     parts = socket.recv_multipart(zmq.NOBLOCK)
@@ -402,5 +405,5 @@ class AdminPool:
 
     def close(self) -> None:
         """Close the sockets."""
-        for socket in self._sockets.values():
-            socket.close()
+        for dialer in self._dialers.values():
+            dialer.close()

@@ -25,6 +25,7 @@ from node.lanes.client_wire import (
     decode_request,
     encode_refusal,
 )
+from node.lanes.replies import ReplyQueues
 from node.limits import REQUESTS_BYTES_PER_TURN_MAX
 from node.raft.types import Buffer, GroupId
 from node.sockets import Socket, drain, send_parts
@@ -54,6 +55,8 @@ class ClientLane:
         """A node replaces it with the card that its peers use too."""
         self.arrived: deque[tuple[bytes, Sequence[Buffer]]] = deque()
         """Requests that have passed the card, and wait for `receive`."""
+        self.unsent = ReplyQueues(socket)
+        """While it has replies, the caller calls `send_unsent` after each turn."""
         self.requests = 0
         self.malformed = 0
         self.foreign = 0
@@ -93,22 +96,33 @@ class ClientLane:
     def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
         """Send one reply.
 
-        If the client is gone or too slow, the reply is dropped, and the client asks again. The ROUTER
-        comes from `node.sockets.bind_router`, so it reports when it cannot send.
+        If the client's queue is full, the reply waits in `unsent`. If the client is gone, it is dropped.
+        The ROUTER comes from `node.sockets.bind_router`, so it reports when it cannot send.
         """
         size = sum(map(len, parts))
         self.sends += 1
         try:
-            if not self.card.is_used or client.startswith(_UNMETERED):
+            if self.card.is_used and not client.startswith(_UNMETERED):
+                if not self._repeats_slow_read(client, parts, size):
+                    leave = partial(self._leave, [client, *map(bytes, parts)])
+                    distance_ns = self._distance_ns(client)
+                    self.dropped += not self.card.send(client, size, leave, distance_ns)
+            elif client in self.unsent.clients:
+                self.dropped += self.unsent.add(client, parts)
+            else:
                 send_parts(self._socket, [client, *parts])
-            elif not self._repeats_slow_read(client, parts, size):
-                leave = partial(self._leave, [client, *map(bytes, parts)])
-                self.dropped += not self.card.send(client, size, leave, self._distance_ns(client))
+        except zmq.Again:
+            self.dropped += self.unsent.add(client, parts)
         except zmq.ZMQError:
             self.dropped += 1
             return
         self.frames_out += 1
         self.bytes_out += size
+
+    def send_unsent(self) -> None:
+        """Send the waiting replies that have room now."""
+        self.sends += 1
+        self.dropped += self.unsent.flush()
 
     def _repeats_slow_read(self, client: bytes, parts: Sequence[Buffer], size: int) -> bool:
         """A client repeats a read whose large answer is still in the card. It accepts that first answer.
@@ -140,13 +154,19 @@ class ClientLane:
 
     def _leave(self, addressed: Sequence[Buffer], _took_ns: int) -> None:
         self.sends += 1
+        client = bytes(addressed[0])
         try:
-            send_parts(self._socket, addressed)
+            if client in self.unsent.clients:
+                self.dropped += self.unsent.add(client, addressed[1:])
+            else:
+                send_parts(self._socket, addressed)
+        except zmq.Again:
+            self.dropped += self.unsent.add(client, addressed[1:])
         except zmq.ZMQError as error:
             self.dropped += 1
             if error.errno == zmq.EHOSTUNREACH:  # the client has gone
                 for wire in (self.card.sent, self.card.received):
-                    wire.close(bytes(addressed[0]), self.card.clock())
+                    wire.close(client, self.card.clock())
 
     def _take(self, node: RequestSink, client: bytes, parts: Sequence[Buffer]) -> None:
         if request := self._decode(client, parts):

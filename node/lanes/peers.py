@@ -10,8 +10,8 @@ DEALER from queueing for a dead peer and delivering to its next incarnation. Fra
 clusters, of older incarnations, and those that were received before, are dropped and counted as
 well (see `lives`). On a link that may be narrow, large frames travel in pieces (see `paced`).
 On an emulated machine, every frame and piece then passes the network card (see `metered`).
-A monitor on each control DEALER reports DISCONNECTED: over ipc the kernel closes a dead process's
-sockets at once.
+Each DEALER has a `Dialer`. The end of a control connection means that the peer is lost: over ipc the
+kernel closes a dead process's sockets at once.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ from node.limits import (
 from node.messages import MESSAGE_TYPES, Bulk, Parcel, Relay, RelayReply, SnapshotPart
 from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
-from node.sockets import Socket, drain, has_room, send_parts
+from node.sockets import Dialer, Socket, drain, has_room, send_parts
 from node.system.lane_paths import PeerLane
 
 _RECONNECT_MS = 10
@@ -120,7 +120,10 @@ class PeerTransport:
         """Messages that found a full queue."""
         self.unread: list[str] = []
         """The lanes on which the last `receive` reached a limit, and may have left messages."""
-        self.monitors: dict[Socket, NodeId] = {}
+        self.dialers: dict[tuple[NodeId, PeerLane], Dialer] = {}
+        """The caller waits for their monitors, and then calls `lost_peer`."""
+        self.redial_at = FOREVER
+        """When `redial` is due, on the machine's clock."""
         rules = FaultRules(me.node, time.monotonic_ns)
         self.card = NetworkCard(me.node, time.monotonic_ns)
         self.metered = MeteredLinks(self.card, rules, self._send_metered)
@@ -187,14 +190,11 @@ class PeerTransport:
 
         `send` opens one to another node if it has to: a new node must answer before it knows the members.
         """
-        for monitor, peer in [item for item in self.monitors.items() if item[1] not in peers]:
-            self._lanes["control"].out[peer].disable_monitor()
-            monitor.close(0)
-            del self.monitors[monitor]
+        for peer, name in [link for link in self.dialers if link[0] not in peers]:
+            self.dialers.pop((peer, name)).close()
+            del self._lanes[name].out[peer]
             self.paced.forget(peer)
             self.metered.forget(peer)
-            for lane in self._lanes.values():
-                lane.out.pop(peer).close(0)
         for peer in [peer for peer in self._lives.current if peer not in peers]:
             del self._lives.current[peer]
         for peer in peers:
@@ -205,9 +205,9 @@ class PeerTransport:
     def _connect(self, peer: NodeId) -> None:
         """Open the connections to a peer, one per lane. The peer need not be up."""
         for name, lane in self._lanes.items():
-            lane.out[peer] = self._dealer(self._endpoint_of(name, peer))
-        monitor = self._lanes["control"].out[peer].get_monitor_socket(zmq.EVENT_DISCONNECTED)
-        self.monitors[monitor] = peer
+            if peer not in lane.out:  # an earlier call may have failed halfway
+                self.dialers[peer, name] = self._dial(self._endpoint_of(name, peer))
+                lane.out[peer] = self.dialers[peer, name].socket
 
     def reaches(self, peer: NodeId) -> bool:
         """Tell whether the data lane to a peer is connected and has room. A fault does not show here."""
@@ -269,27 +269,26 @@ class PeerTransport:
                 self.tracer.received(messages)
         return messages
 
-    def lost_peer(self, monitor: Socket) -> NodeId | None:
-        """Read all events of a peer's monitor; return the peer if its connection broke."""
-        lost = None
-        while True:
-            try:
-                monitor.recv_multipart(zmq.NOBLOCK)  # the monitor reports only EVENT_DISCONNECTED
-            except zmq.Again:
-                return lost
-            lost = self.monitors[monitor]
-            self.paced.forget(lost)
-            self.metered.forget(lost)
+    def lost_peer(self, peer: NodeId, lane: PeerLane) -> bool:
+        """Read all events of one connection. Tell whether it is the control connection, and broke."""
+        dialer = self.dialers[peer, lane]
+        is_lost = dialer.read_events() and lane == "control"
+        self.redial_at = min(self.redial_at, dialer.due_ns)
+        if is_lost:
+            self.paced.forget(peer)
+            self.metered.forget(peer)
+        return is_lost
+
+    def redial(self) -> None:
+        """Connect anew where that is due. This uses the monitors: see `node.waiter`."""
+        for dialer in self.dialers.values():
+            dialer.redial()
+        self.redial_at = min((x.due_ns for x in self.dialers.values()), default=FOREVER)
 
     def close(self) -> None:
         """Close all sending sockets and monitors. Unsent messages are dropped."""
-        for socket in self._lanes["control"].out.values():
-            socket.disable_monitor()
-        for socket in (
-            *self.monitors,
-            *(each for x in self._lanes.values() for each in x.out.values()),
-        ):
-            socket.close(0)
+        for dialer in self.dialers.values():
+            dialer.close()
 
     def _decode(self, parts: Sequence[Buffer], name: PeerLane) -> list[Message]:
         """Decode a frame of one lane. A frame that is not valid is counted and gives no messages."""
@@ -331,9 +330,9 @@ class PeerTransport:
             self.metered.receive(lane, parts)
             return ()
         header = self.paced.header_of(parts)
-        is_connected = header.sender in self._lanes["control"].out  # a receipt opens a connection
-        has_place = len(self.monitors) < PEERS_MAX and self._may_send_to_us(header.sender)
-        if not (is_connected or has_place):
+        connected = self._lanes["control"].out  # a receipt opens a connection
+        has_place = len(connected) < PEERS_MAX and self._may_send_to_us(header.sender)
+        if not (header.sender in connected or has_place):
             raise WireError(f"piece: node {header.sender} is not a peer")
         return self.paced.receive(header, parts)
 
@@ -386,7 +385,7 @@ class PeerTransport:
         except KeyError, zmq.ZMQError:  # the peer has left meanwhile, or its queue is full
             self.dropped += 1
 
-    def _dealer(self, endpoint: str) -> Socket:
+    def _dial(self, endpoint: str) -> Dialer:
         socket: Socket = self._context.socket(zmq.DEALER)
         socket.setsockopt(zmq.IMMEDIATE, 1)
         socket.setsockopt(zmq.LINGER, 0)
@@ -395,9 +394,4 @@ class PeerTransport:
         socket.setsockopt(zmq.RECONNECT_IVL_MAX, _RECONNECT_MS_MAX)
         for option, value in self._credentials.items():
             socket.setsockopt(option, value)
-        try:
-            socket.connect(endpoint)
-        except zmq.ZMQError:
-            socket.close()
-            raise
-        return socket
+        return Dialer(socket, endpoint)

@@ -7,7 +7,7 @@ only those who have its secret half. It is stored in `DATA/cluster.key` (mode 06
     up --on ray      all five lanes; each node listens on its host, on five ports of its own
 
 In the second case each run directory has `addresses.json` (mode 0600), with the hosts and the key. Programs
-still name a lane by its socket in the run directory. `connect` looks up where that really is.
+still name a lane by its socket in the run directory. `dial` looks up where that really is.
 """
 
 from __future__ import annotations
@@ -22,6 +22,7 @@ import zmq
 
 from node.exits import NodeExit, StartError
 from node.identity import write_atomically
+from node.sockets import Dialer
 from node.system.lane_paths import LANES, Lane, PeerLane
 
 if TYPE_CHECKING:
@@ -74,12 +75,13 @@ def make_key(cluster_dir: Path) -> str:
     return (cluster_dir / KEY_FILE).read_text(encoding="ascii", errors="replace")
 
 
-def connect(socket: zmq.Socket[bytes], endpoint: str) -> None:
-    """Connect to a lane, also if its node is on another host. Raises ZMQError."""
+def dial(socket: zmq.Socket[bytes], endpoint: str) -> Dialer:
+    """Connect to a lane, also if its node is on another host. Raises ZMQError; then the socket is closed."""
     found = _LANE.fullmatch(endpoint)
     try:
         addresses = found and Addresses.read(Path(found[1]))
     except OSError as error:
+        socket.close(0)
         raise zmq.ZMQError(error.errno) from None
     # A node that has just left has no address any more. Then nobody answers, as on one machine.
     if found and addresses and int(found[2]) in addresses.hosts:
@@ -87,7 +89,7 @@ def connect(socket: zmq.Socket[bytes], endpoint: str) -> None:
             socket.set(option, value)
         lane = next(lane for lane in LANES if lane == found[3])
         endpoint = addresses.endpoint(lane, int(found[2]))
-    socket.connect(endpoint)
+    return Dialer(socket, endpoint)
 
 
 def _credentials(secret: bytes) -> dict[int, bytes | int]:

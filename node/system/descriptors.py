@@ -14,7 +14,7 @@ NODE_SPARE: Final = 128
 
 def of_node(nodes: int, engine: str = "memory", groups: int = 0) -> int:
     """Return the descriptors of a node or a supervisor for its own sockets and files, at most."""
-    return 28 + 11 * nodes + (0 if engine == "memory" else 8 * groups)
+    return 28 + 15 * nodes + (0 if engine == "memory" else 8 * groups)
 
 
 def shortage(sockets: int) -> str:

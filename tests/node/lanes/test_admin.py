@@ -48,8 +48,7 @@ def pool(context, tmp_path):
 
 def ask(pool, node, verb, args=None):
     """Send as soon as the connection stands; ZeroMQ connects in its own time."""
-    [socket] = [s for n, s in pool._sockets.items() if n == node]
-    assert socket.poll(5000, zmq.POLLOUT)
+    assert pool._dialers[node].socket.poll(5000, zmq.POLLOUT)
     number = pool.request(node, verb, args)
     assert number is not None
     return number
@@ -61,7 +60,7 @@ def serve_one(lane, router):
 
 
 def reply_of(pool):
-    assert zmq.select(list(pool.sockets()), [], [], 5)[0]
+    assert zmq.select([dialer.socket for dialer in pool._dialers.values()], [], [], 5)[0]
     [answer] = pool.receive()
     return answer
 
@@ -97,7 +96,7 @@ def test_a_backlog_is_read_in_one_turn_so_that_no_status_waits_behind_it(context
         client, _ = router.recv_multipart()
         for place, size in enumerate([1, 1, *[8 << 10] * 4]):
             router.send_multipart([client, encode_reply(Reply(number, True, [place, bytes(size)]))])
-        [socket] = ready = list(pool.sockets())
+        [socket, _] = ready = list(pool.sockets())
         assert socket.poll(5000)
         turns = [[one.reply.payload[0] for one in pool.receive(x)] for x in (ready, ready, None)]
     assert turns == [[0, 1, 2, 3, 4, 5], [], []]

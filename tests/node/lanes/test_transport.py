@@ -27,6 +27,7 @@ from node.raft.types import Batch, Buffer, GroupId, Index, NodeId, Term
 from node.sockets import bind_router, send_parts
 from tests.node.mutants import DEEP, SEAL_BYTES, peer_mutants
 from tests.node.rig import CLUSTER, batch_of
+from tests.support.waiting import until
 
 ME, PEER, OTHER = NodeId(1), NodeId(2), NodeId(3)
 DEADLINE_S = 60
@@ -456,17 +457,16 @@ def test_a_peer_whose_process_ends_is_reported_by_name(rig):
     control = rig.bind_peer(PEER, "control")
     rig.send_until(lambda: rig.control.frames_out, beat(PEER, ME))
     assert control.recv_multipart()
-    for monitor in rig.transport.monitors:
-        assert rig.transport.lost_peer(monitor) is None, "a living peer is not lost"
+    for link in rig.transport.dialers:
+        assert not rig.transport.lost_peer(*link), "a living peer is not lost"
     control.close()
-    ready, _, _ = zmq.select(list(rig.transport.monitors), [], [], DEADLINE_S)
-    assert ready, "no monitor said anything"
-    assert rig.transport.lost_peer(ready[0]) == PEER
+    lost = until(lambda: [x for x in rig.transport.dialers if rig.transport.lost_peer(*x)])
+    assert lost == [(PEER, "control")]
 
 
 def test_a_peer_that_never_was_is_not_lost(rig):
     rig.transport.send([beat(PEER, ME)])
-    assert not any(monitor.poll(0) for monitor in rig.transport.monitors)
+    assert not any(dialer.monitor.poll(0) for dialer in rig.transport.dialers.values())
 
 
 # --- binding --------------------------------------------------------------------------

@@ -1,0 +1,253 @@
+"""The table in `node.sockets`: full queues, failed handshakes, and peers that die in mid-message."""
+
+import contextlib
+import select
+import socket
+import tempfile
+from pathlib import Path
+
+import pytest
+import zmq
+
+import node.lanes.replies
+import node.sockets
+from cluster.client.connections import Connections, Endpoints
+from node.lanes.admin import HIGH_WATER_MARK, AdminPool
+from node.lanes.clients import ClientLane
+from node.limits import CLIENT_HIGH_WATER_MARK, MIB
+from node.raft.types import FOREVER
+from node.sockets import (
+    REDIAL_NS_MAX,
+    REDIAL_NS_MIN,
+    Dialer,
+    bind_router,
+    drain,
+    new_context,
+    send_parts,
+)
+from tests.node.rig import CLUSTER
+from tests.support.handshakes import fail_handshake, fail_next_handshake
+from tests.support.waiting import until
+
+WAIT_MS = 60_000
+
+
+class Place:
+    """One address, and the sockets of a test."""
+
+    def __init__(self, path):
+        self.path, self.endpoint = path, f"ipc://{path}"
+        self.context, self.sockets = new_context(), []
+
+    def router(self):
+        self.sockets.append(bind_router(self.context, self.endpoint, MIB, CLIENT_HIGH_WATER_MARK))
+        self.sockets[-1].rcvtimeo = WAIT_MS
+        return self.sockets[-1]
+
+    def dealer(self):
+        self.sockets.append(dealer := self.context.socket(zmq.DEALER))
+        dealer.immediate, dealer.reconnect_ivl, dealer.rcvhwm = 1, 10, 16
+        return dealer
+
+    def client(self, router, name):
+        """Return a socket that `router` knows by `name`."""
+        (dealer := self.dealer()).routing_id = name
+        dealer.connect(self.endpoint)
+        dealer.send(b"hello")
+        assert router.recv_multipart() == [name, b"hello"]
+        return dealer
+
+    def raw(self):
+        link = socket.socket(socket.AF_UNIX)
+        link.settimeout(WAIT_MS / 1000)
+        link.connect(str(self.path))
+        return link
+
+
+@pytest.fixture
+def place():
+    with tempfile.TemporaryDirectory(prefix="rd-") as directory:
+        place = Place(Path(directory, "socket"))
+        yield place
+        place.context.destroy(0)
+
+
+# --- a full queue ---------------------------------------------------------------------
+
+
+def reply_numbers(lane, client, count, size):
+    for number in range(count):
+        lane.reply(client, [b"%d" % number, bytes(size)])
+
+
+def read_numbers(lane, dealer, count):
+    numbers = []
+    while len(numbers) + lane.dropped < count:
+        lane.send_unsent()
+        if dealer.poll(1):
+            numbers.append(int(dealer.recv_multipart()[0]))
+    return numbers
+
+
+@pytest.mark.parametrize("way", ["direct", "through the NIC"])
+def test_a_client_that_reads_late_gets_all_replies_in_order(place, way):
+    lane = ClientLane(router := place.router(), CLUSTER)
+    reader = place.client(router, b"reader")
+    if way != "direct":
+        lane.reply = lambda client, parts: lane._leave([client, *parts], 0)
+    reply_numbers(lane, b"reader", 1_000, 4_000)
+    assert read_numbers(lane, reader, 1_000) == [*range(1_000)]
+    assert (lane.unsent.clients, lane.unsent.size) == ({}, 0)
+
+
+def test_clients_that_do_not_read_share_one_budget_and_a_reader_loses_nothing(place, monkeypatch):
+    monkeypatch.setattr(node.lanes.replies, "UNSENT_REPLIES_BYTES_MAX", 4 * MIB)
+    lane = ClientLane(router := place.router(), CLUSTER)
+    for name in (b"a", b"b", b"c"):
+        place.client(router, name)
+        reply_numbers(lane, name, 400, 10_000)
+    reader = place.client(router, b"reader")
+    reply_numbers(lane, b"reader", 400, 10_000)
+    kept = sum(len(reply[1]) for queue in lane.unsent.clients.values() for reply in queue)
+    assert 3 * MIB < kept <= 4 * MIB
+    assert lane.dropped
+    lane.dropped = 0
+    assert read_numbers(lane, reader, 400) == [*range(400)]
+
+
+def test_the_waiting_replies_of_a_client_that_has_left_are_dropped(place):
+    lane = ClientLane(router := place.router(), CLUSTER)
+    leaver = place.client(router, b"leaver")
+    reply_numbers(lane, b"leaver", 400, 10_000)
+    assert lane.unsent.size
+    leaver.close(0)
+    until(lambda: (lane.send_unsent(), lane.unsent.size)[1] == 0)
+    assert not lane.unsent.clients
+
+
+def test_an_admin_request_to_a_node_that_does_not_read_is_refused(place):
+    place.router()
+    with contextlib.closing(AdminPool(place.context, {1: place.endpoint})) as pool:
+        until(lambda: pool.request(1, "status"))
+        sent = (
+            pool.request(1, "status", {"x": bytes(10_000)}) for _ in range(100 * HIGH_WATER_MARK)
+        )
+        assert None in sent
+
+
+def test_a_request_of_a_client_to_a_node_that_does_not_read_is_refused(place):
+    place.router()
+    with contextlib.closing(Connections(Endpoints(CLUSTER, {1: place.endpoint}), 4)) as client:
+        until(lambda: client.send(1, [b"request"]))
+        assert not all(client.send(1, [bytes(10_000)]) for _ in range(1_000))
+
+
+# --- a failed handshake ---------------------------------------------------------------
+
+
+def test_the_pause_doubles_after_each_failed_handshake_and_a_success_resets_it(place, monkeypatch):
+    now = [0]
+    monkeypatch.setattr(node.sockets, "monotonic_ns", lambda: now[0])
+    dialer, pauses = Dialer(place.dealer(), place.endpoint), []
+
+    def await_end():
+        until(dialer.read_events)
+        pauses.append(dialer.due_ns - now[0])
+        now[0] = dialer.due_ns
+
+    for _ in range(6):
+        fail_next_handshake(place.path, dialer.redial)
+        await_end()
+    router = place.router()
+    dialer.redial()
+    assert dialer.socket.poll(WAIT_MS, zmq.POLLOUT)
+    router.close()
+    await_end()
+    dialer.redial()
+    assert dialer.due_ns == FOREVER, "a peer that is down needs no timer"
+    dialer.close()
+    doubled = [REDIAL_NS_MIN << times for times in range(4)]
+    assert pauses == [*doubled, REDIAL_NS_MAX, REDIAL_NS_MAX, REDIAL_NS_MIN]
+
+
+def test_a_connection_that_libzmq_has_restored_is_kept(place, monkeypatch):
+    router, dialer = place.router(), Dialer(place.dealer(), place.endpoint)
+    assert dialer.socket.poll(WAIT_MS, zmq.POLLOUT)
+    router.close()
+    until(dialer.read_events)
+    place.router()
+    assert dialer.monitor.poll(WAIT_MS)
+    due_ns = dialer.due_ns
+    monkeypatch.setattr(node.sockets, "monotonic_ns", lambda: due_ns)
+    dialer.redial()
+    assert dialer.due_ns == due_ns, "an unread event comes first"
+    assert not dialer.read_events()
+    assert dialer.due_ns == FOREVER
+    dialer.close()
+
+
+def test_a_client_reaches_its_node_after_a_failed_handshake(place):
+    with contextlib.closing(Connections(Endpoints(CLUSTER, {1: place.endpoint}), 4)) as client:
+        fail_next_handshake(place.path)
+        router = place.router()
+        until(lambda: client.wait(0) and client.send(1, [b"request"]))
+        assert router.recv_multipart()[1:] == [b"request"]
+
+
+def test_the_admin_pool_reaches_its_node_after_a_failed_handshake(place):
+    with contextlib.closing(AdminPool(place.context, {1: place.endpoint})) as pool:
+        fail_next_handshake(place.path)
+        router = place.router()
+        until(lambda: pool.request(1, "status"))
+        assert router.recv_multipart()
+
+
+def test_a_listener_accepts_others_after_a_failed_handshake(place):
+    router = place.router()
+    fail_handshake(place.raw())
+    place.client(router, b"next")
+
+
+# --- death in mid-message -------------------------------------------------------------
+
+
+@pytest.mark.parametrize("sent", [1, 2])
+def test_the_message_after_one_whose_receiver_died_halfway_arrives_whole(place, sent):
+    router, dealer = place.router(), place.dealer()
+    monitor = dealer.get_monitor_socket(zmq.EVENT_CONNECT_RETRIED)
+    dealer.connect(place.endpoint)
+    assert dealer.poll(WAIT_MS, zmq.POLLOUT)
+
+    class Fatal(list):
+        def __iter__(self):
+            yield from self[:sent]
+            router.close()
+            assert monitor.poll(WAIT_MS)
+            select.select([], [], [], 0.005)  # a send reads libzmq's commands once per millisecond
+            yield from self[sent:]
+
+    with contextlib.suppress(zmq.Again):
+        send_parts(dealer, Fatal([b"a", b"b", b"c"]))
+    dealer.disable_monitor()
+    monitor.close(0)
+    successor = place.router()
+    assert dealer.poll(WAIT_MS, zmq.POLLOUT)
+    send_parts(dealer, [b"first", b"message"])
+    send_parts(dealer, [b"second", b"message"])
+    assert successor.recv_multipart()[1:] == [b"first", b"message"]
+
+
+def test_a_listener_discards_the_parts_of_a_sender_that_died_halfway(place):
+    router = place.router()
+    with place.raw() as link:
+        link.sendall(b"\xff" + bytes(8) + b"\x7f\x03\x01" + b"NULL".ljust(20, b"\0") + bytes(32))
+        ready = b"\x05READY\x0bSocket-Type\0\0\0\x06DEALER"
+        link.sendall(bytes([4, len(ready)]) + ready)
+        answer = b""
+        while b"READY" not in answer:
+            answer += (part := link.recv(200))
+            assert part
+        link.sendall(b"\x00\x05whole" + b"\x01\x04half")
+        assert router.recv_multipart()[1:] == [b"whole"]
+    place.client(router, b"next")
+    assert not drain(router, MIB).messages
