@@ -8,9 +8,9 @@ that runs then.
 
 from __future__ import annotations
 
-import contextlib
 import errno
 import os
+import struct
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any
@@ -28,7 +28,7 @@ from cluster.system.paths import FileLock, control_path, frames_path
 from cluster.system.release import note_release
 from node.lanes.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
 from node.raft.types import FOREVER
-from node.sockets import wait_for_event
+from node.sockets import Dialer, receive_parts, wait_for_event
 from node.system.descriptors import shortage
 from node.system.lane_paths import lane_path
 from wal.common.system.clock import monotonic
@@ -39,6 +39,10 @@ LOOK_INTERVAL_S = 0.25
 LAST_WORDS_MS = 100
 LEASE_S = 3.0
 """For this time after a feed's request, the nodes note appends, heartbeats and syncs."""
+FRAME_STAMP = struct.Struct("<QQ")
+"""The sequence number of a published frame, and when it was sent, in ms on the machine's monotonic clock."""
+FRAME_AGE_S_MAX = 1.0
+"""Five intervals between frames. A full queue drops the new frames, so an older frame may not be the newest."""
 
 
 RESTARTED = "the supervisor that this command was meant for is gone, so nothing was done"
@@ -66,7 +70,7 @@ class Control(Closing):
         self._is_for_node = bool(node)
         self._to = NUMBERED(node) if node else "the supervisor"
         self._context = _new_context()
-        self._socket = _connected(self._context, zmq.DEALER, self._path)
+        self._socket = self._connect()
         self._sockets = [self._socket]
         close_if_forgotten(self, self._context, self._sockets)
         self._number = self._supervisor = 0
@@ -131,7 +135,12 @@ class Control(Closing):
         """Replace the socket, because its queue may still hold a request."""
         if not self._socket.closed:
             self._socket.close()
-            self._sockets[0] = self._socket = _connected(self._context, zmq.DEALER, self._path)
+            self._sockets[0] = self._socket = self._connect()
+
+    def _connect(self) -> zmq.Socket[bytes]:
+        socket = _new_socket(self._context, zmq.DEALER)
+        socket.connect(f"ipc://{self._path}")
+        return socket
 
     def _is_gone(self) -> bool:
         is_replaced = self._supervisor and supervisor_of(self._run_dir) not in (0, self._supervisor)
@@ -221,31 +230,44 @@ class FrameStream:
 
     def __init__(self, run_dir: Path) -> None:
         self._context = _new_context()
-        self._socket = _connected(self._context, zmq.SUB, frames_path(run_dir))
-        close_if_forgotten(self, self._context, [self._socket])
+        self._socket = _new_socket(self._context, zmq.SUB)
+        self._dialer = Dialer(self._socket, f"ipc://{frames_path(run_dir)}")
+        close_if_forgotten(self, self._context, [self._socket, self._dialer.monitor])
         self._socket.set(zmq.SUBSCRIBE, b"frame")
         self._pid = os.getpid()
         self.malformed = 0
 
     def newest(self, timeout_s: float) -> view.frames.ClusterFrame | None:
-        """Wait for a frame and return the newest one; None after the timeout."""
+        """Wait for a frame and return the newest one, which was sent within the last second; None after the timeout."""
         check_seconds("timeout_s", timeout_s)
         _refuse_fork(self._pid)
-        if not wait_for_event(self._socket, int(timeout_s * 1000)):
-            return None
-        parts: list[bytes] = []
-        with contextlib.suppress(zmq.Again):
-            while True:
-                parts = self._socket.recv_multipart(zmq.NOBLOCK)
+        deadline = monotonic() + timeout_s
         try:
-            return view.frames.ClusterFrame.decode(msgpack.unpackb(parts[-1]))
-        except view.frames.FrameError, ValueError, msgpack.UnpackException:
+            while (packed := self._take_recent()) is None:
+                self._dialer.redial()
+                if (left_s := deadline - monotonic()) <= 0:
+                    return None
+                wait_for_event(self._socket, int(min(left_s, LOOK_INTERVAL_S) * 1000) + 1)
+            return view.frames.ClusterFrame.decode(msgpack.unpackb(packed))
+        except view.frames.FrameError, ValueError, struct.error, msgpack.UnpackException:
             self.malformed += 1
             return None
 
+    def _take_recent(self) -> memoryview | None:
+        """Empty the queue, and return its last frame unless that is old."""
+        self._dialer.read_events()
+        last = None
+        while parts := receive_parts(self._socket):
+            last = parts
+        if last is None:
+            return None
+        _, stamp, packed = last
+        _, sent_ms = FRAME_STAMP.unpack(stamp)
+        return packed if monotonic() - sent_ms / 1000 <= FRAME_AGE_S_MAX else None
+
     def close(self) -> None:
         """End the subscription."""
-        self._socket.close()
+        self._dialer.close()
         self._context.term()
 
 
@@ -264,12 +286,11 @@ def _new_context() -> zmq.Context[zmq.Socket[bytes]]:
     return zmq.Context()
 
 
-def _connected(context: zmq.Context[zmq.Socket[bytes]], kind: int, path: Path) -> zmq.Socket[bytes]:
+def _new_socket(context: zmq.Context[zmq.Socket[bytes]], kind: int) -> zmq.Socket[bytes]:
     socket = context.socket(kind)
     socket.set(zmq.LINGER, 0)
     # Not IMMEDIATE: with it, answers that are not read yet are lost when the peer leaves.
     socket.set(zmq.RECONNECT_IVL, 10)
     socket.set(zmq.RCVHWM, 64)
     socket.set(zmq.MAXMSGSIZE, MESSAGE_BYTES_MAX)
-    socket.connect(f"ipc://{path}")
     return socket

@@ -5,14 +5,13 @@ there is a subscriber, else one a second for the recorder, and an extra one for 
 cluster has very many groups, these frames contain the first `STREAM_GROUPS_MAX`. The control verb
 `frame` returns all of them.
 
-On the wire (PUB): `[b"frame", sequence and unix_ms (2 × u64, little endian), msgpack]`.
+On the wire (PUB): `[b"frame", FRAME_STAMP, msgpack]`.
 """
 
 from __future__ import annotations
 
 import contextlib
 import os
-import struct
 import time
 from collections.abc import Callable
 from typing import Final
@@ -23,6 +22,7 @@ import zmq
 from cluster.recording.schema import RECORDING_DIRECTORY, RecordedCommand, RunHeader
 from cluster.recording.writer import Recorder
 from cluster.spec import ClusterSpec
+from cluster.supervisor.control import FRAME_STAMP
 from cluster.supervisor.events import EventLog
 from cluster.supervisor.observe.observer import Observer
 from cluster.view.frames import ClusterFrame
@@ -34,7 +34,6 @@ STREAM_GROUPS_MAX: Final = 64
 TOPIC: Final = b"frame"
 EVENT_FRAME_S: Final = 0.05
 """Shortest time between two extra frames that events cause."""
-FRAME_STAMP: Final = struct.Struct("<QQ")
 
 
 class Publisher:
@@ -101,7 +100,7 @@ class Publisher:
         frame = frame.slimmed(STREAM_GROUPS_MAX)
         document = frame.encode()
         if self.watched:
-            stamp = FRAME_STAMP.pack(frame.sequence, frame.unix_ms)
+            stamp = FRAME_STAMP.pack(frame.sequence, time.monotonic_ns() // 1_000_000)
             with contextlib.suppress(zmq.Again):  # a slow subscriber misses frames
                 self._socket.send_multipart([TOPIC, stamp, msgpack.packb(document)], zmq.NOBLOCK)
         if self._recorder is not None:

@@ -1,5 +1,6 @@
 """Who gets frames, and when (`cluster.supervisor.observe.publisher`)."""
 
+import time
 from typing import Any
 
 import msgpack
@@ -7,8 +8,9 @@ import pytest
 import zmq
 
 import cluster.supervisor.observe.publisher
+from cluster.supervisor.control import FRAME_STAMP
 from cluster.supervisor.events import EventLog
-from cluster.supervisor.observe.publisher import FRAME_STAMP, Publisher
+from cluster.supervisor.observe.publisher import Publisher
 from cluster.view.frames import ClusterFrame
 
 
@@ -93,11 +95,14 @@ def test_a_frame_is_made_once_for_subscribers_and_recorder(desk_of, healthy_fram
     assert not publisher.take_subscriptions()
     socket.inbox = [b"\x01frame"]
     assert publisher.take_subscriptions()
+    before_ms = time.monotonic_ns() // 1_000_000
     publisher.publish()
     assert watcher.made == 1
     [[topic, stamp, body]] = socket.sent
     assert topic == b"frame"
-    assert FRAME_STAMP.unpack(stamp) == (healthy_frame.sequence, healthy_frame.unix_ms)
+    sequence, sent_ms = FRAME_STAMP.unpack(stamp)
+    assert sequence == healthy_frame.sequence
+    assert before_ms <= sent_ms <= time.monotonic() * 1000
     assert ClusterFrame.decode(msgpack.unpackb(body)) == healthy_frame
     assert ClusterFrame.decode(tape.kept[0][0]) == healthy_frame
     socket.inbox = [b"\x00frame"]
