@@ -44,6 +44,7 @@ from cluster.system.kinds.protocol import OF_HARDWARE
 from cluster.system.text import printable
 from node.disk.outcomes import Model
 from node.hardware.notation import texts_of
+from node.system import forks
 from wal import SyncPolicy
 from wal.arguments import expand_home
 
@@ -88,6 +89,7 @@ class Deck:
         check_type("name", self.name, str, "a str")
         check_integer("seed", self.seed)
 
+    @forks.ended_by_parent
     @contextlib.contextmanager
     def cluster(
         self,

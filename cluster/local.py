@@ -54,7 +54,7 @@ from cluster.system.exits import (
     WaitTimeoutError,
     exit_of_node,
 )
-from cluster.system.known import how_to_begin
+from cluster.system.known import how_to_begin, known_clusters, why_stopped
 from cluster.system.late import LateModule
 from cluster.system.names import NUMBERED, NodeNames
 from cluster.system.outline import Outline
@@ -75,7 +75,7 @@ from cluster.system.sizes import LOAD_S_MAX, load_allowance_s, reading_allowance
 from cluster.view.states import ProcessState
 from node.exits import PROGRAM_ENDS, NodeExit
 from node.hardware.notation import texts_of
-from node.system import cluster_time
+from node.system import cluster_time, forks
 from node.system.lane_paths import lane_endpoint
 from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
@@ -130,7 +130,13 @@ def find_run_dir(where: str | None) -> Path:
             )
     elif any(run.name == where for run in running):
         return run_dir_of(where)
-    raise NoClusterError(f"no running cluster {where!r}; running: {listing}")
+    places = (
+        [Path(expand_home(where))]
+        if names_directory(where)
+        else [path for name, path in known_clusters() if name == where]
+    )
+    why = "".join(f"; {text}" for text in map(why_stopped, places) if text)
+    raise NoClusterError(f"no running cluster {where!r}; running: {listing}{why}")
 
 
 def names_directory(where: str) -> bool:
@@ -212,12 +218,14 @@ class LocalCluster:
         """
         from cluster.supervisor.launch import start_supervisor
 
-        read_end, write_end = os.pipe()
+        with forks.POSTPONED:
+            read_end, write_end = os.pipe()
+            forks.withhold(write_end)
         try:
             run_dir = start_supervisor(spec, read_end, program)
             return cls(run_dir, write_end)
         except BaseException:
-            os.close(write_end)
+            forks.close(write_end)
             raise
         finally:
             os.close(read_end)
@@ -256,7 +264,7 @@ class LocalCluster:
         """Disconnect. A cluster from `launch` then ends by itself."""
         self._open.close()
         if self._lifeline >= 0:
-            os.close(self._lifeline)
+            forks.close(self._lifeline)
             self._lifeline = -1
 
     def down(self) -> None:

@@ -35,6 +35,7 @@ from cluster.dlog.reserved import STATE_SUFFIX
 from node.dlog.catalog import LogSpec, without_default_retention
 from node.formats import encode_versioned
 from node.kv.model import Compare, Delete, KeyValue, Put, Step
+from node.system import forks
 
 T = TypeVar("T")
 Kind = Literal["int", "float", "text", "bool"]
@@ -147,8 +148,8 @@ class View(_ViewKeywords, frozen=True):
 def is_archiver_running(directory: Path) -> bool:
     """Tell whether a process holds the `LOCK` of an archive."""
     try:
-        with (directory / LOCK).open() as file:
-            fcntl.flock(file, fcntl.LOCK_SH | fcntl.LOCK_NB)
+        with forks.opened(directory / LOCK) as descriptor:
+            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
     except FileNotFoundError:
         return False
     except BlockingIOError:

@@ -19,6 +19,7 @@ from cluster.system.exits import UnfitEnvironmentError
 from cluster.system.paths import (
     DATA_LOCK_FILE,
     LOCK_FILE,
+    SUPERVISOR_LOG,
     FileLock,
     Holder,
     check_socket_paths,
@@ -81,7 +82,7 @@ def occupy_directories(spec: ClusterSpec, run_dir: Path) -> Iterator[ClusterSpec
         make_data_dir(spec.data_dir)
         take_lock(stack, spec.data_dir / DATA_LOCK_FILE, holder, "data directory in use")
         spec = prepare_data_dir(spec)
-        redirect_output(spec.data_dir / "supervisor.log")
+        redirect_output(spec.data_dir / SUPERVISOR_LOG)
         yield spec
 
 

@@ -21,6 +21,7 @@ from pathlib import Path
 from typing import Final
 
 from node.disk import tree
+from node.system import forks
 
 _MARK_PERIOD_NS: Final = 100_000_000
 """The mark moves a time back by at most 0.1 s. One file in 10^8 has it by chance."""
@@ -63,7 +64,7 @@ def locked(directory: Path) -> Iterator[None]:
     """Keep parallel seeds from seeing a delivery that has no mark yet."""
     with contextlib.ExitStack() as stack:
         with contextlib.suppress(OSError):  # not every file system has locks
-            stack.callback(os.close, fd := os.open(directory, os.O_RDONLY))
+            fd = stack.enter_context(forks.opened(directory))
             for _ in range(_LOCK_TRIES):
                 with contextlib.suppress(BlockingIOError):
                     fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)

@@ -74,6 +74,7 @@ from typing import Final
 
 from cluster.system.exits import UnfitEnvironmentError, UsageError
 from cluster.system.names import NUMBERED
+from node.system import forks
 from node.system.lane_paths import LANES, lane_path
 from node.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 from wal.common.system.clock import monotonic
@@ -88,6 +89,7 @@ LAYOUT_FILE: Final = "ports.json"
 DEMO_RUN_DIR: Final = "demo-run"
 """In the data directory of a demo: its evidence and its report."""
 SPEC_FILE: Final = "CLUSTER.json"
+SUPERVISOR_LOG: Final = "supervisor.log"
 DATA_LOCK_FILE: Final = "LOCK"
 """In the data directory. While it is locked, the data is in use."""
 
@@ -222,10 +224,10 @@ class FileLock:
         """Open the file or directory. None if a directory was removed at this moment."""
         if not self._is_directory:
             flags = os.O_RDONLY if self.path.is_dir() else os.O_RDWR | os.O_CREAT
-            return os.open(self.path, flags | os.O_CLOEXEC, 0o600)
+            return forks.open_withheld(self.path, flags)
         self.path.mkdir(mode=0o700, exist_ok=True)
         try:
-            return os.open(self.path, os.O_RDONLY | os.O_DIRECTORY | os.O_CLOEXEC)
+            return forks.open_withheld(self.path, os.O_RDONLY | os.O_DIRECTORY)
         except FileNotFoundError:
             return None
 
@@ -246,7 +248,7 @@ class FileLock:
             return False
         finally:
             if descriptor >= 0:
-                os.close(descriptor)
+                forks.close(descriptor)
         return False
 
     def release(self) -> None:
@@ -255,22 +257,19 @@ class FileLock:
             # Another process may have created a new file in the meantime. That one stays.
             if _same_file(self._descriptor, self.path):
                 _holder_file(self.path).unlink(missing_ok=True)
-            os.close(self._descriptor)
+            forks.close(self._descriptor)
             self._descriptor = None
 
     @staticmethod
     def is_held(path: Path) -> bool:
         """Say whether a living process holds the lock."""
         try:
-            descriptor = os.open(path, os.O_RDONLY | os.O_CLOEXEC)
+            with forks.opened(path) as descriptor:
+                fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except FileNotFoundError:
             return False
-        try:
-            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
         except BlockingIOError:
             return True
-        finally:
-            os.close(descriptor)
         return path.is_dir() and FileLock.is_held(path / LOCK_FILE)  # b343ef3 locked this file
 
     @staticmethod

@@ -19,6 +19,7 @@ import time
 from collections.abc import Iterator, Set
 from typing import Final
 
+from node.system import forks
 from wal.common.system import libc
 
 WATCHDOG_NAME: Final = "raftdeck-watchdog"
@@ -108,6 +109,7 @@ class Watchdog:
             start_new_session=True,
         )
         assert self._shell.stdin is not None
+        forks.withhold(self._shell.stdin.fileno())
         with contextlib.suppress(BrokenPipeError):  # its SIGCHLD causes the next call
             self._shell.stdin.write(" ".join(map(str, pids)).encode() + b"\n")
         self._pids = frozenset(pids)
@@ -115,6 +117,8 @@ class Watchdog:
     def close(self) -> None:
         """Kill the listed processes now."""
         if self._shell is not None:
+            assert self._shell.stdin is not None
+            forks.forget(self._shell.stdin.fileno())
             self._shell.send_signal(signal.SIGCONT)
             self._shell.communicate()
         self._shell, self._pids = None, frozenset()
@@ -135,7 +139,7 @@ class GroupGuard:
             return
         for group in self._pairs.keys() - groups:
             for end in self._pairs.pop(group):
-                os.close(end)
+                forks.close(end)
         for group in groups - self._pairs.keys():
             self._pairs[group] = kill_at_exit(group)
 
@@ -147,11 +151,12 @@ class GroupGuard:
 
 
 def kill_at_exit(group: int) -> tuple[int, int]:
-    """Return a pair of sockets. When one of them closes, Linux sends SIGKILL to a process group.
+    """Return a pair of sockets for `forks.close`. When one of them closes, Linux sends SIGKILL to a process group.
 
     A number below zero is a single process.
     """
-    first, second = (end.detach() for end in socket.socketpair())
+    with forks.POSTPONED:
+        first, second = (forks.withhold(end.detach()) for end in socket.socketpair())
     if sys.platform == "linux":
         with contextlib.suppress(ProcessLookupError):  # the group has ended already
             for end in (first, second):
@@ -169,4 +174,7 @@ def new_group() -> Iterator[int]:
     """
     command = ["/bin/sh", "-c", "read line"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as leader:
-        yield leader.pid
+        try:
+            yield leader.pid
+        finally:
+            leader.kill()  # a forked child may keep the pipe open

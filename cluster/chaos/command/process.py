@@ -24,7 +24,7 @@ from cluster.chaos.command.orders import ENDING_SIGNALS, RELEASE, Ending, Start,
 from cluster.chaos.command.streams import STDOUT, Streams
 from cluster.supervisor.children.environment import module_environment
 from cluster.system.closing import Closing
-from node.system import cluster_time
+from node.system import cluster_time, forks
 from node.system.family import Family
 
 _CENSUS_S: Final = 0.5
@@ -39,7 +39,9 @@ class CommandProcess(Closing):
         self.killed: list[str] = []
         """The names of the processes that the command left behind."""
         self.is_interrupted = False
-        self._channel, far = Pipe()
+        with forks.POSTPONED:
+            self._channel, far = Pipe()
+            forks.withhold(self._channel.fileno())
         strangers = psutil.pids()
         with far:
             arguments = [str(far.fileno()), str(directory), str(run_dir)]
@@ -84,6 +86,8 @@ class CommandProcess(Closing):
     def close(self) -> None:
         """End the keeper."""
         self._send(RELEASE)
+        if not self._channel.closed:
+            forks.forget(self._channel.fileno())
         self._channel.close()
         self._keeper.wait()
 

@@ -85,8 +85,11 @@ def in_mirror(
         yield program
         return
     command = msgspec.json.decode(str(program.options["command"]), type=Command)
-    with tempfile.TemporaryDirectory(prefix="raftdeck-") as place:
-        mirror = Mirror(command, Path(place))
+    with contextlib.ExitStack() as stack:
+        # With `delete`, a forked child would remove the directory at its exit.
+        place = tempfile.TemporaryDirectory(prefix="raftdeck-", delete=False)
+        stack.callback(place.cleanup)
+        mirror = Mirror(command, Path(place.name))
         mirror.announce_hidden(logging.getLogger(__name__).warning)
         entered = json.dumps(msgspec.to_builtins(mirror.entered(command)))
         try:

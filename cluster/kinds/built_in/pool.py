@@ -7,6 +7,7 @@ has been emptied. In every doubt the cluster is stopped and a new one starts, wh
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import threading
 from collections.abc import Iterator
@@ -89,7 +90,7 @@ class ClusterPool(Closing):
     def __init__(self, directory: Path) -> None:
         self._directory = directory
         self._idle: _Idle | None = None
-        self._lock = threading.Lock()
+        self._lock, self._pid = threading.Lock(), os.getpid()
 
     @contextlib.contextmanager
     def lend(
@@ -114,8 +115,8 @@ class ClusterPool(Closing):
             _stop(other.cluster)
 
     def close(self) -> None:
-        """Stop the idle cluster. The next test gets a new one."""
-        if idle := self._swap(None):
+        """Stop the idle cluster. The next test gets a new one. In a forked child, do nothing."""
+        if os.getpid() == self._pid and (idle := self._swap(None)):
             _stop(idle.cluster)
 
     def _swap(self, new: _Idle | None) -> _Idle | None:
