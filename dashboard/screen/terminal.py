@@ -2,9 +2,10 @@
 
 Textual reads keys as strict UTF-8, and ends with exit code 0 at any other byte. When the terminal is gone,
 its input thread spins, its output thread dies, and the application then waits for that thread for ever.
+It also draws on stderr, wherever that leads, and discards what the program prints there.
 
-Textual has no setting for either. So while an application runs, two names that its driver uses are
-replaced: `getincrementaldecoder` and `sys.__stderr__`. `tests/dashboard/screen/test_terminal_app.py` fails if a
+Textual has no setting for any of this. So while an application runs, three names that it uses are replaced:
+`getincrementaldecoder`, `sys.__stderr__` and `App._capture_stderr`. `tests/dashboard/screen/test_terminal_app.py` fails if a
 version of Textual stops using them.
 """
 
@@ -17,7 +18,6 @@ import io
 import os
 import sys
 from collections.abc import Iterator
-from types import ModuleType
 from typing import Any, Final, TypeVar
 
 from rich.console import RenderableType
@@ -69,13 +69,13 @@ class _Output(io.FileIO):
 
 
 @contextlib.contextmanager
-def _replaced(module: ModuleType, name: str, value: object) -> Iterator[None]:
-    before = getattr(module, name, None)
-    setattr(module, name, value)
+def _replaced(owner: object, name: str, value: object) -> Iterator[None]:
+    before = getattr(owner, name, None)
+    setattr(owner, name, value)
     try:
         yield
     finally:
-        setattr(module, name, before)
+        setattr(owner, name, before)
 
 
 class TerminalApp(App[_Result]):
@@ -91,10 +91,13 @@ class TerminalApp(App[_Result]):
         self._terminal_fds = tuple(filter(os.isatty, range(3))) if os.isatty(0) else ()
         for name in ("COLUMNS", "LINES") if self._terminal_fds else ():
             os.environ.pop(name, None)  # Textual would believe them more than the terminal
-        encoding = sys.__stderr__.encoding if sys.__stderr__ else None
-        buffered = io.BufferedWriter(_Output(2, "w", closefd=False))
+        encoding = sys.__stdout__.encoding if sys.__stdout__ else None
+        screen = 1 if os.isatty(1) else 2  # in a browser's tab, stdout carries Textual's protocol
+        buffered = io.BufferedWriter(_Output(screen, "w", closefd=False))
+        errors = sys.stderr if sys.stderr and not os.isatty(2) else self._capture_stderr
         with (
             _replaced(sys, "__stderr__", io.TextIOWrapper(buffered, encoding, "replace")),
+            _replaced(self, "_capture_stderr", errors),
             _replaced(linux_driver, "getincrementaldecoder", lambda _: KeyDecoder),
         ):
             try:

@@ -248,7 +248,7 @@ def _work(cluster: LocalCluster, plan: DemoPlan, seconds: float, screen: Screen)
 
 
 def _on_terminal() -> bool:
-    seen = sys.stdin.isatty() and sys.stdout.isatty() and sys.stderr.isatty()
+    seen = sys.stdin.isatty() and sys.stdout.isatty()
     return seen and os.environ.get("TERM", "") not in ("", "dumb")
 
 

@@ -70,3 +70,19 @@ def test_a_mouse_report_may_arrive_in_pieces(size):
     decoder = KeyDecoder()
     pieces = (REPORTS[at : at + size] for at in range(0, len(REPORTS), size))
     assert "".join(map(decoder.decode, pieces)) == "\x1b[M!!!".join("abcd")
+
+
+@pytest.mark.long(1)
+def test_with_stderr_in_a_file_the_screen_is_on_the_terminal_and_errors_are_in_the_file(tmp_path):
+    program = PROGRAM.replace("self.typed +=", "print('noted', file=sys.stderr); self.typed +=")
+    errors = tmp_path / "errors.log"
+    command = ["sh", "-c", 'exec "$@" 2>"$0"', str(errors), sys.executable, "-c", program]
+    with closing(Terminal(command)) as terminal:
+        terminal.await_text("<>")
+        terminal.press("a")
+        terminal.await_text("<a>")
+        terminal.press("X")
+        assert terminal.ends() == 1
+        assert terminal.restored()
+    assert errors.read_text().startswith("noted\n")
+    assert "ZeroDivisionError" in errors.read_text()
