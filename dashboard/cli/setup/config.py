@@ -41,14 +41,21 @@ def path(state: State) -> None:
 @click.pass_context
 def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any) -> None:
     """Show every setting, its value, and where that comes from."""
+    from cluster.knobs.hardware import with_hardware
+
     for name in () if where is None else ("cluster", "data" if os.sep in where else "name"):
         if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
             values[name] = where
             ctx.set_parameter_source(name, ParameterSource.COMMANDLINE)
+    given = {name: value for name, value in values.items() if value is not None}
+    resolved = with_hardware(given) if given.get("hardware") else {}
     rows = []
     for setting in SETTINGS:
         value = values[setting.name]
         source = "default" if value is None else _source(ctx, setting.name, setting.variable)
+        if (found := resolved.get(setting.name)) and found != value:
+            origin = f"hardware ({given['hardware']})"
+            value, source = found, origin if value is None else f"{source} over {origin}"
         rows.append((setting.name.replace("_", "-"), value, setting.default, source))
     if as_json:
         settings = {n: {"value": v, "default": d, "source": s} for n, v, d, s in rows}

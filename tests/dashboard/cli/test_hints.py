@@ -1,6 +1,7 @@
 """A first guess works, or its error says what to type instead."""
 
 import contextlib
+import json
 import os
 import sys
 from types import SimpleNamespace
@@ -174,3 +175,14 @@ def test_a_verb_that_lists_its_messages_does_not_echo_their_count(call, monkeypa
     )
     code, _, err = call("net deliver n2")
     assert (code, "--count" in err) == (0, False)
+
+
+def test_config_show_has_the_values_of_a_hardware_file_below_the_flags(call, tmp_path):
+    (file := tmp_path / "lab.toml").write_text(
+        'disk = "2MB/s"\nnic = "1MB/s"\nregions = "us:3,eu:2"'
+    )
+    shown = json.loads(call(f"config show --json --hardware {file} --nic 5MB/s")[1])["settings"]
+    found = {x: (shown[x]["value"], shown[x]["source"]) for x in ("disk", "nic", "nodes")}
+    source = f"hardware ({file})"
+    assert found == {"disk": ("2MB/s", source), "nic": ("5MB/s", "flag"), "nodes": (5, source)}
+    assert call(f"config show --hardware {tmp_path}/missing.toml")[0] == Exit.USAGE
