@@ -96,13 +96,14 @@ def _may_ask(frame: ClusterFrame, group: int, node: int, *, is_first: bool) -> b
 
 
 def _why_not(frame: ClusterFrame, node: int, group: int) -> str:
-    hint = "see: raftdeck leader why"
+    of_group = f" --group {group}" if group else ""
+    hint = f"see: raftdeck leader why{of_group}"
     if frame.held():
         hint = "messages are held"
     elif frame.leader(group) and node not in frame.connected(group):
         hint = "the leader does not reach it; see: raftdeck faults"
     elif why := obstacle_text(frame, node, group):
-        hint = f"it is not ready ({why}); see: raftdeck status"
+        hint = f"it is not ready ({why}); see: raftdeck status{of_group}"
     return f"{frame.names(node)} did not take over; {hint}"
 
 

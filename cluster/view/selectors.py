@@ -288,7 +288,7 @@ def _leader(frame: view.frames.ClusterFrame, group: int) -> int:
         raise CommandError(
             Exit.FAILED,
             f"no node leads group {group} at present; wait for one with:"
-            " raftdeck status --wait leader=1",
+            " raftdeck status --wait leader=all",
         )
     return leader
 

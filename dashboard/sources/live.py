@@ -75,7 +75,7 @@ class LiveSource:
         """See `FrameSource.edge`."""
         span = self.span()
         if span is not None and self._back_ms and span[0] <= span[1] - self._back_ms:
-            return "this goes back ten minutes; for older data: raftdeck dash --replay"
+            return f"this goes back ten minutes; for older data: raftdeck dash --replay {self._run_dir.name}"
         return self._edge
 
     def latest(self) -> ClusterFrame | None:

@@ -70,7 +70,7 @@ def recorded_scenario(
     name, first, span = recording.header.name, recording.frame_from(from_ms), recording.span()
     if first is None or span is None:
         raise InconclusiveError(
-            f"{name}: nothing is recorded at that time; see: raftdeck runs show"
+            f"{name}: nothing is recorded at that time; see: raftdeck runs show RUN"
         )
     first = recording.frame_at(from_ms) or first
     times = range(from_ms, min(span[1], until_ms or span[1]) + 1)
@@ -86,7 +86,7 @@ def recorded_scenario(
     drafts += _knob_steps(recording, first, times, has_removals=bool(stored))
     if not drafts:
         raise InconclusiveError(
-            f"{name}: no fault and no change of a knob is recorded; see: raftdeck runs show"
+            f"{name}: no fault and no change of a knob is recorded; see: raftdeck runs show RUN"
         )
     drafts.sort(key=lambda draft: draft.unix_ms)
     zero_ms = drafts[0].unix_ms - 1000 * MARGIN_S

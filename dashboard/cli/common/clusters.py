@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from cluster.system.exits import CommandError, Exit
+from dashboard.cli.common.output import advise_on
 
 if TYPE_CHECKING:
     from cluster.local import LocalCluster
@@ -22,6 +23,7 @@ def attach(cluster: str | None) -> LocalCluster:
     from cluster.local import STEP_VARIABLE, LocalCluster
 
     found = LocalCluster.attach(cluster)
+    advise_on(found.run_dir.name)
     context = click.get_current_context()
     context.call_on_close(found.close)
     context.with_resource(found.as_step(os.environ.get(STEP_VARIABLE, "")))

@@ -250,6 +250,8 @@ class Verb(_Documented):
         from node.system.machine import raise_descriptor_limit
 
         raise_descriptor_limit()  # macOS starts with 256, and a client of five nodes takes 45
+        if (state := ctx.find_object(State)) is not None:
+            state.cluster, state.context = ctx.params.get("cluster"), ctx
         command = "" if _uses_terminal(ctx.params) else path_of(ctx)
         from dashboard.cli.common import progress  # --help does not need it
 

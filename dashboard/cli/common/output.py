@@ -49,12 +49,24 @@ def _plain(value: object) -> str:
     return str(value)
 
 
+def advise_on(cluster: str) -> None:
+    """Name the cluster that the advice of this verb is about, where `--cluster` has not."""
+    state = click.get_current_context().obj
+    state.cluster = state.cluster or cluster
+
+
+def addressed(text: str) -> str:
+    """Return a message whose advised commands act on the cluster of the running verb."""
+    ctx = click.get_current_context(silent=True)
+    return str(ctx.obj.addressed(text)) if ctx and ctx.obj else text
+
+
 def note(text: str) -> None:
     """Tell a person something: on stderr, as everything that is not data."""
     from cluster.system.text import printable
 
     with contextlib.suppress(OSError):  # the exit code speaks where nothing else can
-        click.echo(printable(text, keep="\n\t"), err=True)
+        click.echo(printable(addressed(text), keep="\n\t"), err=True)
 
 
 @contextlib.contextmanager

@@ -21,10 +21,23 @@ from node.assertions import NO_ASSERTIONS
 
 @dataclass(slots=True)
 class State:
-    """What the options that stand before a verb said. One per run of the program."""
+    """What the options that stand before a verb said, and what the verb works on. One per run of the program."""
 
     debug: bool = False
     config: Path | None = None
+    cluster: str | None = None
+    """The name or data directory of the cluster that the verb works on, once that is known."""
+    context: click.Context | None = None
+
+    def addressed(self, text: str) -> str:
+        """Return a message whose advised commands act on the verb's cluster."""
+        if not (self.cluster and self.context and "raftdeck " in text):
+            return text
+        from dashboard.cli.common.advice import addressed
+
+        with contextlib.suppress(CommandError, OSError):  # the message matters more than its advice
+            return addressed(text, self.cluster, self.context)
+        return text
 
     def lacks_file(self) -> bool:
         """Tell whether there is certainly no settings file. `file_settings` reports all other problems."""
@@ -110,7 +123,7 @@ def _report(error: Exception, state: State) -> int:
 
         traceback.print_exception(error)
     if isinstance(error, CommandError):
-        note(f"Error: {with_reading_commands(str(error))}")
+        note(state.addressed(f"Error: {with_reading_commands(str(error))}"))
         return int(error.exit_code)
     if isinstance(error, OSError) and is_of_output(error):
         _drop(sys.stdout)

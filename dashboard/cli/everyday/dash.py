@@ -10,7 +10,7 @@ from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, cluster_option, large_option, light_option
-from dashboard.cli.common.output import note
+from dashboard.cli.common.output import advise_on, note
 from dashboard.cli.common.screens import (
     data_dir_of,
     live_controller,
@@ -69,6 +69,7 @@ def dash(
     from cluster.local import find_run_dir
 
     run_dir = find_run_dir(name or cluster)
+    advise_on(run_dir.name)
     data_dir = data_dir_of(run_dir)
     look = look_of(ascii_only=ascii_only, light=light, hz=hz, data_dir=data_dir, shots=shots)
     with live_controller(run_dir, readonly=readonly, large=large) as controller:

@@ -19,7 +19,7 @@ from dashboard.cli.common import guests, own_client, progress, servers
 from dashboard.cli.common.clusters import attach, note_release_of
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option, on_option
-from dashboard.cli.common.output import note, print_json
+from dashboard.cli.common.output import advise_on, note, print_json
 from dashboard.cli.common.settings import node_options, setting_option
 
 if TYPE_CHECKING:
@@ -162,6 +162,7 @@ def up(
     launch = LocalCluster.launch_detached if detach else LocalCluster.launch
     with progress.showing("starting the supervisor"):
         cluster = launch(spec, program)
+    advise_on(str(spec.data_dir) if settings["data"] else spec.name)
     with contextlib.closing(cluster):
         try:
             _warn_of_settings(cluster.spec)

@@ -46,7 +46,7 @@ def show(cluster: str | None, group: int, every: bool, as_json: bool) -> None:
         raise CommandError(
             Exit.NO_QUORUM,
             why_leader_unknown(frame, group)
-            or f"no node leads group {group}; wait with: raftdeck status --wait leader=1",
+            or f"no node leads group {group}; wait with: raftdeck status --wait leader=all",
         )
     figures = {name: leader_row(frame, group)[name] for name in ("term", "commit")}
     if as_json:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shlex
 import sys
 from collections.abc import Callable
 from random import Random
@@ -89,10 +88,7 @@ def _command(action: Action) -> Verb:
         elif action.group != "disk":  # disks tell their own
             _note_terms(action, {**action.implied(options), **options})
         elif action.undone_by == "start" and "for_ms" not in options:
-            where = f" --cluster {shlex.quote(cluster)}" if cluster else ""
-            note(
-                f"to start again: raftdeck node start {found.spec.names.join(result.nodes)}{where}"
-            )
+            note(f"to start again: raftdeck node start {found.spec.names.join(result.nodes)}")
 
     act.__doc__ = explain(action)
     return verb(action.word, example=action.example)(act)

@@ -223,7 +223,7 @@ def _moments(first_ms: int, last_ms: int, hz: float) -> list[int]:
     moments = range(first_ms, last_ms + 1, round(1000 / hz))
     if last_ms <= first_ms:
         raise CommandError(
-            Exit.USAGE, "nothing is recorded between --at and --until; see: raftdeck runs show"
+            Exit.USAGE, "nothing is recorded between --at and --until; see: raftdeck runs show RUN"
         )
     if len(moments) > SCREENS_MAX:
         raise CommandError(
