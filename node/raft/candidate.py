@@ -18,7 +18,7 @@ from node.raft.messages import Message, PreVote, PreVoteReply, Vote, VoteReply, 
 from node.raft.quorum import Tally, VoteResult
 from node.raft.roles import Event
 from node.raft.state import State
-from node.raft.types import NodeId, Role, Term
+from node.raft.types import NEVER, NodeId, Role, Term
 
 
 def step(state: State, message: Message, now: int) -> None:
@@ -60,6 +60,7 @@ def take_over(state: State, reason: Reason, now: int) -> None:
     """Campaign at the leader's wish, if we are a voter. This needs no PreVote (thesis §3.10)."""
     if state.membership.may_vote(state.config.node):
         state.elections_started += 1
+        state.asks_all_until = NEVER  # we have the leader's whole log
         lose_leader(state, reason, now)
         _become_candidate(state, Event.TAKE_OVER, now)
 
@@ -115,9 +116,7 @@ def _count_pre_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> 
     result = state.pre_tally.record(voter, granted=granted)
     if result is VoteResult.LOST:
         change_role(state, Event.CAMPAIGN_LOST, now)
-    elif result is VoteResult.WON and (
-        now >= state.asks_all_until or set(state.membership.voters) <= set(state.votes)
-    ):
+    elif result is VoteResult.WON and not _awaits_all_voters(state, now):
         _become_candidate(state, Event.PRE_VOTE_WON, now)
 
 
@@ -128,5 +127,12 @@ def _count_vote(state: State, voter: NodeId, now: int, *, granted: bool) -> None
     if result is VoteResult.LOST:
         change_role(state, Event.CAMPAIGN_LOST, now)
     elif result is VoteResult.WON and state.hard_state_is_durable():
+        if not state.config.pre_vote and _awaits_all_voters(state, now):
+            return
         leader.become_leader(state, now)
         state.elected_by = tally.granted
+
+
+def _awaits_all_voters(state: State, now: int) -> bool:
+    """Tell whether a majority is not enough yet (`State.asks_all_until`). The first round of a campaign asks this."""
+    return now < state.asks_all_until and not set(state.membership.voters) <= set(state.votes)
