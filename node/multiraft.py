@@ -384,6 +384,10 @@ class MultiRaft:
         if has_quiescent or pulse.quiescent:
             for number in pulse.note_quiescent(self._awake, now):
                 del self._awake[number]
+        if self.key_groups > 1:
+            self._first.pending.write_bytes = self._first.pending.reads = 0
+            for _, group in self._awake_items:
+                group.count_pending()
         if self.service is not None:
             self.service.turn(now)
         # The lag of the main loop is how long a message may have waited.
@@ -574,7 +578,7 @@ class MultiRaft:
                 group.take_reads(ready.reads)
             # The offered snapshot may have been installed in this very turn.
             if ready.offer and ready.offer.index > group.core.commit and transfer:
-                transfer.take_offer(ready.offer, now)
+                group.core.declines_offer = not transfer.take_offer(ready.offer, now)
         if beats := self.pulse.beats(now):
             leaving[:0] = beats
         if transfer is not None and (transfer.fetch is not None or transfer.lent):

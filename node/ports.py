@@ -283,6 +283,16 @@ class SnapshotSink(Protocol):
         """Give up, and remove what was written."""
 
 
+class FetchSink(SnapshotSink, Protocol):
+    """Another node's snapshot that is being written."""
+
+    is_allocating: bool
+    """Whether the outcome of `allocate` is still unknown."""
+
+    def allocate(self, size: int) -> None:
+        """Take the space for the whole file, after its first piece. Without that space, it has `failed`."""
+
+
 class SnapshotDone(msgspec.Struct, frozen=True):
     """A snapshot became durable or failed (`error`)."""
 
@@ -323,7 +333,7 @@ class Snapshots(Protocol):
     def refill_reserve(self) -> None:
         """Take back the space for a snapshot on a full disk, if some of it was used."""
 
-    def receive(self, group: GroupId, place: LogStart) -> SnapshotSink:
+    def receive(self, group: GroupId, place: LogStart) -> FetchSink:
         """Start to write the file of another node's snapshot, piece by piece as it was sent."""
 
     def open_file(self, group: GroupId, index: Index) -> ReadFile | None:

@@ -68,6 +68,7 @@ from node.raft.types import (
     Role,
     Term,
 )
+from node.sharing import is_exhausted
 from wal.common.quantities import MS
 from wal.compression import Codec
 
@@ -94,6 +95,13 @@ class _Waiting(msgspec.Struct, frozen=True):
     """Whether a policy has limited the batch."""
 
 
+class Pending(msgspec.Struct):
+    """What waited in all groups of a node after the last turn. A node with one group leaves it at zero."""
+
+    write_bytes: int = 0
+    reads: int = 0
+
+
 class Shared(msgspec.Struct, frozen=True, kw_only=True):
     """What all groups of a node have in common."""
 
@@ -103,6 +111,7 @@ class Shared(msgspec.Struct, frozen=True, kw_only=True):
     meter: WriteMeter = msgspec.field(default_factory=WriteMeter)
     attention: dict[GroupId, GroupRuntime] = msgspec.field(default_factory=dict)
     """The groups that take part in the next turn. A group adds itself when a client's request arrives."""
+    pending: Pending = msgspec.field(default_factory=Pending)
     say: Callable[[str], None] = lambda _: None
     """Writes a line for people into the node's log file."""
     has_ledger: bool = False
@@ -151,7 +160,7 @@ class GroupRuntime:
             shared.meter,
             shared.attention,
         )
-        self.say, self.has_ledger = shared.say, shared.has_ledger
+        self.say, self.has_ledger, self.pending = shared.say, shared.has_ledger, shared.pending
         self.noop, self.machine_on_disk = start.noop, start.machine_on_disk
         self._has_leases = bool(machine.state.leases)
         self.turns = 0
@@ -224,6 +233,11 @@ class GroupRuntime:
         self.attention[self._group] = self
         return self.policy.transfer(target, reason, now)
 
+    def wake(self, now: int) -> None:
+        """End the quiescence, and take part in the next turn."""
+        self.attention[self._group] = self
+        self.core.wake(now)
+
     def campaign_again(self, now: int) -> None:
         """See `Core.campaign_again`."""
         self.attention[self._group] = self
@@ -237,8 +251,7 @@ class GroupRuntime:
         core = self.core
         if core.hands_over:
             return False
-        self.attention[self._group] = self
-        core.wake(now)
+        self.wake(now)
         self._note_leadership(now)
         session = core.log.last_index + 1
         entries = [encode(each, session, seq, seq) for seq, each in enumerate(operations, 1)]
@@ -255,16 +268,14 @@ class GroupRuntime:
 
     def shorten_history(self, size: int, now: int) -> None:
         """As the leader, make all replicas drop the oldest events, down to `size` bytes. The limit stays."""
-        self.attention[self._group] = self
-        self.core.wake(now)
+        self.wake(now)
         self._note_leadership(now)
         for entry in (encode_noop(size), encode_noop(self.machine.state.history.bytes_max)):
             self._append([(1, len(entry).to_bytes(4, "little") + entry)], now)
 
     def start_ledger(self, now: int) -> None:
         """As the leader, make the ledgers of all replicas begin anew from the same state."""
-        self.attention[self._group] = self
-        self.core.wake(now)
+        self.wake(now)
         self._note_leadership(now)
         entry = encode_ledger_start()
         self._append([(1, len(entry).to_bytes(4, "little") + entry)], now)
@@ -296,7 +307,10 @@ class GroupRuntime:
         if request.needs_leader and self.core.role is not Role.LEADER:
             self._refuse(request.client, request.request_id, Status.NOT_LEADER)
             return
-        if len(self._reads) + len(self._granted) >= READS_PENDING_MAX:
+        own, total = len(self._reads) + len(self._granted), self.pending.reads
+        if own >= READS_PENDING_MAX or (
+            total and is_exhausted(READS_PENDING_MAX, total=total, own=own)
+        ):
             # On a lagging node, the reads that wait for entries must not keep local reads out.
             displaces = request.local and self._granted and self._granted[-1][0] > self.applied
             refused = self._granted.pop()[1] if displaces else request
@@ -400,7 +414,15 @@ class GroupRuntime:
             return Status.BUSY  # all nodes may share the disk, and each writes the batch once
         if not self.core.accepts(size) or store.queued_bytes + size > QUEUED_BYTES_MAX:
             return Status.BUSY
+        total = self.pending.write_bytes
+        if total and is_exhausted(QUEUED_BYTES_MAX, total=total, own=waiting):
+            return Status.BUSY
         return None
+
+    def count_pending(self) -> None:
+        """Add what waits in this group to `pending`."""
+        self.pending.write_bytes += self._backlog.bytes + self.core.uncommitted_bytes
+        self.pending.reads += len(self._reads) + len(self._granted)
 
     # ---- after the turn's Ready ------------------------------------------------------------
 

@@ -29,12 +29,8 @@ class Known(msgspec.Struct):
         """Its entry in the catalog."""
         return self.log.partitions[self.number]
 
-    def node_sets(self) -> Iterator[NodeSet]:
-        """Yield the node set of each epoch that is open or has records. `placed_sets` replaces it; a release had it."""
-        return (node_set for node_set, _ in self.placed_sets())
-
     def placed_sets(self) -> Iterator[tuple[NodeSet, tuple[str, ...]]]:
-        """Yield the same, each with its `Placement.regions`."""
+        """Yield the node set of each epoch that is open or has records, with its `Placement.regions`."""
         how = self.log.replication
         nodes_min = how.w + (not self.log.sequencer_stores)
         for epoch in self.state.epochs:
@@ -56,6 +52,8 @@ class Host(Protocol):
     round_trip_ns: int
     """The longest one between two regions."""
     partitions: dict[int, Known]
+    window_bytes: int
+    """The size of the batches that its sequencers have not released."""
 
     async def confirm(self) -> None:
         """Wait until the catalog and `members` are at least as new as this call (`node.dlog.barrier`)."""

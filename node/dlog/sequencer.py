@@ -49,11 +49,14 @@ from node.dlog.syncs import Syncs
 from node.lanes.write_meter import WriteMeter, Writes
 from node.limits import MIB
 from node.raft.types import NEVER, Buffer
+from node.sharing import is_exhausted
 from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 
 WINDOW_BYTES: Final = 32 * MIB
-"""Batches that are not released. This is room for six producers at full speed."""
+"""Batches of a partition that are not released. This is room for six producers at full speed."""
+WINDOWS_BYTES: Final = 4 * WINDOW_BYTES
+"""The same for all partitions that a node sequences."""
 CHECKPOINT_NS: Final = SECOND
 CHECKPOINT_BATCHES: Final = 1_024
 TAIL_BATCHES_MAX: Final = 4 * CHECKPOINT_BATCHES
@@ -222,6 +225,7 @@ class Sequencer:
         """Stop, because the term is over. The next recovery decides about the batches in flight."""
         self._loop.cancel(self)
         self.syncs.close()
+        self._host.window_bytes -= self._window_bytes
         for flight in self._window:
             flight.answer.set(Failed(Problem.DEPOSED))
 
@@ -442,6 +446,7 @@ class Sequencer:
         self._accepted.add(flight.head)
         self._window.append(flight)
         self._window_bytes += flight.head.size
+        self._host.window_bytes += flight.head.size
         self._tail_batches += 1
         self.next_offset = flight.head.end
         self._loop.spawn(self._replicate(flight, request.payload), self)
@@ -477,7 +482,9 @@ class Sequencer:
         if not self._host.has_space(size):
             self._refused_at = self._loop.now
             raise RefusalError(Problem.DISK_FULL)
-        if self._window_bytes >= WINDOW_BYTES or self._tail_batches >= TAIL_BATCHES_MAX:
+        own, total = self._window_bytes, self._host.window_bytes
+        is_full = own >= WINDOW_BYTES or is_exhausted(WINDOWS_BYTES, total=total, own=own)
+        if is_full or self._tail_batches >= TAIL_BATCHES_MAX:
             raise RefusalError(Problem.BUSY, self._problem)
         placement = self._state.epochs[-1].placement
         copyset = placement.pick(self._id, self.next_offset, up)
@@ -545,6 +552,7 @@ class Sequencer:
             )
             assert flight.head.epoch == self.term
             self._window_bytes -= flight.head.size
+            self._host.window_bytes -= flight.head.size
             self._problem, self._refused_at = "", NEVER
             self._count(head := flight.head)
             if flight.is_buffered:

@@ -90,7 +90,7 @@ class Dlog:
         self.members: Nodes = ()
         self.leaving: Nodes = ()
         self.regions: Regions = NO_REGIONS
-        self.round_trip_ns = 0
+        self.round_trip_ns = self.window_bytes = 0
         self._hardware = Hardware()
         self.partitions: dict[int, Known] = {}
         self.sequencers: dict[int, Sequencer] = {}

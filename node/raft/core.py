@@ -42,14 +42,12 @@ from node.raft.all_roles import (
 )
 from node.raft.cause import Reason
 from node.raft.election import Timeouts
+from node.raft.leadership import SENT_BY_LEADERS
 from node.raft.messages import (
-    Append,
-    Heartbeat,
     Message,
     PreVote,
     PreVoteReply,
     ReadIndexReply,
-    SnapshotOffer,
     Vote,
     Wake,
 )
@@ -73,7 +71,6 @@ from node.raft.types import (
     Term,
 )
 
-_SENT_BY_LEADERS = frozenset((Append, Heartbeat, SnapshotOffer))
 _FOLLOWER = Role.FOLLOWER  # looking up a member of an enum is slow
 
 
@@ -108,7 +105,7 @@ class Core(State):
             self._step_in_term(message, now)
 
     def _step_in_term(self, message: Message, now: int) -> None:
-        if type(message) in _SENT_BY_LEADERS:
+        if type(message) in SENT_BY_LEADERS:
             change_role(self, Event.LEADER_HEARD, now, message.sender)
         if type(message) is Vote:
             voter.on_vote(self, message, now)

@@ -119,6 +119,7 @@ def _on_heartbeat(state: State, message: Heartbeat, now: int) -> None:
         state.quiescent,
         state.disk_full,
         state.apply_ms,
+        state.declines_offer,
     )
     durable = state.durable_hard_state.term == state.term
     outbox = state.outbox

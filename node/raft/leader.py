@@ -139,17 +139,27 @@ def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None
             resign(state, Reason.REMOVAL, now, 0)
             return
     idle = is_idle(state) and not (leadership.reads or state.hands_over)
-    if idle and leadership.all_quiescent(heard_peers(state, now)):
-        state.quiescent = True
-    else:
-        quiesce = leadership.offer.renew(leadership.reads, idle=idle)
-        _send_heartbeats(state, leadership, now, quiesce=quiesce)
+    if idle and leadership.all_quiescent(heard := heard_peers(state, now)):
+        leadership.note_absent(heard)
+        if not has_news_of_release(state):
+            state.quiescent = True
+            return
+    quiesce = leadership.offer.renew(leadership.reads, idle=idle)
+    _send_heartbeats(state, leadership, now, quiesce=quiesce)
+
+
+def has_news_of_release(state: State) -> bool:
+    """Tell whether we lead an idle group, and a heartbeat would release log that is kept for a lagging node."""
+    leadership = state.leadership
+    if leadership is None or all(its.match >= state.commit for its in leadership.progress.values()):
+        return False
+    return leadership.releasable(state.commit, state.hold_share) > state.release_limit
 
 
 def _send_heartbeats(
     state: State, leadership: Leadership, now: int, *, quiesce: bool = False
 ) -> None:
-    limit = leadership.releasable(min(state.commit, state.durable_index))
+    limit = leadership.releasable(min(state.commit, state.durable_index), state.hold_share)
     state.release_limit = max(state.release_limit, limit)
     leadership.send_heartbeats(state.commit, state.release_limit, now, quiesce=quiesce)
 

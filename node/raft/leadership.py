@@ -9,7 +9,7 @@ so its state cannot leak into another term. The leader counts its own disk like 
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from operator import attrgetter
 
 from node.raft.cause import Reason
@@ -25,7 +25,7 @@ from node.raft.messages import (
     SnapshotOffer,
     TimeoutNow,
 )
-from node.raft.progress import PROBE_BYTES, Progress, ProgressState, releasable
+from node.raft.progress import PROBE_BYTES, SILENT_CHECKS, Progress, ProgressState, releasable
 from node.raft.quiescence import QuiescenceOffer
 from node.raft.quorum import is_quorum, quorum_reached
 from node.raft.reads import PendingReads
@@ -49,6 +49,8 @@ _FETCH_FACTOR = 4
 """While a follower fetches a snapshot, four times as much log is kept: 1 GiB. Fetching 1 GiB takes about 10 s,
 and the log may grow by 50 MiB/s meanwhile. With less, the follower might need a snapshot again.
 """
+SENT_BY_LEADERS = frozenset((Append, Heartbeat, SnapshotOffer))
+"""Each of these messages restarts a follower's election timer."""
 _size_of = attrgetter("size")
 
 
@@ -93,7 +95,7 @@ class Leadership:
         self.hears_quorum = True
         """Whether a quorum answered before the latest check, even if Appends did not reach it."""
         self.silent_until = NEVER
-        """Until then, we send neither heartbeats nor entries."""
+        """Until then, no message of `SENT_BY_LEADERS` leaves."""
         self.unsynced: deque[tuple[Index, int]] = deque()
         """For each pending write of our own disk: the last index, and when it was requested."""
 
@@ -297,10 +299,13 @@ class Leadership:
 
     def replicate(self, commit: Index, now: int, *, is_busy: bool = False) -> None:
         """Send every follower the entries that it lacks, as its window allows. Called once per `Ready`."""
-        last = self._log.last_index
+        last, is_silent = self._log.last_index, now < self.silent_until
+        if is_silent:
+            queued = self._outbox.send_now
+            queued[:] = [message for message in queued if type(message) not in SENT_BY_LEADERS]
         for peer, progress in self.progress.items():
             assert progress.match < progress.next <= last + 1, "progress within the log"
-            if progress.next <= last and now >= self.silent_until:
+            if progress.next <= last and not is_silent:
                 self._replicate_to(peer, progress, commit)
         if self._outbox.append:
             self.unsynced.append((last, now))
@@ -347,11 +352,11 @@ class Leadership:
     def _offer_snapshot(self, peer: NodeId, progress: Progress) -> None:
         """Offer our newest snapshot to a follower that needs older entries than the log has.
 
-        It may still be fetching one that we offered before. So the log is kept from the first on.
+        It may still be fetching one that we offered before. So the log is kept from the first that it accepted.
         """
         place, start = self._log.snapshot, self._log.start.index
         if place.index >= start:  # else it was deleted, and is being written again
-            if progress.offered < start:
+            if progress.offered < start or progress.last_reply.declines:
                 progress.offered = place.index
             self._outbox.send_now.append(SnapshotOffer(*self._head(peer), place.index, place.term))
 
@@ -365,7 +370,7 @@ class Leadership:
 
     @property
     def keeps_snapshot(self) -> bool:
-        """Whether the next snapshot should wait, because a follower that answers is fetching the present one.
+        """Whether the next snapshot should wait, because a follower is fetching the present one.
 
         With a lowered `silent_bytes_max`, snapshots can follow each other faster than a follower fetches them.
         """
@@ -374,29 +379,37 @@ class Leadership:
 
     @property
     def is_snapshot_fetched(self) -> bool:
-        """Whether a follower that answers was offered a snapshot, and has not installed it yet."""
-        return any(its.offered and its.answers for its in self.progress.values())
+        """Whether any follower is fetching a snapshot."""
+        return any(its.is_fetching for its in self.progress.values() if its.offered)
 
-    def releasable(self, own: Index) -> Index:
-        """Return the index up to which no voter needs the log. `own` is committed and stored by us."""
+    def releasable(self, own: Index, share_of: Callable[[int], int]) -> Index:
+        """Return the index up to which no voter needs the log, or its limit is reached.
+
+        `own` is committed and stored by us. `share_of` is `State.hold_share`.
+        """
         # Our own disk counts too: a leader may commit entries that only the others have stored.
-        needed = [own]
-        hold_bytes, silent_bytes = self._config.hold_bytes_max, self._config.silent_bytes_max
-        is_lowered = silent_bytes < hold_bytes
+        limit, config = own, self._config
         for progress in self.progress.values():
-            index = max(progress.match, progress.offered)
-            if is_lowered and not progress.answers:
-                index = releasable(self._log, (own, index), silent_bytes)
-            needed.append(index)
-            if progress.offered and progress.answers:
-                hold_bytes = _FETCH_FACTOR * self._config.hold_bytes_max
-        return releasable(self._log, needed, hold_bytes)
+            if (index := max(progress.match, progress.offered)) >= limit:
+                continue
+            if progress.is_fetching:
+                hold_bytes = _FETCH_FACTOR * config.hold_bytes_max
+            elif progress.answers:
+                hold_bytes = config.hold_bytes_max
+            else:
+                hold_bytes = min(config.hold_bytes_max, config.silent_bytes_max)
+            limit = min(limit, releasable(self._log, (own, index), share_of(hold_bytes)))
+        return limit
+
+    def note_absent(self, heard: set[NodeId]) -> None:
+        """Before quiescence, which has no quorum checks: the peers that are not `heard` do not answer."""
+        for peer, progress in self.progress.items():
+            if peer not in heard:
+                progress.silent_checks = max(SILENT_CHECKS, progress.silent_checks)
 
     def send_heartbeats(self, commit: Index, release: Index, now: int, *, quiesce: bool) -> None:
         """Send every follower a heartbeat. With `quiesce`, it offers to become quiescent."""
         self.heartbeat_at = self._next_beat(now)
-        if now < self.silent_until:
-            return
         lease = self.reads.wants_lease
         for peer in self.progress:
             beat = Heartbeat(*self._head(peer), commit, self.reads.round, release, quiesce, lease)

@@ -97,7 +97,7 @@ class HeartbeatReply(Message, frozen=True):
     restarted, and the leader must show it again that the logs match. `received`: the sender's log
     matches the leader's up to this index, durable or not. `quiesce` agrees to quiescence.
     `full`: the sender's disk has no space for clients' writes. `apply_ms`: how long it needs
-    before it can lead (`node.policy.lag`).
+    before it can lead (`node.policy.lag`). `declines`: it does not fetch the snapshot that was last offered.
     """
 
     round: int
@@ -106,6 +106,7 @@ class HeartbeatReply(Message, frozen=True):
     quiesce: bool = False
     full: bool = False
     apply_ms: int = 0
+    declines: bool = False
 
 
 class TimeoutNow(Message, frozen=True):

@@ -19,6 +19,8 @@ from node.raft.types import NEVER, NO_INDEX, NO_NODE, NO_TERM, GroupId, Index
 PROBE_BYTES = 64 << 10
 """A repeated probe has at most this size, or else one batch and a longer pause. So a follower that can store
 nothing costs about 1.3 MB/s at the usual 20 heartbeats a second."""
+SILENT_CHECKS = 2
+"""After so many quorum checks without a message, a follower counts as absent."""
 _PROBE_WAITS_MAX = 16
 _NO_REPLY = HeartbeatReply(GroupId(0), NO_NODE, NO_NODE, NO_TERM, 0, NO_INDEX)
 
@@ -66,7 +68,7 @@ class Progress:
         """How often the present probe was sent."""
         self.probe_waits = 0
         """So many heartbeats pass before it is sent again."""
-        self.silent_checks = 2
+        self.silent_checks = SILENT_CHECKS
         """The quorum checks since its last message. At first, it does not count as heard."""
         self.is_fed = True
         """Whether entries have reached it since the last check, or it once had all that were sent."""
@@ -85,7 +87,12 @@ class Progress:
     @property
     def answers(self) -> bool:
         """Whether it was heard within one or two election timeouts."""
-        return self.silent_checks < 2
+        return self.silent_checks < SILENT_CHECKS
+
+    @property
+    def is_fetching(self) -> bool:
+        """Whether it has accepted the offer of a snapshot, and has not installed it yet."""
+        return bool(self.offered) and self.answers and not self.last_reply.declines
 
     @property
     def restarted(self) -> bool:
@@ -214,4 +221,7 @@ def releasable(log: LogView, matches: Sequence[Index], hold_bytes_max: int) -> I
     own, limit = matches[0], min(matches)
     if log.bytes <= hold_bytes_max:
         return limit
-    return max(limit, log.end_with_bytes_behind(own, hold_bytes_max))
+    end = log.end_with_bytes_behind(own, hold_bytes_max)
+    if end < own and log.bytes_after(end) > hold_bytes_max and (batch := log.batch_of(end + 1)):
+        end = batch.last_index
+    return max(limit, end)

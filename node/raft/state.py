@@ -8,7 +8,7 @@ lastApplied                     kept by the caller, which applies what a `Ready`
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 
 from node.raft.cause import started
 from node.raft.election import (
@@ -125,14 +125,16 @@ class State:
         self.queue_ns = 0
         """How long the settings make a write wait for the disk (`Core.note_queue`). Elections allow for that."""
         self.asks_all_until = NEVER
-        """Until then we campaign only with the pre-votes of all voters, so that the longest log wins.
+        """Until then we need the support of all voters, so that the longest log wins.
 
         The caller sets it if we may have lost acknowledged entries, because then a majority proves nothing.
         """
         self.knows_first_voters = True
         """If false, we vote and follow, but do not campaign while our log is empty (`Core.begin_with`)."""
-        self.disk_full, self.apply_ms = False, 0
-        """What our replies to heartbeats report to the leader's policy (`messages.HeartbeatReply`)."""
+        self.disk_full, self.apply_ms, self.declines_offer = False, 0, False
+        """What our replies to heartbeats report to the leader (`messages.HeartbeatReply`)."""
+        self.hold_share: Callable[[int], int] = int
+        """Returns this group's part of a limit for the log that the node keeps. By default, that is all of it."""
         self.is_busy = False
         """While true, the leader has work outside Raft, for which a transfer waits for a while."""
         self.is_held = False

@@ -178,7 +178,7 @@ class CoreConfig:
     window_messages_max: int = 64
     uncommitted_bytes_max: int = 64 << 20
     hold_bytes_max: int = HOLD_BYTES_MAX
-    """How much log all nodes keep for a voter that is behind. Beyond that it gets a snapshot."""
+    """How much log, of all its groups, a node keeps for voters that are behind. Beyond that it gets a snapshot."""
     life: int = field(default=0, kw_only=True)
     """The number of this process (`node.lanes.lives`). Read rounds are counted from it, so that an answer
     to an earlier process confirms none of them."""

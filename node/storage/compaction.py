@@ -18,6 +18,8 @@ log releases its prefix, and never beyond
   most `retain_bytes_max`. Age is told by marks of our own clock, taken while the log grows: after a
   start, what was recovered counts as new.
 
+These three limits hold for the node, and its groups share them (`node.sharing`).
+
 A segment is released when no group needs it and no group's policy keeps anything in it.
 
 What is kept for later, and the log between two snapshots, shrink with what the disk has free
@@ -53,8 +55,10 @@ import msgspec
 
 from node.limits import QUEUED_BYTES_MAX as LOG_QUEUED_BYTES_MAX
 from node.ports import Clock, FrozenState, LogStore, SnapshotDone, Snapshots, SnapshotSink
+from node.raft.leader import has_news_of_release
 from node.raft.types import GroupId, Index, LogStart
 from node.runtime import GroupRuntime
+from node.sharing import FairShares
 from node.storage.budget import ReplayBudget
 from node.storage.quorum_sync import QuorumSync
 from node.storage.shortage import Shortage
@@ -76,7 +80,7 @@ GROUPS_PER_LOOK: Final = 128
 PINNED_SEGMENTS_MAX: Final = 4
 """Segments that one group may keep from reuse: 256 MiB, about as much as a voter may lag behind."""
 RETAIN_BYTES_MAX: Final = 1 << 30
-"""Segments that one group keeps for its age: a busy hour must not fill the disk."""
+"""Log that a node keeps for its age: a busy hour must not fill the disk."""
 AGE_MARKS_MAX: Final = 64
 """Marks per group. The age of an entry is known to a 64th of `retain_ns`. 1,024 groups need 6 MB."""
 RETRY_NS_MIN: Final = 1_000_000_000
@@ -111,7 +115,7 @@ class CompactionPolicy:
     work_min: int = 0
     """See `node.storage.budget`. 0: the node has no budget, as in schedules of earlier releases."""
     shares_trailing: bool = False
-    """Whether `trailing_bytes` is for the whole node, and not for each group."""
+    """Whether a group keeps less than its part of `trailing_bytes` if it writes little (`ReplayBudget`)."""
 
     def log_bytes(self, state_bytes: int) -> int:
         """Return how much the log grows between two snapshots of a state."""
@@ -218,6 +222,8 @@ class Compactor:
         self._limits = policy
         """The policy, reduced to what the disk had room for at the last check."""
         self._share_bytes = 0
+        self._logs = self._young = FairShares()
+        """The sizes of the groups' logs, and of their parts that are younger than `retain_ns`."""
         self._active: _Active | None = None
         self._copies: deque[_Copy] = deque()
         """The first tail is being copied."""
@@ -344,11 +350,13 @@ class Compactor:
         self._releasing = False
         self._shortage.look(self._clock.now_ns())
         self._share_bytes = self._store.share_bytes // self._sharing
-        self._limits = self.policy.within(self._share_bytes)
+        self._limits = self.policy.within(self._store.share_bytes)
         if self.policy.retain_ns:
             now = self._clock.now_ns()
             for number, group in self._groups.items():
                 self._ages[number].mark(now, group.core.log.last_index, self.policy.retain_ns)
+        if len(self._groups) > 1:
+            self._share_limits()
         for group in self._groups.values():
             self._release(group)
         if self.policy.work_min and self._active is None and not self._budget.round:
@@ -377,6 +385,20 @@ class Compactor:
                 log = self._groups[number].core.log
                 self._copies.append(_Copy(number, Index(log.start.index + 1), log.last_index))
 
+    def _share_limits(self) -> None:
+        """Find each group's part of the log that the node may keep."""
+        groups = self._groups.values()
+        self._logs = FairShares(x.core.log.bytes for x in groups)
+        if self.policy.retain_ns:
+            self._young = FairShares(x.core.log.bytes_after(self._last_old(x)) for x in groups)
+        sizes = [x.core.log.bytes_after(x.core.release_limit) for x in groups]
+        held = FairShares(sizes)
+        for group, size in zip(groups, sizes, strict=True):
+            core = group.core
+            core.hold_share = held.of
+            if size and core.quiescent and has_news_of_release(core):
+                group.wake(self._clock.now_ns())
+
     def _must_wait(self, group: GroupRuntime) -> bool:
         """Tell whether a group's last snapshot has just failed, or is being fetched."""
         _, retry_at = self._retries.get(group.core.config.group, (0, 0))
@@ -397,7 +419,7 @@ class Compactor:
             waiting.append(number)
 
     def _trailing_bytes(self, group: GroupRuntime) -> int:
-        most, number = self._limits.trailing_bytes, group.core.config.group
+        most, number = self._logs.of(self._limits.trailing_bytes), group.core.config.group
         return self._budget.trailing_bytes(number, most) if self.policy.shares_trailing else most
 
     def _pinned_max(self) -> int:
@@ -496,13 +518,14 @@ class Compactor:
 
     def _old_enough(self, group: GroupRuntime, limit: Index) -> Index:
         """Return the batch end up to which the log is old enough, or too large to keep for its age."""
-        log, policy = group.core.log, self._limits
-        kept_max = max(policy.retain_bytes_max, policy.trailing_bytes)
-        floor = log.end_with_bytes_behind(limit, kept_max)
-        moment = self._clock.now_ns() - policy.retain_ns
+        share = self._young.of(self._limits.retain_bytes_max)
+        return max(group.core.log.end_with_bytes_behind(limit, share), self._last_old(group))
+
+    def _last_old(self, group: GroupRuntime) -> Index:
+        """Return the batch end up to which the log is older than `retain_ns`."""
+        log, moment = group.core.log, self._clock.now_ns() - self.policy.retain_ns
         index = self._ages[group.core.config.group].older_than(moment)
         if index >= log.last_index:
-            return limit
+            return log.last_index
         young = log.batch_of(index + 1)
-        aged = log.start.index if young is None else Index(young.base_index - 1)
-        return max(floor, aged)
+        return log.start.index if young is None else Index(young.base_index - 1)

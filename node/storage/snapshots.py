@@ -51,7 +51,7 @@ from node.storage.reserve import SnapshotReserve
 from wal import Filesystem, LogIdentity, OtherFormatError, SegmentIO
 from wal.checksum import crc32c
 from wal.filesystem import ReadFile
-from wal.operations import Operation, Rename, Sync, SyncDir, Truncate, Unlink, Write
+from wal.operations import Allocate, Operation, Rename, Sync, SyncDir, Truncate, Unlink, Write
 
 SNAPSHOT_DIRECTORY: Final = "snap"
 """In the data directory of a node."""
@@ -274,6 +274,7 @@ class ReceivedSnapshot(SnapshotWriter):
     """The file of another node's snapshot that is being written. Main thread."""
 
     _unfinished = ".fetched.tmp"  # our own snapshot may have the same place, and be written now
+    is_allocating = False
 
     def _begin(self) -> None:
         """Wait for the sender's header, which is in the first piece."""
@@ -286,6 +287,21 @@ class ReceivedSnapshot(SnapshotWriter):
             header = self._store.adopted_header(chunk, self._group, self._place)
             first, self._borrowed = self._store.reserve.begin(self._temporary)
             self._write([first], header, chunk[len(header) :])
+
+    def allocate(self, size: int) -> None:
+        """See `FetchSink.allocate`. The check comes first, or the attempt would take the last space from the logs."""
+        room = self._store.free_bytes() + max(self._borrowed, self._offset)
+        if size > room:
+            text = f"it needs {size:,} bytes, and the disk has {room:,} free"
+            self._failed = OSError(errno.ENOSPC, text)
+            return
+
+        def allocated(error: Exception | None) -> None:
+            self._failed, self.is_allocating = self._failed or error, False
+            self._store.wake()
+
+        self.is_allocating = True
+        self._store.runner.run([Allocate(self._temporary, size)], allocated)
 
     def finish(self) -> None:
         """Check the file and give it its name. `done` follows."""
@@ -335,6 +351,13 @@ class SnapshotStore:
         """See `Snapshots.refill_reserve`. Without space it fails, and is repeated later."""
         if operations := self.reserve.refill():
             self.runner.run(operations, None)
+
+    def free_bytes(self) -> int:
+        """Return the free space of the disk; 0 if the directory was removed."""
+        try:
+            return self._fs.space(self._directory).free
+        except OSError:
+            return 0
 
     def begin(self, group: GroupId, place: LogStart, membership: Membership) -> SnapshotWriter:
         """Start writing a snapshot of `group` at `place` (a batch end)."""

@@ -17,7 +17,11 @@ A complete file is checked as at a start, and then gets its name. Only then Raft
 take it over (`GroupRuntime.install`). If the node dies before that, it fetches the file again; if it
 dies after that, the next start finds the snapshot and begins the log behind it.
 
-A node fetches one snapshot at a time. The offers for other groups are repeated.
+The first piece is small, and tells the size of the file. The receiver allocates that space before it asks for more, so
+a full disk costs the sender almost nothing. After each failure in a row, the receiver pauses twice as long.
+
+A node fetches one snapshot at a time. It *declines* the other offers, also during a pause and while its fetch is stuck.
+The leader repeats a declined offer, and postpones neither its snapshots nor the release of its log for it.
 """
 
 from __future__ import annotations
@@ -28,10 +32,10 @@ from typing import Final
 
 from node.lanes.pacer import IsCrossing, never_crossing
 from node.messages import SnapshotFetch, SnapshotPart
-from node.ports import Loaded, SnapshotDone, SnapshotError, Snapshots, SnapshotSink
+from node.ports import FetchSink, Loaded, SnapshotDone, SnapshotError, Snapshots
 from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import NEVER, GroupId, Index, LogStart, NodeId, Term
-from node.storage.pieces import PieceWindow
+from node.storage.pieces import FIRST_BYTES, PieceWindow
 from wal.errors import WalError
 from wal.filesystem import ReadFile
 
@@ -43,12 +47,17 @@ REPEAT_NS: Final = 250_000_000
 """After this silence, the receiver sends a probe."""
 GIVE_UP_NS: Final = 2_000_000_000
 """After this time without a piece or an offer from the sender, it takes the offer of another node."""
-RETRY_NS: Final = 1_000_000_000
+RETRY_NS_MIN: Final = 1_000_000_000
+RETRY_NS_MAX: Final = 8_000_000_000
 """Pause after a failure, for example on a full disk."""
+RETRY_ATTEMPTS: Final = 10
+"""On slow hardware, the pause may grow to so many times the length of the failed attempt."""
+STUCK_NS: Final = 10_000_000_000
+"""A fetch is stuck if nothing has arrived or was written in this time."""
 LENT_NS: Final = 10_000_000_000
 """A file that nobody asked for in this time is closed. An open file keeps its space on the disk."""
 VERIFY_NS: Final = 10_000_000_000
-"""For a peer that begins the same file again, it is verified at most so often. 1 GiB takes about a second."""
+"""For a peer that begins the same file again, it is verified after this time, which then doubles. 1 GiB takes about a second."""
 
 
 @dataclass(slots=True)
@@ -60,6 +69,7 @@ class _Lent:
     file: ReadFile
     asked_at: int
     verify_at: int = NEVER
+    verify_ns: int = VERIFY_NS
 
 
 @dataclass(slots=True)
@@ -69,9 +79,14 @@ class Fetch:
     group: GroupId
     source: NodeId
     place: LogStart
-    sink: SnapshotSink
+    sink: FetchSink
     heard_at: int
     window: PieceWindow
+    began_at: int
+    moved_at: int
+    """When a piece last arrived, or was written."""
+    queued_bytes: int = 0
+    """What waited for the disk at that time."""
     size: int = 0
     offered_at: int = NEVER
     """When the source last offered any snapshot."""
@@ -112,7 +127,11 @@ class SnapshotTransfer:
         self._piece_bytes = piece_bytes
         self._is_crossing = is_crossing
         self.lent: dict[NodeId, _Lent] = {}
-        self._begin_at = self._offered_at = NEVER
+        self._offered_at = NEVER
+        self._pauses: dict[GroupId, tuple[int, int]] = {}
+        """For each group whose last fetch failed: the length of its pause, and when it ends (ns)."""
+        self._begin_at = NEVER
+        """Until then no group fetches, because a failed attempt has used the network."""
         self._refusal = ""
         """Why the last fetched snapshot could not be stored."""
 
@@ -140,7 +159,7 @@ class SnapshotTransfer:
             lent = self.lent[message.sender] = _Lent(group, index, file, now)
         lent.asked_at = now
         if not message.offset and now >= lent.verify_at:
-            lent.verify_at = now + VERIFY_NS
+            lent.verify_at, lent.verify_ns = now + lent.verify_ns, 2 * lent.verify_ns
             self.snapshots.verify(group, index, note)
         try:
             length = min(message.length or self._piece_bytes, self._piece_bytes)
@@ -169,23 +188,25 @@ class SnapshotTransfer:
 
     # ---- fetching ------------------------------------------------------------------------
 
-    def take_offer(self, offer: SnapshotOffer, now: int) -> None:
-        """Begin to fetch a snapshot, unless another one is on its way."""
+    def take_offer(self, offer: SnapshotOffer, now: int) -> bool:
+        """Begin to fetch a snapshot, unless another one is on its way. Return False to decline the offer."""
         fetch = self.fetch
         self._offered_at = now
-        if now < self._begin_at:
-            return
+        _, retry_at = self._pauses.get(offer.group, (0, NEVER))
+        if now < max(self._begin_at, retry_at):
+            return False
         if fetch is not None:
             if offer.sender == fetch.source:
                 fetch.offered_at = now
             if fetch.finished or now - max(fetch.heard_at, fetch.offered_at) < GIVE_UP_NS:
-                return
+                if fetch.queued_bytes != fetch.sink.queued_bytes:
+                    fetch.queued_bytes, fetch.moved_at = fetch.sink.queued_bytes, now
+                return fetch.group == offer.group and now - fetch.moved_at < STUCK_NS
             fetch.sink.drop()
         place = LogStart(offer.index, offer.last_term)
-        sink = self.snapshots.receive(offer.group, place)
-        self.fetch = Fetch(
-            offer.group, offer.sender, place, sink, now, PieceWindow(self._piece_bytes)
-        )
+        sink, window = self.snapshots.receive(offer.group, place), PieceWindow(self._piece_bytes)
+        self.fetch = Fetch(offer.group, offer.sender, place, sink, now, window, now, now)
+        return True
 
     def take_part(self, part: SnapshotPart, now: int) -> None:
         """Take a piece, and write those that continue the file."""
@@ -204,7 +225,9 @@ class SnapshotTransfer:
         except WalError as error:
             self._failed(SnapshotDone(fetch.group, fetch.place, error), now)
             return
-        fetch.heard_at = now
+        if not fetch.size and fetch.got < part.size:
+            fetch.sink.allocate(part.size)
+        fetch.heard_at = fetch.moved_at = now
         fetch.size = part.size
         if fetch.got >= fetch.size:
             self._finish(fetch)
@@ -226,11 +249,11 @@ class SnapshotTransfer:
         if fetch.sink.failed:
             self._finish(fetch)
             return []
-        if fetch.sink.queued_bytes > QUEUED_BYTES_MAX:
+        if fetch.sink.is_allocating or fetch.sink.queued_bytes > QUEUED_BYTES_MAX:
             fetch.heard_at = now  # the silence is ours
             return []
         if self._is_crossing(fetch.source, (SnapshotPart, fetch.group)):
-            fetch.heard_at = now
+            fetch.heard_at = fetch.moved_at = now
         wanted = fetch.window.requests(fetch.size)
         if not wanted and now - max(fetch.heard_at, fetch.repeated_at) >= REPEAT_NS:
             wanted, fetch.repeated_at = [fetch.window.probe()], now
@@ -248,6 +271,7 @@ class SnapshotTransfer:
             return None
         self.fetch = None
         self.fetched += 1
+        self._pauses.pop(done.group, None)
         self._refusal = ""
         return self.snapshots.newest(done.group, done.place.index)
 
@@ -266,9 +290,13 @@ class SnapshotTransfer:
 
     def _failed(self, done: SnapshotDone, now: int) -> None:
         assert self.fetch is not None
+        took_ns = now - self.fetch.began_at if self.fetch.got > FIRST_BYTES else 0
+        last_pause, _ = self._pauses.get(done.group, (0, 0))
+        pause = min(max(RETRY_NS_MIN, 2 * last_pause), max(RETRY_NS_MAX, RETRY_ATTEMPTS * took_ns))
+        self._pauses[done.group] = pause, now + pause
+        self._begin_at = now + min(pause, RETRY_ATTEMPTS * took_ns)
         why = done.error.reason if isinstance(done.error, SnapshotError) else done.error
         self._refusal = f"cannot store the snapshot of n{self.fetch.source}: {why}"
         self.fetch = None
         self.failed += 1
         self.last_failure = done
-        self._begin_at = now + RETRY_NS

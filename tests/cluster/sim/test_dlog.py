@@ -13,6 +13,7 @@ import pytest
 from cluster.sim.campaigns.campaign import SeedFailure, run_seed, trace_of
 from cluster.sim.world.plan import draw_plan
 from cluster.sim.world.world import World
+from node.dlog.sequencer import Sequencer
 from tests.planted.dlog_bugs import PROFILES, planted
 from wal.common.quantities import SECOND
 
@@ -68,3 +69,21 @@ def test_retention_and_compaction_leave_an_idle_group_0_quiescent():
         world.heap.run_until(world.heap.now + 10 * SECOND)
         turns.append([node.multi.groups[0].turns for node in world.members()])
     assert turns[0] == turns[1]
+
+
+@pytest.mark.long(3, core=True)
+def test_unreleased_batches_are_limited_for_all_partitions_of_a_node(monkeypatch):
+    """With a limit of one byte, a node has one batch in flight, and the log still serves."""
+    monkeypatch.setattr("node.dlog.sequencer.WINDOWS_BYTES", 1)
+    release, in_flight = Sequencer._release, set()
+
+    def counted(sequencer):
+        windows = [x._window for x in sequencer._host.sequencers.values()]
+        in_flight.add(sum(map(len, windows)))
+        assert sequencer._host.window_bytes == sum(x.head.size for each in windows for x in each)
+        release(sequencer)
+
+    monkeypatch.setattr(Sequencer, "_release", counted)
+    outcome = run_seed(0, profile="dlog")
+    assert not isinstance(outcome, SeedFailure), outcome
+    assert max(in_flight) == 1

@@ -221,7 +221,7 @@ def test_the_size_of_a_fetch_follows_the_rate_and_not_the_delay(
 
 def test_a_piece_that_overtakes_an_earlier_one_is_progress_of_the_snapshot():
     window, progress = PieceWindow(1000), FetchProgress()
-    fetch = Fetch(0, 1, LogStart(9, 1), None, 0, window)
+    fetch = Fetch(0, 1, LogStart(9, 1), None, 0, window, 0, 0)
     transfer = SnapshotTransfer(2, None)
     transfer.fetch = fetch
     window.requests(0)

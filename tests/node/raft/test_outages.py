@@ -293,3 +293,32 @@ def test_a_preferred_node_that_has_declined_for_long_leads_soon_after_it_has_cau
         cluster.core(1).wake(cluster.now)
         cluster.run(1000 * MS)
     assert cluster.leader() == 2
+
+
+def test_a_silent_leader_neither_announces_a_commit_nor_repeats_an_append():
+    cluster = Cluster(announces_commit=True)
+    cluster.elect(1)
+    first, _ = of(Append, cluster.propose(1))
+    cluster.persist(1)
+    cluster.drop(to=3)
+    cluster.deliver(first)
+    cluster.core(1).fall_silent(cluster.now + 900 * MS)
+    sent = cluster.deliver(*cluster.persist(2))
+    assert cluster.core(1).commit == cluster.core(1).log.last_index
+    for _ in range(3):
+        cluster.now += 50 * MS
+        sent += cluster.step(heartbeat_reply((3, 1), 1))
+    assert sent == []
+
+
+@pytest.mark.parametrize(("votes", "wait_ms", "role"), [
+    ((2,), 0, Role.CANDIDATE), ((2, 3), 0, Role.LEADER), ((2,), 5_000, Role.LEADER),
+])  # fmt: skip
+def test_without_pre_vote_a_node_that_may_have_lost_entries_needs_all_votes(votes, wait_ms, role):
+    lone = Lone(pre_vote=False)
+    lone.core.asks_all_until = lone.now + 5_000 * MS
+    expire(lone)
+    lone.sync()
+    lone.now += wait_ms * MS
+    lone.step(*[vote_reply((voter, 1), 1, granted=True) for voter in votes])
+    assert lone.core.role is role

@@ -15,7 +15,8 @@ from node.messages import SnapshotFetch, SnapshotPart
 from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import Index, NodeId, Role, Term
 from node.storage.compaction import RETRY_NS_MIN, CompactionPolicy
-from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS, VERIFY_NS, SnapshotTransfer
+from node.storage.reserve import RESERVE_FILE
+from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS_MAX, VERIFY_NS, SnapshotTransfer
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, SnapshotNode, put_entry, write_of
 
 HEARTBEAT = 50 * MS
@@ -208,7 +209,7 @@ def test_a_snapshot_that_rots_after_its_check_is_refused_and_written_again(story
         story.late.clock.now
     )
     assert not [name for name in story.late.disk.listdir("/snap") if name.endswith(".tmp")]
-    story.beat((VERIFY_NS + 3 * RETRY_NS) // HEARTBEAT)
+    story.beat((VERIFY_NS + 2 * RETRY_NS_MAX) // HEARTBEAT)
     assert not transfer.problem(story.late.clock.now)
     story.check()
 
@@ -342,3 +343,52 @@ def test_a_closed_transfer_keeps_no_lent_snapshot_open(story):
     assert lender.lend(fetch, 0, is_newest=False) == piece
     lender.close()
     assert lender.lend(fetch, 0, is_newest=False) != piece
+
+
+def pieces_during(story, beats):
+    """Return the sizes of the pieces that the leader sends."""
+    lender, sizes = transfer_of(story.leader), []
+    lend = lender.lend
+
+    def counted(*args, **options):
+        sizes.append(len((part := lend(*args, **options)).content))
+        return part
+
+    with patch.object(lender, "lend", counted):
+        story.beat(beats)
+    return sizes
+
+
+def leave_behind_with_a_full_disk(story):
+    story.leave_behind()
+    story.late.disk.unlink(f"/snap/{RESERVE_FILE}")
+    story.late.disk.capacity = 0
+
+
+@pytest.mark.long(1, core=True)
+def test_a_full_follower_asks_only_for_the_size_and_ever_more_rarely(story):
+    leave_behind_with_a_full_disk(story)
+    sizes = pieces_during(story, 20_000 * MS // HEARTBEAT)
+    assert sizes == 5 * [Small.piece_bytes], "after 0, 1, 3, 7 and 15 s"
+    assert "of n1: [Errno 28] it needs" in story.transfer.problem(story.late.clock.now)
+    story.late.disk.capacity = None
+    story.beat(RETRY_NS_MAX // HEARTBEAT)
+    story.check()
+
+
+@pytest.mark.long(1, core=True)
+@pytest.mark.parametrize("fault", ["full", "stuck"])
+def test_a_follower_that_cannot_fetch_delays_no_snapshot_and_holds_no_log(story, fault):
+    story.leave_behind()
+    story.leader.multi.change_timers(
+        lambda x: replace(x, hold_bytes_max=1 << 20, silent_bytes_max=0)
+    )
+    if fault == "full":
+        story.late.snapshot_runner.failing = True
+    else:
+        story.late.snapshot_runner.run = lambda *_: None
+    story.beat(12_000 * MS // HEARTBEAT)
+    offered = story.leader.runtime.snapshot_index
+    story.put(40)
+    story.beat(3)
+    assert story.leader.core.log.start.index > offered

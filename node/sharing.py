@@ -1,0 +1,45 @@
+"""How the groups or partitions of a node share a limit. None has a fixed part, so a single busy one can use all of it.
+
+| limit | holds for | rule |
+|---|---|---|
+| log for lagging voters, `retain_bytes`, `retain_s` | node | `FairShares` |
+| log between snapshots | node | `node.storage.budget` |
+| pending writes, pending reads, unreleased records | node | `is_exhausted` |
+| cached batches, queue of the disk, snapshots under way | node | there is one for all groups |
+| Appends in flight | group | each counts as a pending write, or as log for a lagging voter |
+| sessions and their replies | group | all replicas must evict the same ones, whatever their other groups have applied |
+| memory of an engine on disk | group | a node has at most `node.config.ENGINE_GROUPS_MAX` engines |
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+
+class FairShares:
+    """Max-min fairness: small users keep what they have, and the large ones get equal parts of the rest."""
+
+    def __init__(self, sizes: Iterable[int] = ()) -> None:
+        """`sizes` says what each user has now."""
+        self._sizes = sorted(size for size in sizes if size)
+        self._shares: dict[int, int] = {}
+        self.total = sum(self._sizes)
+
+    def of(self, limit: int) -> int:
+        """Return the most that one user may have, so that all together stay within `limit`."""
+        if limit not in self._shares:
+            left, users = limit, len(self._sizes)
+            for size in self._sizes[:-1]:
+                if size * users > left:
+                    break
+                left, users = left - size, users - 1
+            self._shares[limit] = left // max(1, users)
+        return self._shares[limit]
+
+
+def is_exhausted(limit: int, *, total: int, own: int) -> bool:
+    """Tell whether a user that has `own` of the `total` pending must be refused more.
+
+    One with nothing pending is admitted up to twice the limit, so that stuck users do not block the others.
+    """
+    return total >= (limit if own else 2 * limit)
