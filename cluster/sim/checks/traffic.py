@@ -5,12 +5,16 @@ from __future__ import annotations
 from collections import Counter
 from typing import Final
 
+from node.messages import SnapshotPart
 from node.raft.messages import Append, SnapshotOffer
 from node.raft.state import State
+from node.storage.pieces import FIRST_BYTES
 
 REPEATS_MAX: Final = 8
 """A leader may repeat a message with each heartbeat until the answer arrives. That takes less than an election
 timeout, which has six heartbeats."""
+COPIES_MAX: Final = 2
+"""A full disk may take a small snapshot into its reserve, and the leader may replace that snapshot once."""
 
 
 class TrafficError(AssertionError):
@@ -45,4 +49,26 @@ class TrafficWatch:
             raise TrafficError(
                 f"group {message.group}: more than {limit} times,"
                 f" node {message.sender} sent node {message.to} {what}"
+            )
+
+
+class FullDiskWatch:
+    """Counts the bytes of snapshots that are sent to a node whose disk stays full."""
+
+    def __init__(self, node: int) -> None:
+        self._node = node
+        self._sent: Counter[int] = Counter()
+        self._sizes: Counter[int] = Counter()
+
+    def sending(self, part: SnapshotPart) -> None:
+        """Look at a piece as it leaves. Raises `TrafficError`."""
+        if part.to != self._node:
+            return
+        self._sent[part.group] += len(part.content)
+        self._sizes[part.group] = max(self._sizes[part.group], part.size)
+        limit = COPIES_MAX * self._sizes[part.group] + REPEATS_MAX * FIRST_BYTES
+        if self._sent[part.group] > limit:
+            raise TrafficError(
+                f"group {part.group}: node {part.to}, whose disk is full,"
+                f" was sent more than {limit:,} bytes of snapshots"
             )

@@ -17,7 +17,7 @@ from cluster.sim.checks.invariants import GroupInvariants
 from cluster.sim.checks.onlooker import Change
 from cluster.sim.checks.oracle import Applied, Op, OracleError
 from cluster.sim.checks.timeline import Timeline
-from cluster.sim.checks.traffic import TrafficWatch
+from cluster.sim.checks.traffic import FullDiskWatch, TrafficWatch
 from cluster.sim.world.caller import Caller
 from cluster.sim.world.client import SimClient
 from cluster.sim.world.devices import HeapCards
@@ -46,7 +46,7 @@ from cluster.sim.world.transactions import TransactionUsers
 from node.assembly import assemble
 from node.hardware.machines import hardware_allowance_ns
 from node.kv.outcomes import Outcome
-from node.messages import Parcel
+from node.messages import Parcel, SnapshotPart
 from node.raft.follower import LostCommitError
 from node.raft.messages import Append, Heartbeat, Message, SnapshotOffer
 from node.raft.types import (
@@ -139,6 +139,7 @@ class World:
         self._past_elections = 0
         self._traffic: TrafficWatch | None = None
         """From the end of the random faults on."""
+        self.full_disk: FullDiskWatch | None = None
 
     def _log_users(self) -> LogUsers:
         if self.plan.transactions:
@@ -555,6 +556,8 @@ class World:
             self._seals.sending(message)
         else:
             self.timeline.watches[message.group].sent(message)
+        if self.full_disk is not None and type(message) is SnapshotPart:
+            self.full_disk.sending(message)
         if self._traffic is not None and isinstance(message, Append | SnapshotOffer):
             ends, link = (message.sender, message.to), self.network.link
             leader, follower = (self.nodes[end] for end in ends)

@@ -17,6 +17,8 @@ from cluster.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
 from cluster.sim.world.world import World
 from node.raft.leadership import Leadership
 from node.runtime import GroupRuntime
+from node.storage.compaction import CompactionPolicy
+from node.storage.transfer import SnapshotTransfer
 from tests.cluster.sim.hunt import find
 from tests.planted.dlog_bugs import edited
 from tests.planted.outage_bugs import BUGS, planted
@@ -155,3 +157,13 @@ RARE = {
 def test_the_core_serves_in_a_rare_situation(situation):
     profile, seed = RARE[situation]
     World(draw_plan(seed, profile)).run()
+
+
+@pytest.mark.long(3, core=True)
+def test_a_full_node_that_fetches_what_it_cannot_store_fails_the_phase():
+    plan = calm_plan("full", outruns_full_disk=True)
+    plan = replace(plan, hold_bytes_max=0, compaction=CompactionPolicy(1_000, 0))
+    assert "needs a snapshot, and its disk stays full" in traced(World(plan, tracing=True))[1]
+    assert_served(plan)
+    with edited(SnapshotTransfer.take_part, "fetch.sink.allocate(part.size)", "pass"):
+        assert "whose disk is full, was sent more than" in outcome_of(World(plan)).text

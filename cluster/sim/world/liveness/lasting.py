@@ -10,7 +10,8 @@ of the members or of the log makes the core insufficient. A schedule describes t
 if that key is missing.
 
 Outside the core, one node in five has a fault of both its disk and its links. In some seeds, a node of the core has a
-slow disk too.
+slow disk too. If the only fault of a node is a full disk, the core may write until that node needs a snapshot. In the
+next 20 s, the node may get each snapshot twice, and the first piece eight times.
 """
 
 from __future__ import annotations
@@ -51,6 +52,8 @@ class Lasting:
     """What the operator changes: the members, or the settings of the log."""
     watch_ns: int = 0
     """For how long the terms are watched after the last answer."""
+    outruns_full_disk: bool = False
+    """Whether the core writes until a node with a full disk needs a snapshot."""
 
 
 def draw_lasting(seed: int, election_ms: int, *, has_log: bool) -> Lasting:
@@ -72,4 +75,5 @@ def draw_lasting(seed: int, election_ms: int, *, has_log: bool) -> Lasting:
         if has_log
         else stream.pick(("", "", "", "", "", "add", "remove", "replace")),
         watch_ns=_WATCH_NS if stream.chance(80) else 0,
+        outruns_full_disk=not has_log and stream.chance(700),
     )

@@ -10,6 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Set
 from typing import Final, Protocol
 
+from cluster.sim.checks.traffic import FullDiskWatch
 from cluster.sim.world.caller import Caller, ClientWorld
 from cluster.sim.world.dlog import LogUsers
 from cluster.sim.world.faults import FaultPlay
@@ -32,6 +33,10 @@ LOG_NS: Final = 10 * SECOND
 TERMS_MAX: Final = 6
 """Per group, after the last answer. A preferred node gets three attempts in 40 s, and each can take two terms."""
 _SLOW_TIMEOUTS: Final = 3
+_OUTRUN_WRITES: Final = 8
+_OUTRUN_VALUE_BYTES: Final = 2_500
+"""Together they pass the log that most seeds keep for a lagging node, and the reserve for a snapshot."""
+_FULL_DISK_NS: Final = 20 * SECOND
 LASTING_NUMBER: Final = 2_000
 """Above the numbers of all other faults."""
 _KINDS: Final = {
@@ -57,6 +62,7 @@ class LiveWorld(ClientWorld, Protocol):
     operator: Operator
     log: LogUsers | None
     callers: list[Caller]
+    full_disk: FullDiskWatch | None
 
     def leader(self) -> NodeId | None:
         """Return the leader of group 0, or of a partition."""
@@ -109,6 +115,8 @@ class LivenessPhase:
         self._request()
         if has_served := self._demand_service():
             self._demand_steady_terms()
+            if lasting.outruns_full_disk:
+                self._outrun_full_disk()
         for node in world.present():
             node.resume()
         world.play.heal()
@@ -237,6 +245,43 @@ class LivenessPhase:
         for group, term in self._terms().items():
             if (passed := term - before[group]) > TERMS_MAX and self._is_promised():
                 self._fail(f"group {group} began {passed} terms in {watch_ns / SECOND:.0f} s")
+
+    def _outrun_full_disk(self) -> None:
+        """Write until a node with a full disk needs a snapshot, and bound what it is sent from then on."""
+        world, requester = self._world, self._requester
+        full = [x for x in world.present() if x.up and self._outside.get(x.node) == "full"]
+        if requester is None or not full:
+            return
+        node, requester.value_bytes = full[0], _OUTRUN_VALUE_BYTES
+        # Without a cut, its log would take the writes into the space that it has.
+        peers = [x.node for x in world.present() if x is not node]
+        links = [world.network.link(peer, node.node) for peer in peers]
+        for link in links:
+            link.cuts += 1
+        for _ in range(_OUTRUN_WRITES):
+            requester.start()
+            if not self._demand_service():
+                return
+        for other in world.present():
+            if other is not node and other.up:
+                other.take_snapshots()
+        world.heap.run_until(world.heap.now + SECOND)
+        for link in links:
+            link.cuts -= 1
+        if self._needs_snapshot(node):
+            world.note_lasting(f"node {node.node} needs a snapshot, and its disk stays full")
+            world.full_disk = FullDiskWatch(node.node)
+            world.heap.run_until(world.heap.now + _FULL_DISK_NS)
+            world.full_disk = None
+
+    def _needs_snapshot(self, node: SimNode) -> bool:
+        others = [x.multi.groups for x in self._world.present() if x.up]
+        return node.up and any(
+            groups[number].core.leadership is not None
+            and groups[number].core.log.start.index > group.core.log.last_index
+            for groups in others
+            for number, group in node.multi.groups.items()
+        )
 
     def _terms(self) -> dict[GroupId, int]:
         running = [node.multi for node in self._world.present() if node.up]

@@ -27,12 +27,16 @@ class Requester(Caller):
         super().__init__(world, number, _TIMEOUT_NS)
         self.awaited: dict[bytes, str] = {}
         """By key: the request that has not succeeded yet, in words."""
+        self.value_bytes = 0
+        """If set, each `start` writes values of this size to new keys."""
 
     def start(self) -> None:
         """See `Caller`."""
         groups = self._world.plan.groups
         for group in range(groups):
-            keys = (b"live%d" % number for number in count())
+            keys = (
+                b"live%d" % number for number in count(len(self.history) if self.value_bytes else 0)
+            )
             self._put(next(key for key in keys if group_of(key, groups) == group))
 
     def finish(self, members: Sequence[NodeId]) -> None:
@@ -45,7 +49,7 @@ class Requester(Caller):
         return not self.awaited
 
     def _put(self, key: bytes) -> None:
-        value = b"live %d;" % len(self.history)
+        value = (b"live %d;" % len(self.history)).ljust(self.value_bytes)
         self.awaited[key] = f"a write to group {group_of(key, self._world.plan.groups)}"
         self._write(Op(self.number, "put", 0, key, {key: value}), put(key, value), _DEADLINE_NS)
 
