@@ -15,6 +15,7 @@ import zmq
 
 from cluster.recording.schema import RECORDING_DIRECTORY, RECORDING_FILE, RunHeader
 from cluster.recording.writer import Recorder
+from cluster.supervisor.control import FRAME_STAMP
 from cluster.system.paths import FileLock, Holder, frames_path
 from cluster.view.events import Event
 from cluster.view.knobs import TUNED
@@ -45,7 +46,8 @@ class Publisher:
         self.socket.recv()
 
     def publish(self, frame):
-        self.socket.send_multipart([b"frame", msgpack.packb(frame.encode())])
+        stamp = FRAME_STAMP.pack(frame.sequence, time.monotonic_ns() // 1_000_000)
+        self.socket.send_multipart([b"frame", stamp, msgpack.packb(frame.encode())])
 
     def close(self):
         self.socket.close()
