@@ -89,6 +89,7 @@ from cluster.system.exits import (
     UsageError,
 )
 from cluster.system.kinds.names import load_code
+from cluster.system.known import STOPPING
 from cluster.system.paths import (
     DATA_LOCK_FILE,
     LOCK_FILE,
@@ -325,7 +326,7 @@ class Supervisor:
             if not any(path.exists() for path in self._locks):
                 self._leave("its data directory and its run directory were removed")
             elif self._leaving is None and (loss := self._run_files.loss(self._processes)):
-                say(f"stopping the cluster: {loss}")
+                say(STOPPING + loss)
                 self._leave(loss)
             for companion in self._companions:
                 companion.step()
@@ -562,14 +563,16 @@ class Supervisor:
         self._processes[node] = self._new_process(spec, node)
         self._processes[node].home.configure(self._tuning.settings)
         self._observer.add(node)
-        socket = self._pool.add(node, lane_endpoint(self._run_dir, node, "admin"))
-        self._poller.register(socket, zmq.POLLIN)
+        dialer = self._pool.add(node, lane_endpoint(self._run_dir, node, "admin"))
+        for socket in (dialer.socket, dialer.monitor):
+            self._poller.register(socket, zmq.POLLIN)
 
     def _remove_node(self, node: int) -> None:
         """Forget a node that has ended."""
-        socket = self._pool.remove(node)
-        self._poller.unregister(socket)
-        socket.close()
+        dialer = self._pool.remove(node)
+        for socket in (dialer.socket, dialer.monitor):
+            self._poller.unregister(socket)
+        dialer.close()
         self._observer.remove(node)
         self._processes.pop(node).home.leave()
 
