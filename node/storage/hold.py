@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import errno
 import fcntl
-import os
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Final
+
+from node.system import forks
 
 WAIT_S: Final = 10.0
 """`is_held` locks the directory for microseconds, unless its process is paused just then."""
@@ -24,7 +25,7 @@ _RETRY_S: Final = 0.01
 def hold_files(cluster_dir: Path) -> Iterator[None]:
     """Keep all records in the files that are not trimmed or replaced by now. Raises OSError."""
     deadline = time.monotonic() + WAIT_S
-    with _opened(cluster_dir) as descriptor:
+    with forks.opened(cluster_dir) as descriptor:
         while not _try_lock(descriptor, fcntl.LOCK_SH):
             if time.monotonic() > deadline:
                 text = "another process keeps the directory locked; if a node is paused, resume it"
@@ -36,19 +37,10 @@ def hold_files(cluster_dir: Path) -> Iterator[None]:
 def is_held(cluster_dir: Path) -> bool:
     """Tell whether a deletion must be tried again later. Call it after choosing what to delete."""
     try:
-        with _opened(cluster_dir) as descriptor:
+        with forks.opened(cluster_dir) as descriptor:
             return not _try_lock(descriptor, fcntl.LOCK_EX)
     except OSError:
         return False
-
-
-@contextmanager
-def _opened(directory: Path) -> Iterator[int]:
-    descriptor = os.open(directory, os.O_RDONLY)
-    try:
-        yield descriptor
-    finally:
-        os.close(descriptor)
 
 
 def _try_lock(descriptor: int, mode: int) -> bool:
