@@ -5,7 +5,7 @@ from __future__ import annotations
 from functools import cache
 from typing import Final
 
-VERSION: Final = "0.18.0"
+VERSION: Final = "0.19.0"
 """As in pyproject.toml. Reading it from the installation's metadata would slow every command down."""
 
 
