@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import re
+import shlex
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
@@ -68,9 +69,10 @@ def recorded_scenario(
 ) -> Scenario:
     """Return the faults and knobs of a run, or of the part between two times (Unix ms). Raises `CommandError`."""
     name, first, span = recording.header.name, recording.frame_from(from_ms), recording.span()
+    run = shlex.quote(f"{recording.path}@{recording.number}")
     if first is None or span is None:
         raise InconclusiveError(
-            f"{name}: nothing is recorded at that time; see: raftdeck runs show RUN"
+            f"{name}: nothing is recorded at that time; see: raftdeck runs show {run}"
         )
     first = recording.frame_at(from_ms) or first
     times = range(from_ms, min(span[1], until_ms or span[1]) + 1)
@@ -86,7 +88,7 @@ def recorded_scenario(
     drafts += _knob_steps(recording, first, times, has_removals=bool(stored))
     if not drafts:
         raise InconclusiveError(
-            f"{name}: no fault and no change of a knob is recorded; see: raftdeck runs show RUN"
+            f"{name}: no fault and no change of a knob is recorded; see: raftdeck runs show {run}"
         )
     drafts.sort(key=lambda draft: draft.unix_ms)
     zero_ms = drafts[0].unix_ms - 1000 * MARGIN_S

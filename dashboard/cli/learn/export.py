@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import shlex
 from collections.abc import Iterable
 from inspect import cleandoc
 from pathlib import Path
@@ -171,7 +172,7 @@ def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
             moments = [span[1] if at_ms is None else max(span[0], begin_ms + at_ms)]
         else:
             first_ms = max(span[0], begin_ms + (at_ms or 0))
-            moments = _moments(first_ms, min(span[1], begin_ms + until_ms), options["hz"])
+            moments = _moments(first_ms, min(span[1], begin_ms + until_ms), options)
         screens, seen_ms = list[tuple["Row", ...]](), -1
         for moment in moments:
             last = recording.frame_at(moment)
@@ -219,11 +220,13 @@ def _clock(name: str, options: dict[str, Any]) -> int | None:
     return found
 
 
-def _moments(first_ms: int, last_ms: int, hz: float) -> list[int]:
+def _moments(first_ms: int, last_ms: int, options: dict[str, Any]) -> list[int]:
+    hz, run = options["hz"], shlex.quote(options["run"])
     moments = range(first_ms, last_ms + 1, round(1000 / hz))
     if last_ms <= first_ms:
         raise CommandError(
-            Exit.USAGE, "nothing is recorded between --at and --until; see: raftdeck runs show RUN"
+            Exit.USAGE,
+            f"nothing is recorded between --at and --until; see: raftdeck runs show {run}",
         )
     if len(moments) > SCREENS_MAX:
         raise CommandError(
