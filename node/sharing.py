@@ -6,6 +6,9 @@
 | log between snapshots | node | `node.storage.budget` |
 | pending writes, pending reads, unreleased records | node | `is_exhausted` |
 | cached batches, queue of the disk, snapshots under way | node | there is one for all groups |
+| segments that a quiet group pins | node | the groups pin the same, oldest segments |
+| log of a group whose snapshot is being fetched | peer | a peer fetches one snapshot at a time |
+| producers and unchecked batches of a partition | partition | they are in its checkpoint; `node.limits.PARTITIONS_MAX` bounds the sum |
 | Appends in flight | group | each counts as a pending write, or as log for a lagging voter |
 | sessions and their replies | group | all replicas must evict the same ones, whatever their other groups have applied |
 | memory of an engine on disk | group | a node has at most `node.config.ENGINE_GROUPS_MAX` engines |

@@ -55,7 +55,7 @@ from wal.common.quantities import MS, SECOND
 
 WINDOW_BYTES: Final = 32 * MIB
 """Batches of a partition that are not released. This is room for six producers at full speed."""
-WINDOWS_BYTES: Final = 4 * WINDOW_BYTES
+NODE_WINDOW_BYTES: Final = 4 * WINDOW_BYTES
 """The same for all partitions that a node sequences."""
 CHECKPOINT_NS: Final = SECOND
 CHECKPOINT_BATCHES: Final = 1_024
@@ -483,7 +483,7 @@ class Sequencer:
             self._refused_at = self._loop.now
             raise RefusalError(Problem.DISK_FULL)
         own, total = self._window_bytes, self._host.window_bytes
-        is_full = own >= WINDOW_BYTES or is_exhausted(WINDOWS_BYTES, total=total, own=own)
+        is_full = own >= WINDOW_BYTES or is_exhausted(NODE_WINDOW_BYTES, total=total, own=own)
         if is_full or self._tail_batches >= TAIL_BATCHES_MAX:
             raise RefusalError(Problem.BUSY, self._problem)
         placement = self._state.epochs[-1].placement

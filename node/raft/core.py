@@ -42,12 +42,14 @@ from node.raft.all_roles import (
 )
 from node.raft.cause import Reason
 from node.raft.election import Timeouts
-from node.raft.leadership import SENT_BY_LEADERS
 from node.raft.messages import (
+    Append,
+    Heartbeat,
     Message,
     PreVote,
     PreVoteReply,
     ReadIndexReply,
+    SnapshotOffer,
     Vote,
     Wake,
 )
@@ -71,6 +73,7 @@ from node.raft.types import (
     Term,
 )
 
+_SENT_BY_LEADERS = frozenset((Append, Heartbeat, SnapshotOffer))
 _FOLLOWER = Role.FOLLOWER  # looking up a member of an enum is slow
 
 
@@ -105,7 +108,7 @@ class Core(State):
             self._step_in_term(message, now)
 
     def _step_in_term(self, message: Message, now: int) -> None:
-        if type(message) in SENT_BY_LEADERS:
+        if type(message) in _SENT_BY_LEADERS:
             change_role(self, Event.LEADER_HEARD, now, message.sender)
         if type(message) is Vote:
             voter.on_vote(self, message, now)
@@ -156,6 +159,9 @@ class Core(State):
         if self.leadership is not None:
             leader.start_read_round(self, self.leadership, now)
             self.leadership.replicate(self.commit, now, is_busy=self.is_busy)
+            if now < self.leadership.silent_until:  # as if the network had lost them
+                queued = self.outbox.send_now
+                queued[:] = [each for each in queued if type(each) not in _SENT_BY_LEADERS]
         if self.asks:
             follower.ask_leader(self, now)
         assert_invariants(self)
@@ -230,6 +236,11 @@ class Core(State):
         if self.leadership is not None:
             leader.step_down(self, Reason.REQUEST, now, 0)
             candidate.take_over(self, Reason.REQUEST, now)
+
+    @property
+    def can_release_more(self) -> bool:
+        """See `leader.can_release_more`. A quiescent group must then be woken."""
+        return leader.can_release_more(self)
 
     def fall_silent(self, until: int) -> None:
         """As the leader, send no heartbeats or entries for a while, and miss no answers either."""

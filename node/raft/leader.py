@@ -141,14 +141,14 @@ def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None
     idle = is_idle(state) and not (leadership.reads or state.hands_over)
     if idle and leadership.all_quiescent(heard := heard_peers(state, now)):
         leadership.note_absent(heard)
-        if not has_news_of_release(state):
+        if not can_release_more(state):
             state.quiescent = True
             return
     quiesce = leadership.offer.renew(leadership.reads, idle=idle)
     _send_heartbeats(state, leadership, now, quiesce=quiesce)
 
 
-def has_news_of_release(state: State) -> bool:
+def can_release_more(state: State) -> bool:
     """Tell whether we lead an idle group, and a heartbeat would release log that is kept for a lagging node."""
     leadership = state.leadership
     if leadership is None or all(its.match >= state.commit for its in leadership.progress.values()):

@@ -49,8 +49,6 @@ _FETCH_FACTOR = 4
 """While a follower fetches a snapshot, four times as much log is kept: 1 GiB. Fetching 1 GiB takes about 10 s,
 and the log may grow by 50 MiB/s meanwhile. With less, the follower might need a snapshot again.
 """
-SENT_BY_LEADERS = frozenset((Append, Heartbeat, SnapshotOffer))
-"""Each of these messages restarts a follower's election timer."""
 _size_of = attrgetter("size")
 
 
@@ -95,7 +93,7 @@ class Leadership:
         self.hears_quorum = True
         """Whether a quorum answered before the latest check, even if Appends did not reach it."""
         self.silent_until = NEVER
-        """Until then, no message of `SENT_BY_LEADERS` leaves."""
+        """Until then, nothing leaves that would restart a follower's election timer (`Core.ready`)."""
         self.unsynced: deque[tuple[Index, int]] = deque()
         """For each pending write of our own disk: the last index, and when it was requested."""
 
@@ -299,13 +297,10 @@ class Leadership:
 
     def replicate(self, commit: Index, now: int, *, is_busy: bool = False) -> None:
         """Send every follower the entries that it lacks, as its window allows. Called once per `Ready`."""
-        last, is_silent = self._log.last_index, now < self.silent_until
-        if is_silent:
-            queued = self._outbox.send_now
-            queued[:] = [message for message in queued if type(message) not in SENT_BY_LEADERS]
+        last = self._log.last_index
         for peer, progress in self.progress.items():
             assert progress.match < progress.next <= last + 1, "progress within the log"
-            if progress.next <= last and not is_silent:
+            if progress.next <= last and now >= self.silent_until:
                 self._replicate_to(peer, progress, commit)
         if self._outbox.append:
             self.unsynced.append((last, now))

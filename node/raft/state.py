@@ -40,6 +40,11 @@ _BLOCKED_CAMPAIGNS = 3
 """A node without a vote refuses so many requests before it campaigns. Usually a voter has won by then."""
 
 
+def _whole(limit: int) -> int:
+    """The share of a node's only group."""
+    return limit
+
+
 class State:
     """The Raft state of one group on one node. Single-threaded. All times are in ns of one clock.
 
@@ -133,8 +138,8 @@ class State:
         """If false, we vote and follow, but do not campaign while our log is empty (`Core.begin_with`)."""
         self.disk_full, self.apply_ms, self.declines_offer = False, 0, False
         """What our replies to heartbeats report to the leader (`messages.HeartbeatReply`)."""
-        self.hold_share: Callable[[int], int] = int
-        """Returns this group's part of a limit for the log that the node keeps. By default, that is all of it."""
+        self.hold_share: Callable[[int], int] = _whole
+        """Returns this group's part of a limit for the log that the node keeps (`node.sharing`). It is pure."""
         self.is_busy = False
         """While true, the leader has work outside Raft, for which a transfer waits for a while."""
         self.is_held = False

@@ -55,7 +55,6 @@ import msgspec
 
 from node.limits import QUEUED_BYTES_MAX as LOG_QUEUED_BYTES_MAX
 from node.ports import Clock, FrozenState, LogStore, SnapshotDone, Snapshots, SnapshotSink
-from node.raft.leader import has_news_of_release
 from node.raft.types import GroupId, Index, LogStart
 from node.runtime import GroupRuntime
 from node.sharing import FairShares
@@ -396,7 +395,7 @@ class Compactor:
         for group, size in zip(groups, sizes, strict=True):
             core = group.core
             core.hold_share = held.of
-            if size and core.quiescent and has_news_of_release(core):
+            if size and core.quiescent and core.can_release_more:
                 group.wake(self._clock.now_ns())
 
     def _must_wait(self, group: GroupRuntime) -> bool:

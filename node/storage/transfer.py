@@ -50,7 +50,7 @@ GIVE_UP_NS: Final = 2_000_000_000
 RETRY_NS_MIN: Final = 1_000_000_000
 RETRY_NS_MAX: Final = 8_000_000_000
 """Pause after a failure, for example on a full disk."""
-RETRY_ATTEMPTS: Final = 10
+SLOW_RETRY_FACTOR: Final = 10
 """On slow hardware, the pause may grow to so many times the length of the failed attempt."""
 STUCK_NS: Final = 10_000_000_000
 """A fetch is stuck if nothing has arrived or was written in this time."""
@@ -290,11 +290,14 @@ class SnapshotTransfer:
 
     def _failed(self, done: SnapshotDone, now: int) -> None:
         assert self.fetch is not None
+        # An attempt that failed at its first piece has cost nothing, so other groups need not wait.
         took_ns = now - self.fetch.began_at if self.fetch.got > FIRST_BYTES else 0
         last_pause, _ = self._pauses.get(done.group, (0, 0))
-        pause = min(max(RETRY_NS_MIN, 2 * last_pause), max(RETRY_NS_MAX, RETRY_ATTEMPTS * took_ns))
+        pause = min(
+            max(RETRY_NS_MIN, 2 * last_pause), max(RETRY_NS_MAX, SLOW_RETRY_FACTOR * took_ns)
+        )
         self._pauses[done.group] = pause, now + pause
-        self._begin_at = now + min(pause, RETRY_ATTEMPTS * took_ns)
+        self._begin_at = now + min(pause, SLOW_RETRY_FACTOR * took_ns)
         why = done.error.reason if isinstance(done.error, SnapshotError) else done.error
         self._refusal = f"cannot store the snapshot of n{self.fetch.source}: {why}"
         self.fetch = None

@@ -15,7 +15,7 @@ BUGS = {
         (voter.on_pre_vote, "state.is_storing_vote", "False"),
         (candidate._become_pre_candidate, "undecided = state.tally", "undecided = None"),
     ]),
-    "an installed snapshot is not acknowledged": ("swarm", Clue(479, "an offer of a snapshot"), [
+    "an installed snapshot is not acknowledged": ("swarm", Clue(742, "an offer of a snapshot"), [
         (follower.install, "state.leader != NO_NODE", "False"),
         (Leadership._skip_received, "progress.arrived(received, 0)", "pass"),
     ]),

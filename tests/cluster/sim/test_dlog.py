@@ -74,7 +74,7 @@ def test_retention_and_compaction_leave_an_idle_group_0_quiescent():
 @pytest.mark.long(3, core=True)
 def test_unreleased_batches_are_limited_for_all_partitions_of_a_node(monkeypatch):
     """With a limit of one byte, a node has one batch in flight, and the log still serves."""
-    monkeypatch.setattr("node.dlog.sequencer.WINDOWS_BYTES", 1)
+    monkeypatch.setattr("node.dlog.sequencer.NODE_WINDOW_BYTES", 1)
     release, in_flight = Sequencer._release, set()
 
     def counted(sequencer):

@@ -39,6 +39,7 @@ WAIT_NS = {1: TIMEOUT * 451 // 1000, 2: TIMEOUT // 2, 3: TIMEOUT // 2}
 WITHOUT_EFFECT = frozenset(
     (
         *("config", "_config", "_policy", "build", "epoch", "draws", "elections_started", "cause"),
+        "hold_share",  # one group has the whole limit
         *("timeouts", "election_timer", "quorum_check", "since", "heard_at"),  # of timers
         *("is_fed", "silent_checks"),  # only a quorum check reads them
         *("remarks", "elected_by", "leaders_seen", "unsynced"),  # no rule reads them
@@ -269,7 +270,8 @@ def essence(part: object, now: int) -> object:
     names = getattr(part, "__dict__", None) or type(part).__slots__  # type: ignore[attr-defined]  # either of both
     values = {name: getattr(part, name) for name in names if name not in WITHOUT_EFFECT}
     if "last_reply" in values:
-        values["last_reply"] = values["last_reply"].commit  # only a policy reads the rest
+        reply = values["last_reply"]
+        values["last_reply"] = reply.commit, reply.declines  # only a policy reads the rest
     if values.get("promised_until", now + 1) <= now:
         values["promised_until"] = NEVER
     return tuple(essence(value, now) for value in values.values())

@@ -12,9 +12,11 @@ import pytest
 
 from node.kv.machine import KeyValueMachine
 from node.messages import SnapshotFetch, SnapshotPart
+from node.ports import SnapshotDone
 from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import Index, NodeId, Role, Term
 from node.storage.compaction import RETRY_NS_MIN, CompactionPolicy
+from node.storage.pieces import FIRST_BYTES
 from node.storage.reserve import RESERVE_FILE
 from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS_MAX, VERIFY_NS, SnapshotTransfer
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, SnapshotNode, put_entry, write_of
@@ -392,3 +394,24 @@ def test_a_follower_that_cannot_fetch_delays_no_snapshot_and_holds_no_log(story,
     story.put(40)
     story.beat(3)
     assert story.leader.core.log.start.index > offered
+
+
+def test_after_slow_failures_no_group_fetches_for_up_to_ten_times_as_long(story):
+    story.leave_behind()
+    transfer, place, took = story.transfer, story.leader.core.log.snapshot, 3_000 * MS
+    offer = SnapshotOffer(GROUP, NodeId(1), NodeId(3), Term(1), place.index, place.term)
+    other = SnapshotOffer(GROUP + 1, NodeId(1), NodeId(3), Term(1), place.index, place.term)
+    now, pauses = 0, []
+    assert transfer.take_offer(offer, now)
+    for _ in range(7):
+        now += took
+        while transfer.fetch.got <= FIRST_BYTES:
+            for request in transfer.step(now):
+                transfer.take_part(transfer_of(story.leader).lend(request, now), now)
+        transfer.fetch.sink.done = SnapshotDone(GROUP, place, OSError(errno.EIO, "bad sector"))
+        transfer.take_done(failed_at := now)
+        while not transfer.take_offer(offer, now):
+            assert not transfer.take_offer(other, now)
+            now += 1_000 * MS
+        pauses.append((now - failed_at) // (1_000 * MS))
+    assert pauses == [1, 2, 4, 8, 16, 30, 30]
