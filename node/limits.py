@@ -147,11 +147,19 @@ REPLY_TEXT_BYTES_MAX: Final = 1 * KIB
 CLIENT_HIGH_WATER_MARK: Final = 2 * REQUESTS_IN_FLIGHT_MAX
 """Replies that ZeroMQ queues per client: a full window of writes and one of reads. ZeroMQ cannot count bytes, so
 further replies wait in `node.lanes.replies`.
+
+These 64 are outside the limits below. For a client that does not read, ZeroMQ holds up to 64 × READ_REPLY_BYTES_MAX =
+1 GiB of replies to reads, or 64 × WRITE_DETAILS_BYTES_MAX = 4 GiB of replies to writes. With values of 1 MiB, a reply to
+a read has about 4 MiB, which makes 256 MiB. pyzmq reports the release of a message only through a thread of its own
+(see `node.sockets.send_parts`), and a lower mark would still count for each client.
 """
 
+UNSENT_REPLIES_BYTES_BUSY: Final = 2 * READ_REPLY_BYTES_MAX
+"""When more replies wait in a node, 32 MiB, it answers BUSY instead of queuing more large ones."""
+
 UNSENT_REPLIES_BYTES_MAX: Final = 2 * WRITE_DETAILS_BYTES_MAX
-"""Replies that wait for all clients of a node together, 128 MiB: two of the largest, or 8,192 requests of a client
-of the logs with 16 KiB each.
+"""Replies that wait for all clients of a node together, 128 MiB: two of the largest. Above half of that, clients
+that have stopped reading lose replies. The other half is for replies that cannot be refused, as to accepted writes.
 """
 
 # --- snapshots ------------------------------------------------------------------------
@@ -205,7 +213,9 @@ limit, a follower whose disk has stalled would collect 72,000 replies per hour a
 """
 
 READS_PENDING_MAX: Final = 65_536
-"""Pending reads per group: 64 clients × 1,024 requests."""
+"""Pending reads of one group, and of all groups of a node together: 64 clients × 1,024 requests. A group with no
+pending read is admitted until the node has twice as many (`node.sharing`).
+"""
 
 REQUESTS_BYTES_PER_TURN_MAX: Final = 8 * MIB
 """Bytes of client requests read per turn: eight batches. The rest waits in ZeroMQ's queue, which is
@@ -215,6 +225,9 @@ limited too.
 QUEUED_BYTES_MAX: Final = 128 * MIB
 """If more bytes wait for the disk, the node refuses writes as busy and drops Appends; their leader
 sends them again. Only many groups on a slow disk can reach this.
+
+It also limits the pending writes of all groups of a node together. A group with no pending write is admitted until the
+node has twice as many bytes (`node.sharing`).
 """
 
 LOG_QUEUE_BYTES_MIN: Final = (

@@ -25,6 +25,7 @@ from node.by_hand import HandControl
 from node.config import DISK_ENGINES, SLOW_PACE, NodeConfig
 from node.console import say
 from node.dlog.directory import DlogDirectory
+from node.dlog.messages import refuse_read
 from node.dlog.service import DlogPorts
 from node.drain import Drain
 from node.engines.directory import EngineDirectory
@@ -135,6 +136,7 @@ class NodeProcess:
             """Raft's clock, which a fault may change. Everything else uses the machine's."""
             self._clock.count_sleep(boot_ns() - time.monotonic_ns())
             self._clients = RelayingLane(self._lanes["client"], me, self._transport, self._group)
+            self._clients.unsent.refuse_log_read = refuse_read
             card = self._clients.card = self._transport.card
             self._snapshots = self._open_snapshots(opening)
             self._snapshots.on_read = start.returns.read_snapshot
@@ -296,7 +298,8 @@ class NodeProcess:
                 transport.redial()
                 waiter.touched([_monitor_name(*link) for link in self._dialers])
             if clients.unsent.clients:
-                clients.send_unsent()
+                if "client" in ready or now >= clients.unsent.retry_at:
+                    clients.send_unsent()
                 self._release_at = min(self._release_at, clients.unsent.retry_at)
             if clients.sends != replied:
                 replied = clients.sends

@@ -24,7 +24,11 @@ SUB of `FrameStream`       the XPUB drops new frames, so    `Dialer`, in `newest
 ROUTER for peers           it stops reading; it never       listener                    discarded
                            sends
 ROUTER for clients         replies wait in `ReplyQueues`,   listener                    discarded
-                           up to a limit for the node
+                           then clients get BUSY
+the emulated NIC before    the message is dropped and       has no handshake            takes whole messages
+that ROUTER                counted, above 64 MiB for a
+                           client or 256 MiB in all; the
+                           request times out
 ROUTER for admin requests  the reply is dropped and         listener                    discarded
 and of the supervisor      counted; the request times out
 ROUTER of a coordinator    the reply is dropped             listener                    discarded
@@ -179,7 +183,8 @@ class Dialer:
     another program answers on the port. So if a connection ends and no handshake succeeds within a pause, `redial`
     connects anew. A peer that is merely down causes one such call, and no further events.
 
-    The owner calls `read_events` when `monitor` is readable, and `redial` when it is due or a send was refused.
+    The owner calls `maintain` when `monitor` is readable, and when `due_ns` has come or a send was refused. An owner
+    that reports lost connections only while it waits calls `read_events` there, and `redial` elsewhere.
     """
 
     def __init__(self, socket: Socket, endpoint: str) -> None:
@@ -196,6 +201,11 @@ class Dialer:
             opening.callback(self.close)
             socket.connect(endpoint)
             opening.pop_all()
+
+    def maintain(self) -> None:
+        """Read the monitor's events, and connect anew if that is due."""
+        self.read_events()
+        self.redial()
 
     def read_events(self) -> bool:
         """Read all events of the monitor, and tell whether a connection has ended."""

@@ -244,7 +244,6 @@ class FrameStream:
         deadline = monotonic() + timeout_s
         try:
             while (packed := self._take_recent()) is None:
-                self._dialer.redial()
                 if (left_s := deadline - monotonic()) <= 0:
                     return None
                 wait_for_event(self._socket, int(min(left_s, LOOK_INTERVAL_S) * 1000) + 1)
@@ -255,7 +254,7 @@ class FrameStream:
 
     def _take_recent(self) -> memoryview | None:
         """Empty the queue, and return its last frame unless that is old."""
-        self._dialer.read_events()
+        self._dialer.maintain()
         last = None
         while parts := receive_parts(self._socket):
             last = parts

@@ -5,6 +5,7 @@ A message travels as two parts: msgpack `[request id, message]`, and its payload
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from typing import Annotated, Any, Final, Literal
 
 import msgspec
@@ -342,6 +343,15 @@ def encode(number: int, message: Request | Reply) -> tuple[Buffer, Buffer]:
     if isinstance(message, _WITH_PAYLOAD):
         return msgspec.msgpack.encode((number, replace(message, payload=None))), message.payload
     return msgspec.msgpack.encode((number, message)), b""
+
+
+def refuse_read(parts: Sequence[Buffer]) -> Sequence[Buffer]:
+    """Return BUSY in place of encoded `Batches`, so that the client asks again. Return other parts unchanged."""
+    try:
+        number, reply = decode(*parts)
+    except ValueError:  # a relayed reply is not checked
+        return parts
+    return encode(number, Failed(Problem.BUSY)) if isinstance(reply, Batches) else parts
 
 
 def decode(first: Buffer, payload: Buffer) -> tuple[int, Request | Reply]:

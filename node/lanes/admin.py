@@ -376,8 +376,7 @@ class AdminPool:
         try:
             self._dialers[node].socket.send(frame, zmq.NOBLOCK)
         except zmq.Again:
-            self._dialers[node].read_events()
-            self._dialers[node].redial()
+            self._dialers[node].maintain()
             return None
         return self._number
 
@@ -388,7 +387,7 @@ class AdminPool:
         """
         for node, dialer in self._dialers.items():
             if ready is None or dialer.monitor in ready:
-                dialer.read_events()
+                dialer.maintain()
             socket, replies = dialer.socket, 0
             while ready is None or (socket in ready and replies < REPLIES_PER_TURN):
                 try:

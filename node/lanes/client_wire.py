@@ -405,6 +405,15 @@ def _reply_header(origin: ReplyOrigin, status: Status, text: str) -> bytes:
     )
 
 
+def decode_origin(header: Buffer) -> ReplyOrigin:
+    """Decode part 0 of a reply alone. WireError if it is malformed."""
+    try:
+        _, request_id, _, group, leader, term, _ = _REPLY_HEADER.decode(header)
+    except msgspec.DecodeError, UnicodeError:
+        raise WireError("a malformed reply header") from None
+    return ReplyOrigin(request_id, GroupId(group), NodeId(leader), Term(term))
+
+
 def decode_reply(parts: Sequence[Buffer]) -> Reply:
     """Decode a reply. WireError if it is malformed or over a limit."""
     if not 1 <= (count := len(parts)) <= 4 or len(parts[0]) > _REPLY_HEADER_BYTES_MAX:

@@ -8,13 +8,12 @@ from collections.abc import Sequence
 from functools import partial
 from typing import Final, Protocol
 
-import zmq
-
 from node.lanes.card import NetworkCard
 from node.lanes.client_wire import (
     ON_NODE,
     REGION_MARK,
     UNMETERED,
+    DlogRequest,
     ReadReply,
     ReplyOrigin,
     Request,
@@ -25,10 +24,10 @@ from node.lanes.client_wire import (
     decode_request,
     encode_refusal,
 )
-from node.lanes.replies import ReplyQueues
-from node.limits import REQUESTS_BYTES_PER_TURN_MAX
+from node.lanes.replies import BUSY_TEXT, ReplyQueues
+from node.limits import REQUESTS_BYTES_PER_TURN_MAX, UNSENT_REPLIES_BYTES_BUSY
 from node.raft.types import Buffer, GroupId
-from node.sockets import Socket, drain, send_parts
+from node.sockets import Socket, drain
 from wal.common.devices import transfer_ns
 from wal.common.quantities import MS
 
@@ -55,8 +54,8 @@ class ClientLane:
         """A node replaces it with the card that its peers use too."""
         self.arrived: deque[tuple[bytes, Sequence[Buffer]]] = deque()
         """Requests that have passed the card, and wait for `receive`."""
-        self.unsent = ReplyQueues(socket)
-        """While it has replies, the caller calls `send_unsent` after each turn."""
+        self.unsent = ReplyQueues(socket, self._forget)
+        """While it has replies, the caller calls `send_unsent` when the socket has signalled or the retry is due."""
         self.requests = 0
         self.malformed = 0
         self.foreign = 0
@@ -64,11 +63,19 @@ class ClientLane:
         """Requests for groups that do not exist."""
         self.dropped = 0
         self.frames_in = 0
-        self.frames_out = 0
         self.bytes_in = 0
-        self.bytes_out = 0
         self.sends = 0
         """How often the socket was used to send, also without success: see `node.waiter`."""
+
+    @property
+    def frames_out(self) -> int:
+        """Replies that were sent, without those that wait or were dropped."""
+        return self.unsent.frames_out
+
+    @property
+    def bytes_out(self) -> int:
+        """The size of those replies."""
+        return self.unsent.bytes_out
 
     def receive(self, node: RequestSink) -> bool:
         """Receive waiting requests and pass them to the groups.
@@ -100,24 +107,11 @@ class ClientLane:
         The ROUTER comes from `node.sockets.bind_router`, so it reports when it cannot send.
         """
         size = sum(map(len, parts))
-        self.sends += 1
-        try:
-            if self.card.is_used and not client.startswith(_UNMETERED):
-                if not self._repeats_slow_read(client, parts, size):
-                    leave = partial(self._leave, [client, *map(bytes, parts)])
-                    distance_ns = self._distance_ns(client)
-                    self.dropped += not self.card.send(client, size, leave, distance_ns)
-            elif client in self.unsent.clients:
-                self.dropped += self.unsent.add(client, parts)
-            else:
-                send_parts(self._socket, [client, *parts])
-        except zmq.Again:
-            self.dropped += self.unsent.add(client, parts)
-        except zmq.ZMQError:
-            self.dropped += 1
-            return
-        self.frames_out += 1
-        self.bytes_out += size
+        if not self.card.is_used or client.startswith(_UNMETERED):
+            self._leave([client, *parts], 0)
+        elif not self._repeats_slow_read(client, parts, size):
+            leave = partial(self._leave, [client, *map(bytes, parts)])
+            self.dropped += not self.card.send(client, size, leave, self._distance_ns(client))
 
     def send_unsent(self) -> None:
         """Send the waiting replies that have room now."""
@@ -154,26 +148,19 @@ class ClientLane:
 
     def _leave(self, addressed: Sequence[Buffer], _took_ns: int) -> None:
         self.sends += 1
-        client = bytes(addressed[0])
-        try:
-            if client in self.unsent.clients:
-                self.dropped += self.unsent.add(client, addressed[1:])
-            else:
-                send_parts(self._socket, addressed)
-        except zmq.Again:
-            self.dropped += self.unsent.add(client, addressed[1:])
-        except zmq.ZMQError as error:
-            self.dropped += 1
-            if error.errno == zmq.EHOSTUNREACH:  # the client has gone
-                for wire in (self.card.sent, self.card.received):
-                    wire.close(client, self.card.clock())
+        self.dropped += self.unsent.send(bytes(addressed[0]), addressed[1:])
+
+    def _forget(self, client: bytes) -> None:
+        if self.card.is_used:
+            for wire in (self.card.sent, self.card.received):
+                wire.close(client, self.card.clock())
 
     def _take(self, node: RequestSink, client: bytes, parts: Sequence[Buffer]) -> None:
         if request := self._decode(client, parts):
             self._hand_over(node, request)
 
     def _decode(self, client: bytes, parts: Sequence[Buffer]) -> Request | None:
-        """Return a request. If it is malformed or for another cluster, refuse it and return None."""
+        """Return a request. If it is malformed, for another cluster or must wait, refuse it and return None."""
         try:
             request = decode_request(parts, client)
         except WireError as error:
@@ -188,6 +175,10 @@ class ClientLane:
             self.foreign += 1
             text = f"this node belongs to cluster {self._cluster_id.hex()}"
             self._refuse(client, (request.request_id, request.group), Status.FOREIGN_CLUSTER, text)
+            return None
+        is_behind = self.unsent.size > UNSENT_REPLIES_BYTES_BUSY and client in self.unsent.clients
+        if is_behind and type(request) is not DlogRequest:  # only its reads have large replies
+            self._refuse(client, (request.request_id, request.group), Status.BUSY, BUSY_TEXT)
             return None
         return request
 

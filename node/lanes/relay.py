@@ -204,7 +204,11 @@ class RelayingLane(ClientLane):
     def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
         """See `ClientLane`. The reply to a relayed request goes to the node that has relayed it."""
         if type(client) is not _Return:
-            super().reply(client, parts)
+            if self.card.is_used:
+                super().reply(client, parts)
+            else:  # the same, with fewer calls for an ordinary put
+                self.sends += 1
+                self.dropped += self.unsent.send(client, parts)
             return
         item, number = _Item(client.client, client.life, [*map(bytes, parts)]), client.written
         is_refusal = len(parts) == 1

@@ -1,13 +1,22 @@
 """Real nodes after a failed handshake, and with a client that reads its replies late."""
 
+import contextlib
+import socket as sockets
+import threading
+
 import pytest
 import zmq
 
+from cluster.dlog import coordinators
+from cluster.supervisor.control import Control
+from cluster.system.paths import control_path
+from node.lanes.admin import encode_request
 from node.lanes.client_wire import encode_read_request
 from node.lanes.peers import PEER_LANES
 from node.system.lane_paths import lane_path
 from tests.node.rig import read_of
-from tests.support.handshakes import fail_next_handshake
+from tests.support.handshakes import fail_handshake, fail_next_handshake
+from tests.support.waiting import until
 
 pytestmark = pytest.mark.process
 
@@ -39,3 +48,50 @@ def test_a_node_answers_all_requests_of_a_client_that_sends_thousands_before_it_
             socket.send_multipart(request)
         for _ in range(count):
             socket.recv_multipart()
+
+
+@contextlib.contextmanager
+def deaf_dealer(endpoint):
+    with zmq.Context() as context, context.socket(zmq.DEALER) as socket:
+        socket.linger, socket.rcvhwm, socket.sndtimeo = 0, 1, 60_000
+        socket.connect(endpoint)
+        yield socket
+
+
+@pytest.mark.long(3)
+def test_the_supervisor_drops_and_counts_replies_to_a_client_that_does_not_read(raftdeck):
+    with (
+        raftdeck.cluster(1) as cluster,
+        deaf_dealer(f"ipc://{control_path(cluster.run_dir)}") as deaf,
+        Control(cluster.run_dir) as control,
+    ):
+
+        def count_unsent():
+            for number in range(1, 201):
+                deaf.send(encode_request(number, "hello", {}))
+            return control.request("hello")["control"]["unsent"]
+
+        until(count_unsent)
+
+
+@pytest.mark.long(3)
+def test_a_coordinator_serves_others_after_a_failed_handshake_and_a_full_queue(raftdeck):
+    stop, leased = threading.Event(), []
+    with raftdeck.cluster(1) as cluster, cluster.client() as user:
+        client = user.allowing_reserved()
+        thread = threading.Thread(target=coordinators.serve, args=(client, stop, leased.append))
+        thread.start()
+        try:
+            until(lambda: leased)
+            endpoint = client.get(b"%s0" % coordinators._LEASED).item.value.decode()
+            with sockets.socket(sockets.AF_UNIX) as link:
+                link.connect(endpoint.replace("ipc://@", "\0").removeprefix("ipc://"))
+                fail_handshake(link)
+            with deaf_dealer(endpoint) as deaf, deaf_dealer(endpoint) as other:
+                for _ in range(5_000):  # more than all queues hold; a reply repeats the first part
+                    deaf.send_multipart([bytes(1_000), b"1"])
+                other.send(b"1")
+                assert other.poll(60_000)
+        finally:
+            stop.set()
+            thread.join()

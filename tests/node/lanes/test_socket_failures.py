@@ -4,6 +4,7 @@ import contextlib
 import select
 import socket
 import tempfile
+import types
 from pathlib import Path
 
 import pytest
@@ -12,9 +13,21 @@ import zmq
 import node.lanes.replies
 import node.sockets
 from cluster.client.connections import Connections, Endpoints
-from node.lanes.admin import HIGH_WATER_MARK, AdminPool
+from cluster.client.types import NoQuorumDefiniteError
+from cluster.dlog import coordinators
+from node.dlog import messages
+from node.dlog.refusals import Problem
+from node.hardware.notation import read_hardware
+from node.lanes.admin import HIGH_WATER_MARK, AdminLane, AdminPool, encode_request
+from node.lanes.client_wire import (
+    ReplyOrigin,
+    Status,
+    decode_reply,
+    encode_read_reply,
+    encode_read_request,
+)
 from node.lanes.clients import ClientLane
-from node.limits import CLIENT_HIGH_WATER_MARK, MIB
+from node.limits import CLIENT_HIGH_WATER_MARK, MIB, UNSENT_REPLIES_BYTES_BUSY
 from node.raft.types import FOREVER
 from node.sockets import (
     REDIAL_NS_MAX,
@@ -25,11 +38,13 @@ from node.sockets import (
     new_context,
     send_parts,
 )
-from tests.node.rig import CLUSTER
+from tests.node.rig import CLUSTER, read_of
 from tests.support.handshakes import fail_handshake, fail_next_handshake
 from tests.support.waiting import until
+from wal.common.wires import CONNECTION_BYTES_MAX, with_headers
 
 WAIT_MS = 60_000
+LARGE = bytes(MIB)
 
 
 class Place:
@@ -94,13 +109,79 @@ def test_a_client_that_reads_late_gets_all_replies_in_order(place, way):
     lane = ClientLane(router := place.router(), CLUSTER)
     reader = place.client(router, b"reader")
     if way != "direct":
-        lane.reply = lambda client, parts: lane._leave([client, *parts], 0)
+        lane.card.follow(read_hardware(nic="1Gbit"))
     reply_numbers(lane, b"reader", 1_000, 4_000)
+    if way != "direct":
+        assert lane.frames_out == 0
+        until(lambda: (lane.card.release(), lane.card.next_ns)[1] == FOREVER)
+    assert lane.unsent.size
     assert read_numbers(lane, reader, 1_000) == [*range(1_000)]
     assert (lane.unsent.clients, lane.unsent.size) == ({}, 0)
+    assert lane.frames_out == 1_000
+
+
+def test_a_full_nic_drops_a_reply_and_does_not_count_it_as_sent(place):
+    lane = ClientLane(place.router(), CLUSTER)
+    lane.card.follow(read_hardware(nic="1Gbit"))
+    for _ in range(-(-CONNECTION_BYTES_MAX // with_headers(MIB)) + 3):
+        lane.reply(b"reader", [LARGE])
+    assert (lane.dropped, lane.frames_out, lane.bytes_out) == (3, 0, 0)
+
+
+@pytest.mark.long(1)
+@pytest.mark.parametrize("source", ["map", "log"])
+def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, source):
+    lane = ClientLane(router := place.router(), CLUSTER)
+    lane.unsent.refuse_log_read = messages.refuse_read
+    reader, numbers, busy = place.client(router, b"reader"), range(1, 501), 0
+    for number in numbers:
+        if source == "map":
+            lane.reply(b"reader", encode_read_reply(ReplyOrigin(number, 0), [[LARGE]]))
+        else:
+            lane.reply(b"reader", messages.encode(number, messages.Batches([], LARGE)))
+    assert lane.dropped == 0
+    assert lane.unsent.size < UNSENT_REPLIES_BYTES_BUSY + 2 * MIB
+    for number in numbers:
+        until(lambda: (lane.send_unsent(), reader.poll(1))[1])
+        parts = reader.recv_multipart()
+        if source == "map":
+            answered = (reply := decode_reply(parts)).origin.request_id
+            busy += getattr(reply, "status", None) is Status.BUSY
+        else:
+            answered, reply = messages.decode(*parts)
+            busy += getattr(reply, "problem", None) is Problem.BUSY
+        assert answered == number
+    assert 0 < busy < 500 - CLIENT_HIGH_WATER_MARK
+
+
+def test_only_a_client_with_waiting_replies_is_refused_new_requests(place, monkeypatch):
+    monkeypatch.setattr("node.lanes.clients.UNSENT_REPLIES_BYTES_BUSY", MIB)
+    lane, taken = ClientLane(router := place.router(), CLUSTER), []
+    clients = [place.client(router, name) for name in (b"behind", b"other")]
+    reply_numbers(lane, b"behind", 400, 10_000)
+    for client in clients:
+        client.send_multipart(encode_read_request(read_of([1, b"k"])))
+    sink = types.SimpleNamespace(take_request=taken.append)
+    until(lambda: (lane.receive(sink), lane.requests)[1] == 2)
+    assert [request.client for request in taken] == [b"other"]
+    assert decode_reply(lane.unsent.clients[b"behind"][-1]).status is Status.BUSY
+
+
+@pytest.mark.parametrize(("stalled_ns", "limit"), [(0, 4 * MIB), (FOREVER, 8 * MIB)])
+def test_a_stalled_client_loses_replies_above_half_the_budget_and_another_above_all(
+    place, monkeypatch, stalled_ns, limit
+):
+    monkeypatch.setattr(node.lanes.replies, "UNSENT_REPLIES_BYTES_MAX", 8 * MIB)
+    monkeypatch.setattr(node.lanes.replies, "_STALLED_NS", stalled_ns)
+    lane = ClientLane(router := place.router(), CLUSTER)
+    place.client(router, b"slow")
+    reply_numbers(lane, b"slow", 1_600, 10_000)
+    assert limit - MIB < lane.unsent.size <= limit
+    assert lane.frames_out + lane.dropped + len(lane.unsent.clients[b"slow"]) == 1_600
 
 
 def test_clients_that_do_not_read_share_one_budget_and_a_reader_loses_nothing(place, monkeypatch):
+    monkeypatch.setattr(node.lanes.replies, "_STALLED_NS", FOREVER)
     monkeypatch.setattr(node.lanes.replies, "UNSENT_REPLIES_BYTES_MAX", 4 * MIB)
     lane = ClientLane(router := place.router(), CLUSTER)
     for name in (b"a", b"b", b"c"):
@@ -123,6 +204,31 @@ def test_the_waiting_replies_of_a_client_that_has_left_are_dropped(place):
     leaver.close(0)
     until(lambda: (lane.send_unsent(), lane.unsent.size)[1] == 0)
     assert not lane.unsent.clients
+
+
+def test_an_admin_reply_to_a_client_that_does_not_read_is_dropped_and_counted(place):
+    lane = AdminLane(router := place.router(), {"status": lambda *_: bytes(10_000)})
+    deaf = place.client(router, b"deaf")
+    for number in range(1, 401):
+        deaf.send(encode_request(number, "status", {}))
+    until(lambda: (lane.handle_ready(0), lane.requests)[1] == 400)
+    assert lane.dropped == 400 - lane.frames_out > 0
+
+
+def test_a_request_for_ids_times_out_and_the_next_one_uses_a_new_socket(place):
+    router = place.router()
+    leased = types.SimpleNamespace(key=coordinators._LEASED + b"1", value=place.endpoint.encode())
+    with coordinators.Ids(types.SimpleNamespace(scan=lambda _: [leased])) as ids:
+        senders = []
+
+        def has_asked_twice():
+            with pytest.raises(NoQuorumDefiniteError):
+                ids.take()
+            senders.extend(sender for sender, _ in drain(router, MIB).messages)
+            return len(senders) > 1
+
+        until(has_asked_twice)
+    assert len(set(senders)) == len(senders)
 
 
 def test_an_admin_request_to_a_node_that_does_not_read_is_refused(place):
