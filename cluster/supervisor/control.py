@@ -238,31 +238,38 @@ class FrameStream:
         self.malformed = 0
 
     def newest(self, timeout_s: float) -> view.frames.ClusterFrame | None:
-        """Wait for a frame and return the newest one, which was sent within the last second; None after the timeout."""
+        """Wait for a frame and return the newest one, which was sent within the last second; None after the timeout.
+
+        If only older frames have queued up, it waits up to a second for the next one, whatever the timeout.
+        """
         check_seconds("timeout_s", timeout_s)
         _refuse_fork(self._pid)
         deadline = monotonic() + timeout_s
         try:
-            while (packed := self._take_recent()) is None:
+            packed, is_old = self._take_last()
+            if is_old:
+                deadline = max(deadline, monotonic() + FRAME_AGE_S_MAX)
+            while packed is None or is_old:
                 if (left_s := deadline - monotonic()) <= 0:
                     return None
                 wait_for_event(self._socket, int(min(left_s, LOOK_INTERVAL_S) * 1000) + 1)
+                packed, is_old = self._take_last()
             return view.frames.ClusterFrame.decode(msgpack.unpackb(packed))
         except view.frames.FrameError, ValueError, struct.error, msgpack.UnpackException:
             self.malformed += 1
             return None
 
-    def _take_recent(self) -> memoryview | None:
-        """Empty the queue, and return its last frame unless that is old."""
+    def _take_last(self) -> tuple[memoryview | None, bool]:
+        """Empty the queue. Return its last frame, and whether that is old."""
         self._dialer.maintain()
         last = None
         while parts := receive_parts(self._socket):
             last = parts
         if last is None:
-            return None
+            return None, False
         _, stamp, packed = last
         _, sent_ms = FRAME_STAMP.unpack(stamp)
-        return packed if monotonic() - sent_ms / 1000 <= FRAME_AGE_S_MAX else None
+        return packed, monotonic() - sent_ms / 1000 > FRAME_AGE_S_MAX
 
     def close(self) -> None:
         """End the subscription."""

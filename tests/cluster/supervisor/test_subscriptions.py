@@ -50,6 +50,23 @@ def test_newest_skips_the_frames_that_waited_in_a_queue(run_dir, healthy_frame):
         assert frame.sequence == 2
 
 
+def test_after_skipping_old_frames_newest_waits_for_the_next_even_without_a_timeout(
+    run_dir, healthy_frame, monkeypatch
+):
+    with (
+        listener(zmq.XPUB, frames_path(run_dir)) as socket,
+        contextlib.closing(FrameStream(run_dir)) as stream,
+    ):
+        assert socket.recv() == b"\x01frame"
+        publish(socket, healthy_frame, 1, age_s=2 * FRAME_AGE_S_MAX)
+        assert stream._socket.poll(60_000)
+        monkeypatch.setattr(
+            "cluster.supervisor.control.wait_for_event",
+            lambda *_: publish(socket, healthy_frame, 2) or stream._socket.poll(60_000),
+        )
+        assert stream.newest(0).sequence == 2
+
+
 def test_a_stream_subscribes_again_after_a_failed_handshake(run_dir, healthy_frame):
     with contextlib.closing(FrameStream(run_dir)) as stream:
         fail_next_handshake(frames_path(run_dir))
