@@ -58,6 +58,8 @@ SNAPSHOT_DIRECTORY: Final = "snap"
 FORMAT: Final = 4
 """Version 3 had no history and no leases (`node.kv.chunks`), and version 2 no membership. All can be read."""
 _MEMBERSHIP_SINCE: Final = 3
+REST_S_MAX: Final = 1.0
+"""A longer sync was a stall, which says nothing about how busy the disk is now."""
 _MAGIC: Final = b"RDSNAP01"
 _HEADER: Final = Struct("<8sIIQQ16sII8x")
 _CHUNK: Final = Struct("<II")
@@ -148,7 +150,7 @@ class OperationThread:
         began = time.monotonic()
         self._io.perform(sync)
         seconds, self._unsynced = time.monotonic() - began, 0
-        self._closing.wait(seconds)
+        self._closing.wait(min(seconds, REST_S_MAX))
         return seconds
 
 

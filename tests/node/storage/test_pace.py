@@ -13,7 +13,7 @@ from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import Disk
 from wal.common.quantiles import quantile
 from wal.common.quantities import MS, SECOND
-from wal.operations import Write
+from wal.operations import Sync, Write
 
 CHUNK = 256 << 10
 
@@ -109,3 +109,14 @@ def test_pieces_grow_if_syncs_stay_slower_than_the_first():
     for logged in range(2, 200):
         pace.synced(pace.piece_bytes, 0.05 + pace.piece_bytes / 10e6, logged)
     assert 4 * first < pace.piece_bytes <= 0.05 * 10e6
+
+
+def test_after_a_stall_of_ten_minutes_the_thread_rests_for_a_second(monkeypatch):
+    io = TimedIO(10e6, 600)
+    thread, ended = OperationThread(io), threading.Event()
+    monkeypatch.setattr("node.storage.snapshots.time", SimpleNamespace(monotonic=lambda: io.now))
+    monkeypatch.setattr(thread._closing, "wait", io.rest)
+    thread.run([Sync("a")], lambda _: ended.set())
+    assert ended.wait(30)
+    thread.close()
+    assert io.now == 601

@@ -6,6 +6,7 @@ import errno
 from dataclasses import replace
 from itertools import count
 from random import Random
+from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
@@ -14,11 +15,12 @@ from node.kv.machine import KeyValueMachine
 from node.messages import SnapshotFetch, SnapshotPart
 from node.ports import SnapshotDone
 from node.raft.messages import Message, SnapshotOffer
-from node.raft.types import Index, NodeId, Role, Term
+from node.raft.types import GroupId, Index, NodeId, Role, Term
 from node.storage.compaction import RETRY_NS_MIN, CompactionPolicy
 from node.storage.pieces import FIRST_BYTES
 from node.storage.reserve import RESERVE_FILE
 from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS_MAX, VERIFY_NS, SnapshotTransfer
+from node.upkeep import Upkeep
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, SnapshotNode, put_entry, write_of
 
 HEARTBEAT = 50 * MS
@@ -207,7 +209,7 @@ def test_a_snapshot_that_rots_after_its_check_is_refused_and_written_again(story
         story.beat(4)
     transfer = story.transfer
     assert (transfer.fetched, transfer.failed) == (0, 1)
-    assert "of n1: [Errno 5] verification after writing failed" in transfer.problem(
+    assert "of n1: verification after writing failed" in transfer.problem(
         story.late.clock.now
     )
     assert not [name for name in story.late.disk.listdir("/snap") if name.endswith(".tmp")]
@@ -372,7 +374,9 @@ def test_a_full_follower_asks_only_for_the_size_and_ever_more_rarely(story):
     leave_behind_with_a_full_disk(story)
     sizes = pieces_during(story, 20_000 * MS // HEARTBEAT)
     assert sizes == 5 * [Small.piece_bytes], "after 0, 1, 3, 7 and 15 s"
-    assert "of n1: [Errno 28] it needs" in story.transfer.problem(story.late.clock.now)
+    assert "[Errno 28] it needs" in str(story.transfer.last_failure.error)
+    problem = story.transfer.problem(story.late.clock.now)
+    assert problem == "cannot store the snapshot of n1: the disk is full"
     story.late.disk.capacity = None
     story.beat(RETRY_NS_MAX // HEARTBEAT)
     story.check()
@@ -390,6 +394,7 @@ def test_a_follower_that_cannot_fetch_delays_no_snapshot_and_holds_no_log(story,
     else:
         story.late.snapshot_runner.run = lambda *_: None
     story.beat(12_000 * MS // HEARTBEAT)
+    assert "cannot store the snapshot" in story.transfer.problem(story.late.clock.now)
     offered = story.leader.runtime.snapshot_index
     story.put(40)
     story.beat(3)
@@ -415,3 +420,20 @@ def test_after_slow_failures_no_group_fetches_for_up_to_ten_times_as_long(story)
             now += 1_000 * MS
         pauses.append((now - failed_at) // (1_000 * MS))
     assert pauses == [1, 2, 4, 8, 16, 30, 30]
+
+
+def test_the_status_and_the_log_name_the_group_and_the_full_disk_in_plain_words(story):
+    upkeep = Upkeep(SimpleNamespace(groups=3, dlog_groups=0), story.late.multi, None, None)
+    with patch("node.upkeep.say") as say:
+        for attempt in (1, 2):
+            now = attempt * RETRY_NS_MAX
+            offer = SimpleNamespace(group=GroupId(2), sender=1, index=9, last_term=1)
+            assert story.transfer.take_offer(offer, now)
+            fetch = story.transfer.fetch
+            error = OSError(errno.ENOSPC, "No space left on device", f"/snap/{attempt}.tmp")
+            fetch.sink = SimpleNamespace(done=SnapshotDone(fetch.group, fetch.place, error))
+            story.transfer.take_done(now)
+            upkeep._tell_failed_fetch()
+    text = "cannot store the snapshot of n1 for group 2: the disk is full"
+    assert story.transfer.problem(now) == text
+    say.assert_called_once_with(f"{text}; the node tries again, with growing pauses")
