@@ -14,7 +14,7 @@ class Problem(StrEnum):
     NOT_SEQUENCER = "not the sequencer"
     NOT_READY = "the partition has no open epoch"
     NO_QUORUM = "too few storage nodes are up for a write quorum"
-    BUSY = "too many records wait for their write quorum"
+    BUSY = "too many records or replies are waiting"
     DISK_FULL = "the disk is full; trim or remove a log, or free some space"
     SEALED = "the epoch is sealed"
     CLOSED = "the partition was split or merged"
