@@ -14,6 +14,7 @@ from node.lanes.admission import has_socket
 from node.multiraft import MultiRaft
 from node.raft.types import GroupId
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
+from node.storage.transfer import reason_of
 from node.system.lane_paths import LANES, lane_path
 from wal.filesystem import Filesystem
 
@@ -94,7 +95,7 @@ class Upkeep:
         failure = compactor.last_failure
         assert failure is not None
         say(
-            f"the snapshot of group {failure.group} failed: {str(failure.error) or repr(failure.error)};"
+            f"the snapshot of group {failure.group} failed: {str(failure.error) or type(failure.error).__name__};"
             " no data is lost, but the log grows until a later attempt succeeds"
         )
 
@@ -104,11 +105,8 @@ class Upkeep:
         if transfer is not None and transfer.last_damage != self._damage_told:
             self._damage_told = transfer.last_damage
             say(f"{transfer.last_damage}; writing it again")
-        failure = None if transfer is None else transfer.last_failure
-        if failure is None or str(failure.error) == self._fetch_told:
+        if transfer is None or not transfer.refusal or transfer.last_failure is None:
             return
-        self._fetch_told = str(failure.error)
-        say(
-            f"the leader's snapshot of group {failure.group} could not be stored: {failure.error!r};"
-            " it is fetched again every second"
-        )
+        if (reason := reason_of(transfer.last_failure.error)) != self._fetch_told:
+            self._fetch_told = reason
+            say(f"{transfer.refusal}; the node tries again, with growing pauses")

@@ -55,6 +55,8 @@ class _Group:
     """The newest term and commit index that a leader has sent."""
     goal: int = 0
     """The index that ends the present round."""
+    offered: int = 0
+    """The index of the snapshot that the leader offers; 0 once it sends entries that fit the log."""
 
     @property
     def commit(self) -> int:
@@ -225,6 +227,10 @@ class ReturnMeter:
                 group.named = max(group.named, (message.term, index))
                 if isinstance(message, Append):
                     group.note_conflicts(message)
+                    if group.runtime.core.log.matches(message.prev_index, message.prev_term):
+                        group.offered = 0
+                elif isinstance(message, SnapshotOffer):
+                    group.offered = message.index
 
     def after_turn(self, node: MultiRaft) -> None:
         """Count what the turn has done, and enter the next phase or end the return."""
@@ -240,6 +246,8 @@ class ReturnMeter:
             max(0, min(x.own, x.runtime.core.commit) - x.runtime.applied) for x in groups
         ):
             self._enter_with(returns.REPLAYING_WAL, left)
+        elif any(x.offered > x.runtime.core.commit and x.runtime.core.leader for x in groups):
+            self.enter(returns.WAITING_FOR_SNAPSHOT)
         else:
             left = sum(x.commit - x.done for x in groups if x.runtime.core.leader)
             is_led = all(self._groups[number].is_led for number in range(node.key_groups))

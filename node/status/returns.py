@@ -14,12 +14,13 @@ READING_WAL: Final = "reading WAL"
 READING_SNAPSHOT: Final = "reading snapshot"
 WAITING: Final = "waiting for a leader"
 REPLAYING_WAL: Final = "replaying WAL"
+WAITING_FOR_SNAPSHOT: Final = "waiting for a snapshot"
 FETCHING_SNAPSHOT: Final = "fetching snapshot"
 LOADING_SNAPSHOT: Final = "loading snapshot"
 FETCHING_ENTRIES: Final = "fetching entries"
 PHASES: Final = (
-    STARTING, READING_WAL, READING_SNAPSHOT, WAITING, REPLAYING_WAL, FETCHING_SNAPSHOT, LOADING_SNAPSHOT,
-    FETCHING_ENTRIES,
+    STARTING, READING_WAL, READING_SNAPSHOT, WAITING, REPLAYING_WAL, WAITING_FOR_SNAPSHOT, FETCHING_SNAPSHOT,
+    LOADING_SNAPSHOT, FETCHING_ENTRIES,
 )  # fmt: skip
 """In their usual order. A node may leave out a phase, or enter it several times."""
 

@@ -26,6 +26,7 @@ The leader repeats a declined offer, and postpones neither its snapshots nor the
 
 from __future__ import annotations
 
+import errno
 from collections import deque
 from dataclasses import dataclass
 from typing import Final
@@ -101,6 +102,15 @@ class Fetch:
         return self.window.got
 
 
+def reason_of(error: BaseException | None) -> str:
+    """Say why a snapshot could not be stored, without an error number or the path of its temporary file."""
+    if isinstance(error, SnapshotError):
+        return error.reason
+    if isinstance(error, OSError) and error.strerror:
+        return "the disk is full" if error.errno == errno.ENOSPC else error.strerror
+    return str(error) or type(error).__name__
+
+
 class SnapshotTransfer:
     """Lends snapshots to other nodes, and fetches one. Main thread; called by `multiraft`."""
 
@@ -132,7 +142,7 @@ class SnapshotTransfer:
         """For each group whose last fetch failed: the length of its pause, and when it ends (ns)."""
         self._begin_at = NEVER
         """Until then no group fetches, because a failed attempt has used the network."""
-        self._refusal = ""
+        self.refusal = ""
         """Why the last fetched snapshot could not be stored."""
 
     # ---- sending -------------------------------------------------------------------------
@@ -272,7 +282,7 @@ class SnapshotTransfer:
         self.fetch = None
         self.fetched += 1
         self._pauses.pop(done.group, None)
-        self._refusal = ""
+        self.refusal = ""
         return self.snapshots.newest(done.group, done.place.index)
 
     def problem(self, now: int) -> str:
@@ -284,7 +294,7 @@ class SnapshotTransfer:
             return f"receives no snapshot data from n{fetch.source}"
         if fetch is not None and now - fetch.moved_at >= STUCK_NS:
             return f"cannot store the snapshot of n{fetch.source}: the disk is stalled"
-        return self._refusal
+        return self.refusal
 
     def _finish(self, fetch: Fetch) -> None:
         fetch.finished = True
@@ -300,8 +310,8 @@ class SnapshotTransfer:
         )
         self._pauses[done.group] = pause, now + pause
         self._begin_at = now + min(pause, SLOW_RETRY_FACTOR * took_ns)
-        why = done.error.reason if isinstance(done.error, SnapshotError) else done.error
-        self._refusal = f"cannot store the snapshot of n{self.fetch.source}: {why}"
+        which = f"n{self.fetch.source}" + (f" for group {done.group}" if done.group else "")
+        self.refusal = f"cannot store the snapshot of {which}: {reason_of(done.error)}"
         self.fetch = None
         self.failed += 1
         self.last_failure = done

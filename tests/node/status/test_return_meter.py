@@ -11,6 +11,7 @@ from node.status.metrics import WritesSnapshot
 from node.status.return_meter import ABSENT_NS, PUBLISH_NS, ReturnMeter
 from node.status.status import FileBytes
 from tests.node.rig import SESSION, Cluster, Node, write_of
+from tests.node.storage import test_transfer
 from wal import OsFilesystem
 from wal.common.quantities import MS
 from wal.zeros import ZEROS_WRITTEN
@@ -150,3 +151,27 @@ def test_zeros_are_never_taken_for_data_even_while_they_are_being_written(tmp_pa
     file.zero_fill(0, 4096)
     file.close()
     assert [data_of(written) for written in (10, 2058, 4111)] == [10, 10, 15]
+
+
+class MeteredSmall(MeteredNode, test_transfer.Small):
+    pass
+
+
+@pytest.mark.long(1, core=True)
+def test_a_full_follower_waits_for_a_snapshot_between_its_attempts(monkeypatch):
+    monkeypatch.setattr(test_transfer, "Small", MeteredSmall)
+    story = test_transfer.Story()
+    test_transfer.leave_behind_with_a_full_disk(story)
+    node = story.late
+    node.now += 2 * ABSENT_NS
+    story.beat(10)
+    assert (node.meter.report().phase, node.meter.report().share) == (
+        "waiting for a snapshot",
+        None,
+    )
+    node.now += 60_000 * MS
+    node.disk.capacity = None
+    story.beat(40)
+    report = node.meter.report()
+    assert not report.phase
+    assert [x.name for x in report.phases if x.ns >= 60_000 * MS] == ["waiting for a snapshot"]

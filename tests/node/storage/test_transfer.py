@@ -209,9 +209,7 @@ def test_a_snapshot_that_rots_after_its_check_is_refused_and_written_again(story
         story.beat(4)
     transfer = story.transfer
     assert (transfer.fetched, transfer.failed) == (0, 1)
-    assert "of n1: verification after writing failed" in transfer.problem(
-        story.late.clock.now
-    )
+    assert "of n1: verification after writing failed" in transfer.problem(story.late.clock.now)
     assert not [name for name in story.late.disk.listdir("/snap") if name.endswith(".tmp")]
     story.beat((VERIFY_NS + 2 * RETRY_NS_MAX) // HEARTBEAT)
     assert not transfer.problem(story.late.clock.now)
