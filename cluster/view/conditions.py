@@ -115,6 +115,10 @@ class Conditions:
             if not term.holds(frame):
                 name = f"{term.part}:{term.name}" if term.part else term.name
                 parts.append(f"{name} is {have}, wanted {term.relation}{wanted}")
+                if (name, term.relation) == ("leader", "=") and 0 < wanted < frame.groups:
+                    parts[-1] += (
+                        f" (it counts the leaders of all {frame.groups} groups; use leader=all)"
+                    )
         if any(term.name in _OF_HEALTH and not term.holds(frame) for term in self.terms):
             parts += obstacles(frame)
         if any(term.name == "caughtup" for term in self.terms):

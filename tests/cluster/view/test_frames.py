@@ -333,3 +333,11 @@ def test_joint_consensus_needs_a_majority_of_the_old_voters_too(make_frame, make
         " voters change: n1 n2 n3 → n1 n2 n3 n4 n5"
     )
     assert frame.deciding(among=(1, 2)) == (1, 2, 3, 4, 5), "these are enough of the old voters"
+
+
+def test_a_wait_for_one_leader_of_two_groups_points_to_all(healthy_frame):
+    frame = replace(healthy_frame, groups=2, nodes=())
+    hint = " (it counts the leaders of all 2 groups; use leader=all)"
+    assert parse_conditions("leader=1").missing(frame) == f"leader is 0, wanted =1{hint}"
+    for text in ("leader=2", "leader>=1", "leader=all"):
+        assert hint not in parse_conditions(text).missing(frame)
