@@ -130,13 +130,16 @@ def find_run_dir(where: str | None) -> Path:
             )
     elif any(run.name == where for run in running):
         return run_dir_of(where)
-    places = (
-        [Path(expand_home(where))]
-        if names_directory(where)
-        else [path for name, path in known_clusters() if name == where]
-    )
-    why = "".join(f"; {text}" for text in map(why_stopped, places) if text)
+    place = data_dir_named(where)
+    why = f"; {text}" if place and (text := why_stopped(place)) else ""
     raise NoClusterError(f"no running cluster {where!r}; running: {listing}{why}")
+
+
+def data_dir_named(where: str) -> Path | None:
+    """Return the data directory for `--cluster`, also of a stopped cluster; None for an unknown name."""
+    if names_directory(where):
+        return Path(expand_home(where)).absolute()
+    return next((path for name, path in known_clusters() if name == where), None)
 
 
 def names_directory(where: str) -> bool:

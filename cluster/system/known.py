@@ -55,6 +55,13 @@ def how_to_begin() -> str:
 
 def why_stopped(data_dir: Path) -> str:
     """Say why a cluster has stopped by itself, and how to start it again; empty if it has not."""
+    same = "" if _starts_by_name(data_dir) else ", with its --server or --bin"
+    why = stop_reason(data_dir)
+    return why and f"{why}; start it again{same}: raftdeck up{options_to_start(data_dir)}"
+
+
+def stop_reason(data_dir: Path) -> str:
+    """Say why a cluster has stopped by itself; empty if it has not."""
     try:
         with (data_dir / SUPERVISOR_LOG).open("rb") as log:
             log.seek(max(0, log.seek(0, 2) - _LOG_TAIL_BYTES))
@@ -63,9 +70,7 @@ def why_stopped(data_dir: Path) -> str:
             why = f"its run directory {holder.run_dir} was removed"  # it notices within a second
     except OSError:
         return ""
-    same = "" if _starts_by_name(data_dir) else ", with its --server or --bin"
-    start = f"start it again{same}: raftdeck up{options_to_start(data_dir)}"
-    return why and f"the cluster in {data_dir} stopped because {why}; {start}"
+    return why and f"the cluster in {data_dir} stopped because {why}"
 
 
 def options_to_start(data_dir: Path) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import click
@@ -60,7 +61,11 @@ def dash(
 
     `?` explains the screen and its keys. The cluster continues when you leave the dashboard or close the terminal.
     """
-    require_terminal("raftdeck status" if replay is None else "raftdeck replay RUN")
+    if name:
+        advise_on(name)
+    require_terminal(
+        "raftdeck status" if replay is None else f"raftdeck replay {shlex.quote(replay)}"
+    )
     if replay is not None:
         if name or cluster:
             raise CommandError(Exit.USAGE, "give a running CLUSTER or --replay RUN, not both")

@@ -36,7 +36,7 @@ FOLLOW_S: Final = 0.2
 def logs(selector: str, lines: int, follow: bool, cluster: str | None) -> None:
     """Show the last lines of the log file of NODE, or of every node.
 
-    Works on the data directory of a cluster that is down, too: --cluster DIR.
+    Works on a cluster that is down, too: --cluster NAME or DIR.
     """
     paths = _log_paths(cluster, selector)
     files: dict[str, BinaryIO] = {}
@@ -60,13 +60,14 @@ def logs(selector: str, lines: int, follow: bool, cluster: str | None) -> None:
 
 def _log_paths(cluster: str | None, selector: str) -> dict[str, Path]:
     """Return the log files by node name, of a running cluster or of a data directory."""
+    from cluster.local import data_dir_named
     from cluster.spec import load_spec
     from cluster.view.selectors import select
 
     try:
         found = attach(cluster)
     except CommandError as error:
-        spec = load_spec(Path(cluster).absolute()) if cluster and os.sep in cluster else None
+        spec = load_spec(place) if cluster and (place := data_dir_named(cluster)) else None
         if spec is None or error.exit_code is not Exit.NO_CLUSTER:
             raise
         names = {

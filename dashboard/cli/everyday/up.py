@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.system.endpoints import SERVICES
-from cluster.system.exits import CommandError, Exit
+from cluster.system.exits import CommandError, Exit, NoClusterError
 from cluster.system.names import NUMBERED
 from cluster.system.set_aside import undo_interrupted_recovery
 from dashboard.cli.common import guests, own_client, progress, servers
@@ -380,11 +380,13 @@ def down(cluster: str | None, as_json: bool) -> None:
     try:
         run_dir = find_run_dir(cluster)
         found = attach(str(cluster) if cluster else None)
-    except CommandError:
+    except CommandError as error:
         if holder := _end_lost(cluster):
             _say_down(holder.name, holder.data_dir, as_json=as_json)
             return
         if not removed or (cluster is not None and cluster not in removed):
+            if error.exit_code is Exit.NO_CLUSTER and (text := _nothing_to_stop(cluster)):
+                raise NoClusterError(text) from None
             raise
         _say_down(removed[0], None, as_json=as_json)
         return
@@ -395,6 +397,19 @@ def down(cluster: str | None, as_json: bool) -> None:
     finally:
         notice.cancel()
     _say_down(run_dir.name, str(found.spec.data_dir), as_json=as_json)
+
+
+def _nothing_to_stop(cluster: str | None) -> str:
+    """Say why a cluster has stopped by itself, without the usual advice to start it; empty if it has not."""
+    from cluster.local import data_dir_named
+    from cluster.system.known import known_clusters, stop_reason
+    from cluster.system.paths import list_runs
+
+    if cluster is None and any(run.alive for run in list_runs()):
+        return ""
+    places = [data_dir_named(cluster)] if cluster else [path for _, path in known_clusters()]
+    why = "; ".join(text for place in places if place and (text := stop_reason(place)))
+    return why and f"nothing to stop: {why}"
 
 
 def _end_lost(name: str | None) -> Holder | None:

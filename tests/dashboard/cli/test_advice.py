@@ -62,6 +62,8 @@ def test_advice_acts_on_the_named_one_of_two_clusters_with_several_groups(up):
     succeed(advice("disk powercut n1 -c two", "tune"))
     succeed(advice("disk powercut n1 -c two", "node start"))
 
+    assert advice("dash two", "status") == "status --cluster two"
+
     gateway = advice("client cut n1 -c two", "up")
     assert gateway.startswith("up --name two --")
 
@@ -83,6 +85,11 @@ def test_after_a_cleaner_the_next_command_says_why_and_how_to_start_again(up, ho
     lines = [f"status -c '{where}'"] + ([] if place == "directory" else ["kv get k", "ls"])
     for line in lines:
         assert f"because its run directory {run_dir} was removed" in call(line).stderr
+    assert succeed(f"logs -c '{where}'").stdout
+    code, _, said = call(f"down -c '{where}'")
+    assert (code, "was removed" in said, "raftdeck up" in said) == (Exit.NO_CLUSTER, True, False)
+    if place != "directory":  # only `-c` finds a cluster outside the default directory
+        assert "raftdeck up" not in call("down").stderr
     assert up(advice(lines[0], "up")[2:])["cluster_id"] == started["cluster_id"]
     succeed("down")
     code, _, said = call(lines[0])
@@ -105,3 +112,8 @@ def test_after_a_cleaner_the_next_command_says_why_and_how_to_start_again(up, ho
 def test_the_cluster_follows_each_verb_that_takes_one(home, advised):
     found = addressed(advised.replace("@", ""), "two", click.Context(raftdeck))
     assert found == advised.replace("@", " --cluster two")
+
+
+def test_dash_without_a_terminal_advises_the_named_cluster_or_run(home):
+    assert advice("dash e", "status") == "status --cluster e"
+    assert advice("dash --replay 'my run@2'", "replay") == "replay 'my run@2'"
