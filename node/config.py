@@ -161,14 +161,18 @@ class NodeSettings:
         choices=tuple(CODECS),
     )  # fmt: skip
     retain_bytes: int = _setting(
-        0, "Keep this many bytes of log before each snapshot. 0: up to one segment.", "BYTES"
-    )
+        0, "Keep this many bytes of log before the snapshots, for all groups of a node together. 0: up to one segment.", "BYTES"
+    )  # fmt: skip
     preferred_leader: int = _setting(
         0,
         "Node that leads whenever it is ready. After `node lead`, and in partitions of logs, it waits until the cluster is idle. 0: no preference.",
         "N",
     )
-    retain_s: int = _setting(0, "Keep log entries for S seconds, but at most 1 GiB.", "S")
+    retain_s: int = _setting(
+        0,
+        "Keep log entries for S seconds, but at most 1 GiB for all groups of a node together.",
+        "S",
+    )
     tcp_port: int = _setting(
         0, "Nodes talk to each other over TCP with CURVE, on this port and the next two. 0: no TCP. With --on, see docs/how-to/hosts.md.", "PORT"
     )  # fmt: skip

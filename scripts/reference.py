@@ -252,7 +252,7 @@ def settings() -> Iterator[str]:
     yield "# Settings"
     yield (
         "A flag wins over a variable, and a variable over `~/.config/raftdeck/config.toml`. A key in that file is"
-        " the flag without its first two dashes. `raftdeck config show` says where each value comes from, also for the values that `--hardware` sets."
+        " the flag without its first two dashes. `raftdeck config show` says where each value comes from, also for the values that `--hardware` sets. `raftdeck config show CLUSTER` shows the values that a cluster has stored, in place of the defaults."
     )
     rows = [
         (f"`{one.flag}`", f"`{one.variable}`", one.help, ", ".join(one.choices) or one.metavar, one.default)

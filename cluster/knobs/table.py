@@ -245,7 +245,7 @@ _ROWS: Final = (
     Knob("wait_ms", "batch wait", "log", "MS", "How long a group commit waits for its batch to fill.", (0, 1, 2, 5, 10, 50, 100), (0, 10_000), swept=(0, 2, 10)),
     Knob("sync_ms", "sync time", "log", "MS", "Time added to every sync of the logs, as on a slower disk.", (0, 1, 2, 4, 10, 20, 50), (0, 1_000), swept=(0, 4, 20)),
     Knob("compression", "compression", "log", "WORD", "Compression of new batches.", tuple(CODECS), synonyms={"off": "none"}),
-    Knob("kept_bytes", "log kept", "log", "BYTES", "Log that is kept for an absent node. If it misses more, it needs a snapshot.", (64 << 10, MIB, 16 * MIB, HOLD_BYTES_MAX), (4 << 10, HOLD_BYTES_MAX), swept=(MIB, 16 * MIB, HOLD_BYTES_MAX)),
+    Knob("kept_bytes", "log kept", "log", "BYTES", "Log that is kept for an absent node, for all groups of a node together. If the absent node misses more, it needs a snapshot.", (64 << 10, MIB, 16 * MIB, HOLD_BYTES_MAX), (4 << 10, HOLD_BYTES_MAX), swept=(MIB, 16 * MIB, HOLD_BYTES_MAX)),
     Knob("nodes", "nodes", "members", "N", "Number of nodes. They join and leave while the cluster serves.", (1, 3, 5, 7, 9), (1, NODES_MAX), swept=(3, 5, 7)),
     Knob("engine", "engine", "log", "WORD", "Where the nodes keep the keys. A change restarts them one by one.", ENGINES, needs_restart=True, swept=("memory", "lmdb", "rocksdb")),
     Knob("power_loss", "power-loss mode", "log", "SWITCH", "Keep unsynced data in memory, so that a power cut loses it.", (False, True), needs_restart=True),

@@ -48,7 +48,7 @@ class KnobValues(TypedDict, total=False):
     compression: Literal["none", "lz4", "zstd"]
     """Compression of new batches."""
     kept_bytes: int | str
-    """Log that is kept for an absent node. If it misses more, it needs a snapshot."""
+    """Log that is kept for an absent node, for all groups of a node together. If the absent node misses more, it needs a snapshot."""
     nodes: int | str
     """Number of nodes. They join and leave while the cluster serves."""
     engine: Literal["memory", "lmdb", "rocksdb", "rocksdb-blob", "ledger", "badger"]

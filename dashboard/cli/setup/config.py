@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+from dataclasses import fields
 from typing import Any
 
 import click
@@ -12,7 +13,7 @@ from cluster.system.paths import config_path
 from cluster.view.tables import aligned
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import all_of, json_option
-from dashboard.cli.common.output import print_json
+from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.running import State
 from dashboard.cli.common.settings import SETTINGS, setting_option
 
@@ -40,7 +41,11 @@ def path(state: State) -> None:
 @json_option
 @click.pass_context
 def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any) -> None:
-    """Show every setting, its value, and where that comes from."""
+    """Show every setting, its value, and where that comes from.
+
+    With a cluster, the values stored in its data directory replace the defaults. A flag, a variable or the settings file
+    wins over them, as in `raftdeck up`. For the knobs of a running cluster, use `raftdeck tune`.
+    """
     from cluster.knobs.hardware import with_hardware
 
     for name in () if where is None else ("cluster", "data" if os.sep in where else "name"):
@@ -49,6 +54,8 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
             ctx.set_parameter_source(name, ParameterSource.COMMANDLINE)
     given = {name: value for name, value in values.items() if value is not None}
     resolved = with_hardware(given) if given.get("hardware") else {}
+    chosen = where or given.get("cluster") or given.get("data") or given.get("name")
+    stored = _stored(chosen) if chosen else {}
     rows = []
     for setting in SETTINGS:
         value = values[setting.name]
@@ -56,6 +63,8 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
         if (found := resolved.get(setting.name)) and found != value:
             origin = f"hardware ({given['hardware']})"
             value, source = found, origin if value is None else f"{source} over {origin}"
+        if value is None and setting.name in stored:
+            value, source = stored[setting.name], "stored"
         rows.append((setting.name.replace("_", "-"), value, setting.default, source))
     if as_json:
         settings = {n: {"value": v, "default": d, "source": s} for n, v, d, s in rows}
@@ -65,8 +74,25 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
     click.echo(aligned(["SETTING", "VALUE", "FROM"], table))
 
 
+def _stored(cluster: str) -> dict[str, object]:
+    """Return the settings that a cluster keeps in its data directory."""
+    from cluster.local import data_dir_named
+    from cluster.spec import load_spec
+    from wal.policy import text_of_policy
+
+    if not (place := data_dir_named(cluster)) or not (spec := load_spec(place)):
+        note(f"no cluster {cluster!r} exists; a new one would get these settings")
+        return {}
+    found = {x.name: getattr(part, x.name) for part in (spec.wal, spec) for x in fields(part)}
+    return found | {
+        "data": str(place),
+        "nodes": len(spec.node_ids),
+        "wal": text_of_policy(spec.wal),
+    }
+
+
 def _text(value: object) -> str:
-    return str(value).lower() if isinstance(value, bool) else str(value)
+    return str(value).lower() if isinstance(value, bool) else str(value) or "none"
 
 
 def _source(ctx: click.Context, name: str, variable: str) -> str:

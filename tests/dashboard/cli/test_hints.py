@@ -6,15 +6,17 @@ import os
 import sys
 from types import SimpleNamespace
 
+import click
 import pytest
 
 from cluster.faults.result import ActionResult
 from cluster.faults.verbs import Verbs
+from cluster.spec import ClusterSpec
 from cluster.system.exits import Exit
 from cluster.system.names import NUMBERED
 from cluster.system.paths import FileLock, Holder, default_data_dir, how_to_end, run_dir_of
 from dashboard.cli.inject import nodes
-from dashboard.cli.main import main
+from dashboard.cli.main import main, raftdeck
 from dashboard.course import player
 from tests.support.commands import call_raftdeck
 
@@ -186,3 +188,25 @@ def test_config_show_has_the_values_of_a_hardware_file_below_the_flags(call, tmp
     source = f"hardware ({file})"
     assert found == {"disk": ("2MB/s", source), "nic": ("5MB/s", "flag"), "nodes": (5, source)}
     assert call(f"config show --hardware {tmp_path}/missing.toml")[0] == Exit.USAGE
+
+
+@pytest.mark.parametrize("choice", ["e", "-c e", "--name e", "-c {}", "--data {}"])
+def test_config_show_has_the_stored_values_of_a_named_cluster(call, choice):
+    (place := default_data_dir("e")).mkdir(parents=True)
+    (place / "CLUSTER.json").write_text(ClusterSpec("e", place, 1, groups=2).to_json())
+    shown = json.loads(call(f"config show {choice.format(place)} --json --retain-s 5")[1])
+    found = {name: (x["value"], x["source"]) for name, x in shown["settings"].items()}
+    assert (found["nodes"], found["groups"]) == ((1, "stored"), (2, "stored"))
+    assert (found["retain-s"], found["prepare"][1]) == ((5, "flag"), "stored")
+
+
+def test_config_show_says_that_a_named_cluster_does_not_exist(call):
+    assert "no cluster 'typo' exists" in call("config show typo")[2]
+
+
+@pytest.mark.parametrize(
+    ("verb", "flag"), [("up", "--retain-bytes"), ("up", "--retain-s"), ("tune", "--kept-bytes")]
+)
+def test_the_help_of_a_log_limit_says_that_the_groups_share_it(verb, flag):
+    command = raftdeck.get_command(click.Context(raftdeck), verb)
+    assert "all groups of a node together" in next(x.help for x in command.params if flag in x.opts)
