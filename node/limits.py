@@ -154,11 +154,12 @@ a read has about 4 MiB, which makes 256 MiB. pyzmq reports the release of a mess
 (see `node.sockets.send_parts`), and a lower mark would still count for each client.
 """
 
-UNSENT_REPLIES_BYTES_BUSY: Final = 2 * READ_REPLY_BYTES_MAX
-"""When more replies wait in a node, 32 MiB, it answers BUSY instead of queuing more large ones."""
+UNSENT_REPLIES_BYTES_BUSY: Final = 8 * READ_REPLY_BYTES_MAX
+"""When more replies wait in a node, 128 MiB, it answers BUSY instead of queuing more large ones. A refusal wastes the
+read and pauses its client, so a burst must fit."""
 
-UNSENT_REPLIES_BYTES_MAX: Final = 2 * WRITE_DETAILS_BYTES_MAX
-"""Replies that wait for all clients of a node together, 128 MiB: two of the largest. Above half of that, clients
+UNSENT_REPLIES_BYTES_MAX: Final = 4 * WRITE_DETAILS_BYTES_MAX
+"""Replies that wait for all clients of a node together, 256 MiB: four of the largest. Above half of that, clients
 that have stopped reading lose replies. The other half is for replies that cannot be refused, as to accepted writes.
 """
 

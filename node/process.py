@@ -298,9 +298,7 @@ class NodeProcess:
                 transport.redial()
                 waiter.touched([_monitor_name(*link) for link in self._dialers])
             if clients.unsent.clients:
-                if "client" in ready or now >= clients.unsent.retry_at:
-                    clients.send_unsent()
-                self._release_at = min(self._release_at, clients.unsent.retry_at)
+                self._send_unsent(now, has_room="client" in ready)
             if clients.sends != replied:
                 replied = clients.sends
                 waiter.touched(("client",))
@@ -309,6 +307,12 @@ class NodeProcess:
             if node.disk_full and now >= self._retry_at:
                 self._retry_at = now + DISK_FULL_RETRY_NS
                 store.log.retry()
+
+    def _send_unsent(self, now: int, *, has_room: bool) -> None:
+        clients = self._clients
+        if has_room or now >= clients.unsent.retry_at:
+            clients.send_unsent()
+        self._release_at = min(self._release_at, clients.unsent.retry_at)
 
     def _check_storage(self, now: int) -> bool:
         """Run the periodic checks of the files and the disk. Return False if the node must restart."""
