@@ -293,7 +293,9 @@ class SnapshotTransfer:
         if fetch is not None and not fetch.finished and now - fetch.heard_at >= GIVE_UP_NS:
             return f"receives no snapshot data from n{fetch.source}"
         if fetch is not None and now - fetch.moved_at >= STUCK_NS:
-            return f"cannot store the snapshot of n{fetch.source}: the disk is stalled"
+            return (
+                f"cannot store the snapshot of n{fetch.source}: the disk is stalled, or very slow"
+            )
         return self.refusal
 
     def _finish(self, fetch: Fetch) -> None:

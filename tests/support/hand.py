@@ -24,6 +24,7 @@ from cluster.supervisor.observe.status_view import StatusView
 from node.config import EntryOption, NodeConfig
 from node.lanes.admin import Reply, decode_reply, encode_request
 from node.raft.types import NodeId
+from node.status.returns import progress_path
 from tests.support.paths import PLANTED
 from wal import SyncPolicy
 
@@ -138,7 +139,9 @@ class Hand:
 
     @property
     def sockets(self) -> list[str]:
-        return sorted(path.name for path in self.config.run_dir.glob("n*.*"))
+        """Without the progress file of a slow start, which the supervisor removes."""
+        progress = progress_path(self.config.run_dir, self.config.node)
+        return sorted(path.name for path in self.config.run_dir.glob("n*.*") if path != progress)
 
     def hashes(self) -> dict[str, str]:
         """The content of every file of the data directory that a refusal must not change."""

@@ -11,7 +11,7 @@ from node.status.metrics import WritesSnapshot
 from node.status.return_meter import ABSENT_NS, PUBLISH_NS, ReturnMeter
 from node.status.status import FileBytes
 from tests.node.rig import SESSION, Cluster, Node, write_of
-from tests.node.storage import test_transfer
+from tests.node.storage.story import Small, Story, leave_behind_with_a_full_disk
 from wal import OsFilesystem
 from wal.common.quantities import MS
 from wal.zeros import ZEROS_WRITTEN
@@ -153,15 +153,14 @@ def test_zeros_are_never_taken_for_data_even_while_they_are_being_written(tmp_pa
     assert [data_of(written) for written in (10, 2058, 4111)] == [10, 10, 15]
 
 
-class MeteredSmall(MeteredNode, test_transfer.Small):
+class MeteredSmall(MeteredNode, Small):
     pass
 
 
 @pytest.mark.long(1, core=True)
-def test_a_full_follower_waits_for_a_snapshot_between_its_attempts(monkeypatch):
-    monkeypatch.setattr(test_transfer, "Small", MeteredSmall)
-    story = test_transfer.Story()
-    test_transfer.leave_behind_with_a_full_disk(story)
+def test_a_full_follower_waits_for_a_snapshot_between_its_attempts():
+    story = Story(MeteredSmall)
+    leave_behind_with_a_full_disk(story)
     node = story.late
     node.now += 2 * ABSENT_NS
     story.beat(10)

@@ -272,7 +272,7 @@ def test_the_thread_rests_after_a_sync_for_as_long_as_that_took(tmp_path: Path) 
     clock, rests = [0.0], list[float]()
 
     def take_time(_: SegmentIO, operation) -> None:
-        clock[0] += 5 if isinstance(operation, Sync) else 1
+        clock[0] += 0.5 if isinstance(operation, Sync) else 1
 
     thread = OperationThread(SegmentIO(OsFilesystem(), str(tmp_path)))
     with (
@@ -282,7 +282,7 @@ def test_the_thread_rests_after_a_sync_for_as_long_as_that_took(tmp_path: Path) 
     ):
         thread.run([Create("a"), Sync("a"), Unlink("a")], None)
         finish(thread)
-    assert rests == [5]
+    assert rests == [0.5]
 
 
 def finish(thread: OperationThread) -> None:

@@ -4,101 +4,28 @@ from __future__ import annotations
 
 import errno
 from dataclasses import replace
-from itertools import count
 from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
 import pytest
 
-from node.kv.machine import KeyValueMachine
 from node.messages import SnapshotFetch, SnapshotPart
 from node.ports import SnapshotDone
 from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import GroupId, Index, NodeId, Role, Term
-from node.storage.compaction import RETRY_NS_MIN, CompactionPolicy
+from node.storage.compaction import RETRY_NS_MIN
 from node.storage.pieces import FIRST_BYTES
-from node.storage.reserve import RESERVE_FILE
-from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS_MAX, VERIFY_NS, SnapshotTransfer
+from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS_MAX, VERIFY_NS
 from node.upkeep import Upkeep
-from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, SnapshotNode, put_entry, write_of
-
-HEARTBEAT = 50 * MS
-
-
-class Small(SnapshotNode):
-    """Takes a snapshot after every kilobyte, and keeps no log for a node that is behind."""
-
-    compaction = CompactionPolicy(1_000, 0, look_ns=0)
-    hold_bytes_max = 0
-    piece_bytes = 300
-
-
-class Story:
-    """Three nodes; the third one misses so many entries that its leader no longer has them."""
-
-    def __init__(self) -> None:
-        self.cluster = Cluster(3, make=Small)
-        self.leader = self.cluster.elect(1)
-        self.leader.runtime.write(write_of(SESSION))
-        self.cluster.settle()
-        self.session = int(self.leader.core.log.last_index)
-        self.numbers = count(1)
-        self.late = self.cluster[3]
-
-    @property
-    def transfer(self) -> SnapshotTransfer:
-        return transfer_of(self.late)
-
-    def put(self, times: int) -> None:
-        for _ in range(times):
-            seq = next(self.numbers)
-            entry = put_entry(self.session, seq, b"k%d" % (seq % 7), b"v%d " % seq * 40)
-            self.leader.runtime.write(write_of(entry))
-            self.cluster.settle()
-
-    def leave_behind(self) -> None:
-        self.cluster.cut = {3}
-        self.put(40)
-        self.beat(3)
-        assert self.leader.core.log.start.index > self.late.core.log.last_index
-        self.cluster.heal()
-
-    def beat(self, times: int = 1) -> None:
-        """Let heartbeat intervals pass. Followers only follow."""
-        for _ in range(times):
-            for node in self.cluster.nodes.values():
-                node.clock.now += HEARTBEAT
-            self.leader.turn()
-            self.cluster.settle()
-
-    def caught_up(self) -> bool:
-        return self.late.runtime.applied == self.leader.runtime.applied
-
-    def check(self) -> None:
-        """All replicas must hold the same, before and after a restart."""
-        self.beat(2)
-        self.beat(2)
-        assert self.caught_up()
-        digests = {_machine(node).digest() for node in self.cluster.nodes.values()}
-        assert len(digests) == 1
-        self.late.boot()
-        assert self.late.runtime.applied > 0
-        self.put(3)
-        self.beat(3)
-        assert self.caught_up()
-        assert _machine(self.late).digest() == _machine(self.leader).digest()
-
-
-def transfer_of(node: Node) -> SnapshotTransfer:
-    assert node.multi.snapshot_transfer is not None
-    return node.multi.snapshot_transfer
-
-
-def _machine(node: Node) -> KeyValueMachine:
-    machine = node.runtime.machine
-    assert isinstance(machine, KeyValueMachine)
-    return machine
+from tests.node.rig import GROUP, MS, Node, put_entry, write_of
+from tests.node.storage.story import (
+    HEARTBEAT,
+    Small,
+    Story,
+    leave_behind_with_a_full_disk,
+    transfer_of,
+)
 
 
 @pytest.fixture
@@ -359,12 +286,6 @@ def pieces_during(story, beats):
     with patch.object(lender, "lend", counted):
         story.beat(beats)
     return sizes
-
-
-def leave_behind_with_a_full_disk(story):
-    story.leave_behind()
-    story.late.disk.unlink(f"/snap/{RESERVE_FILE}")
-    story.late.disk.capacity = 0
 
 
 @pytest.mark.long(1, core=True)

@@ -48,7 +48,7 @@ class Desk:
     """One partition, with the host of its sequencer, and the session and topics of a gateway."""
 
     node, members, sessions = 1, (1, 2, 3), BrokerSessions((1, 2))
-    regions, round_trip_ns = NO_REGIONS, 0
+    regions, round_trip_ns, window_bytes = NO_REGIONS, 0, 0
 
     def __init__(self, acks):
         """`acks` are the `EarlyAcks` of the broker."""
