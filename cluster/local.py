@@ -621,9 +621,14 @@ class LocalCluster:
 
         With `inside`, a cluster on packets gives the addresses that hold in its own network.
         """
-        from cluster.kinds.server.layout import addresses_of
+        from cluster.system.kinds.names import load_code
 
-        return addresses_of(self.spec, port, inside=inside)
+        if not (addresses_of := self.spec.kind.code.addresses):
+            raise UsageError(
+                f"cluster {self.spec.name!r} runs no real server; start one with --server"
+            )
+        found: dict[int, str] = load_code(addresses_of)(self.spec, port, inside=inside)
+        return found
 
     def etcd_endpoints(self) -> dict[int, str]:
         """Return "HOST:PORT" of etcd's API for each node. Raises `CommandError`."""

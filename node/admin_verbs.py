@@ -81,9 +81,15 @@ class AdminVerbs:
             "transfer": self._transfer,
             "snapshot": self._snapshot,
             "ledger": self._ledger,
-            "traces": parts.node.meter.tracer.serve,
+            "traces": self._traces,
         }
         self.lane = AdminLane(socket, verbs)
+
+    def _traces(self, args: Mapping[str, Any], now: int) -> object:
+        stride = args.get("stride")
+        if type(stride) is not int or stride < 0:
+            raise AdminError("traces: `stride` must be an integer from 0")
+        return self._node.meter.tracer.take(stride, now)
 
     def _status(self, args: Mapping[str, Any], now: int) -> dict[str, Any]:
         source = replace(

@@ -16,12 +16,22 @@ from node.engines.directory import EngineDirectory
 from node.kv.commands import as_first_of_term, encode_noop
 from node.kv.machine import KeyValueMachine
 from node.lanes.codec import batch_builder
-from node.lanes.pacer import IsCrossing, Unsent, never_crossing
 from node.lanes.write_meter import WriteMeter
+from node.limits import LOG_STATES, LOG_STATES_SMALL
 from node.multiraft import MultiRaft
 from node.policy.preference import preferred_node
 from node.policy.readiness import OwnLags
-from node.ports import Clock, LogStore, ReplySink, SnapshotError, StoredGroup, Transport
+from node.ports import (
+    Clock,
+    IsCrossing,
+    LogStore,
+    ReplySink,
+    SnapshotError,
+    StoredGroup,
+    Transport,
+    Unsent,
+    never_crossing,
+)
 from node.raft.core import Core
 from node.raft.log_view import LogView
 from node.raft.types import (
@@ -37,13 +47,7 @@ from node.raft.types import (
 )
 from node.runtime import GroupRuntime, GroupStart, Shared
 from node.storage.budget import WORK_MIN
-from node.storage.compaction import (
-    LOG_STATES,
-    LOG_STATES_SMALL,
-    CompactionPolicy,
-    CompactionPorts,
-    Compactor,
-)
+from node.storage.compaction import CompactionPolicy, CompactionPorts, Compactor
 from node.storage.snapshots import SnapshotStore
 from node.storage.transfer import PIECE_BYTES, SnapshotTransfer
 from wal.common.quantities import MS, SECOND

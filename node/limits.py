@@ -165,6 +165,11 @@ that have stopped reading lose replies. The other half is for replies that canno
 
 # --- snapshots ------------------------------------------------------------------------
 
+LOG_STATES: Final = 3
+"""The log between two snapshots is at least the state times this factor (docs/contributing/adr/0019)."""
+LOG_STATES_SMALL: Final = 8
+"""The same for a small state, whose log is quickly read at a start."""
+
 SNAPSHOT_CHUNK_BYTES_MAX: Final = 1 << 30
 """One chunk of a snapshot, for writing and for reading. A chunk has about 256 KiB, or one item (4.1
 MiB). In format 1 the whole session table was one chunk, which could have hundreds of MiB.

@@ -38,12 +38,20 @@ from msgspec.structs import replace
 
 from node.lanes.backlog import SYNCS_AHEAD
 from node.lanes.client_wire import DlogRequest, Request, RequestError, WriteRequest
-from node.lanes.pacer import IsCrossing, Unsent, never_crossing
 from node.lanes.ring import MessageRing
 from node.limits import BATCH_ENTRIES_MAX, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.messages import LogSync, LogSyncReply, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
 from node.policy import members
-from node.ports import Clock, GroupWrite, LogStore, Transport, WriteDone
+from node.ports import (
+    Clock,
+    GroupWrite,
+    IsCrossing,
+    LogStore,
+    Transport,
+    Unsent,
+    WriteDone,
+    never_crossing,
+)
 from node.pulse import Pulse, leads_quiescent
 from node.raft.core import Core
 from node.raft.messages import Append, AppendReply, HeartbeatReply, Message

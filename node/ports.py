@@ -6,7 +6,9 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Callable, Container, Generator, Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Protocol
 
 import msgspec
@@ -28,6 +30,25 @@ from node.raft.types import (
 )
 from wal.errors import CorruptLogError
 from wal.filesystem import ReadFile
+
+Flow = tuple[type[Message], int]
+IsCrossing = Callable[[int, Flow], bool]
+"""Tells whether a flow to or from a peer is slow, but moves."""
+
+
+@dataclass(slots=True)
+class Unsent:
+    """The bulk frames that wait in this node for its card or its links (`node.uplink`)."""
+
+    sizes: Counter[tuple[int, Flow]] = field(default_factory=Counter)
+    """Bytes by peer and flow."""
+    slow_peers: set[int] = field(default_factory=set)
+    """Their links carry less than another one, so a card that they share is not their limit."""
+
+
+def never_crossing(_peer: int, _flow: Flow) -> bool:
+    """Stand for links without a pacer."""
+    return False
 
 
 class Clock(Protocol):

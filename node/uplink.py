@@ -19,9 +19,9 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from typing import Final
 
-from node.lanes.pacer import Unsent
 from node.limits import KIB
 from node.messages import SnapshotPart
+from node.ports import Unsent
 from node.raft.core import Core
 from node.raft.messages import Append
 from node.raft.quorum import quorum_size

@@ -26,6 +26,7 @@ from typing import Any, Final
 from cluster.system.exits import Exit
 from node.system.counters import cpu_model
 from node.system.machine import usable_cpus
+from wal.common.installation import ROOT
 
 BENCH_SCHEMA: Final = "raftdeck.bench/1"
 _GIT_TIMEOUT_S: Final = 10.0
@@ -215,15 +216,14 @@ def file_system(directory: Path) -> str:
 
 def commit(*ignored: str) -> str | None:
     """Return the measured commit, or the version outside of a checkout. The files `ignored` may differ."""
-    root = Path(__file__).resolve().parents[2]
-    head = _git(root, "rev-parse", "HEAD") if (root / ".git").exists() else None
+    head = _git(ROOT, "rev-parse", "HEAD") if (ROOT / ".git").exists() else None
     if head is None:
         try:
             return f"version {version('raftdeck')}"
         except PackageNotFoundError:
             return None
     others = (f":(exclude){path}" for path in ignored)
-    changed = _git(root, "status", "--porcelain", "--untracked-files=no", "--", *others)
+    changed = _git(ROOT, "status", "--porcelain", "--untracked-files=no", "--", *others)
     return head + ("-dirty" if changed else "")
 
 

@@ -10,14 +10,12 @@ from __future__ import annotations
 import io
 import json
 import os
-import platform
 import re
 import tarfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass, replace
 from functools import partial
-from importlib import metadata
 from pathlib import Path
 from typing import Any, Final
 
@@ -28,6 +26,7 @@ from cluster.spec import load_spec
 from cluster.system.exits import CommandError, NoClusterError
 from cluster.system.output_files import write_output
 from cluster.system.output_kinds import BUNDLE
+from cluster.system.release import versions
 from cluster.view.frames import ClusterFrame
 from cluster.view.signs import MARK
 from node.status.metrics import plain
@@ -86,18 +85,6 @@ def write(parts: Iterable[Part], path: Path) -> None:
                 member.size, member.mtime = len(part.content), int(time.time())
                 archive.addfile(member, io.BytesIO(part.content))
     write_output(path, BUNDLE, packed.getvalue())
-
-
-def versions() -> dict[str, str | None]:
-    """Name only what raftdeck can use: other distributions of the environment may be private."""
-    found: dict[str, str | None] = {
-        "python": f"{platform.python_implementation()} {platform.python_version()}",
-        "system": platform.platform(),
-    }
-    for requirement in ["raftdeck", *(metadata.requires("raftdeck") or ())]:
-        name = re.split(r"[^\w.-]", requirement)[0]
-        found[name] = next((each.version for each in metadata.distributions(name=name)), None)
-    return found
 
 
 def _settings(data_dir: Path, clean: Redactor) -> bytes:

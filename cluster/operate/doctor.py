@@ -39,10 +39,10 @@ from node.system.orphans import kernel_ends_orphans
 from node.system.sockets import temporary_directory
 from node.system.waiting import readable
 from wal.common import extras
+from wal.common.installation import PACKAGES, ROOT
 from wal.common.system.sync import datasync, sync
 
 DOCTOR_SCHEMA: Final = "raftdeck.doctor/1"
-PACKAGES: Final = ("cluster", "node", "wal", "dashboard")
 PYTHON_MIN: Final = (3, 14)
 FREE_BYTES_MIN: Final = 1 << 30
 """A cluster of 5 nodes with a segment, a spare and a fill step each: 5 × 132 MiB."""
@@ -134,8 +134,7 @@ def _packages(name: str, _: Path) -> Diagnosis:
         check=True,
         timeout=30,
     )
-    root = Path(__file__).resolve().parents[2]
-    return judge_packages(name, root, json.loads(answer.stdout))
+    return judge_packages(name, ROOT, json.loads(answer.stdout))
 
 
 def judge_packages(name: str, root: Path, origins: Mapping[str, str | None]) -> Diagnosis:

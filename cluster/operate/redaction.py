@@ -24,11 +24,10 @@ from typing import Any, Final
 
 import psutil
 
-from cluster.operate.doctor import PACKAGES
 from cluster.system.paths import run_root
+from wal.common.installation import PACKAGES, ROOT
 
 GONE: Final = "[…]"
-_ROOT: Final = Path(__file__).resolve().parents[2]
 _WORD: Final = re.compile(r"\w+")
 _NUMBER: Final = re.compile(r"[cnt]?[0-9]{1,13}(ms|s)?")
 """As n3, 80ms, or a time in ms since 1970, which has 13 digits."""
@@ -52,7 +51,7 @@ class Redactor:
             str(Path.home()): "<HOME>",
             sys.prefix: "<PYTHON>",
             sysconfig.get_path("stdlib"): "<PYTHON>",
-            str(_ROOT): "<RAFTDECK>",
+            str(ROOT): "<RAFTDECK>",
             str(run_root()): "<RUN>",
             str(data_dir): "<DATA>",
         }
@@ -92,7 +91,7 @@ class Redactor:
 
 def _known_words() -> frozenset[str]:
     texts = [
-        *(path.read_text("utf-8") for name in PACKAGES for path in (_ROOT / name).rglob("*.py")),
+        *(path.read_text("utf-8") for name in PACKAGES for path in (ROOT / name).rglob("*.py")),
         "Traceback (most recent call last) During handling of the above exception, another occurred",
         *dir(builtins),
         *sys.stdlib_module_names,

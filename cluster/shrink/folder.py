@@ -25,12 +25,12 @@ from cluster.chaos.scenario.files import as_short_toml
 from cluster.chaos.scenario.script import Scenario
 from cluster.chaos.workloads.catalog import is_file, short_name
 from cluster.check.anomalies import explanation
-from cluster.operate.bundle import versions
 from cluster.operate.redaction import Redactor
 from cluster.shrink.context import delayed_faults, leader_lines, log_lines
 from cluster.shrink.markdown import code, escaped
 from cluster.shrink.packing import Packer
 from cluster.shrink.search import Smallest, other_failures, size_of, step_lines
+from cluster.system.release import versions
 
 _HISTORY_LINE: Final = re.compile(r", line \d+(?=\)|, failed|, outcome)| \(line \d+\)")
 """Where an operation stands in the history, which the folder lacks."""

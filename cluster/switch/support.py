@@ -11,10 +11,10 @@ import json
 import subprocess
 import sys
 from functools import cache
-from pathlib import Path
 from typing import Final, NamedTuple
 
 from node.system.restrictions import Restrictions
+from wal.common.installation import ROOT
 
 _TRIAL: Final = """
 import json, sys
@@ -54,7 +54,7 @@ def obstacle() -> Obstacle | None:
     """Make a namespace and its interface in a child. Return None if that works."""
     if sys.platform != "linux":
         return Obstacle("only Linux has network namespaces", f"use a virtual machine, or {_DOCKER}")
-    command = [sys.executable, "-I", "-c", _TRIAL, str(Path(__file__).resolve().parents[2])]
+    command = [sys.executable, "-I", "-c", _TRIAL, str(ROOT)]
     trial = subprocess.run(
         command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
     )

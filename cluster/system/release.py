@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import cache
 from typing import Final
 
@@ -20,3 +21,18 @@ def note_release(cluster: str, supervisor_pid: int, version: str) -> None:  # no
             " missing, restart the cluster with raftdeck down and raftdeck up",
             *(cluster, version, VERSION),
         )
+
+
+def versions() -> dict[str, str | None]:
+    """Return the versions of what raftdeck can use. Other distributions of the environment may be private."""
+    import platform
+    from importlib import metadata
+
+    found: dict[str, str | None] = {
+        "python": f"{platform.python_implementation()} {platform.python_version()}",
+        "system": platform.platform(),
+    }
+    for requirement in ["raftdeck", *(metadata.requires("raftdeck") or ())]:
+        name = re.split(r"[^\w.-]", requirement)[0]
+        found[name] = next((each.version for each in metadata.distributions(name=name)), None)
+    return found

@@ -18,7 +18,6 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from itertools import pairwise, product
-from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_type_hints
 
 import msgspec
@@ -42,6 +41,7 @@ from dashboard.course.lab import PATIENCE_S, SOURCE, Lab
 from node.dlog.ids import Snowflake, SparseCounter, document_id
 from node.raft.types import NodeId
 from node.system import cluster_time, features
+from wal.common.installation import PACKAGES, ROOT
 
 OUTAGE_S: Final = 5.0
 """How long `outage` waits for a write at least."""
@@ -208,9 +208,8 @@ def ids(
 
 def copy_source(lab: Lab) -> Iterator[str]:
     """Copy raftdeck into the lab. All later commands of the lesson run this copy."""
-    root = Path(__file__).resolve().parents[2]
-    for package in ("wal", "node", "cluster", "dashboard"):
-        shutil.copytree(root / package, lab.directory / SOURCE / package, dirs_exist_ok=True)
+    for package in PACKAGES:
+        shutil.copytree(ROOT / package, lab.directory / SOURCE / package, dirs_exist_ok=True)
     yield f"raftdeck was copied to {lab.directory / SOURCE}"
 
 

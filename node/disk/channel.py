@@ -21,8 +21,10 @@ _ALL_BITS: Final = 0xFFFF_FFFF
 
 class _Unpickler(pickle.Unpickler):
     def find_class(self, module: str, name: str) -> type:
+        """Ignore where the writer had its module `records`. That differs between releases and installations."""
         found = getattr(records, name, None)
-        if not isinstance(found, type) or not module == found.__module__ == records.__name__:
+        is_ours = module.endswith(".records")
+        if not (is_ours and isinstance(found, type) and found.__module__ == records.__name__):
             raise pickle.UnpicklingError(f"{module}.{name} is not a record")
         return found
 

@@ -23,10 +23,10 @@ from node.disk.full import FullDisk
 from node.disk.outcomes import Lost, Model
 from node.disk.panel import ASK_FAULTS, ASK_TIME, Figures, Panel, Word
 from node.disk.records import Answer, Forget, Operation, Question, Seize
+from wal.common.installation import ROOT
 from wal.faults.faults import FaultBoard
 
 _LAUNCHER: Final = Path(__file__).with_name("launch.py")
-_PACKAGES: Final = Path(__file__).parents[2]
 
 Hook = Callable[[Operation], None]
 Decider = Callable[[Question], Answer]
@@ -279,7 +279,7 @@ def _spawn_watcher(arguments: list[str | Path], side: Path, end: int) -> subproc
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             cwd="/",
-            env={**os.environ, "PYTHONPATH": str(_PACKAGES)},
+            env={**os.environ, "PYTHONPATH": str(ROOT)},
             pass_fds=[end, held],
         )
     finally:

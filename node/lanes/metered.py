@@ -20,8 +20,9 @@ from typing import Final, NamedTuple
 from node.fault_rules import FaultRules
 from node.lanes.card import Delivery, NetworkCard
 from node.lanes.codec import WireError
-from node.lanes.pacer import QUEUE_NS, SILENCE_NS, Flow, Unsent
+from node.lanes.pacer import QUEUE_NS, SILENCE_NS
 from node.messages import MESSAGE_TYPES, Bulk
+from node.ports import Flow, Unsent
 from node.raft.messages import Append, Message
 from node.raft.types import Buffer, NodeId
 from node.system.lane_paths import PeerLane

@@ -23,8 +23,9 @@ import msgspec
 
 from node.fault_rules import FaultRules, Transit
 from node.lanes.codec import Sender, WireError
-from node.lanes.pacer import SILENCE_NS, WAITING_BYTES_MAX, Flow, Pacer, Piece, Unsent, flow_of
+from node.lanes.pacer import SILENCE_NS, WAITING_BYTES_MAX, Pacer, Piece, flow_of
 from node.messages import MESSAGE_TYPES
+from node.ports import Flow, Unsent
 from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NEVER, Buffer, NodeId
 from node.system.lane_paths import PeerLane

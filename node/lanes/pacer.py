@@ -22,13 +22,14 @@ A consumer of a log sizes its fetches with the same window rule.
 from __future__ import annotations
 
 import math
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from itertools import count
 from typing import Final, Generic, NamedTuple, TypeVar
 
 from node.limits import KIB, MIB, PEER_HIGH_WATER_MARK
+from node.ports import Flow
 from node.raft.messages import Message
 from node.raft.types import FOREVER, NEVER
 from wal.common.quantities import MS, SECOND
@@ -51,25 +52,7 @@ _HALF_LIFE_NS: Final = 250 * MS
 _FRAME_BYTES: Final = 512
 """The Python objects of one waiting frame."""
 
-Flow = tuple[type[Message], int]
-IsCrossing = Callable[[int, Flow], bool]
-"""Tells whether a flow to or from a peer is slow, but moves."""
 T = TypeVar("T")
-
-
-@dataclass(slots=True)
-class Unsent:
-    """The bulk frames that wait in this node for its card or its links (`node.uplink`)."""
-
-    sizes: Counter[tuple[int, Flow]] = field(default_factory=Counter)
-    """Bytes by peer and flow."""
-    slow_peers: set[int] = field(default_factory=set)
-    """Their links carry less than another one, so a card that they share is not their limit."""
-
-
-def never_crossing(_peer: int, _flow: Flow) -> bool:
-    """Stand for links without a pacer."""
-    return False
 
 
 def flow_of(message: Message) -> Flow:

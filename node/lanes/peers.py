@@ -39,7 +39,6 @@ from node.lanes.faulty import FaultyLinks
 from node.lanes.lives import Freshness, PeerLives
 from node.lanes.metered import STAMP, MeteredLinks
 from node.lanes.paced import PacedLinks
-from node.lanes.pacer import Flow, IsCrossing, Unsent
 from node.lanes.ring import NO_ROUTE
 from node.lanes.tcp import UnknownHostError
 from node.lanes.write_trace import WriteTracer
@@ -50,6 +49,7 @@ from node.limits import (
     PEER_HIGH_WATER_MARK,
 )
 from node.messages import MESSAGE_TYPES, Bulk, Parcel, Relay, RelayReply, SnapshotPart
+from node.ports import Flow, IsCrossing, Unsent
 from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
 from node.sockets import Dialer, Socket, drain, has_room, send_parts

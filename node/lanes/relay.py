@@ -42,9 +42,9 @@ from node.lanes.client_wire import (
 )
 from node.lanes.clients import ClientLane, RequestSink
 from node.lanes.codec import Sender
-from node.lanes.pacer import Flow, IsCrossing
 from node.limits import MIB, PEER_FRAME_BYTES_MAX, REQUESTS_IN_FLIGHT_MAX
 from node.messages import Relay, RelayReply
+from node.ports import Flow, IsCrossing
 from node.raft.core import Core
 from node.raft.messages import Append, Message
 from node.raft.types import NO_INDEX, NO_TERM, Buffer, GroupId, Index, NodeId, Term

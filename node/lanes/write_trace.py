@@ -11,14 +11,13 @@ and the simulator never use it. Times are those of the machine's monotonic clock
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from itertools import filterfalse
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 import msgspec
 
 from node.kv.outcomes import Outcomes
-from node.lanes.admin import AdminError
 from node.raft.messages import Append, AppendReply, Message
 from node.raft.types import Batch
 
@@ -117,11 +116,8 @@ class WriteTracer:
         self._received = 0
         self._done: list[Trace] = []
 
-    def serve(self, args: Mapping[str, Any], now: int) -> object:
-        """The admin verb `traces`: take a new `stride`, and return the traces that have ended since the last call."""
-        stride = args.get("stride")
-        if type(stride) is not int or stride < 0:
-            raise AdminError("traces: `stride` must be an integer from 0")
+    def take(self, stride: int, now: int) -> object:
+        """Trace one write in `stride` from now on, and return the traces that have ended since the last call."""
         done, self._done, self.stride = self._done, [], stride
         self.open = tuple(x for x in self.open if now < x.trace.queued + OPEN_NS_MAX)
         return msgspec.to_builtins(done, str_keys=True)

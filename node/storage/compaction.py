@@ -64,10 +64,6 @@ from node.storage.shortage import Shortage
 
 _ALWAYS_DUE: Final = 1 << 62
 """More bytes than any state or log has."""
-LOG_STATES: Final = 3
-"""The log between two snapshots is at least the state times this factor (docs/contributing/adr/0019)."""
-LOG_STATES_SMALL: Final = 8
-"""The same for a small state, whose log is quickly read at a start."""
 CHUNK_BYTES: Final = 256 << 10
 """About 250 entries of 1 KiB take 0.3 ms, which is much less than a slice."""
 QUEUED_BYTES_MAX: Final = 8 << 20

@@ -11,7 +11,7 @@ from collections import deque
 from math import inf
 from typing import Final
 
-from node.storage.compaction import LOG_STATES
+from node.limits import LOG_STATES
 
 PIECE_BYTES_MIN: Final = 16 << 10
 PIECE_BYTES_MAX: Final = 4 << 20

@@ -31,9 +31,16 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
-from node.lanes.pacer import IsCrossing, never_crossing
 from node.messages import SnapshotFetch, SnapshotPart
-from node.ports import FetchSink, Loaded, SnapshotDone, SnapshotError, Snapshots
+from node.ports import (
+    FetchSink,
+    IsCrossing,
+    Loaded,
+    SnapshotDone,
+    SnapshotError,
+    Snapshots,
+    never_crossing,
+)
 from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import NEVER, GroupId, Index, LogStart, NodeId, Term
 from node.storage.pieces import FIRST_BYTES, PieceWindow

@@ -15,7 +15,6 @@ import sys
 from collections import Counter, defaultdict
 from collections.abc import Callable
 from functools import cache, partial
-from pathlib import Path
 from types import FrameType
 from typing import Any, Final, cast
 
@@ -35,12 +34,13 @@ from node.kv import commands
 from node.limits import KIB
 from node.raft.types import GroupId, NodeId, Role
 from wal import SyncPolicy
+from wal.common.installation import ROOT
 from wal.common.quantities import MS, SECOND
 
 KEY, VALUE = b"key", bytes(KIB)
 BATCH: Final = [(b"key-%d" % number, VALUE) for number in range(100)]
 _CLIENT: Final = -1
-_ROOT: Final = f"{Path(__file__).parents[3]}/"
+_ROOT: Final = f"{ROOT}/"
 _PLAN: Final = Plan(
     seed=1, nodes=3, groups=1, clients=0, operations=0, keys=0, safety_ns=0, liveness_ns=0,
     heartbeat_ms=50, election_ms_min=150, election_ms_max=300, faults=(), codec=True,

@@ -29,8 +29,7 @@ from cluster.bench.report import Ratio, judge, limit, median, quotient
 from cluster.local import LocalCluster
 from cluster.system.exits import UsageError
 from cluster.system.suggestions import choices
-from node.limits import KIB, MIB
-from node.storage.compaction import LOG_STATES, LOG_STATES_SMALL
+from node.limits import KIB, LOG_STATES, LOG_STATES_SMALL, MIB
 
 PARTS_ON_RAY: Final = ("goals", "matrix")
 PARTS: Final = (*PARTS_ON_RAY, "written", "state", "start")

@@ -126,7 +126,7 @@ class BuiltInInspector(Inspector):
     def _check_logs(self) -> list[Finding]:
         if not self.cluster.spec.on:
             return check_directory(self.cluster.spec.data_dir)
-        from cluster.supervisor.hosts.placement import check_logs
+        from cluster.kinds.built_in.hosted_logs import check_logs
 
         return check_logs(self.cluster.spec, [part.node for part in self.cluster.frame().nodes])
 

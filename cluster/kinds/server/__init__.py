@@ -50,6 +50,7 @@ _ALONE: Final = NodeKind(
         find="cluster.kinds.server.launch:host_options",
         describe="cluster.kinds.server.launch:server_in",
         fit_spec="cluster.kinds.server.launch:fit_spec",
+        addresses="cluster.kinds.server.layout:addresses_of",
         await_ready="cluster.kinds.server.starting:await_servers",
         supervision="cluster.kinds.server.supervision:ServerSupervision",
         injector="cluster.kinds.server.proxies:Proxies",

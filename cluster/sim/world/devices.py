@@ -8,8 +8,9 @@ from itertools import product
 from cluster.sim.world.heap import EventHeap
 from node.hardware.machines import Hardware
 from node.lanes.card import Delivery, NetworkCard
-from node.lanes.pacer import Flow, Unsent, flow_of
+from node.lanes.pacer import flow_of
 from node.messages import Bulk
+from node.ports import Flow, Unsent
 from node.raft.messages import Message
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
 from wal.common.devices import Disk

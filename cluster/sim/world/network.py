@@ -19,8 +19,9 @@ from cluster.sim.world.devices import HeapCards
 from cluster.sim.world.heap import EventHeap
 from node.lanes.faulty import with_flipped_bit
 from node.lanes.paced import HEADER_BYTES
-from node.lanes.pacer import Flow, Pacer, Piece, Unsent
+from node.lanes.pacer import Pacer, Piece
 from node.messages import Bulk, SnapshotPart
+from node.ports import Flow, Unsent
 from node.raft.messages import Message
 from wal.common.devices import Device
 from wal.common.quantities import SECOND

@@ -8,6 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from cluster.system.network import REGION_VARIABLE
+from wal.common.installation import ROOT
 
 
 def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
@@ -18,9 +19,8 @@ def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
     has no PYTHONOPTIMIZE, because it removes assertions, and a node refuses to start without them
     (`node.assertions`).
     """
-    root = Path(__file__).resolve().parents[3]
     installed = {Path(sysconfig.get_path(name)).resolve() for name in ("purelib", "platlib")}
-    search = [str(path) for path in paths] + ([] if root in installed else [str(root)])
+    search = [str(path) for path in paths] + ([] if ROOT in installed else [str(ROOT)])
     environment = {name: text for name, text in os.environ.items() if name != "PYTHONOPTIMIZE"}
     environment.pop(REGION_VARIABLE, None)  # the load is in the cluster's client region
     if inherited := environment.get("PYTHONPATH"):

@@ -156,13 +156,6 @@ class Keeper:
         return output
 
 
-def check_log(cluster_id: str, node: int) -> list[Any]:
-    """Check the log of a node on this host. Return the findings."""
-    from cluster.check.fsck import check_directory
-
-    return check_directory(hosted_dir(cluster_id) / f"n{node}")
-
-
 def remove_data(cluster_id: str, owner: str) -> int | None:
     """Remove all nodes of a cluster from this host. Return the freed bytes. Raises OSError.
 

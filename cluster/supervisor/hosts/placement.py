@@ -13,7 +13,6 @@ from typing import Any, Final
 
 import msgspec
 
-from cluster.check.finding import Finding, Verdict
 from cluster.spec import HOSTS_FILE, ClusterSpec
 from cluster.supervisor.hosts import keeper
 from cluster.supervisor.hosts.code import code_digest
@@ -24,7 +23,7 @@ from cluster.supervisor.hosts.connection import (
     last_line,
     on_host,
 )
-from cluster.system.exits import CommandError, UnfitEnvironmentError
+from cluster.system.exits import UnfitEnvironmentError
 from node.identity import write_atomically
 
 TASK_S: Final = 60.0
@@ -61,19 +60,6 @@ def owner_of(spec: ClusterSpec) -> str:
     return f"{socket.gethostname()}:{spec.data_dir.resolve()}"
 
 
-def check_logs(spec: ClusterSpec, nodes: Collection[int]) -> list[Finding]:
-    """Check the log of each node on its host. Logs of different hosts are not compared."""
-    hosts = Placement.read(spec.data_dir).hosts
-    try:
-        calls = [(hosts[node], (spec.cluster_id, node)) for node in nodes]
-        with connected(spec.on) as ray:
-            found = _on_hosts(ray, keeper.check_log, calls)
-    except CommandError as error:
-        return [Finding("reading", Verdict.UNKNOWN, str(error))]
-    missing = [Finding("reading", Verdict.FAIL, "a node has no log")]
-    return [finding for findings in found for finding in findings or missing]
-
-
 def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
     """Remove the data of a stopped cluster. Return the freed bytes, and the hosts on which it stays."""
     used = set(Placement.read(spec.data_dir).hosts.values())
@@ -82,12 +68,12 @@ def remove_from_hosts(spec: ClusterSpec) -> tuple[int, list[str]]:
     with connected(spec.on) as ray:
         alive = sorted(used.intersection(hosts_of(ray)))
         calls = [(host, (spec.cluster_id, owner_of(spec))) for host in alive]
-        freed = zip(alive, _on_hosts(ray, keeper.remove_data, calls), strict=True)
+        freed = zip(alive, on_hosts(ray, keeper.remove_data, calls), strict=True)
     removed = {host: size for host, size in freed if size is not None}
     return sum(removed.values()), sorted(used - removed.keys())
 
 
-def _on_hosts(
+def on_hosts(
     ray: Any, function: Callable[..., Any], calls: list[tuple[str, tuple[Any, ...]]]
 ) -> list[Any]:
     """Run a function on hosts, each time with its arguments. Raises `CommandError`."""

@@ -35,6 +35,8 @@ class Code:
     await_ready: str = ""
     """Replaces the wait of `LocalCluster.wait_ready`. It gets the spec, a function for frames, the timeout, and
     how many nodes may be dead."""
+    addresses: str = ""
+    """Gets the spec and the arguments of `LocalCluster.server_endpoints`, and returns its result."""
     supervision: str = "cluster.supervisor.supervision:Supervision"
     """What the supervisor does for these nodes: a subclass of the default."""
     injector: str = "cluster.supervisor.inject.faults:Injector"

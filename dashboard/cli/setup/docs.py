@@ -14,9 +14,9 @@ import click
 
 from cluster.system.exits import CommandError, Exit
 from dashboard.cli.common.commands import verb
+from wal.common.installation import ROOT
 
-_ROOT: Final = Path(__file__).resolve().parents[3]
-_PLACES: Final = (_ROOT / "raftdeck" / "docs", _ROOT / "docs")
+_PLACES: Final = (ROOT / "raftdeck" / "docs", ROOT / "docs")
 """Where the manual is in an installed wheel (pyproject.toml), and in a checkout."""
 _INDEX: Final = "README.md"
 _TEXTS: Final = (".md", ".py", ".toml", ".yml", ".json", ".go")
@@ -57,7 +57,7 @@ def _pages() -> dict[str, Path]:
         for path in sorted(directory.rglob("*"))
         if path.suffix in _TEXTS + _PICTURES
     }
-    samples = {name: _ROOT / name for name in _SAMPLES}
+    samples = {name: ROOT / name for name in _SAMPLES}
     return {**pages, **samples, "CHANGELOG": directory.parent / "CHANGELOG.md"}
 
 

@@ -9,6 +9,7 @@ from node.lanes import pacer
 from node.lanes.codec import Sender, WireError
 from node.lanes.faulty import with_flipped_bit
 from node.lanes.paced import HEADER_BYTES, PacedLinks
+from node.ports import Unsent
 from node.raft.messages import Append
 from node.raft.types import FOREVER
 from tests.node.rig import CLUSTER
@@ -131,7 +132,7 @@ def test_late_receipts_that_arrive_together_halve_the_window_once(gap_ms, kib):
 
 
 def test_unsent_bytes_are_reported_and_a_link_that_carries_less_is_slow():
-    pair, unsent = Pair(), pacer.Unsent()
+    pair, unsent = Pair(), Unsent()
     for peer in (2, 3):  # node 3 confirms nothing
         pair.ends[1].send("data", Append(0, 1, peer, 1, 0, 0, 0, ()), [bytes(100_000)])
     pair.run(3)

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.storage.compaction import LOG_STATES
+from node.limits import LOG_STATES
 from node.storage.pace import SnapshotPace
 from node.storage.snapshots import OperationThread
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
