@@ -1,8 +1,8 @@
-"""`python -P -m node`: see `node.main`."""
+"""`python -P -m node`: see `node.process.main`."""
 
 import sys
 
-from node.main import main
+from node.process.main import main
 
 if __name__ == "__main__":
     sys.exit(main())

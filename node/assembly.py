@@ -9,16 +9,12 @@ from typing import Final
 
 import msgspec
 
-from node.compression import BatchCompression
 from node.config import APPEND_BATCHES_MAX, ELECTION_MS, NodeConfig
 from node.dlog.service import Dlog, DlogPorts
 from node.engines.directory import EngineDirectory
 from node.kv.commands import as_first_of_term, encode_noop
 from node.kv.machine import KeyValueMachine
-from node.lanes.codec import batch_builder
-from node.lanes.write_meter import WriteMeter
 from node.limits import LOG_STATES, LOG_STATES_SMALL
-from node.multiraft import MultiRaft
 from node.policy.preference import preferred_node
 from node.policy.readiness import OwnLags
 from node.ports import (
@@ -45,11 +41,15 @@ from node.raft.types import (
     NodeId,
     Term,
 )
-from node.runtime import GroupRuntime, GroupStart, Shared
-from node.storage.budget import WORK_MIN
-from node.storage.compaction import CompactionPolicy, CompactionPorts, Compactor
+from node.runtime.budget import WORK_MIN
+from node.runtime.compaction import CompactionPolicy, CompactionPorts, Compactor
+from node.runtime.group import GroupRuntime, GroupStart, Shared
+from node.runtime.multiraft import MultiRaft
+from node.runtime.write_meter import WriteMeter
 from node.storage.snapshots import SnapshotStore
 from node.storage.transfer import PIECE_BYTES, SnapshotTransfer
+from node.wire.codec import batch_builder
+from node.wire.compression import BatchCompression
 from wal.common.quantities import MS, SECOND
 from wal.compression import CODECS, Codec
 
@@ -78,7 +78,7 @@ class Member:
     dlog_groups: int = 0
     """So many further groups are for the partitions of logs."""
     life: int = field(default=0, kw_only=True)
-    """The number of this process (`node.lanes.lives`)."""
+    """The number of this process (`node.transport.incarnations`)."""
     announces_commit: bool = field(default=False, kw_only=True)
     """See `CoreConfig`. It applies to group 0."""
     pre_vote: bool = field(default=True, kw_only=True)

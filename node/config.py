@@ -46,7 +46,7 @@ SLOW_LATENCY_MS: Final = 500
 SLOW_PACE: Final = 20
 """Turns the default timers into 1 s and 3 to 6 s. An election with PreVote takes four latencies."""
 Tempo = Literal["fast", "patient", "slow"]
-"""See `node.tempo`."""
+"""See `node.runtime.timers`."""
 ELECTION_MS: Final = (150, 300)
 ETCD_ELECTION_MS: Final = 1_000
 """etcd's `--election-timeout`. A member waits between one and two of them."""
@@ -186,12 +186,12 @@ class NodeSettings:
         0, "Keep this much history for watches and past revisions. 0: 4 MiB, or 64 MiB with --etcd (at the default segment size).", "BYTES",
     )  # fmt: skip
     etcd: bool = False
-    """Whether the cluster serves etcd's API (`cluster.gateways.etcd`)."""
+    """Whether the cluster serves etcd's API (`cluster.services.etcd`)."""
     etcd_port: int = _setting(
         2379, "With --etcd: the port of n1; the others follow. 0: any free ports.", "PORT"
     )
     kafka: bool = False
-    """Whether the cluster serves Kafka's API (`cluster.gateways.kafka`)."""
+    """Whether the cluster serves Kafka's API (`cluster.services.kafka`)."""
     kafka_port: int = _setting(
         9092, "With --kafka: the port of n1; the others follow. 0: any free ports.", "PORT"
     )
@@ -213,7 +213,7 @@ class NodeSettings:
     )  # fmt: skip
     archive: bool = False
     telemetry: bool = False
-    """Whether the cluster has an archiver, and whether that also writes telemetry (`cluster.analytics`)."""
+    """Whether the cluster has an archiver, and whether that also writes telemetry (`cluster.services.sql`)."""
     power_loss: bool = False
     """Whether unsynced data stays in the memory of the process, so that a power cut can be simulated
     (`wal.faults.power_loss`).

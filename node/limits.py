@@ -146,12 +146,12 @@ REPLY_TEXT_BYTES_MAX: Final = 1 * KIB
 
 CLIENT_HIGH_WATER_MARK: Final = 2 * REQUESTS_IN_FLIGHT_MAX
 """Replies that ZeroMQ queues per client: a full window of writes and one of reads. ZeroMQ cannot count bytes, so
-further replies wait in `node.lanes.replies`.
+further replies wait in `node.transport.replies`.
 
 These 64 are outside the limits below. For a client that does not read, ZeroMQ holds up to 64 × READ_REPLY_BYTES_MAX =
 1 GiB of replies to reads, or 64 × WRITE_DETAILS_BYTES_MAX = 4 GiB of replies to writes. With values of 1 MiB, a reply to
 a read has about 4 MiB, which makes 256 MiB. pyzmq reports the release of a message only through a thread of its own
-(see `node.sockets.send_parts`), and a lower mark would still count for each client.
+(see `node.transport.sockets.send_parts`), and a lower mark would still count for each client.
 """
 
 UNSENT_REPLIES_BYTES_BUSY: Final = 8 * READ_REPLY_BYTES_MAX

@@ -1,7 +1,7 @@
 """The interfaces between a node's logic and its disk, network and clock.
 
 `runtime`, `multiraft` and the compaction call them. There are two implementations: in a real process
-(`node/process.py`) and in the simulator (`cluster/sim`). Only `LogStore.read` may wait for the disk.
+(`node/process/loop.py`) and in the simulator (`cluster/testing/sim`). Only `LogStore.read` may wait for the disk.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ IsCrossing = Callable[[int, Flow], bool]
 
 @dataclass(slots=True)
 class Unsent:
-    """The bulk frames that wait in this node for its card or its links (`node.uplink`)."""
+    """The bulk frames that wait in this node for its card or its links (`node.runtime.backpressure`)."""
 
     sizes: Counter[tuple[int, Flow]] = field(default_factory=Counter)
     """Bytes by peer and flow."""
@@ -240,7 +240,7 @@ class StateMachine(Protocol):
         """
 
     def query_all(self, queries: Sequence[object]) -> list[object]:
-        """Answer read queries (`node.lanes.client_wire`) from the current state. Raises ValueError if one is malformed.
+        """Answer read queries (`node.wire.client`) from the current state. Raises ValueError if one is malformed.
 
         If the reply would be too large, only the first queries are answered.
         """

@@ -3,7 +3,7 @@
 | limit | holds for | rule |
 |---|---|---|
 | log for lagging voters, `retain_bytes`, `retain_s` | node | `FairShares` |
-| log between snapshots | node | `node.storage.budget` |
+| log between snapshots | node | `node.runtime.budget` |
 | pending writes, pending reads, unreleased records | node | `is_exhausted` |
 | cached batches, queue of the disk, snapshots under way | node | there is one for all groups |
 | segments that a quiet group pins | node | the groups pin the same, oldest segments |

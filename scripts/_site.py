@@ -17,7 +17,7 @@ from typing import Final
 
 from sphinx.application import Sphinx
 
-from cluster.system.release import VERSION
+from cluster.common.release import VERSION
 
 FRONT: Final = "README"
 INDEX: Final = "docs/README"

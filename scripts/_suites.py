@@ -25,10 +25,10 @@ GUARD_S_MAX = 300
 """The campaigns among `GUARDS` leave out longer tests."""
 
 VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
-    "cluster/bench/test_harness.py", "cluster/client", "cluster/proxy", "cluster/supervisor", "cluster/switch",
-    "cluster/system", "cluster/test_errors.py", "cluster/kinds/built_in/test_demo_command.py", "cluster/gateways/test_ports.py",
-    "cluster/operate/test_doctor.py", "cluster/sim/test_adapter_errors.py", "cluster/sim/test_adapters.py",
-    "cluster/sim/test_parallel.py", "cluster/sim/test_random_programs.py", "cluster/sim/test_replay.py",
+    "cluster/bench/test_harness.py", "cluster/client", "cluster/external/proxy", "cluster/emulator/supervisor", "cluster/external/switch",
+    "cluster/common", "cluster/test_errors.py", "cluster/testing/kinds/built_in/test_demo_command.py", "cluster/services/common/test_gateway_process.py",
+    "cluster/operate/test_doctor.py", "cluster/testing/sim/test_adapter_errors.py", "cluster/testing/sim/test_adapters.py",
+    "cluster/testing/sim/test_parallel.py", "cluster/testing/sim/test_random_programs.py", "cluster/testing/sim/test_replay.py",
     "dashboard/cli/test_main.py", "dashboard/screen/test_app.py", "dashboard/test_first_use.py", "node/engines", "node/system",
     "repo/test_public.py", "repo/test_setup.py", "wal/common", "wal/test_shutdown.py",
 ))  # fmt: skip
@@ -38,73 +38,73 @@ GUARDS = ("extended", "crashes", "faults", "etcd", "kafka", "dlog", "walk", "ser
 CAMPAIGNS = {
     "extended": "cluster/ dashboard/ node/ planted/ releases/ repo/ wal/",
     "badger": "node/engines/badger",
-    "crashes": """cluster/faults/disk_faults cluster/faults/kill_all cluster/groups cluster/operate/backup_live
-        cluster/operate/set_aside cluster/supervisor/rolling_restart node/compressed node/engines/damage
-        node/engines/in_nodes node/lives node/storage/ wal/faults/ wal/plain_full_disk wal/tools/inspect
+    "crashes": """cluster/emulator/faults/disk_faults cluster/emulator/faults/kill_all cluster/groups cluster/services/backup/backup_live
+        cluster/operate/set_aside cluster/emulator/supervisor/rolling_restart node/wire/compressed node/engines/damage
+        node/engines/in_nodes node/transport/incarnations node/storage/ wal/faults/ wal/plain_full_disk wal/tools/inspect
         wal/tools/repair""",
-    "faults": """cluster/gateways/broken_minority
-        cluster/kinds/built_in/shared_cluster cluster/client/via cluster/faults/ cluster/gateways/client_faults
-        cluster/load/load_history cluster/pairs/ cluster/sim/schedule cluster/supervisor/members_live
-        cluster/view/health_live dashboard/cli/bad_input node/lanes/hostile_frames node/lives""",
-    "etcd": """cluster/bench/bench_counts cluster/bench/bench_start cluster/kinds/built_in/shared_cluster
-        cluster/gateways/comparison/etcd/etcd_comparison cluster/gateways/etcd/ cluster/gateways/ports""",
-    "kafka": """cluster/kinds/built_in/shared_cluster cluster/gateways/kafka/ cluster/gateways/ports
-        cluster/gateways/registry""",
-    "dlog": """cluster/analytics/gaps_and_changes cluster/analytics/live cluster/dlog/ cluster/gateways/flight
-        cluster/operate/backup_logs cluster/operate/backup_unsynced cluster/operate/lost_catalog""",
+    "faults": """cluster/services/broken_minority
+        cluster/testing/kinds/built_in/shared_cluster cluster/client/via cluster/emulator/faults/ cluster/services/client_faults
+        cluster/testing/load/load_history cluster/pairs/ cluster/testing/sim/schedule cluster/emulator/supervisor/members_live
+        cluster/emulator/status/health_live dashboard/cli/bad_input node/transport/hostile_frames node/transport/incarnations""",
+    "etcd": """cluster/bench/bench_counts cluster/bench/bench_start cluster/testing/kinds/built_in/shared_cluster
+        cluster/services/comparison/etcd/etcd_comparison cluster/services/etcd/ cluster/services/common/gateway_process""",
+    "kafka": """cluster/testing/kinds/built_in/shared_cluster cluster/services/kafka/ cluster/services/common/gateway_process
+        cluster/services/registry""",
+    "dlog": """cluster/services/sql/gaps_and_changes cluster/services/sql/live cluster/client/dlog/ cluster/services/flight
+        cluster/services/backup/backup_logs cluster/services/backup/backup_unsynced cluster/services/backup/lost_catalog""",
     "walk": "cluster/walk/walk",
-    "servers": """cluster/chaos/command/command_runs cluster/gateways/comparison/kafka/kafka_comparison
-        cluster/kinds/server/host/real_bypasses cluster/kinds/server/real_disks
-        cluster/kinds/server/real_etcd_nodes cluster/kinds/server/real_kafka_nodes
-        cluster/kinds/server/real_stale_reads cluster/kinds/server/scenarios_on_servers""",
+    "servers": """cluster/testing/chaos/command/command_runs cluster/services/comparison/kafka/kafka_comparison
+        cluster/testing/kinds/server/host/real_bypasses cluster/testing/kinds/server/real_disks
+        cluster/testing/kinds/server/real_etcd_nodes cluster/testing/kinds/server/real_kafka_nodes
+        cluster/testing/kinds/server/real_stale_reads cluster/testing/kinds/server/scenarios_on_servers""",
     "pages": "repo/pages repo/run_page repo/site repo/typed_examples",
-    "seeds": "cluster/sim/new_seeds node/disk/model",
-    "guests": """cluster/kinds/program/ cluster/sim/adapter_errors cluster/sim/adapters cluster/sim/current_directory
-        cluster/sim/wasi dashboard/course/own_raft dashboard/course/snapshot_stage
-        dashboard/screen/guest_dashboard node/guest/host""",
-    "programs": """cluster/analytics/s3 cluster/crash/ cluster/kinds/built_in/shared_cluster cluster/gateways/etcd/auth/
-        cluster/gateways/etcd/kubernetes cluster/gateways/etcd/patroni cluster/gateways/kafka/programs
-        cluster/gateways/kafka/lost_records node/disk/accident node/disk/real_programs repo/mistakes""",
-    "clients": "cluster/gateways/clients/same_verdicts cluster/sim/library_stories cluster/sim/wasi repo/run_page",
-    "server-scenarios": """cluster/bench/bench_proxy cluster/gateways/comparison/ cluster/kinds/packets/
-        cluster/kinds/server/declared_examples cluster/kinds/server/declared_faults
-        cluster/kinds/server/host/real_bypasses cluster/kinds/server/real_disks
-        cluster/kinds/server/real_kafka_login cluster/kinds/server/scenarios_on_servers
-        cluster/kinds/server/starts cluster/kinds/server/systems_over_etcd cluster/switch/obstacles
+    "seeds": "cluster/testing/sim/new_seeds cluster/external/tracer/model",
+    "guests": """cluster/testing/kinds/program/ cluster/testing/sim/adapter_errors cluster/testing/sim/adapters cluster/testing/sim/current_directory
+        cluster/testing/sim/wasi dashboard/course/own_raft dashboard/course/snapshot_stage
+        dashboard/screen/guest_dashboard cluster/external/maelstrom/host""",
+    "programs": """cluster/services/sql/s3 cluster/testing/crash/ cluster/testing/kinds/built_in/shared_cluster cluster/services/etcd/auth/
+        cluster/services/etcd/kubernetes cluster/services/etcd/patroni cluster/services/kafka/programs
+        cluster/services/kafka/lost_records cluster/external/tracer/targeted_fault cluster/external/tracer/real_programs repo/mistakes""",
+    "clients": "cluster/services/clients/same_verdicts cluster/testing/sim/library_stories cluster/testing/sim/wasi repo/run_page",
+    "server-scenarios": """cluster/bench/bench_proxy cluster/services/comparison/ cluster/testing/kinds/packets/
+        cluster/testing/kinds/server/declared_examples cluster/testing/kinds/server/declared_faults
+        cluster/testing/kinds/server/host/real_bypasses cluster/testing/kinds/server/real_disks
+        cluster/testing/kinds/server/real_kafka_login cluster/testing/kinds/server/scenarios_on_servers
+        cluster/testing/kinds/server/starts cluster/testing/kinds/server/systems_over_etcd cluster/external/switch/obstacles
         repo/mistakes""",
-    "findings": "cluster/crash/well_known repo/findings",
-    "verdicts": "cluster/kinds/server/clients/real_verdicts planted/correct_programs repo/findings",
-    "simulator": """cluster/crash/own_files cluster/chaos/workloads/own_workload_runs cluster/sim/ node/disk/mappings
-        node/disk/model node/raft/explorer node/raft/explorer_with_faults cluster/sim/liveness
+    "findings": "cluster/testing/crash/well_known repo/findings",
+    "verdicts": "cluster/testing/kinds/server/clients/real_verdicts planted/correct_programs repo/findings",
+    "simulator": """cluster/testing/crash/own_files cluster/testing/chaos/workloads/own_workload_runs cluster/testing/sim/ cluster/external/tracer/mappings
+        cluster/external/tracer/model node/raft/explorer node/raft/explorer_with_faults cluster/testing/sim/liveness
         node/raft/soup repo/promises wal/faults/crash_matrix wal/faults/crash_model
         wal/wal_coverage""",
-    "scenarios": """cluster/analytics/live cluster/analytics/sql_views cluster/analytics/view_oracle
-        cluster/chaos/scenario/scenario cluster/chaos/scenarios_live cluster/dlog/transaction_steps
-        cluster/faults/figure_8 cluster/gateways/comparison/etcd/etcd_comparison
-        cluster/gateways/etcd/conformance cluster/kinds/program/small_nodes cluster/sim/fault_table
+    "scenarios": """cluster/services/sql/live cluster/services/sql/sql_views cluster/services/sql/view_oracle
+        cluster/testing/chaos/scenario/scenario cluster/testing/chaos/scenarios_live cluster/client/dlog/transaction_steps
+        cluster/emulator/faults/figure_8 cluster/services/comparison/etcd/etcd_comparison
+        cluster/services/etcd/conformance cluster/testing/kinds/program/small_nodes cluster/testing/sim/fault_table
         dashboard/course/ node/engines/in_nodes""",
-    "dashboard": """cluster/kinds/built_in/demo_command cluster/gateways/exporter cluster/gateways/services
-        cluster/operate/on_call cluster/recording/ cluster/supervisor/supervisor cluster/supervisor/watched
+    "dashboard": """cluster/testing/kinds/built_in/demo_command cluster/services/exporter cluster/services/common/listening
+        cluster/operate/on_call cluster/emulator/recording/ cluster/emulator/supervisor/supervisor cluster/emulator/supervisor/watched
         dashboard/cli/ dashboard/presenter/goldens dashboard/screen/dialogs dashboard/screen/message_page
         dashboard/screen/painting dashboard/screen/replay_screen dashboard/screen/screen
-        dashboard/screen/soak dashboard/screen/tmux dashboard/web/serve node/node_process
+        dashboard/screen/soak dashboard/screen/tmux dashboard/web/serve node/process/node_process
         wal/tools/tool_places""",
     "manual": """dashboard/course/catalogue dashboard/course/from_zero dashboard/course/lessons
         dashboard/course/what_if dashboard/screen/lab_lessons dashboard/screen/pages_live
         dashboard/screen/write_lessons repo/pages repo/run_page repo/site""",
-    "packaging": """cluster/supervisor/hosts dashboard/cli/completion releases/ repo/first_run repo/gate repo/packaging
+    "packaging": """cluster/emulator/supervisor/hosts dashboard/cli/completion releases/ repo/first_run repo/gate repo/packaging
         repo/public repo/typed_examples""",
-    "scale": """cluster/analytics/depth cluster/bench/bench_analytics cluster/bench/bench_kafka
+    "scale": """cluster/services/sql/depth cluster/bench/bench_analytics cluster/bench/bench_kafka
         cluster/bench/bench_split cluster/bench/bench_wal cluster/bench/claims
-        cluster/bench/failover_command cluster/bench/replication_command cluster/chaos/scenarios_live
-        cluster/check/check_isolation cluster/check/check_planted cluster/dlog/dlog
-        cluster/dlog/transactions cluster/eleven cluster/faults/freeze cluster/faults/kill_all
-        cluster/full_load cluster/gateways/flight cluster/groups cluster/large_state cluster/supervisor/idle
-        cluster/supervisor/members_live dashboard/true_figures node/engines/in_nodes
-        node/lanes/hostile_frames node/storage/small_disk""",
+        cluster/bench/failover_command cluster/bench/replication_command cluster/testing/chaos/scenarios_live
+        cluster/testing/check/check_isolation cluster/testing/check/check_planted cluster/client/dlog/dlog
+        cluster/client/dlog/transactions cluster/eleven cluster/emulator/faults/freeze cluster/emulator/faults/kill_all
+        cluster/full_load cluster/services/flight cluster/groups cluster/large_state cluster/emulator/supervisor/idle
+        cluster/emulator/supervisor/members_live dashboard/true_figures node/engines/in_nodes
+        node/transport/hostile_frames node/storage/small_disk""",
     "all-day": "cluster/all_day",
-    "rust": "cluster/sim/native cluster/sim/rust",
-    "kernel": "node/disk/real_ext4 node/disk/throttled_drive",
+    "rust": "cluster/testing/sim/native cluster/testing/sim/rust",
+    "kernel": "cluster/external/tracer/real_ext4 cluster/external/tracer/throttled_drive",
 }
 """The folders and files below tests/ whose long tests each campaign runs at their full size."""
 

@@ -1,16 +1,16 @@
-"""Generates cluster/knobs/typed.py from `cluster.knobs.table`. `python -m scripts.reference` writes it."""
+"""Generates cluster/emulator/knobs/typed.py from `cluster.emulator.knobs.table`. `python -m scripts.reference` writes it."""
 
 from __future__ import annotations
 
 import json
 from pathlib import Path
 
-from cluster.knobs.table import KNOBS
+from cluster.emulator.knobs.table import KNOBS
 
-PATH = Path(__file__).resolve().parents[1] / "cluster" / "knobs" / "typed.py"
+PATH = Path(__file__).resolve().parents[1] / "cluster/emulator/knobs/typed.py"
 _HEAD = '''"""The keywords of `LocalCluster.tune`, for editors and type checkers.
 
-Generated from `cluster.knobs.table` by `python -m scripts.reference`. Do not edit.
+Generated from `cluster.emulator.knobs.table` by `python -m scripts.reference`. Do not edit.
 """
 
 from typing import Literal, TypedDict

@@ -1,4 +1,4 @@
-"""Generates cluster/faults/typed_verbs.py from `cluster.faults.actions`. `python -m scripts.reference` writes it."""
+"""Generates cluster/emulator/faults/typed_verbs.py from `cluster.emulator.faults.actions`. `python -m scripts.reference` writes it."""
 
 from __future__ import annotations
 
@@ -8,25 +8,25 @@ import sys
 from pathlib import Path
 from typing import Final, get_args
 
-from cluster.faults.actions import ACTIONS, Action, Group
-from cluster.faults.options import OPTIONS, Option
-from cluster.faults.verbs import keywords, signature_of
+from cluster.emulator.faults.actions import ACTIONS, Action, Group
+from cluster.emulator.faults.options import OPTIONS, Option
+from cluster.emulator.faults.verbs import keywords, signature_of
 
-PATH = Path(__file__).resolve().parents[1] / "cluster" / "faults" / "typed_verbs.py"
+PATH = Path(__file__).resolve().parents[1] / "cluster/emulator/faults/typed_verbs.py"
 
 _ALIASES: Final = {"error": "ErrorName"}
 """Options with so many words that their list would hide the signature."""
 _HEAD = '''\
-"""The signatures of the methods of `cluster.faults.verbs.Verbs`, for editors and type checkers.
+"""The signatures of the methods of `cluster.emulator.faults.verbs.Verbs`, for editors and type checkers.
 
-Generated from `cluster.faults.actions` by `python -m scripts.reference`. Do not edit.
+Generated from `cluster.emulator.faults.actions` by `python -m scripts.reference`. Do not edit.
 """
 
 from collections.abc import Collection
 from typing import TYPE_CHECKING, Literal
 
-from cluster.faults.result import ActionResult
-from cluster.faults.verbs import ConnectingVerbs, Verbs
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.verbs import ConnectingVerbs, Verbs
 
 if TYPE_CHECKING:
     from cluster.client.api import Client  # noqa: F401 - in the quoted base of ClientVerbs

@@ -16,7 +16,7 @@ from cluster.bench.charts import Bars, Chart, side_by_side
 from cluster.bench.claims import claims
 from cluster.bench.claims import page as claims_page
 from cluster.bench.claims.claims import Measurement
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 
 
 class Panel(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -25,9 +25,9 @@ from cluster.bench.claims.claims import Measurement, Run
 from cluster.bench.peers.etcd import etcd_version, newest_etcd
 from cluster.bench.replication import batching
 from cluster.bench.report import commit, median, spread_percent
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import OutputKind
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import OutputKind
 from dashboard.cli.common.output import note
 from dashboard.cli.measure.claims_run import Runner, measure_all
 from dashboard.cli.measure.execution import scratch

@@ -17,10 +17,10 @@ from contextlib import closing
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
-from cluster.local import LocalCluster, find_run_dir
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
+from cluster.emulator.local import LocalCluster, find_run_dir
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.supervisor.children.processes import NodeProgram
 from dashboard.cli.common.screens import live_controller
 from dashboard.course import reference_raft
 from dashboard.screen import palette

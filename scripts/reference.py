@@ -13,14 +13,14 @@ from pathlib import Path
 
 import click
 
-from cluster.chaos.scenario.files import load, names
-from cluster.chaos.workloads import BUILT_IN_WORKLOADS, CLIENT_WORKLOADS, GUEST_WORKLOADS
-from cluster.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
-from cluster.faults.options import OPTIONS, Option
-from cluster.knobs.table import KNOBS, Knob
-from cluster.system.exits import Exit
-from cluster.view.knobs import Knobs
-from cluster.view.selectors import SELECTORS
+from cluster.common.exits import Exit
+from cluster.emulator.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
+from cluster.emulator.faults.options import OPTIONS, Option
+from cluster.emulator.knobs.table import KNOBS, Knob
+from cluster.emulator.status.knobs import Knobs
+from cluster.emulator.status.selectors import SELECTORS
+from cluster.testing.chaos.scenario.files import load, names
+from cluster.testing.chaos.workloads import BUILT_IN_WORKLOADS, CLIENT_WORKLOADS, GUEST_WORKLOADS
 from dashboard.cli.common.commands import path_of
 from dashboard.cli.common.option_groups import grouped, is_everywhere
 from dashboard.cli.common.settings import SETTINGS
@@ -318,9 +318,9 @@ if __name__ == "__main__":
         (DIRECTORY / name).write_text(text, encoding="utf-8")
         print(f"wrote docs/reference/{name}")
     _typed_verbs.PATH.write_text(_typed_verbs.source(), encoding="utf-8")
-    print("wrote cluster/faults/typed_verbs.py")
+    print("wrote cluster/emulator/faults/typed_verbs.py")
     _typed_knobs.PATH.write_text(_typed_knobs.source(), encoding="utf-8")
-    print("wrote cluster/knobs/typed.py")
+    print("wrote cluster/emulator/knobs/typed.py")
     _typed_exports.PATH.write_text(_typed_exports.source(), encoding="utf-8")
     print("wrote dashboard/public/_typed.py")
 

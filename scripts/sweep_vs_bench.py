@@ -15,9 +15,9 @@ from typing import Final
 
 from cluster.bench.clusters import launched
 from cluster.bench.replication.contestants import Case, OurSide
-from cluster.load.live import Shape
-from cluster.view.knobs import LOAD_WINDOW_S, Knobs
-from cluster.view.spreads import Spread, spread_of
+from cluster.emulator.load.live import Shape
+from cluster.emulator.status.knobs import LOAD_WINDOW_S, Knobs
+from cluster.emulator.status.significance import Spread, spread_of
 
 NODES: Final = (3, 5, 7)
 ROUNDS: Final = 5

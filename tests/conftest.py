@@ -63,7 +63,7 @@ def heeds_permissions() -> Iterator[None]:
 def _recorders_write_all() -> Iterator[None]:
     """A recorder that is closed gives a slow disk 2 s; tests read what it wrote."""
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("cluster.recording.writer.CLOSE_S", 60.0)
+        patch.setattr("cluster.emulator.recording.writer.CLOSE_S", 60.0)
         yield
 
 

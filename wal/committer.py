@@ -68,9 +68,9 @@ from wal.job import AppendHandle, Head, Job
 from wal.operations import Create, Operation, Rename, Sync, SyncDir, Write
 from wal.policy import SyncPolicy
 from wal.pool import SparePool
+from wal.preallocation import drop_behind, drop_rest, prepare_ahead, write_behind
 from wal.reserve import Queue, Queued, Reserve
 from wal.segment import LogIdentity, SegmentCheckpoint, position_at, segment_name
-from wal.surroundings import drop_behind, drop_rest, prepare_ahead, write_behind
 
 RECORD_BYTES_MAX = 1 << 30
 """With it, every offset in a segment of at most 2 GiB plus one oversized record fits into 32 bits."""

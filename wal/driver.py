@@ -2,7 +2,7 @@
 
 `wal.segment_io` performs single operations on a `Filesystem`. A driver calls the committer and makes sure
 that everything submitted gets done. `wal.pipeline` has a driver with two threads. The simulator has its own
-driver in `cluster/sim`, which can crash between any two operations.
+driver in `cluster/testing/sim`, which can crash between any two operations.
 """
 
 from __future__ import annotations

@@ -28,8 +28,8 @@ from wal.job import AppendHandle, Head
 from wal.operations import Create, Operation, ZeroFill
 from wal.policy import SyncPolicy
 from wal.pool import Spare, SparePool
+from wal.preallocation import preparation
 from wal.segment import checkpoint_bytes, spare_name
-from wal.surroundings import preparation
 
 LONG_BYTES: Final = 4 << 20
 """A segment's file above this size, and above twice the reserve, is worth ending early."""

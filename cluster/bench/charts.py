@@ -7,8 +7,8 @@ from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from cluster.view.page import Element, element, render
-from cluster.view.signs import UNKNOWN
+from cluster.common.html.page import Element, element, render
+from cluster.emulator.status.symbols import UNKNOWN
 
 _LEFT, _RIGHT, _HEIGHT = 58, 345, 150
 VIEW_BOX: Final = f"0 -10 {_RIGHT + 5} {_HEIGHT + 36}"

@@ -1,7 +1,7 @@
 """`bench check`: how long the checkers need for 100,000 operations on 100 keys.
 
 All methods read the same file and judge it, by turns (A B C A B C …). The time includes reading. The history
-comes from `cluster.check.sample`, so it is linearizable. 1 % of its operations have an unknown outcome.
+comes from `cluster.testing.check.sample`, so it is linearizable. 1 % of its operations have an unknown outcome.
 """
 
 from __future__ import annotations
@@ -18,16 +18,16 @@ from typing import Any, Final
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns, timed
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, Ratio, limit, required
-from cluster.check.budget import Budget
-from cluster.check.finding import Verdict
-from cluster.check.formats.detect import read_history
-from cluster.check.formats.exports import export_history
-from cluster.check.history import HistoryError
-from cluster.check.judge import Rules, judge
-from cluster.check.linearizable.methods import Method
-from cluster.check.sample import SampleSpec, sample_history
-from cluster.system.exits import UnfitEnvironmentError, UsageError
-from cluster.system.text import printable, read_text
+from cluster.common.exits import UnfitEnvironmentError, UsageError
+from cluster.common.text.plain import printable, read_text
+from cluster.testing.check.budget import Budget
+from cluster.testing.check.finding import Verdict
+from cluster.testing.check.formats.detect import read_history
+from cluster.testing.check.formats.exports import export_history
+from cluster.testing.check.history import HistoryError
+from cluster.testing.check.judge import Rules, judge
+from cluster.testing.check.linearizable.methods import Method
+from cluster.testing.check.sample import SampleSpec, sample_history
 
 _LIMITS_S: Final = {"witness": 10.0, "wgl": 60.0}
 _LABELLED_LIMIT_S: Final = 10.0

@@ -12,9 +12,9 @@ from collections.abc import Callable, Mapping
 from pathlib import Path
 from typing import Any, Final, TypeVar
 
-from cluster.supervisor.children.environment import module_environment
-from cluster.system.closing import Closing
-from cluster.system.endpoints import HOST
+from cluster.common.closing import Closing
+from cluster.common.files.endpoints import HOST
+from cluster.emulator.supervisor.children.environment import module_environment
 from node.system.waiting import readable
 
 ANSWER_TIMEOUT_S: Final = 60.0

@@ -15,10 +15,10 @@ import psutil
 from cluster.bench.children import ChildError
 from cluster.client.api import Client
 from cluster.client.types import FOLLOWER, ClientError
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.exits import OperationFailedError
+from cluster.common.exits import OperationFailedError
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.supervisor.children.processes import NodeProgram
 from node.raft.types import NodeId
 from node.system.counters import cpu_seconds
 

@@ -21,9 +21,9 @@ from cluster.bench.children import ANSWER_TIMEOUT_S
 from cluster.bench.harness import Row
 from cluster.bench.page import Columns, spread_of
 from cluster.bench.report import Ratio, judge, median, quotient, rounded
-from cluster.local import LocalCluster
-from cluster.view.frames import ClusterFrame
-from cluster.view.limits import DeviceName
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.limits import DeviceName
 from node.system.counters import cpu_seconds, waited_seconds
 from wal.common.devices import DeviceUse
 from wal.common.quantities import SECOND

@@ -17,8 +17,8 @@ import psutil
 
 from cluster.bench.children import ChildError
 from cluster.bench.report import BenchReport, Ratio, commit, machine, median
-from cluster.system import features
-from cluster.system.exits import UnfitEnvironmentError, is_of_output
+from cluster.common import features
+from cluster.common.exits import UnfitEnvironmentError, is_of_output
 
 Row = dict[str, Any]
 Say = Callable[[str], None]

@@ -12,8 +12,8 @@ from typing import Any, Final
 
 from cluster.bench.charts import VIEW_BOX, Chart, draw_curves, figure
 from cluster.bench.report import BenchReport, spread_percent
-from cluster.view.page import render
-from cluster.view.tables import aligned
+from cluster.common.html.page import render
+from cluster.emulator.status.tables import aligned
 
 TEXT_COLUMNS: Final = 100
 KEY_COLUMNS: Final = (

@@ -14,7 +14,7 @@ from cluster.bench.clusters import launched
 from cluster.bench.harness import Bench, Needs, Results, Say, by_turns
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, judge, limit, median, quotient
-from cluster.local import LocalCluster
+from cluster.emulator.local import LocalCluster
 from node.limits import MIB
 from wal.common.quantities import SECOND
 

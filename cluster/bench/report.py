@@ -23,7 +23,7 @@ from importlib.metadata import PackageNotFoundError, version
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from node.system.counters import cpu_model
 from node.system.machine import usable_cpus
 from wal.common.installation import ROOT

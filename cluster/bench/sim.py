@@ -17,10 +17,10 @@ from typing import Any, Final
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns, medians_of
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, judge, limit, required
-from cluster.sim.campaigns.campaign import run_campaign, run_seed
-from cluster.sim.campaigns.parallel import Task, run_task
-from cluster.sim.world.plan import Profile
-from cluster.supervisor.hosts.connection import RayPool, pool_on
+from cluster.emulator.supervisor.hosts.connection import RayPool, pool_on
+from cluster.testing.sim.campaigns.campaign import run_campaign, run_seed
+from cluster.testing.sim.campaigns.parallel import Task, run_task
+from cluster.testing.sim.world.plan import Profile
 
 LITE_GOAL: Final = 300.0
 PROFILES: Final[tuple[Profile, ...]] = ("lite", "swarm")

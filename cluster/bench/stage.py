@@ -15,7 +15,7 @@ import psutil
 from cluster.bench.children import ANSWER_TIMEOUT_S
 from cluster.bench.replication.contestants import LoadedCluster
 from cluster.bench.replication.driver import PacedPlan
-from cluster.view.readiness import caught_up_in_all_groups
+from cluster.emulator.status.readiness import caught_up_in_all_groups
 from node.system.counters import cpu_seconds, waited_seconds
 from wal import SyncPolicy
 

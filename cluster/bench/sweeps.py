@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from typing import Final
 
 from cluster.bench.charts import Chart, side_by_side
-from cluster.knobs.sweeps import host_warning
-from cluster.knobs.table import KNOBS, READ_KNOBS
-from cluster.system.arguments import check_type
-from cluster.view.sweeps import FigureName, Sweep
+from cluster.common.arguments import check_type
+from cluster.emulator.knobs.sweeps import host_warning
+from cluster.emulator.knobs.table import KNOBS, READ_KNOBS
+from cluster.emulator.status.sweeps import FigureName, Sweep
 
 _TITLES: Final[Mapping[FigureName, str]] = {
     "writes_per_s": "Writes per second",

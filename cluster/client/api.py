@@ -43,9 +43,9 @@ from cluster.client.types import (
     check_reader,
     key_after,
 )
-from cluster.system.arguments import check_has, check_seconds, check_type
-from cluster.system.closing import Closing, off_loop
-from cluster.system.late import LateModule
+from cluster.common.arguments import check_has, check_seconds, check_type
+from cluster.common.closing import Closing, off_loop
+from cluster.common.late import LateModule
 from node.kv import commands
 from node.kv.commands import EncodeError, Operation
 from node.kv.model import KeyValue

@@ -15,19 +15,19 @@ import zmq
 from cluster.client.types import (
     DefiniteError,
 )
-from cluster.system.arguments import check_has, check_number, check_type
-from cluster.system.arrivals import DIRECT, open_arrivals
-from cluster.system.network import read_allowance, read_round_trips
-from cluster.system.paths import nodes_of
-from node.lanes.client_wire import REGION_MARK, TARGET
-from node.lanes.tcp import dial
+from cluster.common.arguments import check_has, check_number, check_type
+from cluster.common.files.arrivals import DIRECT, open_arrivals
+from cluster.common.files.network import read_allowance, read_round_trips
+from cluster.common.files.paths import nodes_of
 from node.limits import WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
-from node.sockets import Dialer, Socket, new_context, send_parts, wait_for_event
 from node.system.descriptors import shortage
 from node.system.lane_paths import lane_endpoint
 from node.system.waiting import Wake
-from node.waiter import Waiter
+from node.transport.sockets import Dialer, Socket, new_context, send_parts, wait_for_event
+from node.transport.tcp import dial
+from node.transport.waiter import Waiter
+from node.wire.client import REGION_MARK, TARGET
 from wal.common.mutex import Mutex
 from wal.common.system.clock import monotonic_ns
 

@@ -41,9 +41,9 @@ from cluster.client.types import (
 )
 from cluster.client.waits import WaitLane, wait_ns
 from node.kv.commands import Operation
-from node.lanes.client_wire import Refusal, ReplyOrigin, Status, WireError, decode_reply
 from node.limits import CLUSTER_ID_BYTES, KEY_BYTES_MAX, QUERY_BYTES_MAX
 from node.raft.types import NO_NODE, Buffer, GroupId, NodeId
+from node.wire.client import Refusal, ReplyOrigin, Status, WireError, decode_reply
 from wal.checksum import crc32c
 
 _EXPIRY_GRAIN_NS: Final = 5_000_000

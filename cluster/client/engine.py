@@ -39,11 +39,11 @@ from cluster.client.types import (
     ReadMode,
     Ticket,
 )
-from cluster.system.closing import EXITING
+from cluster.common.closing import EXITING
 from node.kv.commands import Operation
-from node.lanes.client_wire import ReplyOrigin
 from node.raft.types import NodeId
-from node.sockets import receive_parts
+from node.transport.sockets import receive_parts
+from node.wire.client import ReplyOrigin
 from wal.common.system.clock import monotonic_ns
 
 _HIGH_WATER_MARK: Final = 64

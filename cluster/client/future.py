@@ -18,8 +18,8 @@ from cluster.client.types import (
     Ticket,
     WaitInCallbackError,
 )
-from cluster.system.arguments import check_seconds
-from cluster.system.closing import EXITING
+from cluster.common.arguments import check_seconds
+from cluster.common.closing import EXITING
 from node.kv.commands import Operation
 from wal.arguments import wrong_type
 

@@ -19,8 +19,8 @@ from cluster.client.api import AsyncClient, complete_on_loop
 from cluster.client.connections import Endpoints
 from cluster.client.engine import Call, Engine
 from cluster.client.types import ClientConfig
-from node.lanes.client_wire import ReplyOrigin
 from node.raft.types import NodeId
+from node.wire.client import ReplyOrigin
 from wal.common.system.clock import monotonic_ns
 
 CROWD: Final = 4

@@ -60,9 +60,9 @@ from cluster.client.types import (
 from cluster.client.window import Window
 from node.kv.commands import SESSION_ID, Operation, OutcomeCode, entry_header
 from node.kv.outcomes import Outcomes
-from node.lanes.client_wire import ReadReply, Refusal, Reply, Status, WriteReply
 from node.limits import REPLIES_PER_SESSION_MAX
 from node.raft.types import NO_NODE, GroupId, NodeId
+from node.wire.client import ReadReply, Refusal, Reply, Status, WriteReply
 
 _SERVICE_TIMES: Final = 4
 """The timeout is this many average answer times."""

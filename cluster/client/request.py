@@ -28,14 +28,14 @@ from cluster.client.types import (
 )
 from node.kv.commands import Operation, encode_close_session, encode_open_session, unpack_stamp
 from node.kv.model import KeyValue
-from node.lanes.client_wire import (
+from node.limits import RANGE_ITEMS_MAX
+from node.raft.types import Buffer, GroupId, NodeId
+from node.wire.client import (
     ReadRequest,
     WriteRequest,
     encode_read_request,
     encode_write_request,
 )
-from node.limits import RANGE_ITEMS_MAX
-from node.raft.types import Buffer, GroupId, NodeId
 
 
 class Pending:

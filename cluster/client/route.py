@@ -18,8 +18,8 @@ from typing import Any, Final
 
 from cluster.client.shared import Shared
 from cluster.client.types import ClientConfig
-from node.lanes.client_wire import ReplyOrigin
 from node.raft.types import FOREVER, NO_NODE, NO_TERM, NodeId
+from node.wire.client import ReplyOrigin
 
 _HINTS_IN_A_ROW: Final = 3
 _AVOIDED_TIMEOUTS: Final = 2

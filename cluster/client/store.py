@@ -35,7 +35,7 @@ from cluster.client.types import (
     check_part,
     prefix_end,
 )
-from cluster.system.arguments import (
+from cluster.common.arguments import (
     check_has,
     check_integer,
     check_number,
@@ -66,7 +66,7 @@ from node.kv.model import (
     unpack_result,
 )
 from node.kv.reserved import LEASE_IDS, Scope
-from node.lanes.client_wire import Status
+from node.wire.client import Status
 from wal.common.system.clock import monotonic
 
 T = TypeVar("T")

@@ -14,11 +14,10 @@ from typing import Any, Final, NewType, SupportsFloat
 
 import msgspec
 
-from cluster.system.arguments import check_integer, check_number, check_type
+from cluster.common.arguments import check_integer, check_number, check_type
 from node.kv.commands import check_bytes
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
-from node.lanes.client_wire import Consistency, Status
 from node.limits import (
     ENTRIES_PER_REQUEST_MAX,
     KEY_BYTES_MAX,
@@ -28,6 +27,7 @@ from node.limits import (
     REQUEST_BYTES_MAX,
 )
 from node.raft.types import Buffer, NodeId
+from node.wire.client import Consistency, Status
 from wal.arguments import wrong_type
 from wal.common.quantities import MS, read_quantity
 

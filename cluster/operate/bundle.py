@@ -1,6 +1,6 @@
 """One archive for a bug report, of a running or stopped cluster.
 
-No file is copied. Each part is named here, read, and cleaned by `cluster.operate.redaction`. So these stay
+No file is copied. Each part is named here, read, and cleaned by `cluster.common.text.redaction`. So these stay
 out: `cluster.key` (CURVE), the ledger's signing key, write-ahead logs, snapshots, engines, archives of
 logs, and the environment. A part that cannot be read is left out, because the cluster may be broken.
 """
@@ -19,16 +19,16 @@ from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.local import LocalCluster
-from cluster.operate.redaction import GONE, Redactor
-from cluster.recording.reader import Recording
-from cluster.spec import load_spec
-from cluster.system.exits import CommandError, NoClusterError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import BUNDLE
-from cluster.system.release import versions
-from cluster.view.frames import ClusterFrame
-from cluster.view.signs import MARK
+from cluster.common.exits import CommandError, NoClusterError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import BUNDLE
+from cluster.common.release import versions
+from cluster.common.text.redaction import GONE, Redactor
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.spec import load_spec
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.symbols import MARK
 from node.status.metrics import plain
 
 LOG_BYTES_MAX: Final = 256 << 10

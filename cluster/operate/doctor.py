@@ -20,10 +20,8 @@ from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from cluster.supervisor.children.environment import module_environment
-from cluster.switch.support import obstacle
-from cluster.system.exits import CommandError
-from cluster.system.paths import (
+from cluster.common.exits import CommandError
+from cluster.common.files.paths import (
     check_socket_paths,
     control_path,
     list_runs,
@@ -31,7 +29,9 @@ from cluster.system.paths import (
     run_dir_of,
     run_root,
 )
-from node.disk import support
+from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.external.switch.support import obstacle
+from cluster.external.tracer import support
 from node.engines import go_program
 from node.system.features import lacking
 from node.system.machine import usable_cpus

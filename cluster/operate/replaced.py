@@ -10,9 +10,9 @@ from pathlib import Path
 from typing import Final
 from urllib.parse import quote
 
-from cluster.system.exits import UnfitEnvironmentError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import VALUE
+from cluster.common.exits import UnfitEnvironmentError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import VALUE
 from node.kv.model import KeyValue
 from wal import OsFilesystem
 

@@ -17,11 +17,10 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.spec import SPEC_BYTES_MAX, load_spec
-from cluster.system.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
-from cluster.system.known import known_clusters
-from cluster.system.own_client import CLIENT_LOGS
-from cluster.system.paths import (
+from cluster.common.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
+from cluster.common.files.known import known_clusters
+from cluster.common.files.own_client import CLIENT_LOGS
+from cluster.common.files.paths import (
     DATA_LOCK_FILE,
     DEMO_RUN_DIR,
     SPEC_FILE,
@@ -31,8 +30,9 @@ from cluster.system.paths import (
     holder_of_data,
     how_to_end,
 )
-from cluster.system.set_aside import undo_interrupted_recovery
-from cluster.system.sizes import file_states
+from cluster.common.files.set_aside import undo_interrupted_recovery
+from cluster.common.files.sizes import file_states
+from cluster.emulator.spec import SPEC_BYTES_MAX, load_spec
 
 _NODE: Final = re.compile(r"n([1-9][0-9]{0,9})", re.ASCII)
 _MADE: Final = re.compile(
@@ -155,7 +155,7 @@ def _remove_everywhere(data_dir: Path) -> Removed:
     """Remove the nodes' data from the hosts first, because only the data directory knows where it is."""
     if not (_document(data_dir) or {}).get("on") or (spec := load_spec(data_dir)) is None:
         return _remove(data_dir)
-    from cluster.supervisor.hosts.placement import remove_from_hosts
+    from cluster.emulator.supervisor.hosts.placement import remove_from_hosts
 
     try:
         freed, lost = remove_from_hosts(spec)

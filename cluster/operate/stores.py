@@ -8,18 +8,18 @@ from functools import partial
 from pathlib import Path
 from typing import Final, TypeVar
 
-from cluster.analytics.catalog import DIRECTORY
-from cluster.check.finding import Finding, Verdict
-from cluster.check.fsck import REPLACE, node_directories
-from cluster.local import LocalCluster
-from cluster.operate.backup.own_keys import OwnKeys, chunks_of
-from cluster.operate.backup.raft_files import RaftFiles
-from cluster.operate.backup.record_files import read_store
-from cluster.operate.backup.segments import ArchiveFiles
-from cluster.spec import ClusterSpec, load_spec
-from cluster.system.engines import require_engine
-from cluster.system.exits import CommandError
-from cluster.system.paths import FileLock, holder_of_data
+from cluster.common.exits import CommandError
+from cluster.common.files.paths import FileLock, holder_of_data
+from cluster.emulator.kind.engines import require_engine
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec, load_spec
+from cluster.services.backup.own_keys import OwnKeys, chunks_of
+from cluster.services.backup.raft_files import RaftFiles
+from cluster.services.backup.record_files import read_store
+from cluster.services.backup.segments import ArchiveFiles
+from cluster.services.sql.catalog import DIRECTORY
+from cluster.testing.check.finding import Finding, Verdict
+from cluster.testing.check.fsck import REPLACE, node_directories
 from node.config import DISK_ENGINES
 from node.engines.verify import engine_damage
 from node.exits import StartError
@@ -100,7 +100,7 @@ def _repeated(read: Callable[[], T]) -> T:
 
 
 def _raft_files(node: Path) -> RaftFiles:
-    """A damaged log counts as empty here. `cluster.check.fsck` reports it."""
+    """A damaged log counts as empty here. `cluster.testing.check.fsck` reports it."""
     fs, log = OsFilesystem(), Recovered(str(node / "wal"), {})
     with contextlib.suppress(*_DAMAGE):
         log = recovered(fs, log.directory)

@@ -116,7 +116,7 @@ def raftdeck(state: State, debug: bool, config: Path | None) -> None:
 
 
 def main(arguments: list[str] | None = None) -> int:
-    """Run `raftdeck`; return its exit code (`cluster.system.exits`)."""
+    """Run `raftdeck`; return its exit code (`cluster.common.exits`)."""
     return run(raftdeck, arguments)
 
 

@@ -12,8 +12,8 @@ from typing import Any, Final
 import msgspec
 from msgspec import Struct
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.text import read_toml
+from cluster.common.exits import CommandError, Exit
+from cluster.common.text.plain import read_toml
 from dashboard.course.lesson import Lesson, PartPath, load
 
 LESSONS: Final = Path(__file__).parent / "lessons"

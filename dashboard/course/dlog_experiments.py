@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.knobs.records import LOG, LOG_STEP
-from cluster.system.exits import UsageError
-from cluster.view import dlog
-from cluster.view.frames import ClusterFrame
+from cluster.common.exits import UsageError
+from cluster.emulator.knobs.records import LOG, LOG_STEP
+from cluster.emulator.status import dlog
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.course.lab import Lab
 from dashboard.presenter.pages.lab.disks import sequencers
 from dashboard.presenter.pages.lab.effects import SETTLE_MS, SPAN_MS

@@ -14,14 +14,14 @@ from typing import TYPE_CHECKING, Annotated, Final, NamedTuple
 
 from msgspec import Meta
 
-from cluster.system.exits import OperationFailedError
+from cluster.common.exits import OperationFailedError
 from dashboard.course.lab import Lab
 from dashboard.course.own_raft import EXAMPLES
 from dashboard.course.quorum_node import Body, Node
 from wal.common.quantities import MS, SECOND
 
 if TYPE_CHECKING:
-    from cluster.sim.guests.outcome import GuestOutcome
+    from cluster.testing.sim.guests.outcome import GuestOutcome
 
 NODES: Final = 25
 _SECONDS: Final = 10
@@ -49,10 +49,10 @@ class _HeldNode(Node):
 
 def slow_write(_lab: Lab, wait: bool = False) -> Iterator[str]:
     """Let two reads follow each other during a slow write, with R = W = 2 of 3, and judge the history."""
-    from cluster.check.budget import Budget
-    from cluster.check.formats.detect import read_history
-    from cluster.check.judge import Rules, judge
-    from cluster.check.recorder import HistoryRecorder
+    from cluster.testing.check.budget import Budget
+    from cluster.testing.check.formats.detect import read_history
+    from cluster.testing.check.judge import Rules, judge
+    from cluster.testing.check.recorder import HistoryRecorder
 
     held, history = list[_Message](), io.StringIO()
     flags = argparse.Namespace(r=2, w=2, wait=wait)
@@ -93,11 +93,11 @@ def spread(
     peers: Annotated[int, Meta(ge=1, lt=NODES)],
 ) -> Iterator[str]:
     """Show how long updates take to reach 25 nodes, whose messages take 1 to 3 ms."""
-    from cluster.chaos.scenario.script import Traffic
-    from cluster.sim.guests.plan import GuestPlan
-    from cluster.sim.guests.processes import Processes, command_for
-    from cluster.sim.guests.world import run_guest
-    from cluster.sim.world.network import LinkProfile
+    from cluster.testing.chaos.scenario.script import Traffic
+    from cluster.testing.sim.guests.plan import GuestPlan
+    from cluster.testing.sim.guests.processes import Processes, command_for
+    from cluster.testing.sim.guests.world import run_guest
+    from cluster.testing.sim.world.network import LinkProfile
 
     words = [sys.executable, "-I", "-S", str(EXAMPLES["gossip"])]
     words += ["--every", str(every_ms), "--peers", str(peers)]
@@ -123,7 +123,7 @@ def delays_ms(run: GuestOutcome) -> list[list[float]]:
 
     The stable latency of `raftdeck test` knows only what reads have seen. The journal has every arrival.
     """
-    from node.guest.journal import Step
+    from cluster.external.maelstrom.journal import Step
 
     learned = defaultdict[int, dict[int, int]](dict)
     for step in run.journal:

@@ -24,10 +24,10 @@ import msgspec
 from msgspec import Meta
 
 from cluster.client.types import LEASE, LINEARIZABLE, ClientError
-from cluster.system.exits import CommandError, Exit
-from cluster.view.conditions import parse_conditions
-from cluster.view.frames import ClusterFrame
-from cluster.view.hardware import HOSTS_FIGURES
+from cluster.common.exits import CommandError, Exit
+from cluster.emulator.status.conditions import parse_conditions
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.hardware import HOSTS_FIGURES
 from dashboard.course import (
     dlog_experiments,
     knob_experiments,

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.system.exits import UsageError
-from cluster.view.frames import ClusterFrame
-from cluster.view.hardware import HOSTS_FIGURES
-from cluster.view.reads import reading_load
-from cluster.view.returns import CAUGHT_UP
+from cluster.common.exits import UsageError
+from cluster.emulator.status.catch_up import CAUGHT_UP
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.hardware import HOSTS_FIGURES
+from cluster.emulator.status.reads import reading_load
 from dashboard.course.lab import Lab
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.lab.effects import (

@@ -20,27 +20,27 @@ from typing import Annotated, Final, TypeVar
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, force_setattr
 
-from cluster.chaos.scenario.script import (
+from cluster.client.api import Client, timeout_for
+from cluster.client.future import ClientFuture
+from cluster.common.closing import Closing
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.paths import list_runs
+from cluster.common.text.suggestions import as_choice
+from cluster.emulator.knobs.timers import fitting_timers, timers_of
+from cluster.emulator.load.probe import KeyProbe
+from cluster.emulator.local import STEP_VARIABLE, LocalCluster, end_cluster_of
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.control import Control
+from cluster.testing.chaos.scenario.script import (
     ElectionMs,
     HistoryKib,
     ScenarioCluster,
     SegmentKib,
     TimeoutMs,
 )
-from cluster.client.api import Client, timeout_for
-from cluster.client.future import ClientFuture
-from cluster.knobs.timers import fitting_timers, timers_of
-from cluster.load.probe import KeyProbe
-from cluster.local import STEP_VARIABLE, LocalCluster, end_cluster_of
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.environment import module_environment
-from cluster.supervisor.control import Control
-from cluster.system.closing import Closing
-from cluster.system.exits import CommandError, Exit
-from cluster.system.paths import list_runs
-from cluster.system.suggestions import as_choice
-from cluster.view.frames import ClusterFrame
-from cluster.view.states import ProcessState
 from dashboard.presenter.view import Measured
 from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, NODES_MAX, TIMER_MS_MAX, Timers
 

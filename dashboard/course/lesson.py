@@ -20,10 +20,10 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.system import widths
-from cluster.system.documents import prepared
-from cluster.system.exits import CommandError, Exit
-from cluster.system.text import printable, read_toml
+from cluster.common.exits import CommandError, Exit
+from cluster.common.text import widths
+from cluster.common.text.documents import prepared
+from cluster.common.text.plain import printable, read_toml
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
 from dashboard.course.raft_experiments import chosen

@@ -16,9 +16,9 @@ from typing import Annotated, Final
 
 from msgspec import Meta
 
-from cluster.supervisor.children.environment import module_environment
-from cluster.system import widths
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
+from cluster.common.text import widths
+from cluster.emulator.supervisor.children.environment import module_environment
 from dashboard.course.durable_kv import DurableKV
 from dashboard.course.lab import Lab
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record

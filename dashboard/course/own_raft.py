@@ -12,9 +12,9 @@ import textwrap
 from pathlib import Path
 from typing import Final
 
-from cluster.system.exits import UsageError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import SCRIPT, SOURCE
+from cluster.common.exits import UsageError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import SCRIPT, SOURCE
 
 REFERENCE: Final = Path(__file__).with_name("reference_raft.py")
 FULL: Final = REFERENCE.with_name("full_raft.py")

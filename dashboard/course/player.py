@@ -12,12 +12,12 @@ from collections.abc import Callable, Generator, Iterator
 from dataclasses import dataclass, field
 from typing import Final, Literal, Protocol
 
-from cluster.chaos.play.player import heal_all
 from cluster.client.types import ClientError
-from cluster.system.exits import CommandError, Exit, WaitTimeoutError, is_of_output
-from cluster.view.conditions import parse_conditions
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import MessageRecord
+from cluster.common.exits import CommandError, Exit, WaitTimeoutError, is_of_output
+from cluster.emulator.status.conditions import parse_conditions
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import MessageRecord
+from cluster.testing.chaos.play.player import heal_all
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, DisturbedError, Lab, failure
 from dashboard.course.lesson import Lesson, Step, number_of

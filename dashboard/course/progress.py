@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 from msgspec import Struct
 
-from cluster.system.paths import default_data_dir
+from cluster.common.files.paths import default_data_dir
 from dashboard.course.lesson import Lesson
 
 

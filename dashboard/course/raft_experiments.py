@@ -11,15 +11,15 @@ from typing import Annotated, Final
 from msgspec import Meta
 from msgspec.structs import replace
 
-from cluster.chaos.play.story import Stage
-from cluster.chaos.scenario import files as scenarios
-from cluster.chaos.scenario.script import Step
 from cluster.client.types import ClientError
-from cluster.system.exits import UsageError
-from cluster.view.frames import ClusterFrame
-from cluster.view.logs import log_text
-from cluster.view.messages import MessageRecord, filtered, fold
-from cluster.view.raft_messages import check_kinds
+from cluster.common.exits import UsageError
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.logs import log_text
+from cluster.emulator.status.messages import MessageRecord, filtered, fold
+from cluster.emulator.status.raft_messages import check_kinds
+from cluster.testing.chaos.play.story import Stage
+from cluster.testing.chaos.scenario import files as scenarios
+from cluster.testing.chaos.scenario.script import Step
 from dashboard.course.lab import Lab
 from node.status.metrics import GroupSnapshot
 

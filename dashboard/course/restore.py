@@ -16,12 +16,12 @@ import re
 from collections import deque
 from typing import Final
 
-from cluster.chaos.scenario.commands import parse_command
 from cluster.client.types import ClientError
-from cluster.system.exits import CommandError, WaitTimeoutError
-from cluster.view.conditions import parse_conditions
-from cluster.view.faults import HOLD
-from cluster.view.frames import ClusterFrame
+from cluster.common.exits import CommandError, WaitTimeoutError
+from cluster.emulator.status.conditions import parse_conditions
+from cluster.emulator.status.faults import HOLD
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step

@@ -10,10 +10,10 @@ import re
 from collections.abc import Callable, Iterable, Mapping
 from typing import Final
 
-from cluster.system.exits import CommandError, Exit, WaitTimeoutError
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame
-from cluster.view.states import ProcessState
+from cluster.common.exits import CommandError, Exit, WaitTimeoutError
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.states import ProcessState
 from dashboard.course.lab import Lab
 
 ADVICE: Final = "Another fault or a very busy machine can cause that. Try the lesson again."

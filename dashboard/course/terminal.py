@@ -12,8 +12,8 @@ from typing import Final
 
 import click
 
-from cluster.system import widths
-from cluster.view.frames import ClusterFrame
+from cluster.common.text import widths
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Step
 from dashboard.course.player import Tone

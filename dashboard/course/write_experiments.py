@@ -5,8 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.system.exits import UsageError
-from cluster.view.frames import ClusterFrame
+from cluster.common.exits import UsageError
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.course.knob_experiments import disturbance, tune
 from dashboard.course.lab import Lab
 from dashboard.presenter.history import History

@@ -36,7 +36,7 @@ def main() -> int:
     """Run `raftdeck`, or say which other module hides one of its packages."""
     if problems := hidden():
         sys.stderr.write(f"Error: {'; '.join(problems)}; {REMEDY}\n")
-        return 4  # `cluster.system.exits.Exit.UNFIT`, which may be hidden
+        return 4  # `cluster.common.exits.Exit.UNFIT`, which may be hidden
     _collect_later()
     from dashboard.cli.main import main as run
 

@@ -23,8 +23,8 @@ import pytest
 from .names import REMEDY, hidden, shared
 
 if TYPE_CHECKING:
-    from cluster.deck import Deck
-    from cluster.kinds.built_in.pool import ClusterPool
+    from cluster.testing.fixture import Deck
+    from cluster.testing.kinds.built_in.pool import ClusterPool
 
 _DECKS: Final[dict[object, Deck]] = {}
 """The deck of each running test."""
@@ -53,8 +53,8 @@ def pytest_runtest_makereport(
     outcome = yield
     if call.excinfo is None or item not in _DECKS or not _DECKS[item].real:
         return
-    from cluster.deck import note_skip
-    from cluster.system.exits import UnsupportedFaultError
+    from cluster.common.exits import UnsupportedFaultError
+    from cluster.testing.fixture import note_skip
 
     error = call.excinfo.value
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
@@ -72,7 +72,7 @@ def pytest_runtest_makereport(
 def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> None:
     """Put the error of a test into the reports of its open clusters. pytest ends the fixtures after this."""
     if node in _DECKS and call.excinfo is not None:
-        from cluster.deck import note_failure
+        from cluster.testing.fixture import note_failure
 
         note_failure(_DECKS[node], call.excinfo.value)
 
@@ -97,7 +97,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 @pytest.fixture(scope="session")
 def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[ClusterPool]:
     """Keep the shared cluster until pytest ends. Each worker of xdist has its own."""
-    from cluster.kinds.built_in.pool import ClusterPool
+    from cluster.testing.kinds.built_in.pool import ClusterPool
 
     with ClusterPool(tmp_path_factory.mktemp("raftdeck-shared")) as pool:
         yield pool
@@ -129,9 +129,9 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     if problems := hidden() or shared():
         text = f"the fixture `raftdeck` cannot work here: {'; '.join(problems)}; {REMEDY}"
         pytest.fail(text, pytrace=False)
-    from cluster.chaos.evidence.record import REPORT
-    from cluster.chaos.report.result import in_brief
-    from cluster.deck import Deck, cluster_has_passed
+    from cluster.testing.chaos.evidence.record import REPORT
+    from cluster.testing.chaos.report.result import in_brief
+    from cluster.testing.fixture import Deck, cluster_has_passed
 
     seed, out = (request.config.getoption(f"--raftdeck-{name}") for name in ("seed", "out"))
     seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed

@@ -14,13 +14,13 @@ from itertools import zip_longest
 from math import isnan, nan
 from typing import Final, NamedTuple
 
-from cluster.view.columns import PACKETS_OUT, Reading
-from cluster.view.figures import Figures, figures_of
-from cluster.view.frames import ClusterFrame
-from cluster.view.servers import has_packets
-from cluster.view.signs import highest
-from cluster.view.states import ProcessState
-from cluster.view.traffic import ClientFigures
+from cluster.emulator.status.columns import PACKETS_OUT, Reading
+from cluster.emulator.status.figures import Figures, figures_of
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.servers import has_packets
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.status.symbols import highest
+from cluster.emulator.status.traffic import ClientFigures
 from node.status.metrics import NodeSnapshot
 
 WINDOW_MS: Final = 10 * 60_000

@@ -15,7 +15,7 @@ from typing import Final, Literal
 
 from rich.cells import get_character_cell_size
 
-from cluster.view.signs import ASCII, UNKNOWN, in_ascii
+from cluster.emulator.status.symbols import ASCII, UNKNOWN, in_ascii
 
 Span = tuple[str, str]
 Row = tuple[Span, ...]

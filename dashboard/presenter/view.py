@@ -6,14 +6,14 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from typing import Final, Literal, NamedTuple, cast, get_args
 
-from cluster.knobs.table import Value
-from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
-from cluster.view.nodes import NodeFrame
-from cluster.view.states import ProcessState
-from cluster.view.write_time import WriteTime
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.knobs.table import Value
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.status.write_time import WriteTime
 from dashboard.presenter.history import History
 from dashboard.presenter.text import Row, first_shown
 

@@ -14,9 +14,9 @@ from typing import Final
 from textual import events
 from textual.app import SuspendNotSupported
 
-from cluster.system.exits import CommandError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import EXPORT
+from cluster.common.exits import CommandError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import EXPORT
 from dashboard.screen import deck_screen, modals
 from dashboard.screen.controller import Controller
 from dashboard.screen.deck_screen import DeckScreen

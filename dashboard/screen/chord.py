@@ -6,18 +6,18 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from cluster.faults.actions import Action
-from cluster.faults.guests import effect_of, states_for
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import lacks_wal
-from cluster.view.nodes import NodeFrame
-from cluster.view.parts import part_of
-from cluster.view.readiness import spare_nodes
-from cluster.view.regions import dangers
-from cluster.view.signs import has_roles, standings
+from cluster.emulator.faults.actions import Action
+from cluster.emulator.faults.guests import effect_of, states_for
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import lacks_wal
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.parts import part_of
+from cluster.emulator.status.readiness import spare_nodes
+from cluster.emulator.status.regions import dangers
+from cluster.emulator.status.symbols import has_roles, standings
 from dashboard.presenter.chrome.fault_menu import Choice, ChordView
 from dashboard.presenter.parts.cells import is_slow
-from node.fault_fields import FOR_MS_MAX
+from node.faults.fields import FOR_MS_MAX
 from node.hardware.machines import REGION
 from node.raft.quorum import quorum_size
 

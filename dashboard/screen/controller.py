@@ -12,12 +12,12 @@ from functools import partial
 from pathlib import Path
 from typing import Final
 
-from cluster.faults.actions import ACTIONS, Action
-from cluster.system.kinds.names import DEFAULT_KIND
-from cluster.system.kinds.protocol import NodeKind
-from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.faults.actions import ACTIONS, Action
+from cluster.emulator.kind.names import DEFAULT_KIND
+from cluster.emulator.kind.protocol import NodeKind
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
 from dashboard.presenter.chrome.keys import ELSEWHERE, ON_SCREEN, Help, searched
 from dashboard.presenter.chrome.terms import all_terms, terms_on
 from dashboard.presenter.pages.cluster.page import essence

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Literal, Protocol, TypeVar
 
-from cluster.system.kinds.protocol import NodeKind
-from cluster.system.names import NodeNames
-from cluster.view.frames import ClusterFrame
+from cluster.common.names import NodeNames
+from cluster.emulator.kind.protocol import NodeKind
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.screen import Beside
 from dashboard.presenter.view import Page, View
 from dashboard.screen.dialogs import Dialog

@@ -5,7 +5,7 @@ from __future__ import annotations
 from bisect import bisect_right
 from dataclasses import replace
 
-from cluster.view.events import Event
+from cluster.emulator.status.events import Event
 from dashboard.presenter.parts.events import filtered
 from dashboard.presenter.view import View
 from dashboard.sources.timeline import Timeline

@@ -7,11 +7,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from cluster.faults.actions import Action
-from cluster.faults.guests import effect_of
-from cluster.knobs.joining import parse_add
-from cluster.system.declared import DECLARED
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
+from cluster.emulator.faults.actions import Action
+from cluster.emulator.faults.guests import effect_of
+from cluster.emulator.kind.declared import DECLARED
+from cluster.emulator.knobs.joining import parse_add
 from dashboard.presenter.chrome.fault_menu import MORE_KEY, ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import (

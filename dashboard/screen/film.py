@@ -12,7 +12,7 @@ from __future__ import annotations
 
 from rich.color import ColorSystem
 
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.history import History
 from dashboard.presenter.screen import Beside, compose, layout, screen_text
 from dashboard.presenter.text import Row, ascii_row, printable

@@ -6,10 +6,10 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from cluster.faults.actions import ACTIONS_BY_NAME, Action
-from cluster.faults.guests import refusal
-from cluster.system.kinds.protocol import Feature, NodeKind
-from cluster.view.faults import HOLD
+from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
+from cluster.emulator.faults.guests import refusal
+from cluster.emulator.kind.protocol import Feature, NodeKind
+from cluster.emulator.status.faults import HOLD
 from dashboard.screen.keys import Key
 
 _FEATURES: Final[Mapping[str, Feature]] = {

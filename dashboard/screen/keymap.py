@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import cache, partial
 from typing import Final
 
-from cluster.view.signs import why_leader_unknown
+from cluster.emulator.status.symbols import why_leader_unknown
 from dashboard.presenter.view import Page
 from dashboard.screen import faults, pace, time_travel, tuning
 from dashboard.screen.deck import Deck

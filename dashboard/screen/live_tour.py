@@ -1,7 +1,7 @@
 """Runs the demo in a thread beside the dashboard, and lets a person decide when each step begins.
 
 The person can go to the next step (`n`), pause (`p`), or inject faults by hand, which also pauses the tour.
-Waves of load run beside the tour and after it. Everything else is the headless demo (`cluster.kinds.built_in.demo`).
+Waves of load run beside the tour and after it. Everything else is the headless demo (`cluster.testing.kinds.built_in.demo`).
 """
 
 from __future__ import annotations
@@ -14,17 +14,17 @@ from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Final
 
-from cluster.load.demo import DemoPlan, DemoWriter
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.testing.load.demo import DemoPlan, DemoWriter
 from dashboard.presenter.view import TourStatus
 
 if TYPE_CHECKING:
-    from cluster.kinds.built_in.demo.conduct import Demo
-    from cluster.kinds.built_in.demo.summary import DemoSummary
-    from cluster.kinds.built_in.demo.waves import Waves
+    from cluster.testing.kinds.built_in.demo.conduct import Demo
+    from cluster.testing.kinds.built_in.demo.summary import DemoSummary
+    from cluster.testing.kinds.built_in.demo.waves import Waves
 
 JOIN_TIMEOUT_S: Final = 60.0
-"""As long as the last answers of a demo may take (`cluster.kinds.built_in.demo.conduct`)."""
+"""As long as the last answers of a demo may take (`cluster.testing.kinds.built_in.demo.conduct`)."""
 LOOK_S: Final = 0.05
 SHOWN_S: Final = 2.5
 """How long the result of a step is shown before the next one is announced."""
@@ -128,8 +128,8 @@ class LiveTour:
     # ---- the thread ------------------------------------------------------------------------
 
     def _work(self) -> None:
-        from cluster.kinds.built_in.demo.conduct import Demo
-        from cluster.local import LocalCluster
+        from cluster.emulator.local import LocalCluster
+        from cluster.testing.kinds.built_in.demo.conduct import Demo
 
         cluster = LocalCluster(self._run_dir)
         run = Demo(cluster, self._plan, self._say)

@@ -6,10 +6,10 @@ from collections.abc import Mapping
 from functools import partial
 from typing import Final
 
-from cluster.dlog.admin import Admin
-from cluster.dlog.errors import LogError
-from cluster.knobs.records import LOG, LOG_STEP
-from cluster.local import LocalCluster
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.errors import LogError
+from cluster.emulator.knobs.records import LOG, LOG_STEP
+from cluster.emulator.local import LocalCluster
 from dashboard.screen.deck import Deck
 from dashboard.screen.keys import Key
 from dashboard.screen.tuning import Tuning

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view.faults import HOLD
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.status.faults import HOLD
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.screen.deck import Deck
 from dashboard.screen.faults import Faults
 from dashboard.screen.keys import Key

@@ -8,11 +8,11 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 
-from cluster.faults.actions import Action, Group
-from cluster.faults.guests import effect_of
-from cluster.knobs.table import KNOBS
-from cluster.system.declared import DECLARED, is_declared_for
-from cluster.view.narrator import clock_ms
+from cluster.emulator.faults.actions import Action, Group
+from cluster.emulator.faults.guests import effect_of
+from cluster.emulator.kind.declared import DECLARED, is_declared_for
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.status.narrator import clock_ms
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Palette
 from dashboard.screen.faults import ADD

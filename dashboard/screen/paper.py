@@ -12,7 +12,7 @@ from textual.app import ComposeResult
 from cluster.bench.harness import Say
 from cluster.bench.paper.run import CASES, PaperBench, Point, smr_vs_wal
 from cluster.bench.report import BenchReport
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.presenter.pages.paper import paper_rows
 from dashboard.presenter.text import Row
 from dashboard.presenter.view import Size

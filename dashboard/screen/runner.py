@@ -16,16 +16,16 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
-from cluster.chaos.scenario.commands import parse_command
-from cluster.faults.actions import Action
-from cluster.faults.result import ActionResult
-from cluster.knobs.table import KNOBS, Changes
-from cluster.local import LocalCluster
-from cluster.supervisor.control import RESTARTED, supervisor_of
-from cluster.system.declared import DECLARED
-from cluster.system.exits import NoClusterError
-from cluster.view.events import Event
-from cluster.view.knobs import Knobs
+from cluster.common.exits import NoClusterError
+from cluster.emulator.faults.actions import Action
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.kind.declared import DECLARED
+from cluster.emulator.knobs.table import KNOBS, Changes
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.knobs import Knobs
+from cluster.emulator.supervisor.control import RESTARTED, supervisor_of
+from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.screen.writer import LiveWriter
 
 CLOSE_S: Final = 1.0

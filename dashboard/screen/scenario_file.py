@@ -5,13 +5,13 @@ from __future__ import annotations
 import os
 import time
 
-from cluster.chaos.scenario.files import as_short_toml
-from cluster.chaos.scenario.recorded import recorded_scenario
-from cluster.chaos.scenario.script import Scenario
-from cluster.recording.reader import Recording
-from cluster.system.exits import CommandError, InconclusiveError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import EXPORT
+from cluster.common.exits import CommandError, InconclusiveError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import EXPORT
+from cluster.emulator.recording.reader import Recording
+from cluster.testing.chaos.scenario.files import as_short_toml
+from cluster.testing.chaos.scenario.recorded import recorded_scenario
+from cluster.testing.chaos.scenario.script import Scenario
 from dashboard.screen.look import Look
 from dashboard.sources.replay import ReplaySource
 from dashboard.sources.source import FrameSource

@@ -16,8 +16,8 @@ from dataclasses import dataclass, field
 from string import ascii_lowercase
 from typing import Final
 
-from cluster.system.closing import Closing
-from cluster.view.frames import ClusterFrame
+from cluster.common.closing import Closing
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Lesson, Step
 from dashboard.course.player import Answer, Tone, play

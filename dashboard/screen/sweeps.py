@@ -6,11 +6,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from cluster.knobs.sweeps import SweepPlan, parse_plan, usual_text
-from cluster.knobs.table import KNOBS, Knob, with_watching
-from cluster.local import LocalCluster
-from cluster.system.exits import UsageError
-from cluster.view.knobs import Knobs
+from cluster.common.exits import UsageError
+from cluster.emulator.knobs.sweeps import SweepPlan, parse_plan, usual_text
+from cluster.emulator.knobs.table import KNOBS, Knob, with_watching
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.knobs import Knobs
 from dashboard.presenter.pages.lab.knobs import selected
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt, Question

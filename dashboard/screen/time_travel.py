@@ -5,8 +5,8 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from cluster.view.events import Event
-from cluster.view.signs import FAULTS, MARK
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.symbols import FAULTS, MARK
 from dashboard.screen.deck import Deck
 from dashboard.screen.faults import Faults
 from dashboard.screen.keys import Key

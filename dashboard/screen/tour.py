@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.view import Slide, TourStatus
 
 

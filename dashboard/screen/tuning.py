@@ -13,11 +13,11 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from cluster.faults.actions import ACTIONS
-from cluster.knobs.table import KNOBS, Changes, Knob, Value, read_changes, with_watching
-from cluster.local import LocalCluster
-from cluster.system.exits import UsageError
-from cluster.view.knobs import Knobs
+from cluster.common.exits import UsageError
+from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.knobs.table import KNOBS, Changes, Knob, Value, read_changes, with_watching
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.knobs import Knobs
 from dashboard.presenter.pages.lab.knobs import power_refusal, takes_load
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt, Question

@@ -11,16 +11,16 @@ from concurrent.futures import Future
 from dataclasses import dataclass, replace
 from typing import Final, Protocol
 
-from cluster.faults.actions import ACTIONS_BY_NAME, Action
-from cluster.faults.outcome import outcome
-from cluster.faults.result import ActionResult
-from cluster.knobs.table import Changes
-from cluster.local import LocalCluster
-from cluster.system.exits import CommandError
-from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import Knobs
+from cluster.common.exits import CommandError
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
+from cluster.emulator.faults.outcome import outcome
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.knobs.table import Changes
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import Knobs
 from dashboard.presenter.text import clip
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.writer import Writer

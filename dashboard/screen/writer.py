@@ -11,8 +11,8 @@ from typing import Any, Final, Protocol
 from cluster.client.api import Client
 from cluster.client.core import group_of
 from cluster.client.types import ClientConfig, ClientError, DefiniteError
-from cluster.local import LocalCluster
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.local import LocalCluster
 from dashboard.presenter.pages.messages.followed_write import Write
 from dashboard.sources.node_files import EntryFinder
 from node.system import cluster_time

@@ -14,13 +14,13 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final, TypeVar
 
-from cluster.recording.reader import Recording
-from cluster.supervisor.control import FrameStream
-from cluster.system.exits import CommandError
-from cluster.system.paths import FileLock
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import MessageRecord, merged
+from cluster.common.exits import CommandError
+from cluster.common.files.paths import FileLock
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import MessageRecord, merged
+from cluster.emulator.supervisor.control import FrameStream
 from dashboard.presenter.history import Sample
 from dashboard.sources.messages import LiveMessages, RecordedMessages
 from dashboard.sources.past import open_life, samples_of

@@ -13,8 +13,8 @@ from typing import Final
 
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import ClientError, Range, prefix_end
-from cluster.local import LocalCluster
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.local import LocalCluster
 from dashboard.presenter.pages.map import ListedKey, Listing
 from node.kv.model import Item, KeyValue, ReadPage, RefusedError
 from node.raft.types import NodeId

@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.recording.reader import Recording
-from cluster.supervisor.control import MessageFeed
-from cluster.system.exits import CommandError
-from cluster.view.messages import GAP, MessageRecord, merged
+from cluster.common.exits import CommandError
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.status.messages import GAP, MessageRecord, merged
+from cluster.emulator.supervisor.control import MessageFeed
 
 FAMILY_MAX: Final = 1_000
 """Records that are kept of each family, so that heartbeats never displace votes. The page folds all of them

@@ -14,7 +14,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
-from cluster.system.names import NUMBERED
+from cluster.common.names import NUMBERED
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
 from node.kv.commands import Opcode, decode

@@ -8,13 +8,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.recording.reader import Recording
-from cluster.system.exits import CommandError, Exit
-from cluster.system.paths import FileLock
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import TUNED
-from cluster.view.signs import FAULTS
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.paths import FileLock
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import TUNED
+from cluster.emulator.status.symbols import FAULTS
 from dashboard.presenter.history import Sample, sample_of
 
 FINE_MS: Final = 70_000

@@ -7,17 +7,17 @@ import time
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
+from cluster.client.dlog.errors import UnknownTableError
 from cluster.client.types import ClientError
-from cluster.dlog.errors import UnknownTableError
-from cluster.local import LocalCluster
-from cluster.spec import require_extra
-from cluster.system.exits import CommandError, MissingExtraError
+from cluster.common.exits import CommandError, MissingExtraError
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import require_extra
 from dashboard.presenter.pages.sql import Answer
 from dashboard.presenter.view import FIRST_QUERY
 from wal.common.extras import would_install
 
 if TYPE_CHECKING:
-    from cluster.analytics.warehouse import Warehouse
+    from cluster.services.sql.warehouse import Warehouse
 
 EVERY_S: Final = 1.0
 ROWS_MAX: Final = 1_000
@@ -95,7 +95,7 @@ class Queries:
     def _connected(self, query: str) -> Warehouse:
         if self._warehouse is None:
             self._require_extra(query)
-            from cluster.analytics.warehouse import Warehouse
+            from cluster.services.sql.warehouse import Warehouse
 
             with LocalCluster.attach(str(self._data_dir)) as cluster:
                 self._warehouse = Warehouse(cluster, threads=1, timeout=_TIMEOUT_S)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from cluster.recording.reader import Recording
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import MessageRecord
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import MessageRecord
 from dashboard.presenter.history import Sample
 from dashboard.sources.messages import RecordedMessages
 from dashboard.sources.source import SourceKind

@@ -8,9 +8,9 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Literal, Protocol
 
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import MessageRecord
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import MessageRecord
 from dashboard.presenter.history import Sample
 
 SourceKind = Literal["live", "replay"]

@@ -16,10 +16,10 @@ from functools import cache
 from heapq import merge
 from typing import Final, NamedTuple
 
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import MessageRecord
-from cluster.view.signs import MARK
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import MessageRecord
+from cluster.emulator.status.symbols import MARK
 from dashboard.presenter.history import History
 from dashboard.sources.past import last_before_changes
 from dashboard.sources.source import FrameSource

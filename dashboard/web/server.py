@@ -24,9 +24,9 @@ from aiohttp.typedefs import Handler
 from textual_serve.app_service import AppService
 from textual_serve.server import Server
 
-from cluster.proxy.guard import Guard
-from cluster.supervisor.children.environment import module_environment
-from cluster.system.endpoints import LOOPBACK
+from cluster.common.files.endpoints import LOOPBACK
+from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.external.proxy.guard import Guard
 
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'self'; style-src 'self' 'unsafe-inline';"

@@ -20,7 +20,7 @@ from typing import Final
 
 from node.dlog.loop import Later, Loop, Signal
 from node.raft.ready import ReadGrant
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
 from wal.common.quantities import MS
 
 _RETRY_NS: Final = 10 * MS

@@ -1,4 +1,4 @@
-"""The consumer groups in a node's status, read from its own copy of group 0 (see `cluster.dlog.groups`)."""
+"""The consumer groups in a node's status, read from its own copy of group 0 (see `cluster.client.dlog.groups`)."""
 
 from __future__ import annotations
 

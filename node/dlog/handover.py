@@ -15,7 +15,7 @@ from node.dlog.messages import Append, Numbered, Reply
 from node.dlog.refusals import Problem, RefusalError
 from node.dlog.sequencer import Sequencer
 from node.raft.types import Role
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
 from wal.common.quantities import SECOND
 
 DRAIN_NS: Final = SECOND

@@ -46,9 +46,9 @@ from node.dlog.refusals import Problem, RefusalError
 from node.dlog.retention import Retention
 from node.dlog.status import Phase
 from node.dlog.syncs import Syncs
-from node.lanes.write_meter import WriteMeter, Writes
 from node.limits import MIB
 from node.raft.types import NEVER, Buffer
+from node.runtime.write_meter import WriteMeter, Writes
 from node.sharing import is_exhausted
 from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND

@@ -38,14 +38,14 @@ from node.hardware.machines import Hardware, hardware_allowance_ns
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.model import TO_THE_END, Item
-from node.lanes.client_wire import RequestError
 from node.limits import MIB
-from node.messages import Parcel
-from node.multiraft import MultiRaft
 from node.ports import LogStore, ReplySink, Transport
 from node.raft.cause import Reason
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Role, Term
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
+from node.runtime.multiraft import MultiRaft
+from node.wire.client import RequestError
+from node.wire.messages import Parcel
 from wal.common.quantities import MS, SECOND
 
 TASKS_MAX: Final = 1 << 15
@@ -67,13 +67,13 @@ class DlogPorts(msgspec.Struct, frozen=True):
     """Returns the storage, and creates it if there is none. None: the disk is too full for that."""
     wall_ms: Callable[[], int]
     incarnation: int
-    """The number of this process (`node.lanes.lives`). Calls are numbered from it."""
+    """The number of this process (`node.transport.incarnations`). Calls are numbered from it."""
     has_records: bool = False
     """Whether the process has found records at its start."""
 
 
 class Dlog:
-    """Implements `node.multiraft.Service` and `node.dlog.host.Host`. Main thread."""
+    """Implements `node.runtime.multiraft.Service` and `node.dlog.host.Host`. Main thread."""
 
     def __init__(
         self,

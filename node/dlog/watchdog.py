@@ -27,10 +27,10 @@ from node.dlog.loop import Later, only, patience
 from node.dlog.messages import Canvass, Done, Probe, Reach
 from node.dlog.quorums import Placement
 from node.dlog.sequencer import Sequencer
-from node.multiraft import MultiRaft
 from node.raft.quorum import is_quorum
 from node.raft.types import NEVER, GroupId, NodeId
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
+from node.runtime.multiraft import MultiRaft
 from wal.common.quantities import SECOND
 
 _WAIT_NS_MIN: Final = SECOND // 2

@@ -25,7 +25,7 @@ MEMTABLE_BYTES: Final = 16 * MIB
 """A quarter of RocksDB's default, because up to 15 nodes share the machine."""
 CACHE_BYTES: Final = 32 * MIB
 FILES_MAX: Final = 128
-"""Open files. Most of a node's descriptors are for its connections (`node.lanes.admission`)."""
+"""Open files. Most of a node's descriptors are for its connections (`node.transport.admission`)."""
 BLOB_BYTES_MIN: Final = 256
 _WRITTEN: Final = re.compile(r"rocksdb\.(?:wal|flush\.write|compact\.write)\.bytes COUNT : (\d+)")
 

@@ -15,18 +15,18 @@ before the nonce have only such entries. All hashed ids are above all indexes, s
 Other numbers must also stay unique across a restart or a restore, because messages and clients outlive both:
 
 * A term is durable before any message depends on it. A restore can repeat a term, but it stops every process.
-* Read rounds, heartbeat rounds and calls count up from the start time of their process (`node.lanes.lives`).
+* Read rounds, heartbeat rounds and calls count up from the start time of their process (`node.transport.incarnations`).
 * A reply returns on the connection of its request, so a request id ends with either process.
 * The ids of clusters, partitions, producers and Percolator transactions are random, and so are group members' names.
 * A partition's epoch is a term, so it also records when it opened (`node.dlog.epochs`).
-* Transactional epochs and numbers jump ahead to the clock (`cluster.dlog.transactions`).
+* Transactional epochs and numbers jump ahead to the clock (`cluster.client.dlog.transactions`).
 * A client never lowers its sequence number. If a restored cluster lacks its session, it opens a new one.
 * If a restore breaks a producer's sequence, the producer begins a new epoch.
 * A group member's commit compares both the number and the members of its generation.
 * A client that chooses its own lease id must keep it unique, as in etcd. A watch id ends with its gRPC stream.
 * A snapshot's index and offset name bytes and not a request, so a late part is as good as a new one.
 * An `AppendReply` names an entry by term and index, and what it reports as durable stays durable.
-* A relayed reply carries the life of the relaying process (`node.lanes.relay`).
+* A relayed reply carries the life of the relaying process (`node.transport.forwarding`).
 * Snowflake ids contain the clock, and a mark fences the previous holder of their number (`node.dlog.ids`).
 
 Heartbeats between nodes and replies to pre-votes need no number, because no read or commit depends on them.

@@ -215,7 +215,7 @@ class Alarm(Value, frozen=True, tag=10):
 class Access(Value, frozen=True, tag=11):
     """Store etcd's users and roles, if `version` follows the stored one. The revision stays.
 
-    Only the etcd gateways read and write `accounts` (`cluster.gateways.etcd.auth`).
+    Only the etcd gateways read and write `accounts` (`cluster.services.etcd.auth`).
     """
 
     version: _Natural = 0
@@ -246,7 +246,7 @@ class ReadEvents(Value, frozen=True, tag=2):
     It also gets events that were just compacted, so a new watch must look at `oldest` itself.
     `reader` is a random number. It tells the node that this client serves this many `watchers`.
 
-    With `wait_ms`, the node answers only when there is an event, or after that time (`node.lanes.waits`). It answers
+    With `wait_ms`, the node answers only when there is an event, or after that time (`node.runtime.long_polls`). It answers
     earlier if the same `reader` waits again, and at once if the map is below the revision `reached`.
     """
 

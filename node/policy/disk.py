@@ -10,7 +10,7 @@ full. So the others must have been better for a whole election timeout.
 
 from __future__ import annotations
 
-from node.policy import heirs
+from node.policy import successor
 from node.policy.state import PolicyState
 from node.raft.all_roles import heard_voters
 from node.raft.quorum import is_quorum
@@ -41,14 +41,14 @@ def heir_of_stalled(state: PolicyState, now: int) -> NodeId | None:
     is_behind = now - tenure.level_at >= core.timeouts.high + core.queue_ns
     if not (is_behind and tenure.leadership.stalled_at(now - core.timeouts.high)):
         return None
-    return heirs.best(state, heard_voters(core, now))
+    return successor.best(state, heard_voters(core, now))
 
 
 def heir_of_full(state: PolicyState, now: int) -> NodeId | None:
     """Our disk is full, and a quorum of other disks has space."""
     if now - state.tenure.only_full_at < state.core.timeouts.high:
         return None
-    return heirs.best(state, _roomy(state))
+    return successor.best(state, _roomy(state))
 
 
 def _roomy(state: PolicyState) -> list[NodeId]:

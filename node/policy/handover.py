@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final, Literal, NamedTuple
 
-from node.policy import disk, heirs, preference
+from node.policy import disk, preference, successor
 from node.policy.readiness import lag_limit_ns
 from node.policy.state import PolicyState
 from node.raft.cause import Reason, reason_of
@@ -30,9 +30,9 @@ PREFERENCE: Final = Rule(Reason.PREFERENCE, preference.heir, waits=(1, 4, 16, 64
 RULES: Final = (
     Rule(Reason.DISK, disk.heir_of_stalled, resigns="after a timeout"),
     Rule(Reason.DISK_FULL, disk.heir_of_full, resigns="without an heir"),
-    Rule(Reason.REMOVAL, heirs.of_removed, resigns="after a timeout"),
-    Rule(Reason.CHANGE, heirs.of_waiting_change, waits=(12,)),
-    Rule(Reason.REPLAY, heirs.of_replaying),
+    Rule(Reason.REMOVAL, successor.of_removed, resigns="after a timeout"),
+    Rule(Reason.CHANGE, successor.of_waiting_change, waits=(12,)),
+    Rule(Reason.REPLAY, successor.of_replaying),
     PREFERENCE,
 )
 """By priority. The backoff after one of them delays that one, and those after it that have `waits`."""

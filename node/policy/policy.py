@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from node.policy import aside, disk, handover, lag, members, preference
+from node.policy import abdication, disk, handover, lag, members, preference
 from node.policy.state import PolicyState
 from node.raft.cause import Reason
 from node.raft.election import Timeouts
@@ -74,7 +74,7 @@ class Policy(PolicyState):
             peer.check_storing(tenure.checked_end)
         tenure.was_idle = tenure.checked_end == self.core.log.last_index
         tenure.checked_end = self.core.log.last_index
-        aside.check(self, now)
+        abdication.check(self, now)
 
     def _before_heartbeat(self, now: int) -> None:
         core, tenure = self.core, self.tenure
@@ -82,7 +82,7 @@ class Policy(PolicyState):
         disk.look(self, now)
         preference.forgive(self, now)
         members.promote(self)
-        if aside.is_silent(self, now) or core.disk_full or tenure.readiness.lag.ns:
+        if abdication.is_silent(self, now) or core.disk_full or tenure.readiness.lag.ns:
             core.wake(now)  # a quiescent leader has no heartbeats at which to look again
         handover.decide(self, now)
         tenure.has_waiting_change = False

@@ -8,9 +8,9 @@ from typing import Final
 from node.policy.readiness import OwnLags, Readiness, StageMeter
 from node.raft.cause import Reason
 from node.raft.core import Core
-from node.raft.leadership import Leadership
 from node.raft.messages import Heartbeat
 from node.raft.progress import Progress
+from node.raft.replication import Leadership
 from node.raft.types import FOREVER, NEVER, NO_INDEX, Index, NodeId
 
 STUCK_CHECKS: Final = 4

@@ -18,9 +18,9 @@ from node.raft.messages import (
     Vote,
     VoteReply,
 )
-from node.raft.remarks import Explanation, Remark
 from node.raft.roles import TRANSITIONS, Event
 from node.raft.state import State
+from node.raft.trace import Explanation, Remark
 from node.raft.types import (
     NEVER,
     NO_INDEX,

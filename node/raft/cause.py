@@ -1,4 +1,4 @@
-"""Why a group lost its leader. The core keeps this as a value; `cluster.view.elections` puts it into words."""
+"""Why a group lost its leader. The core keeps this as a value; `cluster.emulator.status.elections` puts it into words."""
 
 from __future__ import annotations
 

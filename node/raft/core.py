@@ -55,9 +55,9 @@ from node.raft.messages import (
 )
 from node.raft.quorum import is_quorum
 from node.raft.ready import PersistToken, Ready
-from node.raft.remarks import Remarks
 from node.raft.roles import Event
 from node.raft.state import State
+from node.raft.trace import Remarks
 from node.raft.transfer import TransferRefusal
 from node.raft.types import (
     FOREVER,

@@ -35,8 +35,8 @@ from node.raft.messages import (
     SnapshotOffer,
     TimeoutNow,
 )
-from node.raft.remarks import Remark, explain_mismatch
 from node.raft.state import State
+from node.raft.trace import Remark, explain_mismatch
 from node.raft.types import (
     NO_INDEX,
     NO_NODE,

@@ -25,9 +25,9 @@ from node.raft.all_roles import (
     wake,
 )
 from node.raft.cause import Reason
-from node.raft.leadership import Leadership
 from node.raft.membership import first_step, next_step
 from node.raft.messages import AppendReply, HeartbeatReply, Message, ReadIndex
+from node.raft.replication import Leadership
 from node.raft.roles import Event
 from node.raft.state import State
 from node.raft.transfer import URGENT, Transfer, TransferRefusal, begin_transfer

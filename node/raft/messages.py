@@ -1,4 +1,4 @@
-"""The messages of Raft. `node.messages` has the other messages between nodes, and the numbers of all in frames."""
+"""The messages of Raft. `node.wire.messages` has the other messages between nodes, and the numbers of all in frames."""
 
 from __future__ import annotations
 

@@ -4,7 +4,7 @@ Theory of operation
 -------------------
 A node may run many groups, and most of them are idle. If all entries of a group are committed,
 durable and known to every follower, the group needs no heartbeats of its own. It is enough that the
-leader's *node* is alive. One message per node says so for all its groups (`node.messages.NodeBeat`, sent
+leader's *node* is alive. One message per node says so for all its groups (`node.wire.messages.NodeBeat`, sent
 by `multiraft`).
 
 The leader offers quiescence in its heartbeats. It becomes quiescent when every live peer has agreed

@@ -6,7 +6,7 @@ import msgspec
 
 from node.raft.log_view import LogView
 from node.raft.messages import AppendReply, Message, ReadIndex, SnapshotOffer
-from node.raft.remarks import Remarks
+from node.raft.trace import Remarks
 from node.raft.types import Batch, HardState, Index, LogStart, ReadContext, Term
 
 

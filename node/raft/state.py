@@ -17,12 +17,12 @@ from node.raft.election import (
     timeouts_behind_queue,
     timeouts_in_force,
 )
-from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.quorum import Tally
 from node.raft.reads import PendingReads
 from node.raft.ready import Outbox
+from node.raft.replication import Leadership
 from node.raft.types import (
     NEVER,
     NO_INDEX,

@@ -180,7 +180,7 @@ class CoreConfig:
     hold_bytes_max: int = HOLD_BYTES_MAX
     """How much log, of all its groups, a node keeps for voters that are behind. Beyond that it gets a snapshot."""
     life: int = field(default=0, kw_only=True)
-    """The number of this process (`node.lanes.lives`). Read rounds are counted from it, so that an answer
+    """The number of this process (`node.transport.incarnations`). Read rounds are counted from it, so that an answer
     to an earlier process confirms none of them."""
     announces_commit: bool = field(default=False, kw_only=True)
     """Whether a leader tells its followers at once that the whole log is committed, and not with the next

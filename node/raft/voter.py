@@ -13,9 +13,9 @@ from node.raft.all_roles import change_role, explained, head, heard_of, remark
 from node.raft.cause import Reason
 from node.raft.election import is_up_to_date, may_grant_vote, place_after
 from node.raft.messages import PreVote, PreVoteReply, Vote, VoteReply
-from node.raft.remarks import compare_logs
 from node.raft.roles import Event
 from node.raft.state import State
+from node.raft.trace import compare_logs
 from node.raft.types import NO_NODE, Role
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Protocol
 
-from node.faults import DiskState
+from node.faults.disk import DiskState
 from node.status.metrics import WalSnapshot
 from wal.policy import text_of_policy
 

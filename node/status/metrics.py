@@ -332,7 +332,7 @@ class WalSnapshot:
     """Frames that recovery read at the last start."""
     recovery_ns: int = 0
     faults: int = 0
-    """Active disk faults (`node.faults`)."""
+    """Active disk faults (`node.faults.disk`)."""
     fault_bites: int = 0
     fault_bit_ns: int = -1
     """Uptime at which a fault last took effect; -1: never."""

@@ -25,10 +25,10 @@ from typing import Final
 
 import msgspec
 
-from node.multiraft import MultiRaft
 from node.raft.messages import Append, AppendReply, Heartbeat, Message, SnapshotOffer
 from node.raft.types import Batch
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
+from node.runtime.multiraft import MultiRaft
 from node.status import returns
 from node.status.returns import ReturnPhase, ReturnSnapshot
 from node.storage.transfer import Fetch

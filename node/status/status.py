@@ -9,21 +9,17 @@ from typing import Final, cast
 
 import msgspec
 
-from node.compression import BatchCompression
 from node.config import NodeConfig
 from node.dlog.service import Dlog
-from node.faults import DiskState
+from node.faults.disk import DiskState
 from node.kv.machine import KeyValueMachine
-from node.lanes.admin import AdminLane
-from node.lanes.clients import ClientLane
-from node.lanes.peers import PEER_LANES, PeerTransport
-from node.lanes.write_meter import WriteMeter
-from node.multiraft import MultiRaft
 from node.policy.readiness import NO_LAG, Lag
 from node.policy.state import Tenure
-from node.pulse import Pulse
 from node.raft.types import NO_NODE, GroupId, NodeId
-from node.runtime import GroupRuntime
+from node.runtime.failure_detector import Pulse
+from node.runtime.group import GroupRuntime
+from node.runtime.multiraft import MultiRaft
+from node.runtime.write_meter import WriteMeter
 from node.status.log import log_snapshot
 from node.status.metrics import (
     CompressionSnapshot,
@@ -40,6 +36,10 @@ from node.status.metrics import (
 )
 from node.status.return_meter import ReturnMeter
 from node.storage.store import WalStore
+from node.transport.admin import AdminLane
+from node.transport.clients import ClientLane
+from node.transport.peers import PEER_LANES, PeerTransport
+from node.wire.compression import BatchCompression
 from wal import Recovered
 from wal.common.quantities import MS
 from wal.zeros import ZEROS_WRITTEN

@@ -12,7 +12,7 @@ A node of 1,024 groups has 60 KB of rows, and most groups are quiescent. A super
 second. It says which answer it has (`status {since}`), and gets the rows that changed since. A group that
 stays quiescent costs one comparison. A request that names no earlier answer gets all rows.
 
-The supervisor decodes the answers with `cluster.supervisor.observe.status_view`.
+The supervisor decodes the answers with `cluster.emulator.supervisor.observe.status_view`.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ from operator import attrgetter
 from typing import Any, Final
 
 from node.raft.types import GroupId
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
 from node.status.metrics import GroupSnapshot, NodeSnapshot, PeerSnapshot
 
 ROW_FIELDS: Final = tuple(spec.name for spec in fields(GroupSnapshot))

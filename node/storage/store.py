@@ -27,7 +27,6 @@ from typing import Final
 import msgspec
 
 from node.kv.commands import holds_membership, membership_in, pack_membership, unpack_membership
-from node.lanes.write_trace import WriteTracer
 from node.limits import CACHE_BYTES_MAX, QUEUED_BYTES_MAX, UNCACHED_BYTES_MIN
 from node.ports import GroupWrite, StoredGroup, WorkingDisk, WorkingSpace, WriteDone
 from node.raft.types import (
@@ -42,6 +41,7 @@ from node.raft.types import (
     Term,
 )
 from node.storage.syncs import needs_sync
+from node.tracing.writes import WriteTracer
 from wal import AppendHandle, BatchRef, ClosedLogError, Log, Record, Recovered
 from wal.filesystem import Space
 from wal.frame import RecordHeader, SharedRecord, hard_state_record, release_record, truncate_record

@@ -5,7 +5,7 @@ Theory of operation
 The leader only offers its newest snapshot (`SnapshotOffer`). The node that needs it fetches the file
 piece by piece and decides the pace: it asks for more only while few pieces are under way and few
 wait for its disk. So a slow disk slows down the copying and nothing else. A piece that is still crossing
-a narrow link (`node.lanes.pacer`) counts as no silence, at either end.
+a narrow link (`node.transport.pacer`) counts as no silence, at either end.
 
 The sender keeps the file open. So it can send the rest of a snapshot that a newer one has replaced,
 and also when it no longer leads. The receiver stays with a file as long as its sender is heard.
@@ -31,7 +31,6 @@ from collections import deque
 from dataclasses import dataclass
 from typing import Final
 
-from node.messages import SnapshotFetch, SnapshotPart
 from node.ports import (
     FetchSink,
     IsCrossing,
@@ -44,6 +43,7 @@ from node.ports import (
 from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import NEVER, GroupId, Index, LogStart, NodeId, Term
 from node.storage.pieces import FIRST_BYTES, PieceWindow
+from node.wire.messages import SnapshotFetch, SnapshotPart
 from wal.errors import WalError
 from wal.filesystem import ReadFile
 

@@ -10,7 +10,8 @@ from cluster.client.types import ClientConfig, Outgoing
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcomes
-from node.lanes.client_wire import (
+from node.raft.types import BatchMeta, Index, NodeId, Term
+from node.wire.client import (
     ReplyOrigin,
     Status,
     WriteRequest,
@@ -19,7 +20,6 @@ from node.lanes.client_wire import (
     encode_refusal,
     encode_write_reply,
 )
-from node.raft.types import BatchMeta, Index, NodeId, Term
 
 CLUSTER = bytes(range(16))
 NODES = [NodeId(1), NodeId(2), NodeId(3)]

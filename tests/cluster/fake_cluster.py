@@ -14,7 +14,8 @@ from cluster.client.connections import Endpoints
 from cluster.client.core import group_of
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
-from node.lanes.client_wire import (
+from node.raft.types import BatchMeta, Index, NodeId, Term
+from node.wire.client import (
     ReadRequest,
     ReplyOrigin,
     Status,
@@ -24,7 +25,6 @@ from node.lanes.client_wire import (
     encode_refusal,
     encode_write_reply,
 )
-from node.raft.types import BatchMeta, Index, NodeId, Term
 
 CLUSTER = bytes(range(16))
 GENEROUS_S = 20.0

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.deck import Deck
+from cluster.testing.fixture import Deck
 
 
 @pytest.mark.process

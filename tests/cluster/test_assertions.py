@@ -6,12 +6,12 @@ import sys
 
 import pytest
 
-from cluster.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.children.environment import module_environment
 
 
 @pytest.mark.parametrize(
     ("module", "code"),
-    [("node", 64), ("cluster.supervisor.main", 4), ("dashboard.cli.main", 4)],
+    [("node", 64), ("cluster.emulator.supervisor.main", 4), ("dashboard.cli.main", 4)],
 )
 @pytest.mark.long(3, core=True)
 def test_a_program_without_assertions_says_so_and_ends(module, code):

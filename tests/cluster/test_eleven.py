@@ -16,11 +16,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.load.run import Load, LoadPlan
-from cluster.load.workload import synthetic
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.load.run import Load, LoadPlan
+from cluster.emulator.load.workload import synthetic
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
 from tests.support import meters
 from tests.support.suites import sized
 

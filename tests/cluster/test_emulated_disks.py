@@ -6,9 +6,9 @@ from concurrent.futures import ThreadPoolExecutor, wait
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.view.obstacles import STALLED_NS
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.obstacles import STALLED_NS
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]

@@ -16,8 +16,8 @@ import pytest
 import raftdeck
 from packaging.requirements import Requirement
 
-from cluster.spec import require_extra
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
+from cluster.emulator.spec import require_extra
 from tests.support.paths import ROOT
 from wal.common.extras import install_hint
 
@@ -74,7 +74,7 @@ def test_the_public_interface_raises_typed_errors(tmp_path: Path):
 
 def test_a_verdict_other_than_pass_raises_an_error_with_the_result(tmp_path: Path, monkeypatch):
     result = SimpleNamespace(verdict=raftdeck.Verdict.UNKNOWN)
-    monkeypatch.setattr("cluster.deck.run_plan", lambda *_, **__: result)
+    monkeypatch.setattr("cluster.testing.fixture.run_plan", lambda *_, **__: result)
     with pytest.raises(AssertionError) as caught:
         raftdeck.Deck(tmp_path).play("one-way-leader")
     for error in (caught.value, pickle.loads(pickle.dumps(caught.value))):

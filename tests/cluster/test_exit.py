@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 import raftdeck
 
-from cluster.system.paths import list_runs
+from cluster.common.files.paths import list_runs
 from dashboard.public._exports import HOMES
 from node.dlog.quorums import Replication
 from tests.support.dlog import launched

@@ -8,18 +8,18 @@ from freezegun import freeze_time
 from raftdeck import Admin, Consumer, GroupConsumer, Store, TransactionalProducer
 
 from cluster.client.types import NoQuorumError
-from cluster.deck import Deck
-from cluster.system.exits import WaitTimeoutError
+from cluster.common.exits import WaitTimeoutError
+from cluster.testing.fixture import Deck
 from tests.support.paths import ROOT
 from wal.common.system import clock
 
 IN_THE_USERS_PROCESS = (
-    "cluster/chaos/*.py cluster/kinds/built_in/*.py cluster/kinds/program/*.py cluster/kinds/server/*.py"
-    " cluster/chaos/scenario/*.py cluster/chaos/plan/*.py cluster/chaos/play/*.py cluster/chaos/evidence/*.py"
-    " cluster/chaos/judge/*.py cluster/chaos/report/*.py cluster/deck.py cluster/crash/*.py"
-    " cluster/kinds/server/clients/*.py cluster/chaos/workloads/own/*.py cluster/knobs/*.py"
-    " cluster/check/**/*.py cluster/client/*.py cluster/dlog/**/*.py cluster/local.py"
-    " cluster/supervisor/control.py cluster/supervisor/launch.py cluster/system/*.py node/system/*.py wal/**/*.py"
+    "cluster/testing/chaos/*.py cluster/testing/kinds/built_in/*.py cluster/testing/kinds/program/*.py cluster/testing/kinds/server/*.py"
+    " cluster/testing/chaos/scenario/*.py cluster/testing/chaos/plan/*.py cluster/testing/chaos/play/*.py cluster/testing/chaos/evidence/*.py"
+    " cluster/testing/chaos/judge/*.py cluster/testing/chaos/report/*.py cluster/testing/fixture.py cluster/testing/crash/*.py"
+    " cluster/testing/kinds/server/clients/*.py cluster/testing/chaos/workloads/own/*.py cluster/emulator/knobs/*.py"
+    " cluster/testing/check/**/*.py cluster/client/*.py cluster/client/dlog/**/*.py cluster/emulator/local.py"
+    " cluster/emulator/supervisor/control.py cluster/emulator/supervisor/launch.py cluster/common/*.py node/system/*.py wal/**/*.py"
 )
 
 

@@ -11,10 +11,10 @@ from pathlib import Path
 
 import pytest
 
-from cluster.load.run import Load, LoadPlan, LoadReport
-from cluster.load.workload import synthetic
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
+from cluster.emulator.load.run import Load, LoadPlan, LoadReport
+from cluster.emulator.load.workload import synthetic
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
 from tests.support import meters
 from tests.support.suites import sized
 from wal import SyncPolicy

@@ -20,10 +20,10 @@ import pytest
 
 from cluster.client.api import Client
 from cluster.client.core import group_of
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.system.exits import CommandError
-from cluster.view.frames import ClusterFrame
+from cluster.common.exits import CommandError
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
 from node.raft.types import HardState
 from node.storage.store import stored_groups
 from tests.support.suites import sized

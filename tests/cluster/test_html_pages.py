@@ -12,12 +12,12 @@ import pytest
 from cluster.bench.charts import Chart
 from cluster.bench.page import Section, as_html, as_text
 from cluster.bench.report import BenchReport, judge
-from cluster.chaos.evidence.record import HISTORY, REPORT, Evidence, Sample
-from cluster.chaos.report.files import conclude
-from cluster.chaos.scenario.script import Scenario
-from cluster.view.events import Event
-from cluster.view.faults import FaultTruth
-from cluster.view.messages import MessageRecord
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.messages import MessageRecord
+from cluster.testing.chaos.evidence.record import HISTORY, REPORT, Evidence, Sample
+from cluster.testing.chaos.report.files import conclude
+from cluster.testing.chaos.scenario.script import Scenario
 from dashboard.cli.main import main
 
 
@@ -117,7 +117,5 @@ def test_only_leading_columns_are_repeated_in_the_parts_of_a_wide_table():
 @pytest.mark.process
 @pytest.mark.long(3)
 def test_jinja2_is_not_imported_before_a_page_is_rendered():
-    program = (
-        "import sys, cluster.bench.page, cluster.chaos.report.files; print('jinja2' in sys.modules)"
-    )
+    program = "import sys, cluster.bench.page, cluster.testing.chaos.report.files; print('jinja2' in sys.modules)"
     assert subprocess.check_output([sys.executable, "-c", program], text=True) == "False\n"

@@ -9,8 +9,8 @@ from dataclasses import replace
 import pytest
 from raftdeck import ClusterSpec, Grant, LocalCluster, Put, Store
 
-from cluster.recording.reader import Recording
-from cluster.supervisor.children.environment import module_environment
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.supervisor.children.environment import module_environment
 from node.system.processes import Process
 from tests.support import laptop
 from tests.support.commands import run_raftdeck

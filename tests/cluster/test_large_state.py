@@ -15,9 +15,9 @@ import psutil
 import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.load.run import Load, LoadPlan, LoadReport
-from cluster.load.workload import synthetic
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.load.run import Load, LoadPlan, LoadReport
+from cluster.emulator.load.workload import synthetic
+from cluster.emulator.status.frames import ClusterFrame
 from tests.support import meters
 from tests.support.suites import sized
 

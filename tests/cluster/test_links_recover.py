@@ -7,13 +7,13 @@ import threading
 import pytest
 import zmq
 
-from cluster.dlog import coordinators
-from cluster.supervisor.control import Control
-from cluster.system.paths import control_path
-from node.lanes.admin import encode_request
-from node.lanes.client_wire import encode_read_request
-from node.lanes.peers import PEER_LANES
+from cluster.client.dlog import coordinators
+from cluster.common.files.paths import control_path
+from cluster.emulator.supervisor.control import Control
 from node.system.lane_paths import lane_path
+from node.transport.admin import encode_request
+from node.transport.peers import PEER_LANES
+from node.wire.client import encode_read_request
 from tests.node.rig import read_of
 from tests.support.handshakes import fail_handshake, fail_next_handshake
 from tests.support.waiting import until

@@ -5,8 +5,8 @@ from __future__ import annotations
 from bisect import bisect_right
 from collections.abc import Iterable, Iterator, Sequence
 
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.history import Sample
 from dashboard.sources.source import SourceKind
 

@@ -2,10 +2,10 @@
 
 from dataclasses import replace
 
-from cluster.chaos.scenario.commands import parse_command
-from cluster.faults.fault import ActiveFault
-from cluster.view.messages import MessageRecord
-from cluster.view.raft_messages import describe
+from cluster.emulator.faults.fault import ActiveFault
+from cluster.emulator.status.messages import MessageRecord
+from cluster.emulator.status.raft_messages import describe
+from cluster.testing.chaos.scenario.commands import parse_command
 from tests.dashboard.scenes import EVENTS, frame_of, frames_of, node_of, picture_of
 
 STALE = "your log ends in term 6, mine in 7"

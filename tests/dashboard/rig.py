@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from concurrent.futures import Future
 
-from cluster.faults.actions import ACTIONS
-from cluster.faults.result import ActionResult
-from cluster.knobs.joining import Joining
-from cluster.system.exits import CommandError, Exit
-from cluster.view.events import Event
+from cluster.common.exits import CommandError, Exit
+from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.knobs.joining import Joining
+from cluster.emulator.status.events import Event
 from dashboard.screen.controller import Controller
 from tests.dashboard.fake_source import FakeSource
 from tests.dashboard.keyboard import press

@@ -5,10 +5,10 @@ from __future__ import annotations
 from dataclasses import replace
 from functools import cache
 
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame, NodeRates, ProcessTruth
-from cluster.view.states import ProcessState
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame, NodeRates, ProcessTruth
+from cluster.emulator.status.states import ProcessState
 from dashboard.presenter.history import History
 from dashboard.presenter.view import Mode, Picture, View
 from node.status.metrics import (

@@ -21,19 +21,19 @@ from typing import get_args
 import psutil
 import pytest
 
-from cluster.analytics.telemetry import _metrics
 from cluster.client.api import Client
-from cluster.gateways.metrics.families import own_points
-from cluster.knobs.table import KNOBS
-from cluster.local import LocalCluster
-from cluster.recording.reader import Recording
-from cluster.spec import ClusterSpec
-from cluster.supervisor.control import LateSupervisorError, MessageFeed
-from cluster.view import columns
-from cluster.view.figures import figure_lines, figures_of
-from cluster.view.narrator import marks
-from cluster.view.nodes import FRESH_MS
-from cluster.view.tables import headline, status_table
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status import columns
+from cluster.emulator.status.figures import figure_lines, figures_of
+from cluster.emulator.status.narrator import marks
+from cluster.emulator.status.nodes import FRESH_MS
+from cluster.emulator.status.tables import headline, status_table
+from cluster.emulator.supervisor.control import LateSupervisorError, MessageFeed
+from cluster.services.metrics.families import own_points
+from cluster.services.sql.telemetry import _metrics
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Page, Size, View
 from node.system.counters import cpu_seconds, written_bytes

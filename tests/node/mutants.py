@@ -8,8 +8,8 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgpack
 
-from node.lanes.codec import seal
 from node.raft.types import NodeId
+from node.wire.codec import seal
 
 Frame = list[bytes]
 SEAL_BYTES = 16

@@ -12,7 +12,16 @@ from dataclasses import dataclass, field
 
 from node.assembly import Member, Ports, assemble
 from node.kv.commands import encode, encode_noop, encode_open_session, put
-from node.lanes.client_wire import (
+from node.raft import all_roles
+from node.raft.messages import Append, Message
+from node.raft.roles import Event
+from node.raft.types import HOLD_BYTES_MAX, Batch, Buffer, GroupId, Index, NodeId, Role, Term
+from node.runtime.compaction import CompactionPolicy
+from node.runtime.group import GroupRuntime
+from node.storage.snapshots import SnapshotStore
+from node.storage.store import WalStore, stored_groups
+from node.storage.transfer import PIECE_BYTES
+from node.wire.client import (
     Consistency,
     ReadRequest,
     Refusal,
@@ -21,17 +30,8 @@ from node.lanes.client_wire import (
     WriteRequest,
     decode_reply,
 )
-from node.lanes.codec import Sender, build_batch, decode_peer_frame, encode_bulk, encode_control
-from node.messages import SnapshotPart
-from node.raft import all_roles
-from node.raft.messages import Append, Message
-from node.raft.roles import Event
-from node.raft.types import HOLD_BYTES_MAX, Batch, Buffer, GroupId, Index, NodeId, Role, Term
-from node.runtime import GroupRuntime
-from node.storage.compaction import CompactionPolicy
-from node.storage.snapshots import SnapshotStore
-from node.storage.store import WalStore, stored_groups
-from node.storage.transfer import PIECE_BYTES
+from node.wire.codec import Sender, build_batch, decode_peer_frame, encode_bulk, encode_control
+from node.wire.messages import SnapshotPart
 from tests.wal.stepped import open_stepped
 from tests.wal.support import SMALL, StepDriver, uids
 from wal import LogIdentity, SegmentIO, SyncPolicy

@@ -3,9 +3,9 @@
 import pytest
 
 from node.console import shortened
-from node.lanes.client_wire import Refusal, ReplyOrigin, Status, decode_reply, encode_refusal
 from node.limits import REPLY_TEXT_BYTES_MAX
 from node.raft.types import GroupId, NodeId, Term
+from node.wire.client import Refusal, ReplyOrigin, Status, decode_reply, encode_refusal
 
 
 def test_a_text_within_its_bound_stays_as_it_is():

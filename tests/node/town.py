@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 
-from node.messages import NodeBeat
 from node.raft.messages import Message
 from node.raft.types import GroupId, NodeId, Role
+from node.wire.messages import NodeBeat
 from tests.node.rig import MS, Cluster, Node
 
 GROUPS = 64

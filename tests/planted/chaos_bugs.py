@@ -16,13 +16,13 @@ from node.kv import reads
 from node.kv.history import History
 from node.kv.machine import KeyValueMachine
 from node.kv.writes import _Transaction
-from node.main import main
 from node.policy import handover
+from node.process.main import main
 from node.raft import all_roles, candidate, follower, voter
 from node.raft.cause import Reason
 from node.raft.core import Core
-from node.raft.leadership import Leadership
 from node.raft.ready import ReadGrant
+from node.raft.replication import Leadership
 from node.raft.roles import TRANSITIONS, Event
 from node.raft.types import ReadContext, Role
 from tests.planted import damage_bugs, dlog_bugs, raft_bugs
@@ -99,7 +99,7 @@ def frames_are_not_checked() -> AbstractContextManager[object]:
         def __ne__(self, other: object) -> bool:
             return False
 
-    return patch("node.lanes.codec.crc32c", lambda *parts: Right(crc32c(*parts)))
+    return patch("node.wire.codec.crc32c", lambda *parts: Right(crc32c(*parts)))
 
 
 def torn_tail_taken_for_corruption() -> AbstractContextManager[object]:

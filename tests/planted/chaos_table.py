@@ -14,13 +14,13 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from cluster.chaos.evidence.record import new_directory
-from cluster.chaos.report.result import RunResult
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.files import load
-from cluster.chaos.scenario.script import Scenario
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.testing.chaos.evidence.record import new_directory
+from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario.files import load
+from cluster.testing.chaos.scenario.script import Scenario
 from tests.planted.chaos_bugs import BUGS
 
 ROOT = Path(__file__).resolve().parents[2]

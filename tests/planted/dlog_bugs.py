@@ -10,11 +10,11 @@ from types import CodeType
 from typing import Any
 from unittest.mock import patch
 
-from cluster.dlog import reader, writer
-from cluster.dlog.percolator.timestamps import Timestamps
-from cluster.dlog.percolator.transaction import Transaction
-from cluster.dlog.transactions import Transactions
-from cluster.sim.world.plan import Profile
+from cluster.client.dlog import reader, writer
+from cluster.client.dlog.percolator.timestamps import Timestamps
+from cluster.client.dlog.percolator.transaction import Transaction
+from cluster.client.dlog.transactions import Transactions
+from cluster.testing.sim.world.plan import Profile
 from node.dlog import cleaner
 from node.dlog.quorums import Placement
 from node.dlog.recovery import Recovery

@@ -8,7 +8,7 @@ import itertools
 import sys
 from unittest.mock import patch
 
-from node.main import main
+from node.process.main import main
 from wal import SegmentIO
 from wal.operations import Operation, Sync
 

@@ -12,9 +12,9 @@ from unittest.mock import patch
 from node.policy import members
 from node.policy.state import Peer
 from node.raft import candidate, follower, leader
-from node.raft.leadership import Leadership
 from node.raft.messages import Message, VoteReply
 from node.raft.ready import Outbox
+from node.raft.replication import Leadership
 from node.raft.state import State
 from node.raft.types import Batch, LogStart, Membership, Role
 

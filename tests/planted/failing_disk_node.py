@@ -8,7 +8,7 @@ import os
 import sys
 from pathlib import Path
 
-from node.main import main
+from node.process.main import main
 from wal import OsFilesystem
 
 

@@ -4,8 +4,8 @@ from contextlib import ExitStack, contextmanager
 
 from node.raft import follower, leader, voter
 from node.raft.core import Core
-from node.raft.leadership import Leadership
 from node.raft.reads import PendingReads
+from node.raft.replication import Leadership
 from node.raft.state import State
 from tests.planted.dlog_bugs import edited
 

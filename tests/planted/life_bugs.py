@@ -11,11 +11,11 @@ from unittest.mock import patch
 
 from node.kv import ids
 from node.kv.state import State
-from node.lanes import lives
 from node.raft.core import Core
 from node.raft.reads import PendingReads
 from node.raft.types import FOREVER, NEVER, NO_INDEX
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
+from node.transport import incarnations
 
 Planted = Callable[[], AbstractContextManager[object]]
 
@@ -37,7 +37,7 @@ def session_id_is_its_index():
 
 def lower_life_ignored_for_good():
     """Peers drop all frames of a node whose number went back."""
-    return patch.object(lives, "SUPERSEDED_NS", FOREVER)
+    return patch.object(incarnations, "SUPERSEDED_NS", FOREVER)
 
 
 def broken_connection_ends_the_promise():

@@ -93,8 +93,8 @@ def _wal(name: str, tests: str, timeout_s: int) -> Judge:
 
 UNIT_OF_RAFT = (
     "tests/node/raft",
-    "tests/node/test_multiraft.py",
-    "tests/node/test_runtime.py",
+    "tests/node/runtime/test_multiraft.py",
+    "tests/node/runtime/test_group.py",
     "tests/node/status/test_status.py",
 )
 UNIT_OF_WAL = "layout damage segments failures decision_table open flips again"
@@ -111,7 +111,9 @@ SUBJECTS = {
             _wal("crashes", "crash_model state_machine repair", 180),
             _wal("tools", "inspect commands convert driver policies", 180),
             _pytest(
-                "simulator", ("tests/cluster/sim/test_crash_points.py", "-k", "loses_nothing"), 240
+                "simulator",
+                ("tests/cluster/testing/sim/test_crash_points.py", "-k", "loses_nothing"),
+                240,
             ),
         ),
     ),

@@ -5,7 +5,7 @@ import sys
 from unittest.mock import patch
 
 from node.kv.machine import KeyValueMachine
-from node.main import main
+from node.process.main import main
 
 EVERY = 20
 original = KeyValueMachine._answer

@@ -3,10 +3,10 @@
 from contextlib import ExitStack, contextmanager
 
 from node.dlog.watchdog import Watchdog
-from node.policy import aside, preference
+from node.policy import abdication, preference
 from node.policy.state import Backoff
 from node.raft import candidate, follower, voter
-from node.raft.leadership import Leadership
+from node.raft.replication import Leadership
 from tests.planted.clues import Clue
 from tests.planted.dlog_bugs import edited
 
@@ -34,7 +34,7 @@ BUGS = {
         (Leadership._skip_received, "received >= progress.next", "False"),
     ]),
     "a leader that cannot commit keeps its followers": ("failover", Clue(94, "a write .* did not complete"), [
-        (aside.check, "not _is_in_the_way(state, now)", "True"),
+        (abdication.check, "not _is_in_the_way(state, now)", "True"),
     ]),
 }  # fmt: skip
 """The profile, the clue and the edits of each bug."""

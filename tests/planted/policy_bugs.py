@@ -3,9 +3,9 @@
 from dataclasses import replace
 from unittest.mock import patch
 
-from node.lanes.backlog import Queued
-from node.lanes.client_wire import Status
-from node.multiraft import MultiRaft
+from node.runtime.backlog import Queued
+from node.runtime.multiraft import MultiRaft
+from node.wire.client import Status
 from wal.committer import Committer
 
 

@@ -14,20 +14,20 @@ from unittest.mock import patch
 
 from msgspec import structs
 
-import node.raft.leadership as leadership_module
 import node.raft.quorum as quorum_module
+import node.raft.replication as leadership_module
 from node.kv.outcomes import Outcome
 from node.kv.sessions import Session, SessionTable
 from node.raft import all_roles, follower, leader, voter
 from node.raft.core import Core
-from node.raft.leadership import Leadership
 from node.raft.log_matching import Accepted, Refused, judge_append
 from node.raft.log_view import LogView
 from node.raft.membership import Memberships
 from node.raft.messages import Append, AppendReply, Heartbeat, Message, Vote
 from node.raft.ready import PersistToken, ReadGrant, Ready
+from node.raft.replication import Leadership
 from node.raft.types import Batch, Index, LogStart, Membership, NodeId, ReadContext, Role
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
 from node.storage.transfer import GIVE_UP_NS, PIECE_BYTES, SnapshotTransfer
 from tests.planted import lease_bugs
 from wal import AppendHandle, Job, JobRunner, SegmentIO

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from cluster.chaos.scenario.script import Traffic
-from cluster.sim.guests.plan import GuestPlan
-from cluster.sim.guests.schedule import HEALING, GuestFault
-from cluster.sim.world.schedule import FaultKind
-from node.guest.rules import LEADER_COMPLETE, SAME_VOTERS
+from cluster.external.maelstrom.rules import LEADER_COMPLETE, SAME_VOTERS
+from cluster.testing.chaos.scenario.script import Traffic
+from cluster.testing.sim.guests.plan import GuestPlan
+from cluster.testing.sim.guests.schedule import HEALING, GuestFault
+from cluster.testing.sim.world.schedule import FaultKind
 from wal.common.quantities import MS
 
 REMOVE, ADD = 0, 1

@@ -1,7 +1,7 @@
 """Bugs of logs that are used again and of snapshots, planted by patching the product from outside.
 
 Each is a context manager, as in `raft_bugs`. None shows before the power fails or a process dies at
-a certain operation of the disk: `cluster.sim.campaigns.crash_points` is on trial.
+a certain operation of the disk: `cluster.testing.sim.campaigns.crash_points` is on trial.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 from unittest.mock import patch
 
-from cluster.sim.world.disk import SimDisk
+from cluster.testing.sim.world.disk import SimDisk
 from node.ports import SnapshotDone
 from node.storage.snapshots import SnapshotStore, SnapshotWriter
 from wal import SegmentIO

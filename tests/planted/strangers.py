@@ -21,9 +21,9 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass, replace
 from pathlib import Path
 
-from cluster.sim.guests.plan import draw_guest_plan
-from cluster.sim.guests.processes import Processes, command_for
-from cluster.sim.guests.world import run_guest
+from cluster.testing.sim.guests.plan import draw_guest_plan
+from cluster.testing.sim.guests.processes import Processes, command_for
+from cluster.testing.sim.guests.world import run_guest
 from tests.planted.disguises import STYLES, disguised
 from tests.planted.hunt import planted
 from tests.planted.real_raft_bugs import BUGS

@@ -22,9 +22,9 @@ import zmq
 from node.config import NodeConfig
 from node.exits import StartError
 from node.identity import Identity, claim_directory
-from node.lanes.admin import AdminLane
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 from node.status.wire import RowTable, encode_status
+from node.transport.admin import AdminLane
 
 PR_SET_PDEATHSIG = 1
 

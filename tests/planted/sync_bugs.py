@@ -7,10 +7,10 @@ from contextlib import contextmanager, nullcontext
 from node.dlog import ends
 from node.dlog.repair import Repair
 from node.dlog.sequencer import Sequencer
+from node.process.tuning import Tuner
 from node.raft import election
-from node.storage.quorum_sync import QuorumSync
-from node.sync_queue import SyncQueue
-from node.tuning import Tuner
+from node.runtime.quorum_sync import QuorumSync
+from node.runtime.sync_queue import SyncQueue
 from tests.planted import outage_bugs
 from tests.planted.clues import Clue
 from tests.planted.dlog_bugs import Edit, edited

@@ -21,11 +21,11 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT))
 
-from cluster.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of  # noqa: E402  # after the path
-from cluster.sim.campaigns.crash_points import outcome_at  # noqa: E402
-from cluster.sim.campaigns.shrink import operations_of, shrink  # noqa: E402
-from cluster.sim.world.plan import Profile  # noqa: E402
-from cluster.sim.world.world import World  # noqa: E402
+from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of  # noqa: E402  # after the path
+from cluster.testing.sim.campaigns.crash_points import outcome_at  # noqa: E402
+from cluster.testing.sim.campaigns.shrink import operations_of, shrink  # noqa: E402
+from cluster.testing.sim.world.plan import Profile  # noqa: E402
+from cluster.testing.sim.world.world import World  # noqa: E402
 
 SEEDS = 300
 RARE_SEEDS = 2_000

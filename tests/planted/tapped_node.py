@@ -8,8 +8,8 @@ from pathlib import Path
 from unittest.mock import patch
 
 from node.config import NodeConfig
-from node.lanes.peers import PeerTransport
-from node.main import main
+from node.process.main import main
+from node.transport.peers import PeerTransport
 
 if __name__ == "__main__":
     config = NodeConfig.load(Path(sys.argv[sys.argv.index("--config") + 1]))

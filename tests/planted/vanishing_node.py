@@ -4,7 +4,7 @@ import sys
 from pathlib import Path
 from unittest.mock import patch
 
-from node.main import main
+from node.process.main import main
 from node.storage.guard import LogGuard
 from wal import Log
 

@@ -8,10 +8,10 @@ from typing import get_args
 
 import pytest
 
-from cluster.operate.backup.archive import Backup
-from cluster.operate.backup.restore import new_cluster, restore_cluster
-from cluster.spec import SPEC_FORMAT, load_spec, prepare_data_dir
-from cluster.system.exits import UnfitEnvironmentError
+from cluster.common.exits import UnfitEnvironmentError
+from cluster.emulator.spec import SPEC_FORMAT, load_spec, prepare_data_dir
+from cluster.services.backup.archive import Backup
+from cluster.services.backup.restore import new_cluster, restore_cluster
 from node.dlog import epochs, producers, quorums, records
 from node.kv.commands import Opcode, decode
 from node.kv.model import Write

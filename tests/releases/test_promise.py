@@ -17,8 +17,8 @@ import click
 import pytest
 import raftdeck
 
-from cluster.faults.actions import ACTIONS_BY_COMMAND
-from cluster.faults.verbs import Verbs, signature_of
+from cluster.emulator.faults.actions import ACTIONS_BY_COMMAND
+from cluster.emulator.faults.verbs import Verbs, signature_of
 from dashboard.cli.main import raftdeck as root_command
 from tests.releases.history import HERE, RELEASES, ROOT, check_out, git, skip_without
 from tests.repo.command_lines import calls_in, parse

@@ -11,15 +11,15 @@ from kafka import KafkaConsumer
 
 from cluster.bench.children import free_ports
 from cluster.client.types import Range
-from cluster.local import LocalCluster
-from cluster.recording.reader import list_recordings
-from cluster.sim.guests.plan import GuestPlan
-from cluster.sim.guests.processes import Processes, command_for
-from cluster.sim.guests.world import run_guest
-from cluster.sim.world.plan_file import decode_as
-from cluster.spec import load_spec
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.recording.reader import list_recordings
+from cluster.emulator.spec import load_spec
+from cluster.testing.sim.guests.plan import GuestPlan
+from cluster.testing.sim.guests.processes import Processes, command_for
+from cluster.testing.sim.guests.world import run_guest
+from cluster.testing.sim.world.plan_file import decode_as
 from node.config import BADGER, DISK_ENGINES
-from tests.cluster.gateways.etcd.auth.caller import Caller
+from tests.cluster.services.etcd.auth.caller import Caller
 from tests.releases.history import KEYS, RELEASES, since, store_with, unpack
 from tests.support.commands import call_raftdeck, run_raftdeck
 from tests.support.packets import needs_packets

@@ -6,20 +6,20 @@ from contextlib import closing
 
 import pytest
 
-from cluster.chaos.scenario.files import load
-from cluster.check.formats.detect import read_history
+from cluster.client.dlog.errors import LogError
+from cluster.client.dlog.map import decoded
 from cluster.client.types import KeyValue
-from cluster.dlog.errors import LogError
-from cluster.dlog.map import decoded
-from cluster.kinds.server.changes import Change, read_changes
-from cluster.operate.backup.archive import Backup
-from cluster.recording.reader import Recording, list_recordings
-from cluster.recording.schema import RunHeader
-from cluster.recording.writer import Recorder, delete_recordings
-from cluster.search.report import as_document
-from cluster.search.state import read_state
-from cluster.spec import load_spec
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.recording.reader import Recording, list_recordings
+from cluster.emulator.recording.schema import RunHeader
+from cluster.emulator.recording.writer import Recorder, delete_recordings
+from cluster.emulator.spec import load_spec
+from cluster.services.backup.archive import Backup
+from cluster.testing.chaos.scenario.files import load
+from cluster.testing.check.formats.detect import read_history
+from cluster.testing.kinds.server.changes import Change, read_changes
+from cluster.testing.search.report import as_document
+from cluster.testing.search.state import read_state
 from dashboard.cli.main import main
 from node.config import BADGER, DISK_ENGINES
 from node.dlog.catalog import CATALOG_KEY, Catalog
@@ -208,8 +208,8 @@ def test_the_state_of_a_search_gives_its_result_again(release, tmp_path):
 
 
 def test_the_archive_has_its_rows(second):
-    from cluster.analytics.catalog import Segment
-    from cluster.analytics.segments import crc_of, open_index, read_segment, search
+    from cluster.services.sql.catalog import Segment
+    from cluster.services.sql.segments import crc_of, open_index, read_segment, search
 
     listed = values(replayed(second / "ledger")[0], b"/archive/", b"/b")
     (segment,) = [

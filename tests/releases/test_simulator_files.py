@@ -5,10 +5,10 @@ from dataclasses import asdict
 
 import pytest
 
-from cluster.sim.campaigns.corpus import CorpusError, read_corpus, write_corpus
-from cluster.sim.campaigns.parallel import ProgressError, Task, run_task
-from cluster.sim.checks.coverage import Mark
-from cluster.sim.world.plan_file import ScheduleError, decode_plan
+from cluster.testing.sim.campaigns.corpus import CorpusError, read_corpus, write_corpus
+from cluster.testing.sim.campaigns.parallel import ProgressError, Task, run_task
+from cluster.testing.sim.checks.coverage import Mark
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan
 from tests.releases.history import RELEASES, unpack
 
 converted = pytest.mark.parametrize("stored", RELEASES[:2], indirect=True)

@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.chaos.scenario.files import load
+from cluster.testing.chaos.scenario.files import load
 from tests.planted import verdict_rows, verdicts
 from tests.planted.verdict_rows import RIGHT, UNTESTABLE, WRONG
 from tests.planted.verdicts import EXAMPLES, NEEDS, copy_examples, missing

@@ -207,7 +207,7 @@ def test_a_name_or_marker_that_would_lose_tests_is_an_error(name, edit, error, t
 
 def test_every_campaign_names_tests_that_exist():
     assert _suites.holds("manual", "tests/repo/test_pages.py::test_it[a.py]", 30)
-    assert not _suites.holds("kernel", "tests/node/disk/test_model.py::test_it", 30)
+    assert not _suites.holds("kernel", "tests/cluster/external/tracer/test_model.py::test_it", 30)
     for path in " ".join(_suites.CAMPAIGNS.values()).split():
         assert (ROOT / "tests" / re.sub(r"(\w+)$", r"test_\1.py", path)).exists()
     assert all((ROOT / path).exists() for path in _suites.VERSION_DEPENDENT)

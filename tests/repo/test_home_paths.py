@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from raftdeck import ClusterSpec, Deck, LocalCluster, NodeProgram, open_wal
 
-from cluster.chaos.scenario.files import SCENARIOS, load, names
+from cluster.testing.chaos.scenario.files import SCENARIOS, load, names
 
 
 @pytest.fixture

@@ -1,4 +1,4 @@
-"""Code that can meet a user's program takes the name of a node from `cluster.system.names`."""
+"""Code that can meet a user's program takes the name of a node from `cluster.common.names`."""
 
 import re
 
@@ -10,8 +10,8 @@ BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
 """An "n" before a number, unless it follows a slash in a path."""
 OWN_NODES_ONLY = {
     "cluster": "bench/ sim/ dlog/ gateways/ operate/backup/ kinds/built_in/demo/ kinds/server/host/",
-    "cluster/supervisor": "hosts/ inject/client_faults.py members.py children/ports.py",
-    "cluster/view": "ballots.py elections.py raft_messages.py",
+    "cluster/emulator/supervisor": "hosts/ inject/client_faults.py members.py children/ports.py",
+    "cluster/emulator/status": "ballots.py elections.py raft_messages.py",
     "dashboard": "course/",
     "dashboard/presenter/pages": "dlog/page.py map.py messages/followed_write.py",
     "dashboard/cli": "everyday/demo.py everyday/kv connect/endpoints.py streams/dlog.py repair/snapshot.py",
@@ -22,7 +22,7 @@ NAMES_OF_FILES = ("cluster/operate/bundle.py", "dashboard/cli/repair/wal.py")
 @pytest.mark.long(1, core=True)
 def test_no_text_builds_the_name_of_a_node_from_its_number():
     own = (f"{home}/{name}" for home, names in OWN_NODES_ONLY.items() for name in names.split())
-    exempt = ("cluster/system/names.py", *own, *NAMES_OF_FILES)
+    exempt = ("cluster/common/names.py", *own, *NAMES_OF_FILES)
     found = [
         f"{name}:{number}"
         for package in ("cluster", "dashboard")

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from cluster.bench.claims import claims
 from cluster.bench.claims.claims import SHIPPED, read_results
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
 from dashboard.cli.measure.claims_run import Runner
 from scripts import documents, performance
 from tests.repo.command_lines import parse

@@ -31,7 +31,7 @@ from pathlib import Path
 import aetcd, psutil, pytest
 from kafka import KafkaConsumer, KafkaProducer
 
-from cluster.system.paths import list_runs
+from cluster.common.files.paths import list_runs
 from tests.support.waiting import until
 
 
@@ -129,7 +129,9 @@ def run_pytest(directory, text):
 @pytest.mark.long(1, core=True)
 def test_only_the_system_package_names_the_paths_and_addresses_of_linux():
     literal = re.compile(r"""["']/(proc|sys)[/"']|ipc://@|unix-abstract:""")
-    homes = [ROOT / name for name in ("wal/common/system", "node/system", "node/disk")]
+    homes = [
+        ROOT / name for name in ("wal/common/system", "node/system", "cluster/external/tracer")
+    ]
     found = [
         str(path.relative_to(ROOT))
         for package in ("wal", "node", "cluster", "dashboard")

@@ -17,7 +17,7 @@ from typing import get_type_hints
 import pytest
 import raftdeck
 
-from cluster.system.release import VERSION
+from cluster.common.release import VERSION
 from dashboard.public._exports import BY_TASK, HOMES
 from scripts import _typed_exports, _typed_verbs, reference
 from tests.support.installing import PROJECT
@@ -149,7 +149,7 @@ def test_mypy_finds_the_mistakes_in_a_users_program(tmp_path: Path):
         (raftdeck.LocalCluster, "launch launch_detached frame events faults messages guest_report"),
         (raftdeck.LocalCluster, "last_frame mark wait_for wait_ready"),
         (raftdeck.AsyncClient, "put_nowait submit"),
-        (import_module("cluster.view.selectors"), "select"),
+        (import_module("cluster.emulator.status.selectors"), "select"),
         (import_module("wal.compression"), "compress decompress"),
     ],
 )

@@ -7,12 +7,12 @@ from itertools import count
 
 import pytest
 
-from cluster.chaos.workloads import GUEST_WORKLOADS
-from cluster.chaos.workloads.base import drive
-from cluster.chaos.workloads.messages import MALFORMED, outcome_of
-from cluster.chaos.workloads.options import Options
-from cluster.check.recorder import HistoryRecorder
-from node.guest.services import DEFINITE, ErrorCode
+from cluster.external.maelstrom.services import DEFINITE, ErrorCode
+from cluster.testing.chaos.workloads import GUEST_WORKLOADS
+from cluster.testing.chaos.workloads.base import drive
+from cluster.testing.chaos.workloads.messages import MALFORMED, outcome_of
+from cluster.testing.chaos.workloads.options import Options
+from cluster.testing.check.recorder import HistoryRecorder
 from tests.support.paths import ROOT
 
 PAGE = (ROOT / "docs/reference/workload-messages.md").read_text("utf-8")

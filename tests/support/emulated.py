@@ -2,9 +2,9 @@
 
 from dataclasses import replace
 
-from cluster.view.device_watch import DeviceWatch
-from cluster.view.knobs import Knobs, LoadFigures
-from cluster.view.spreads import MachineLoad
+from cluster.emulator.status.device_watch import DeviceWatch
+from cluster.emulator.status.knobs import Knobs, LoadFigures
+from cluster.emulator.status.significance import MachineLoad
 from node.hardware.use import HardwareUse
 from tests.support.frames import frame_of, node_frame
 from wal.common.devices import DeviceUse

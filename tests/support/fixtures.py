@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from cluster.view.events import Event
+from cluster.emulator.status.events import Event
 from dashboard.cli.main import main
 from tests.support.frames import frame_of, node_frame
 from tests.support.hand import Hand, Start, config_for

@@ -2,9 +2,9 @@
 
 from typing import Any
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame, NodeRates, ProcessTruth
-from cluster.view.states import ProcessState
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame, NodeRates, ProcessTruth
+from cluster.emulator.status.states import ProcessState
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 
 

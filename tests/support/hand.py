@@ -1,4 +1,4 @@
-"""One node process, started by hand as the supervisor does it (`cluster.supervisor.children.processes`)."""
+"""One node process, started by hand as the supervisor does it (`cluster.emulator.supervisor.children.processes`)."""
 
 from __future__ import annotations
 
@@ -19,12 +19,12 @@ import zmq
 
 from cluster.client.api import Client
 from cluster.client.connections import Endpoints
-from cluster.supervisor.children.environment import module_environment
-from cluster.supervisor.observe.status_view import StatusView
+from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.observe.status_view import StatusView
 from node.config import EntryOption, NodeConfig
-from node.lanes.admin import Reply, decode_reply, encode_request
 from node.raft.types import NodeId
 from node.status.returns import progress_path
+from node.transport.admin import Reply, decode_reply, encode_request
 from tests.support.paths import PLANTED
 from wal import SyncPolicy
 

@@ -1,10 +1,10 @@
 """Short ways to write histories of transactions and logs."""
 
-from cluster.check.budget import Budget
-from cluster.check.data_types.cycles import Consistency
-from cluster.check.formats.values import freeze
-from cluster.check.history import Event, EventType, build_history
-from cluster.check.judge import Rules, judge
+from cluster.testing.check.budget import Budget
+from cluster.testing.check.data_types.cycles import Consistency
+from cluster.testing.check.formats.values import freeze
+from cluster.testing.check.history import Event, EventType, build_history
+from cluster.testing.check.judge import Rules, judge
 
 RU, RC, SI, SER, STRICT = Consistency
 

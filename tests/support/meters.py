@@ -12,7 +12,7 @@ from typing import Any
 
 import psutil
 
-from cluster.local import LocalCluster
+from cluster.emulator.local import LocalCluster
 
 
 @dataclass(frozen=True)

@@ -7,8 +7,8 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from cluster.switch.entry import address_of, command_inside
-from cluster.switch.support import refusal
+from cluster.external.switch.entry import address_of, command_inside
+from cluster.external.switch.support import refusal
 
 needs_packets = pytest.mark.skipif(bool(refusal()), reason=f"no namespaces: {refusal()}")
 TIMEOUT_S = 60

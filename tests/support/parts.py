@@ -3,7 +3,7 @@
 import sys
 from dataclasses import replace
 
-from cluster.system.parts import Part
+from cluster.emulator.kind.parts import Part
 from node.status.server import ServerSnapshot
 from tests.support.frames import frame_of, node_frame
 from tests.support.servers import TOY, toy_recipe

@@ -4,4 +4,4 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 PLANTED = ROOT / "tests" / "planted"
-GUEST_NODES = ROOT / "tests" / "cluster" / "kinds" / "program" / "nodes"
+GUEST_NODES = ROOT / "tests/cluster/testing/kinds/program/nodes"

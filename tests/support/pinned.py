@@ -12,7 +12,7 @@ from scripts._servers import CLIENT_JARS, ETCD_HOME, KAFKA_HOME, run
 from tests.support.paths import ROOT
 from tests.support.tools import download, need
 
-GO_CLIENTS = ROOT / "tests/cluster/gateways/clients/go"
+GO_CLIENTS = ROOT / "tests/cluster/services/clients/go"
 """A module that requires etcd's client and franz-go."""
 
 

@@ -4,9 +4,9 @@ import contextlib
 import os
 import sys
 
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProgram
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.supervisor.children.processes import NodeProgram
 from tests.support.paths import GUEST_NODES
 
 PUPPET = [sys.executable, "-S", str(GUEST_NODES / "puppet.py")]

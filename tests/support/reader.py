@@ -11,9 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from cluster.local import end_cluster_of
-from cluster.system.exits import Exit
-from cluster.system.paths import list_runs
+from cluster.common.exits import Exit
+from cluster.common.files.paths import list_runs
+from cluster.emulator.local import end_cluster_of
 from tests.repo.pages import Block, Command, steps_of
 from tests.support.paths import ROOT
 from tests.support.terminal import ALTERNATE_ON, ESCAPES, Terminal

@@ -8,7 +8,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from node.disk.support import refusal
+from cluster.external.tracer.support import refusal
 from tests.support.paths import ROOT
 from tests.support.tools import need
 

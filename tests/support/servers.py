@@ -5,9 +5,9 @@ import sys
 from contextlib import contextmanager
 from pathlib import Path
 
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProgram
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.supervisor.children.processes import NodeProgram
 
 TOY = Path(__file__).with_name("toy_server.py")
 RECIPE = f"""

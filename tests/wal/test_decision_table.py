@@ -12,7 +12,7 @@ from dataclasses import dataclass, replace
 import pytest
 
 from node.exits import NodeExit
-from node.main import _EXITS
+from node.process.main import _EXITS
 from tests.support.paths import ROOT
 from tests.wal.stepped import step_log
 from tests.wal.support import (

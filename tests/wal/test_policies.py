@@ -28,7 +28,7 @@ from wal.committer import JOBS_MAX
 from wal.faults.memory_disk import MemoryDisk, MemoryFile
 from wal.operations import DropCache, StartWriteback, Sync, Write
 from wal.policy import needs, policy_of_text, with_fallbacks
-from wal.surroundings import DROP_STEP_BYTES
+from wal.preallocation import DROP_STEP_BYTES
 
 MS = 1_000_000
 Advice = tuple[str, int, int]

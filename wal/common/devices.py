@@ -5,7 +5,7 @@ so a caller that wakes late delays only its own request, and errors do not add u
 are latencies: they are added to the result, and do not occupy the device.
 
 Nodes, the simulator, the packet switch, the proxy and the watcher of disks all wait for the times computed here.
-Connections share a card in two ways. One process divides it among whole messages (`wal.common.wires`). A real server's
+Connections share a card in two ways. One process divides it among whole messages (`node.hardware.wires`). A real server's
 card is used by several processes, which take turns at booking packets or slices on it.
 """
 

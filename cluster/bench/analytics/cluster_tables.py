@@ -19,13 +19,13 @@ import psutil
 
 from cluster.bench.dlog.stage import TIMEOUT_S, VALUE, staged
 from cluster.bench.harness import Row, Say, by_turns, medians_of, timed
-from cluster.dlog.admin import Admin
-from cluster.dlog.consumer import Consumer
-from cluster.dlog.percolator.client import Percolator
-from cluster.dlog.producer import Producer, Receipt
-from cluster.dlog.transactional import TransactionalProducer
-from cluster.local import LocalCluster
-from cluster.view import dlog
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.consumer import Consumer
+from cluster.client.dlog.percolator.client import Percolator
+from cluster.client.dlog.producer import Producer, Receipt
+from cluster.client.dlog.transactional import TransactionalProducer
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status import dlog
 from node.dlog.copysets import Rule
 from node.dlog.quorums import Replication
 from node.dlog.records import Record

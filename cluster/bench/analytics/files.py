@@ -22,14 +22,14 @@ import polars
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from cluster.analytics.catalog import Columns, Table
-from cluster.analytics.rows import base_rows, with_columns
-from cluster.analytics.segments import FileName, write_segment
-from cluster.analytics.warehouse import engine
 from cluster.bench.children import ChildError
 from cluster.bench.harness import Row, Say, by_turns, timed, with_rounds
 from cluster.bench.report import median, quotient
-from cluster.system.exits import OperationFailedError
+from cluster.common.exits import OperationFailedError
+from cluster.services.sql.catalog import Columns, Table
+from cluster.services.sql.rows import base_rows, with_columns
+from cluster.services.sql.segments import FileName, write_segment
+from cluster.services.sql.warehouse import engine
 from node.dlog.records import Batch, Head, Origin, Record, Totals, pack
 from node.system.machine import usable_cpus
 from wal.common.extras import install_hint

@@ -19,18 +19,18 @@ from pathlib import Path
 from random import Random
 from typing import Final
 
-from cluster.analytics.catalog import View
-from cluster.analytics.tables import archive
-from cluster.analytics.views import create_view, state_of
-from cluster.analytics.warehouse import Warehouse, engine, step_back
 from cluster.bench.analytics.files import COLUMNS, FIRST_MS, QUERIES, Files, order
 from cluster.bench.dlog.run import write_for
 from cluster.bench.dlog.stage import TIMEOUT_S, staged
 from cluster.bench.harness import Row, Say, by_turns, timed
 from cluster.bench.report import median
-from cluster.dlog.admin import Admin
-from cluster.dlog.producer import Producer
-from cluster.supervisor.children.environment import module_environment
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.producer import Producer
+from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.services.sql.catalog import View
+from cluster.services.sql.tables import archive
+from cluster.services.sql.views import create_view, state_of
+from cluster.services.sql.warehouse import Warehouse, engine, step_back
 from node.dlog.records import Record
 from node.limits import MIB
 from node.system.orphans import die_with_parent

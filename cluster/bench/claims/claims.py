@@ -20,8 +20,8 @@ import msgspec
 
 from cluster.bench.charts import figure
 from cluster.bench.engines.tables import CLAIMED
-from cluster.system.exits import UsageError
-from cluster.system.text import TextError, read_json
+from cluster.common.exits import UsageError
+from cluster.common.text.plain import TextError, read_json
 
 SHIPPED: Final = Path(__file__).with_suffix(".json")
 """The results that come with raftdeck."""

@@ -19,12 +19,12 @@ from cluster.bench.client import client, server
 from cluster.bench.harness import Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, median
-from cluster.chaos.evidence.record import new_directory
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
-from cluster.check.finding import Verdict
-from cluster.kinds.server.clients.program import with_client
-from cluster.supervisor.children.processes import NodeProgram
+from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.testing.chaos.evidence.record import new_directory
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
+from cluster.testing.check.finding import Verdict
+from cluster.testing.kinds.server.clients.program import with_client
 
 OPERATIONS_PER_S_GOAL: Final = 2_000
 

@@ -25,11 +25,11 @@ from cluster.bench.counts.meters import Work, repeat
 from cluster.client.bulk import PutList
 from cluster.client.core import ClientCore
 from cluster.client.types import Get
-from cluster.sim.world.driver import DiskTimes
-from cluster.sim.world.heap import Action, EventHeap
-from cluster.sim.world.network import LinkProfile, Network
-from cluster.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
-from cluster.sim.world.plan import Plan
+from cluster.testing.sim.world.driver import DiskTimes
+from cluster.testing.sim.world.heap import Action, EventHeap
+from cluster.testing.sim.world.network import LinkProfile, Network
+from cluster.testing.sim.world.node import CLUSTER_ID, NodeWorld, SimNode
+from cluster.testing.sim.world.plan import Plan
 from node.kv import commands
 from node.limits import KIB
 from node.raft.types import GroupId, NodeId, Role

@@ -42,10 +42,10 @@ from cluster.bench.harness import Bench, Needs, Results, Row, Say
 from cluster.bench.page import Section, table
 from cluster.bench.report import BenchReport
 from cluster.client.api import Client
-from cluster.local import LocalCluster
-from cluster.spec import require_extra
-from cluster.system.exits import MissingExtraError
-from cluster.view.frames import ClusterFrame
+from cluster.common.exits import MissingExtraError
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import require_extra
+from cluster.emulator.status.frames import ClusterFrame
 from node.limits import MIB
 from node.status.metrics import GroupSnapshot
 

@@ -25,7 +25,7 @@ from cluster.bench.harness import Bench, Needs, Results, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, limit, median, quotient, rounded
 from cluster.bench.stage import Stage
-from cluster.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.children.environment import module_environment
 from node.system.counters import cpu_seconds
 from wal.common.quantiles import quantile
 

@@ -18,7 +18,7 @@ from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from cluster.bench.children import ChildError, wait_until
-from cluster.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.children.environment import module_environment
 from node.system.waiting import readable
 
 COLUMNS: Final = 120

@@ -31,12 +31,12 @@ from cluster.bench.fixed_work import (
 from cluster.bench.harness import LEAST_ROUNDS, Bench, Needs, Results, Row, Say
 from cluster.bench.page import Section, table
 from cluster.bench.report import BenchReport, rounded
-from cluster.dlog.admin import Admin
-from cluster.dlog.producer import Producer, Receipt
-from cluster.local import LocalCluster
-from cluster.view import dlog as view
-from cluster.view.frames import ClusterFrame
-from cluster.view.limits import capacity
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.producer import Producer, Receipt
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status import dlog as view
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.limits import capacity
 from node.dlog.copysets import Rule
 from node.dlog.quorums import Replication
 from node.hardware.notation import read_hardware

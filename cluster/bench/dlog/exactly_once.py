@@ -25,11 +25,11 @@ from cluster.bench.harness import (
 )
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, Ratio, quotient
-from cluster.dlog.admin import Admin
-from cluster.dlog.group_consumer import GroupConsumer
-from cluster.dlog.percolator.client import Percolator
-from cluster.dlog.producer import Producer
-from cluster.dlog.transactional import TransactionalProducer
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.group_consumer import GroupConsumer
+from cluster.client.dlog.percolator.client import Percolator
+from cluster.client.dlog.producer import Producer
+from cluster.client.dlog.transactional import TransactionalProducer
 from node.limits import MIB
 from wal.common.quantiles import quantile
 

@@ -17,13 +17,13 @@ from cluster.bench.dlog.stage import TIMEOUT_S, staged
 from cluster.bench.harness import Bench, Needs, Results, Say, Turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, limit, required
-from cluster.dlog.admin import Admin
-from cluster.dlog.consumer import Consumer
-from cluster.dlog.errors import DataLossError
-from cluster.dlog.producer import Producer
-from cluster.dlog.reader import Reader
-from cluster.system.exits import UsageError
-from cluster.view import dlog
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.consumer import Consumer
+from cluster.client.dlog.errors import DataLossError
+from cluster.client.dlog.producer import Producer
+from cluster.client.dlog.reader import Reader
+from cluster.common.exits import UsageError
+from cluster.emulator.status import dlog
 from node.dlog.copysets import RULES, Rule, p_loss, p_loss_exact
 from node.dlog.host import names
 from node.dlog.quorums import Replication

@@ -31,15 +31,15 @@ from cluster.bench.harness import (
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.replication.contestants import BareSide, Case
 from cluster.bench.report import BenchReport, judge, limit, median, quotient
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.consumer import Consumer
+from cluster.client.dlog.errors import TrimmedError
+from cluster.client.dlog.producer import Producer, Receipt
 from cluster.client.types import ClientError
-from cluster.dlog.admin import Admin
-from cluster.dlog.consumer import Consumer
-from cluster.dlog.errors import TrimmedError
-from cluster.dlog.producer import Producer, Receipt
-from cluster.local import LocalCluster
-from cluster.system.exits import UsageError
-from cluster.view import dlog as view
-from cluster.view.frames import ClusterFrame
+from cluster.common.exits import UsageError
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status import dlog as view
+from cluster.emulator.status.frames import ClusterFrame
 from node.dlog.quorums import Replication
 from node.dlog.records import Record
 from node.limits import KIB, MIB

@@ -25,15 +25,15 @@ from cluster.bench.dlog.stage import staged
 from cluster.bench.harness import Bench, Needs, Results, Row, Say
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, limit, required
-from cluster.dlog.errors import AbortedError
-from cluster.dlog.map import Map
-from cluster.dlog.percolator.timestamps import SOURCES, Source, Timestamps
-from cluster.dlog.percolator.transaction import Transaction
-from cluster.sim.world.driver import DiskTimes
-from cluster.sim.world.map import MapClient
-from cluster.sim.world.network import LinkProfile
-from cluster.sim.world.plan import Plan
-from cluster.sim.world.world import World
+from cluster.client.dlog.errors import AbortedError
+from cluster.client.dlog.map import Map
+from cluster.client.dlog.percolator.timestamps import SOURCES, Source, Timestamps
+from cluster.client.dlog.percolator.transaction import Transaction
+from cluster.testing.sim.world.driver import DiskTimes
+from cluster.testing.sim.world.map import MapClient
+from cluster.testing.sim.world.network import LinkProfile
+from cluster.testing.sim.world.plan import Plan
+from cluster.testing.sim.world.world import World
 from node.dlog.loop import Later, Loop
 from node.limits import MIB
 from wal import SyncPolicy

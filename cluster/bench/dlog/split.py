@@ -11,9 +11,9 @@ from typing import Final
 
 from cluster.bench.dlog.stage import TIMEOUT_S
 from cluster.bench.harness import Row
-from cluster.dlog.admin import Admin
-from cluster.dlog.consumer import Consumer
-from cluster.dlog.producer import Producer
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.consumer import Consumer
+from cluster.client.dlog.producer import Producer
 from node.dlog.records import Record
 
 KEYS: Final = tuple(b"key-%d" % number for number in range(32))

@@ -9,8 +9,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.bench.clusters import launched
-from cluster.dlog.admin import Admin
-from cluster.local import LocalCluster
+from cluster.client.dlog.admin import Admin
+from cluster.emulator.local import LocalCluster
 from node.limits import KIB
 
 TIMEOUT_S: Final = 60.0

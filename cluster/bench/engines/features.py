@@ -13,7 +13,7 @@ from cluster.bench.children import ChildError
 from cluster.bench.harness import Bench, Needs, Results, Say, temporary
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, limit, required
-from cluster.system.engines import require_engine
+from cluster.emulator.kind.engines import require_engine
 from node.config import BADGER
 from node.engines.go_program import program_path
 

@@ -33,8 +33,8 @@ from cluster.bench.children import Child
 from cluster.bench.engines.worker import KEY_BYTES, SELF_TEST, VALUE_BYTES
 from cluster.bench.harness import LEAST_ROUNDS, Bench, Needs, Results, Row, Say, by_turns, temporary
 from cluster.bench.report import Ratio, judge, limit, median, quotient, required
-from cluster.system.engines import require_engine
-from cluster.system.exits import UnfitEnvironmentError
+from cluster.common.exits import UnfitEnvironmentError
+from cluster.emulator.kind.engines import require_engine
 from node.config import BADGER, ENGINES_WITHOUT_GO
 from node.engines.go_program import program_path
 from node.system.counters import (

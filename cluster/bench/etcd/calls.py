@@ -21,7 +21,7 @@ from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
 from cluster.bench.clusters import cores_used
 from cluster.bench.harness import timed
 from cluster.bench.report import median
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 
 IDLE_WATCHES: Final = 200
 CALLS_PER_S: Final = 60

@@ -14,9 +14,9 @@ from typing import Any
 import grpc
 from aetcd.rpc import rpc_pb2, rpc_pb2_grpc
 
-from cluster.gateways.etcd.gateway import COLLECT_EVERY
-from cluster.gateways.etcd.server import SERVER_OPTIONS
-from cluster.system.endpoints import HOST
+from cluster.common.files.endpoints import HOST
+from cluster.services.etcd.gateway import COLLECT_EVERY
+from cluster.services.etcd.server import SERVER_OPTIONS
 from node.system.machine import raise_descriptor_limit
 
 

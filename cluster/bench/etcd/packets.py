@@ -9,7 +9,7 @@ from cluster.bench.etcd.puts import compare_puts
 from cluster.bench.harness import Results, Say
 from cluster.bench.peers.speed import EtcdSide
 from cluster.bench.report import judge
-from cluster.switch.support import refusal
+from cluster.external.switch.support import refusal
 
 _RATIO: Final = "packets_vs_proxied"
 _GOAL: Final = 0.8

@@ -15,9 +15,9 @@ from cluster.bench.peers.side import started_s
 from cluster.bench.peers.speed import EtcdSide, compared_etcd
 from cluster.bench.report import judge, limit, quotient
 from cluster.bench.start import await_put, scratch, up
-from cluster.chaos.play.etcd_client import TIMEOUT_S, post
-from cluster.kinds.server.layout import read_layout
-from cluster.system.endpoints import HOST
+from cluster.common.files.endpoints import HOST
+from cluster.testing.chaos.play.etcd_client import TIMEOUT_S, post
+from cluster.testing.kinds.server.layout import read_layout
 
 
 def measure_proxy(directory: Path, rounds: int, seconds: float, say: Say) -> Results:

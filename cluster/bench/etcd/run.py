@@ -35,10 +35,10 @@ from cluster.bench.peers.speed import EtcdSide, check_perf, require_etcd
 from cluster.bench.report import BenchReport, Ratio, judge, limit, median, quotient, spread_percent
 from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
-from cluster.local import LocalCluster
-from cluster.spec import require_extra
-from cluster.system.endpoints import HOST
-from cluster.system.exits import OperationFailedError
+from cluster.common.exits import OperationFailedError
+from cluster.common.files.endpoints import HOST
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import require_extra
 from node.config import ENGINES_WITHOUT_GO
 from node.kv.history import GRACE_MS
 from node.kv.model import Compact, Put, ReadSummary, Select

@@ -9,7 +9,7 @@ from cluster.bench.etcd.puts import compare_puts
 from cluster.bench.harness import Results, Say
 from cluster.bench.peers.speed import EtcdSide
 from cluster.bench.report import judge
-from node.disk.support import refusal
+from cluster.external.tracer.support import refusal
 
 _RATIO: Final = "watched_vs_unwatched"
 _GOAL: Final = 0.6

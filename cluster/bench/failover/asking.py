@@ -10,12 +10,12 @@ from typing import Any, Final, NamedTuple
 import zmq
 
 from cluster.bench.children import ChildError, Resources
-from cluster.local import LocalCluster
-from cluster.supervisor.observe.status_view import StatusView
-from cluster.system.names import NUMBERED
-from node.lanes.admin import AdminPool, Reply
+from cluster.common.names import NUMBERED
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.supervisor.observe.status_view import StatusView
 from node.status.metrics import GroupSnapshot
 from node.system.lane_paths import lane_endpoint
+from node.transport.admin import AdminPool, Reply
 
 ANSWER_S: Final = 0.5
 

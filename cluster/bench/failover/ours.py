@@ -15,8 +15,8 @@ from cluster.bench.clusters import launched
 from cluster.bench.failover.asking import Nodes
 from cluster.bench.failover.outage import WARM_S, Outage
 from cluster.client.types import ClientError
-from cluster.load.probe import Probe
-from cluster.local import READY_TIMEOUT_S
+from cluster.emulator.load.probe import Probe
+from cluster.emulator.local import READY_TIMEOUT_S
 
 NODES: Final = 3
 STALL_MS: Final = 3_000

@@ -25,10 +25,10 @@ from cluster.bench.replication.emulated import emulated, run_load
 from cluster.bench.replication.senders import LEADER, SENDERS, move_etcd_leader
 from cluster.bench.replication.traffic import Load, Traffic, operations_per_s
 from cluster.bench.report import BenchReport, Ratio, limit, rounded
-from cluster.knobs.presets import PRESETS
-from cluster.knobs.timers import vote_ns
-from cluster.local import LocalCluster
-from cluster.system.exits import MissingExtraError, UnavailableError
+from cluster.common.exits import MissingExtraError, UnavailableError
+from cluster.emulator.knobs.presets import PRESETS
+from cluster.emulator.knobs.timers import vote_ns
+from cluster.emulator.local import LocalCluster
 from node.hardware.notation import read_hardware
 from node.limits import KIB
 from wal.common.extras import install_hint, require

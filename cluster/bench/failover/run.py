@@ -37,7 +37,7 @@ from cluster.bench.harness import Bench, Results, Say, by_turns
 from cluster.bench.page import Section, table
 from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.report import BenchReport, Ratio, limit, rounded
-from cluster.system.exits import MissingExtraError
+from cluster.common.exits import MissingExtraError
 from node.system.machine import usable_cpus
 from wal.common.extras import install_hint
 from wal.common.quantiles import quantile

@@ -23,8 +23,8 @@ from cluster.bench.harness import Bench, Results, Row, Say
 from cluster.bench.page import Section, table
 from cluster.bench.report import BenchReport
 from cluster.client.api import Client
-from cluster.local import LocalCluster
-from cluster.system.names import NUMBERED
+from cluster.common.names import NUMBERED
+from cluster.emulator.local import LocalCluster
 
 NODES: Final = (1, 2, 3, 4, 5)
 BROADCAST_MS: Final = 15

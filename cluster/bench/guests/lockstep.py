@@ -11,10 +11,10 @@ import time
 from collections.abc import Sequence
 from pathlib import Path
 
-from cluster.sim.guests.plan import draw_guest_plan
-from cluster.sim.guests.processes import Processes, command_for
-from cluster.sim.guests.world import run_guest
-from node.guest.journal import Step
+from cluster.external.maelstrom.journal import Step
+from cluster.testing.sim.guests.plan import draw_guest_plan
+from cluster.testing.sim.guests.processes import Processes, command_for
+from cluster.testing.sim.guests.world import run_guest
 
 
 def steps_per_s(raft: Path, seconds: float) -> tuple[int, int]:

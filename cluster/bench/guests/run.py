@@ -26,9 +26,9 @@ from cluster.bench.guests.lockstep import steps_per_s
 from cluster.bench.harness import LEAST_S, Bench, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, limit, median
-from cluster.kinds.program.client import GuestClient
-from cluster.local import LocalCluster
-from cluster.supervisor.children.processes import NodeProgram
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.external.maelstrom.client import GuestClient
 
 MESSAGES_PER_S_GOAL: Final = 5_000
 FIRST_ANSWER_S_MAX: Final = 2.0

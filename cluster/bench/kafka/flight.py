@@ -23,8 +23,8 @@ from cluster.bench.dlog.stage import TIMEOUT_S, staged
 from cluster.bench.harness import Row, Say, by_turns, with_rounds
 from cluster.bench.kafka import client, workloads
 from cluster.bench.kafka.real import WARM_UP_TURNS, unproxied_kafka
-from cluster.dlog.producer import Producer
-from cluster.system.exits import OperationFailedError
+from cluster.client.dlog.producer import Producer
+from cluster.common.exits import OperationFailedError
 from node.dlog.records import Record, pack
 from node.limits import KIB
 

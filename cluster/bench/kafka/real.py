@@ -20,14 +20,14 @@ from typing import Final
 from cluster.bench.clusters import READY_TIMEOUT_S, launched
 from cluster.bench.harness import Row, Say, mean_seconds, with_rounds
 from cluster.bench.kafka import client, workloads
-from cluster.kinds.server.find import find_server
-from cluster.kinds.server.layout import read_layout
-from cluster.kinds.server.recipe import RECIPES
-from cluster.local import LocalCluster
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.endpoints import HOST
-from cluster.system.exits import OperationFailedError
-from cluster.view import dlog, kafka
+from cluster.common.exits import OperationFailedError
+from cluster.common.files.endpoints import HOST
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status import dlog, kafka
+from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.testing.kinds.server.find import find_server
+from cluster.testing.kinds.server.layout import read_layout
+from cluster.testing.kinds.server.recipe import RECIPES
 from node.config import FAILOVER_MS_MIN
 from node.limits import KIB
 

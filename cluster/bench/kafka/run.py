@@ -29,13 +29,13 @@ from cluster.bench.harness import (
 from cluster.bench.kafka import transactions
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, judge, quotient
-from cluster.dlog.admin import Admin
-from cluster.dlog.consumer import Consumer
-from cluster.kinds.server.find import find_server
-from cluster.local import LocalCluster
-from cluster.spec import require_extra
-from cluster.system.exits import CommandError, Exit
-from cluster.view import dlog as view
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.consumer import Consumer
+from cluster.common.exits import CommandError, Exit
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import require_extra
+from cluster.emulator.status import dlog as view
+from cluster.testing.kinds.server.find import find_server
 from node.limits import KIB
 
 KAFKA, NATIVE = "confluent-kafka", "raftdeck dlog"
@@ -44,7 +44,7 @@ TOPICS: Final = 10
 _REAL_BYTES_PER_S: Final = 3 * 300_000 * KIB
 """Three copies of what one Python producer can send."""
 _SETTLE_S: Final = 8.0
-"""Idle nodes begin to doze within this time (`node.pulse`)."""
+"""Idle nodes begin to doze within this time (`node.runtime.failure_detector`)."""
 
 
 @dataclass(frozen=True, slots=True)

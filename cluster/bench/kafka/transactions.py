@@ -17,8 +17,8 @@ from cluster.bench.clusters import READY_TIMEOUT_S, family_cpu_seconds, launched
 from cluster.bench.harness import Row, Say, by_turns, medians_of
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, Ratio, judge, limit, quotient
-from cluster.local import LocalCluster
-from cluster.system.exits import OperationFailedError
+from cluster.common.exits import OperationFailedError
+from cluster.emulator.local import LocalCluster
 
 SECTION: Final = "transactions"
 KAFKA, FEW, MANY = "Kafka, 3 brokers", "raftdeck, 3 nodes", "raftdeck, 10 nodes"

@@ -30,9 +30,9 @@ from cluster.bench.kubernetes.traffic import DATA_BYTES, WRITE_TIMEOUT_S, Traffi
 from cluster.bench.page import Section
 from cluster.bench.peers.speed import EtcdSide, require_etcd
 from cluster.bench.report import BenchReport, judge, limit, median, quotient, required
-from cluster.spec import require_extra
-from cluster.system.engines import require_engine
-from cluster.system.exits import UnfitEnvironmentError
+from cluster.common.exits import UnfitEnvironmentError
+from cluster.emulator.kind.engines import require_engine
+from cluster.emulator.spec import require_extra
 from node.config import BADGER, ENGINES_WITHOUT_GO
 from node.system.counters import device_written_bytes, written_bytes
 from wal import SyncPolicy

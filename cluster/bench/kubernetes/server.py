@@ -14,8 +14,8 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import ChildError, free_ports, wait_until
-from cluster.system.closing import Closing
-from cluster.system.endpoints import HOST
+from cluster.common.closing import Closing
+from cluster.common.files.endpoints import HOST
 
 PROGRAMS: Final = {
     "kube-apiserver": "install conda-forge's package kubernetes-server, and add it to PATH",

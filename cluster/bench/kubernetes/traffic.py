@@ -23,7 +23,7 @@ from typing import Any, Final, NamedTuple
 
 from cluster.bench.children import ChildError, wait_until
 from cluster.bench.kubernetes.server import UNANSWERED, ApiServer
-from cluster.system.closing import Closing
+from cluster.common.closing import Closing
 
 OBJECTS: Final = "/api/v1/namespaces/default/configmaps"
 KEY_PREFIX: Final = b"/registry/configmaps/default/"

@@ -39,9 +39,9 @@ from cluster.bench.paper.tables import NODES
 from cluster.bench.report import BenchReport
 from cluster.client.api import Client
 from cluster.client.types import ClientConfig
-from cluster.local import LocalCluster
-from cluster.view.frames import ClusterFrame
-from cluster.view.limits import capacity, group_limit
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.limits import capacity, group_limit
 from node.hardware.notation import read_hardware
 from node.limits import KIB, MIB
 from wal.common.quantities import SECOND

@@ -22,20 +22,20 @@ from cluster.bench.page import Section
 from cluster.bench.peers.side import PYSYNCOBJ, Product
 from cluster.bench.peers.speed import require_peers
 from cluster.bench.report import BenchReport, limit, required
-from cluster.chaos.evidence.record import REAL, Evidence, new_directory
-from cluster.chaos.plan.plan import Plan
-from cluster.chaos.play.etcd_client import Gateway
-from cluster.chaos.play.inspector import TICK_S
-from cluster.chaos.play.run import Run
-from cluster.chaos.report.files import conclude
-from cluster.chaos.report.result import RunResult
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario.files import load
-from cluster.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
-from cluster.check.finding import Verdict
-from cluster.kinds.server.inspector import ServerInspector
-from cluster.local import LocalCluster
-from cluster.system.exits import UnfitEnvironmentError
+from cluster.common.exits import UnfitEnvironmentError
+from cluster.emulator.local import LocalCluster
+from cluster.testing.chaos.evidence.record import REAL, Evidence, new_directory
+from cluster.testing.chaos.plan.plan import Plan
+from cluster.testing.chaos.play.etcd_client import Gateway
+from cluster.testing.chaos.play.inspector import TICK_S
+from cluster.testing.chaos.play.run import Run
+from cluster.testing.chaos.report.files import conclude
+from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario.files import load
+from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
+from cluster.testing.check.finding import Verdict
+from cluster.testing.kinds.server.inspector import ServerInspector
 
 SCENARIOS: Final = (
     "power-cut-all", "power-cut-partition", "restart-all-skewed", "pause-leader-read",

@@ -16,11 +16,11 @@ import psutil
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources, wait_until
 from cluster.bench.clusters import launched
 from cluster.bench.harness import temporary
-from cluster.chaos.play.etcd_client import TIMEOUT_S, post
-from cluster.kinds.server.layout import read_layout
-from cluster.kinds.server.recipe import RECIPES
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.endpoints import HOST
+from cluster.common.files.endpoints import HOST
+from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.testing.chaos.play.etcd_client import TIMEOUT_S, post
+from cluster.testing.kinds.server.layout import read_layout
+from cluster.testing.kinds.server.recipe import RECIPES
 
 STATUS: Final = "/v3/maintenance/status"
 

@@ -15,8 +15,8 @@ from cluster.bench.children import wait_until
 from cluster.bench.peers.etcd import find_etcd, newest_etcd
 from cluster.bench.peers.side import PYSYNCOBJ, STATUS, PeerSide, Product
 from cluster.bench.replication.contestants import Case, Sample
-from cluster.spec import require_extra
-from cluster.system.exits import MissingExtraError
+from cluster.common.exits import MissingExtraError
+from cluster.emulator.spec import require_extra
 from wal.common.extras import install_hint
 
 BENCHMARK: Final = "etcd-benchmark"

@@ -21,8 +21,8 @@ from cluster.bench.page import Section, table
 from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.replication.emulated import emulated
 from cluster.bench.report import BenchReport, limit, rounded
-from cluster.local import LocalCluster
-from cluster.system.exits import MissingExtraError, UnavailableError
+from cluster.common.exits import MissingExtraError, UnavailableError
+from cluster.emulator.local import LocalCluster
 from node.status.metrics import WalSnapshot
 from wal.common.extras import install_hint
 

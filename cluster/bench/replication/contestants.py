@@ -25,8 +25,8 @@ from cluster.bench.replication import bare_pipe
 from cluster.bench.replication.bare_pipe import Plan, encode_plan
 from cluster.bench.replication.driver import PacedPlan
 from cluster.bench.report import median, rounded
-from cluster.view.frames import ClusterFrame
-from cluster.view.readiness import caught_up_in_all_groups
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.readiness import caught_up_in_all_groups
 from node.limits import KIB, MIB
 from node.storage.snapshots import SNAPSHOT_DIRECTORY
 from node.system.counters import cpu_seconds, written_bytes

@@ -15,8 +15,8 @@ from cluster.bench.harness import temporary
 from cluster.bench.peers.side import Product
 from cluster.bench.replication.senders import LEADER, SENDERS, move_etcd_leader
 from cluster.bench.replication.traffic import Load, Sample, Traffic
-from cluster.local import LocalCluster
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.frames import ClusterFrame
 
 WARM_S: Final = 2.0
 LOOK_S: Final = 0.5

@@ -25,9 +25,9 @@ from cluster.bench.replication.hardware import SHARE_MIN
 from cluster.bench.replication.senders import LEADER, SENDERS
 from cluster.bench.replication.traffic import KEY_BYTES, Load, operations_per_s
 from cluster.bench.report import Ratio, judge, limit, quotient, rounded
-from cluster.local import LocalCluster
-from cluster.supervisor.control import Control
-from cluster.view.limits import capacity
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.limits import capacity
+from cluster.emulator.supervisor.control import Control
 from node.hardware.notation import read_hardware
 from node.limits import KIB
 from node.storage.snapshots import SNAPSHOT_DIRECTORY

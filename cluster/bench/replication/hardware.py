@@ -21,8 +21,8 @@ from cluster.bench.replication.emulated import WARM_S, emulated, run_load
 from cluster.bench.replication.senders import LEADER
 from cluster.bench.replication.traffic import KEY_BYTES, Load, operations_per_s
 from cluster.bench.report import Ratio, judge, limit, quotient, rounded
-from cluster.knobs.presets import PRESETS
-from cluster.view.limits import capacity, commit_ns, group_limit, spread_limit
+from cluster.emulator.knobs.presets import PRESETS
+from cluster.emulator.status.limits import capacity, commit_ns, group_limit, spread_limit
 from node.hardware.notation import read_hardware
 from node.limits import KIB
 from wal.common.extras import ExtraError, require

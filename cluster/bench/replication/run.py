@@ -26,9 +26,9 @@ from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, O
 from cluster.bench.replication.hardware import SETTINGS, hardware_ratios, measure_setting
 from cluster.bench.replication.snapshot import measure_snapshot, snapshot_ratios
 from cluster.bench.report import Ratio, judge, limit, median, quotient
-from cluster.local import LocalCluster
-from cluster.system.exits import UsageError
-from cluster.system.suggestions import choices
+from cluster.common.exits import UsageError
+from cluster.common.text.suggestions import choices
+from cluster.emulator.local import LocalCluster
 from node.limits import KIB, LOG_STATES, LOG_STATES_SMALL, MIB
 
 PARTS_ON_RAY: Final = ("goals", "matrix")

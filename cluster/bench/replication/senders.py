@@ -11,10 +11,10 @@ from typing import Any, Final
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
 from cluster.bench.replication.traffic import Done, Load, Send
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.producer import Producer
 from cluster.client.types import ClientError
-from cluster.dlog.admin import Admin
-from cluster.dlog.producer import Producer
-from cluster.local import LocalCluster
+from cluster.emulator.local import LocalCluster
 
 LEADER: Final = 1
 LOG: Final = "bench"

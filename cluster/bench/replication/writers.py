@@ -25,9 +25,9 @@ from cluster.bench.replication.contestants import (
     take_turns,
     usage_of,
 )
-from cluster.load.live import KEYS
-from cluster.local import LocalCluster
-from cluster.supervisor import own_load
+from cluster.emulator.load.live import KEYS
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.supervisor import own_load
 from node.limits import KIB
 
 NODES: Final = (3, 5)

@@ -19,10 +19,10 @@ from cluster.bench.page import Columns, Section, table
 from cluster.bench.replication.contestants import size_text
 from cluster.bench.report import BenchReport, judge, median
 from cluster.bench.scale.model import COSTS, TERMS, LoadCase, cost_of, fit
-from cluster.sim.world.priced import Price, PricedWorld, Prices
-from cluster.sim.world.world import LivenessError
-from cluster.system.exits import UsageError
-from cluster.system.text import TextError, read_json
+from cluster.common.exits import UsageError
+from cluster.common.text.plain import TextError, read_json
+from cluster.testing.sim.world.priced import Price, PricedWorld, Prices
+from cluster.testing.sim.world.world import LivenessError
 from node.limits import KIB, MIB
 
 NODES: Final = (3, 5, 11, 21, 51, 101)

@@ -24,11 +24,11 @@ from typing import Any, Final
 from cluster.bench.harness import LEAST_S, Bench, Results, Row, Say, by_turns, medians_of, repeated
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.report import BenchReport, Ratio, judge, limit, median
-from cluster.system.exits import UsageError
-from node.compression import BatchCompression
+from cluster.common.exits import UsageError
 from node.kv.commands import encode, put
-from node.lanes.codec import build_batch
 from node.raft.types import Batch, GroupId, Index, Term
+from node.wire.codec import build_batch
+from node.wire.compression import BatchCompression
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, Record, SyncPolicy
 from wal.compression import CODECS, Codec, MissingCodecError, require
 

@@ -14,8 +14,8 @@ from typing import Final
 
 import click
 
-from cluster.system.known import known_clusters, options_to_start
-from cluster.system.paths import list_runs
+from cluster.common.files.known import known_clusters, options_to_start
+from cluster.common.files.paths import list_runs
 from dashboard.cli.common.options import CLUSTER_SETTING
 
 _ADVICE: Final = re.compile(

@@ -1,6 +1,6 @@
 """Lets every choice on the command line be written in any case. `Verb` applies it to all its parameters.
 
-The words of faults, knobs and files are read elsewhere, with `cluster.system.suggestions.as_choice`.
+The words of faults, knobs and files are read elsewhere, with `cluster.common.text.suggestions.as_choice`.
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from typing import Any, Final
 
 import click
 
-from cluster.system.endpoints import APIS
-from cluster.system.suggestions import as_choice
+from cluster.common.files.endpoints import APIS
+from cluster.common.text.suggestions import as_choice
 
 _FLAGS: Final = frozenset((
     "--availability", "--concurrency", "--consistency-models", "--nemesis", "--profile", "--topology", "--wait",

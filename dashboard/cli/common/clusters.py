@@ -8,11 +8,11 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.output import advise_on
 
 if TYPE_CHECKING:
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
 
 ASK_S: Final = 2.0
 """The supervisor answers in a ms, on a busy machine later; a verb whose time is over waits no longer."""
@@ -20,7 +20,7 @@ ASK_S: Final = 2.0
 
 def attach(cluster: str | None) -> LocalCluster:
     """Connect to the cluster that `--cluster` names; closed when the verb ends."""
-    from cluster.local import STEP_VARIABLE, LocalCluster
+    from cluster.emulator.local import STEP_VARIABLE, LocalCluster
 
     found = LocalCluster.attach(cluster)
     advise_on(found.run_dir.name)
@@ -32,8 +32,8 @@ def attach(cluster: str | None) -> LocalCluster:
 
 def note_release_of(name: str) -> None:
     """Name both versions if a cluster of this name runs, and another release has started it."""
-    from cluster.supervisor.control import Control
-    from cluster.system.paths import FileLock, run_dir_of
+    from cluster.common.files.paths import FileLock, run_dir_of
+    from cluster.emulator.supervisor.control import Control
 
     if FileLock.is_held(run_dir := run_dir_of(name)):
         with (
@@ -45,8 +45,8 @@ def note_release_of(name: str) -> None:
 
 def only_cluster() -> str:
     """Return the name of the only running cluster, or else of the only stored one."""
-    from cluster.system.known import how_to_begin, known_clusters
-    from cluster.system.paths import list_runs
+    from cluster.common.files.known import how_to_begin, known_clusters
+    from cluster.common.files.paths import list_runs
 
     running = [run.name for run in list_runs() if run.alive]
     names = running or [name for name, _ in known_clusters()]
@@ -59,7 +59,7 @@ def only_cluster() -> str:
 
 def why_no_quorum(cluster: LocalCluster, error: str) -> str:
     """Return why no leader answered: too few nodes run, says the supervisor; else the client's word."""
-    from cluster.view.tables import lost_quorum, obstacles
+    from cluster.emulator.status.tables import lost_quorum, obstacles
 
     with contextlib.suppress(CommandError):  # it is busy, or gone: the client's word has to do
         frame = cluster.last_frame(ASK_S)

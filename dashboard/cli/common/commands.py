@@ -14,7 +14,7 @@ from typing import Any, Final, NamedTuple, TypeVar
 import click
 from click.shell_completion import CompletionItem
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.manual import reading_commands
 from dashboard.cli.common.running import State
 
@@ -73,7 +73,7 @@ class LazyGroup(_Documented, click.Group):
         self.default = default
 
     def _lacks_verb(self, ctx: click.Context, args: list[str]) -> bool:
-        from cluster.system.known import known_clusters
+        from cluster.common.files.known import known_clusters
 
         if not args:
             return not ctx.resilient_parsing

@@ -10,13 +10,13 @@ from pathlib import Path
 import click
 from click.shell_completion import CompletionItem
 
-from cluster.system.exits import CommandError
-from cluster.system.names import NUMBERED
+from cluster.common.exits import CommandError
+from cluster.common.names import NUMBERED
 
 
 def clusters(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
     """Offer the names of running and stopped clusters, or else paths."""
-    from cluster.system.known import known_clusters
+    from cluster.common.files.known import known_clusters
 
     try:
         return _names_or_paths(dict(known_clusters()), begun)
@@ -26,7 +26,7 @@ def clusters(_: click.Context, __: click.Parameter, begun: str) -> list[Completi
 
 def scenarios(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
     """Offer the scenarios that come with raftdeck, or else paths."""
-    from cluster.chaos.scenario.files import OPTIONAL_STAGES, names, stages
+    from cluster.testing.chaos.scenario.files import OPTIONAL_STAGES, names, stages
 
     return _names_or_paths([*names(), *stages(), *OPTIONAL_STAGES, "all"], begun)
 
@@ -40,9 +40,9 @@ def lessons(_: click.Context, __: click.Parameter, begun: str) -> list[Completio
 
 def selectors(context: click.Context, _: click.Parameter, begun: str) -> list[str]:
     """Offer the words that select nodes, and the nodes of running clusters, also after a comma."""
-    from cluster.spec import load_spec
-    from cluster.system.paths import list_runs, nodes_of
-    from cluster.view.selectors import SELECTORS
+    from cluster.common.files.paths import list_runs, nodes_of
+    from cluster.emulator.spec import load_spec
+    from cluster.emulator.status.selectors import SELECTORS
 
     nodes: set[str] = set()
     regions: list[str] = []

@@ -11,7 +11,7 @@ from typing import Final
 
 import click
 
-from cluster.system.suggestions import nearest
+from cluster.common.text.suggestions import nearest
 
 SUGGESTIONS_MAX: Final = 4
 

@@ -12,17 +12,17 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 
 import click
 
-from cluster.chaos.plan.request import Overrides
-from cluster.chaos.scenario.kinds import NEMESES, SECONDS_MAX, GuestKind, LatencyDist
-from cluster.system.exits import UsageError
-from cluster.system.kinds.protocol import OF_HARDWARE
+from cluster.common.exits import UsageError
+from cluster.emulator.kind.protocol import OF_HARDWARE
+from cluster.testing.chaos.plan.request import Overrides
+from cluster.testing.chaos.scenario.kinds import NEMESES, SECONDS_MAX, GuestKind, LatencyDist
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
 from node.config import GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.supervisor.children.processes import NodeProgram
+    from cluster.emulator.supervisor.children.processes import NodeProgram
 
 
 _NAME: Final = r"[A-Za-z][\w.-]*"
@@ -154,7 +154,7 @@ def take_program(settings: dict[str, Any]) -> NodeProgram | None:
     del settings["program"]
     if command is None:
         return None
-    from cluster.supervisor.children.processes import NodeProgram
+    from cluster.emulator.supervisor.children.processes import NodeProgram
 
     if "." in (name := settings["name"] or "") and os.path.isfile(name):
         raise UsageError(misplaced(command[0], name, "the name of the cluster"))

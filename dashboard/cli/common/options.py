@@ -9,7 +9,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common import completers
 
 if TYPE_CHECKING:
@@ -111,7 +111,7 @@ def on_option(what: str) -> Decorator:
 
     def check(_context: click.Context, _option: click.Parameter, text: str | None) -> str:
         if text is not None:
-            from cluster.spec import check_on
+            from cluster.emulator.spec import check_on
 
             check_on(text)
         return text or ""

@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 
 _TO_COPY: Final = ("report: ", "with: ", "raftdeck ")
 """A line with a path or a command is pasted, so it gets no line break."""
@@ -63,7 +63,7 @@ def addressed(text: str) -> str:
 
 def note(text: str) -> None:
     """Tell a person something: on stderr, as everything that is not data."""
-    from cluster.system.text import printable
+    from cluster.common.text.plain import printable
 
     with contextlib.suppress(OSError):  # the exit code speaks where nothing else can
         click.echo(printable(addressed(text), keep="\n\t"), err=True)
@@ -84,7 +84,7 @@ def fitted(verdict: str) -> str:
     """Return a verdict whose long lines break between words, if all output goes to a terminal."""
     import shutil
 
-    from cluster.system import widths
+    from cluster.common.text import widths
 
     if not all(stream and stream.isatty() for stream in (sys.stdout, sys.stderr)):
         return verdict

@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from cluster.system.exits import CommandError
-from cluster.system.output_files import check_output
-from cluster.system.output_kinds import OutputKind
+from cluster.common.exits import CommandError
+from cluster.common.files.output_files import check_output
+from cluster.common.files.output_kinds import OutputKind
 
 
 def output_option(name: str, kind: OutputKind, text: str) -> Callable[[Any], Any]:

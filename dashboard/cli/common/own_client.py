@@ -7,11 +7,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
 from dashboard.cli.common.options import all_of
 
 if TYPE_CHECKING:
-    from cluster.supervisor.children.processes import NodeProgram
+    from cluster.emulator.supervisor.children.processes import NodeProgram
 
 client_options: Final = all_of(
     click.option("--client", type=click.Path(), metavar="FILE", help="With --server: your client, which sends the requests. A .py file with a class Client, or any executable (docs/how-to/test-with-a-client.md)."),
@@ -31,7 +31,11 @@ def take_client(
             flag = "--client-option" if lines else "--client-python"
             raise UsageError(f"{flag} is for your own client; name it with --client")
         return server
-    from cluster.kinds.server.clients.program import ClientProgram, option_value, with_client
+    from cluster.testing.kinds.server.clients.program import (
+        ClientProgram,
+        option_value,
+        with_client,
+    )
 
     options = {name: option_value(text) for name, text in _pairs(lines).items()}
     return with_client(server, ClientProgram(path, python=python, options=options), workload)
@@ -41,8 +45,8 @@ def take_for_load(settings: dict[str, Any], server: NodeProgram | None) -> NodeP
     """As `take_client`, for `up`. With a client, `--workload` chooses the requests of the knob `load`."""
     if settings["client"] is None:
         return take_client(settings, server)
-    from cluster.kinds.server.clients.ledgers import workload_of_load
-    from cluster.kinds.server.clients.program import client_of
+    from cluster.testing.kinds.server.clients.ledgers import workload_of_load
+    from cluster.testing.kinds.server.clients.program import client_of
 
     if settings["workload_rate"]:
         raise UsageError(

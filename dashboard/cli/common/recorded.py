@@ -10,14 +10,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import only_cluster
 from dashboard.cli.common.output import note
 from dashboard.cli.common.running import State
 
 if TYPE_CHECKING:
-    from cluster.recording.reader import Recording
+    from cluster.emulator.recording.reader import Recording
 
 RUN_HELP: Final = (
     "RUN is the name of a cluster, its data directory, or the file of a recording. NAME is the newest run"
@@ -27,8 +27,8 @@ RUN_HELP: Final = (
 
 def find_place(run: str) -> tuple[Path, int | None]:
     """Resolve RUN: where its recording is, and which life is meant (None: the newest)."""
-    from cluster.system.known import known_clusters
-    from cluster.system.paths import default_data_dir
+    from cluster.common.files.known import known_clusters
+    from cluster.common.files.paths import default_data_dir
 
     name, at, number = run.rpartition("@")
     if not at or not number.isdigit():
@@ -67,7 +67,7 @@ def run_argument(function: Callable[..., Any]) -> Callable[..., Any]:
 
 def open_recording(run: str) -> Recording:
     """Open what RUN names; what of it cannot be read is told on stderr."""
-    from cluster.recording.reader import Recording
+    from cluster.emulator.recording.reader import Recording
 
     place, number = find_place(run)
     if os.path.isfile(place / "evidence.json"):  # the directory of a test

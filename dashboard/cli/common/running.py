@@ -13,10 +13,10 @@ from typing import Any, TextIO
 
 import click
 
-from cluster.system.exits import CommandError, Exit, is_of_output
+from cluster.common.exits import CommandError, Exit, is_of_output
 from dashboard.cli.common.manual import with_reading_commands
 from dashboard.cli.common.output import is_unicode, note
-from node.assertions import NO_ASSERTIONS
+from node.process.assertions import NO_ASSERTIONS
 
 
 @dataclass(slots=True)
@@ -41,7 +41,7 @@ class State:
 
     def lacks_file(self) -> bool:
         """Tell whether there is certainly no settings file. `file_settings` reports all other problems."""
-        from cluster.system.paths import config_path
+        from cluster.common.files.paths import config_path
 
         try:
             config_path().stat()
@@ -51,7 +51,7 @@ class State:
 
     def file_settings(self) -> dict[str, Any]:
         """Return the settings of the TOML file."""
-        from cluster.system.paths import config_path
+        from cluster.common.files.paths import config_path
         from dashboard.cli.common.settings import read_settings
 
         return read_settings(self.config or config_path(), required=self.config is not None)

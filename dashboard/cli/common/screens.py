@@ -10,7 +10,7 @@ from contextlib import closing, contextmanager, nullcontext
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.output import is_unicode, note
 from node.system import cluster_time
 
@@ -25,7 +25,7 @@ TICKS_FAR: Final = 4
 
 def data_dir_of(run_dir: Path) -> Path | None:
     """Return where a cluster's data is: its lock says so, even if its supervisor hangs."""
-    from cluster.system.paths import FileLock
+    from cluster.common.files.paths import FileLock
 
     holder = FileLock.read_holder(run_dir)
     return None if holder is None else Path(holder.data_dir)

@@ -6,12 +6,12 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
 
 if TYPE_CHECKING:
-    from cluster.supervisor.children.processes import NodeProgram
+    from cluster.emulator.supervisor.children.processes import NodeProgram
 
 property_option: Final = click.option("--property", "properties", multiple=True, metavar="NAME=VALUE", help="With --server: add a line to its properties. Repeat it for several.")  # fmt: skip
 network_option: Final = click.option("--network", type=click.Choice(["proxy", "packets"]), help="With --server: connect the nodes through TCP proxies, or give each its own address on a packet switch. Default: as in the recipe, or proxy.")  # fmt: skip
@@ -31,7 +31,7 @@ def take_server(given: dict[str, Any]) -> NodeProgram | None:
         return None
     if given.get("program") is not None:
         raise UsageError("a cluster runs either --bin or --server")
-    from cluster.supervisor.children.processes import NodeProgram
+    from cluster.emulator.supervisor.children.processes import NodeProgram
 
     args = click.get_current_context().meta.get(NODE_ARGUMENTS, ())
     program = NodeProgram.of_server(server, args, properties=properties, network=network)
@@ -41,7 +41,7 @@ def take_server(given: dict[str, Any]) -> NodeProgram | None:
 
 def check_nodes(program: NodeProgram, nodes: int | None) -> None:
     """Raise `UsageError` if `-n` contradicts the parts of a recipe."""
-    from cluster.kinds.server.find import check_size
+    from cluster.testing.kinds.server.find import check_size
 
     if nodes and program.server:
         check_size(program.server, nodes)

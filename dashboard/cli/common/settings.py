@@ -13,11 +13,11 @@ from typing import Any, Final, get_args
 
 import click
 
-from cluster.system.endpoints import SERVICE_PORTS
-from cluster.system.exits import CommandError, Exit
-from cluster.system.kinds.protocol import OF_HARDWARE
-from cluster.system.suggestions import did_you_mean
-from cluster.system.text import parse_toml, read_text
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.endpoints import SERVICE_PORTS
+from cluster.common.text.plain import parse_toml, read_text
+from cluster.common.text.suggestions import did_you_mean
+from cluster.emulator.kind.protocol import OF_HARDWARE
 from dashboard.cli.common.options import CLUSTER_SETTING, Decorator, Setting, all_of, option_of
 from node.config import NodeSettings
 from wal.common.quantities import read_whole, unit_in_name

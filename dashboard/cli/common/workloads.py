@@ -7,7 +7,7 @@ from typing import Any
 import click
 from click.shell_completion import CompletionItem
 
-from cluster.chaos.workloads.catalog import is_file, located
+from cluster.testing.chaos.workloads.catalog import is_file, located
 
 
 class NameOrFile(click.Choice):  # type: ignore[type-arg]  # generic only in newer releases of click

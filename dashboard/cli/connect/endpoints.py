@@ -6,9 +6,9 @@ from typing import Final
 
 import click
 
-from cluster.system.endpoints import APIS, SERVICES
-from cluster.system.exits import UsageError
-from cluster.system.suggestions import choices
+from cluster.common.exits import UsageError
+from cluster.common.files.endpoints import APIS, SERVICES
+from cluster.common.text.suggestions import choices
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option

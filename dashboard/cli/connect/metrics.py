@@ -23,11 +23,11 @@ def metrics(cluster: str | None, rules: bool) -> None:
     if rules:
         from importlib.resources import files
 
-        click.echo((files("cluster.gateways.metrics") / "alerts.yml").read_bytes(), nl=False)
+        click.echo((files("cluster.services.metrics") / "alerts.yml").read_bytes(), nl=False)
         return
-    from cluster.spec import require_extra
+    from cluster.emulator.spec import require_extra
 
     require_extra("metrics", "prometheus_client")
-    from cluster.gateways.metrics.families import all_points, text_of
+    from cluster.services.metrics.families import all_points, text_of
 
     click.echo(text_of(all_points(attach(cluster).frame())), nl=False)

@@ -7,7 +7,7 @@ import socket
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option
 from dashboard.cli.common.output import note
@@ -36,10 +36,10 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
     """
     import asyncio
 
-    from cluster.local import LocalCluster, find_run_dir
-    from cluster.proxy.guard import Guard
-    from cluster.spec import require_extra
-    from cluster.system.endpoints import HOST
+    from cluster.common.files.endpoints import HOST
+    from cluster.emulator.local import LocalCluster, find_run_dir
+    from cluster.emulator.spec import require_extra
+    from cluster.external.proxy.guard import Guard
 
     require_extra("web", "textual_serve")
     run_dir = find_run_dir(cluster)

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, cluster_option, large_option, light_option
@@ -71,7 +71,7 @@ def dash(
             raise CommandError(Exit.USAGE, "give a running CLUSTER or --replay RUN, not both")
         look = look_of(ascii_only=ascii_only, light=light, hz=hz, shots=shots)
         return show_recording(replay, look, large=large)
-    from cluster.local import find_run_dir
+    from cluster.emulator.local import find_run_dir
 
     run_dir = find_run_dir(name or cluster)
     advise_on(run_dir.name)

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any, Final, Self
 import click
 from click.core import ParameterSource
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, json_option, large_option, light_option
@@ -23,10 +23,10 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.screens import live_controller, look_of, run_app
 
 if TYPE_CHECKING:
-    from cluster.kinds.built_in.demo.summary import DemoSummary
-    from cluster.load.demo import DemoPlan
-    from cluster.local import LocalCluster
-    from cluster.spec import ClusterSpec
+    from cluster.emulator.local import LocalCluster
+    from cluster.emulator.spec import ClusterSpec
+    from cluster.testing.kinds.built_in.demo.summary import DemoSummary
+    from cluster.testing.load.demo import DemoPlan
     from dashboard.screen.live_tour import LiveTour
 
 SIGNALLED: Final = 128
@@ -80,8 +80,8 @@ class DemoData:
         note(f"the data stays until you remove it with: raftdeck rm {where}")
 
     def _name_report(self) -> None:
-        from cluster.chaos.evidence.record import REPORT
-        from cluster.system.paths import DEMO_RUN_DIR
+        from cluster.common.files.paths import DEMO_RUN_DIR
+        from cluster.testing.chaos.evidence.record import REPORT
 
         if (report := self._directory / DEMO_RUN_DIR / REPORT).exists():
             note(f"report: {report}")
@@ -182,10 +182,10 @@ def _prepare(
     nodes: int, seconds: float, source: Path | None, data: Path | None, *, slow: bool
 ) -> tuple[ClusterSpec, DemoPlan]:
     """Return the cluster to start and what to write to it; CommandError for a wrong wish."""
-    from cluster.load.demo import plan_rounds, plan_slowly
-    from cluster.load.workload import WorkloadError, read_input, standard_library
-    from cluster.spec import ClusterSpec
-    from cluster.system.paths import default_data_dir
+    from cluster.common.files.paths import default_data_dir
+    from cluster.emulator.load.workload import WorkloadError, read_input, standard_library
+    from cluster.emulator.spec import ClusterSpec
+    from cluster.testing.load.demo import plan_rounds, plan_slowly
 
     name = time.strftime("demo-%m%d-%H%M%S")
     data_dir = (data or default_data_dir(name)).absolute()
@@ -206,7 +206,7 @@ def _prepare(
 
 def _run(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
     """Run the demo; CommandError for anything that keeps it from happening."""
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
 
     screen = Screen()
     workload = plan.workload
@@ -227,7 +227,7 @@ def _run(spec: ClusterSpec, plan: DemoPlan, seconds: float) -> DemoSummary:
 
 def _work(cluster: LocalCluster, plan: DemoPlan, seconds: float, screen: Screen) -> DemoSummary:
     """Write, tour, heal, read back."""
-    from cluster.kinds.built_in.demo.conduct import Demo
+    from cluster.testing.kinds.built_in.demo.conduct import Demo
 
     run = Demo(cluster, plan, screen.say)
     writer = run.writer
@@ -269,8 +269,8 @@ def _on_screen(
     large: bool,
 ) -> int:
     """Start a cluster, show the tour on it, and end it when the dashboard is left."""
-    from cluster.kinds.built_in.demo.waves import LOG_POLICY
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
+    from cluster.testing.kinds.built_in.demo.waves import LOG_POLICY
     from dashboard.screen.live_tour import LiveTour
 
     note(f"starting {spec.nodes} nodes; data: {spec.data_dir}")

@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.text import printable
+from cluster.common.exits import CommandError, Exit
+from cluster.common.text.plain import printable
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import cluster_option, json_option, mode_option, yes_option
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from cluster.client.api import Client
     from cluster.client.store import Store
     from cluster.client.types import ReadMode
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
     from node.kv.model import KeyValue, Select
     from node.kv.outcomes import Outcome
     from node.raft.types import NodeId
@@ -333,7 +333,7 @@ def _reader(
     """Return the node to read from, or None for a linearizable read."""
     if node is None and not local:
         return None
-    from cluster.view.selectors import select
+    from cluster.emulator.status.selectors import select
     from node.raft.types import NodeId
 
     frame = cluster.frame()
@@ -412,7 +412,7 @@ def store_of(cluster: LocalCluster, timeout: float | None, effect: str = "") -> 
     """Yield a `Store` whose errors become exit codes, as in `_client`."""
     from cluster.client.core import NEEDS_ONE_GROUP
     from cluster.client.store import Store
-    from cluster.local import outline_of
+    from cluster.emulator.local import outline_of
     from node.kv.model import RefusedError, Why
 
     if outline_of(cluster).groups > 1:

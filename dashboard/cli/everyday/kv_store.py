@@ -20,8 +20,8 @@ import click
 
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import NoQuorumError
-from cluster.system.exits import CommandError, Exit
-from cluster.system.scripts import check_scripts
+from cluster.common.exits import CommandError, Exit
+from cluster.external.workdir.scripts import check_scripts
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group

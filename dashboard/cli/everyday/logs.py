@@ -10,8 +10,8 @@ from typing import BinaryIO, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.text import printable
+from cluster.common.exits import CommandError, Exit
+from cluster.common.text.plain import printable
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -60,9 +60,9 @@ def logs(selector: str, lines: int, follow: bool, cluster: str | None) -> None:
 
 def _log_paths(cluster: str | None, selector: str) -> dict[str, Path]:
     """Return the log files by node name, of a running cluster or of a data directory."""
-    from cluster.local import data_dir_named
-    from cluster.spec import load_spec
-    from cluster.view.selectors import select
+    from cluster.emulator.local import data_dir_named
+    from cluster.emulator.spec import load_spec
+    from cluster.emulator.status.selectors import select
 
     try:
         found = attach(cluster)

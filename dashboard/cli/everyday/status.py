@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster import view
+from cluster.emulator import status as view
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -22,10 +22,10 @@ from dashboard.cli.common.options import ascii_option, cluster_option, json_opti
 from dashboard.cli.common.output import is_unicode, note, print_json
 
 if TYPE_CHECKING:
-    from cluster.gateways.services import Health
-    from cluster.local import LocalCluster
-    from cluster.spec import ClusterSpec
-    from cluster.view.frames import ClusterFrame
+    from cluster.emulator.local import LocalCluster
+    from cluster.emulator.spec import ClusterSpec
+    from cluster.emulator.status.frames import ClusterFrame
+    from cluster.services.common.listening import Health
     from dashboard.sources.source import FrameSource
 
 LOOK_S: Final = 0.1
@@ -75,9 +75,9 @@ def status(
     if watch:
         _watch(cluster, group, **options)
         return
-    from cluster.local import outline_of
-    from cluster.system.exits import CommandError, Exit
-    from cluster.system.refusals import describe_refusals, read_refusals
+    from cluster.common.exits import CommandError, Exit
+    from cluster.common.files.refusals import describe_refusals, read_refusals
+    from cluster.emulator.local import outline_of
 
     conditions = view.conditions.parse_conditions(wait) if wait else None
     found = attach(cluster)
@@ -95,7 +95,7 @@ def status(
     services = _services(found) if outline.services else {}
     refusals = read_refusals(found.run_dir)
     if options["as_json"]:
-        from cluster.view.servers import user_document
+        from cluster.emulator.status.servers import user_document
 
         mode = {
             "realistic": outline.has_gateway and outline.realistic,
@@ -118,17 +118,17 @@ def status(
 
 
 def _services(cluster: LocalCluster) -> dict[str, Health]:
-    from cluster.gateways.services import probe
+    from cluster.services.common.listening import probe
 
     return {name: probe(cluster, name) for name in cluster.spec.services}
 
 
 def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
-    from cluster.view import kafka
-    from cluster.view.dlog import troubles, without_sequencer
-    from cluster.view.figures import figure_lines, return_lines
-    from cluster.view.signs import in_ascii
-    from cluster.view.tables import aligned, headline, knob_lines, status_table
+    from cluster.emulator.status import kafka
+    from cluster.emulator.status.dlog import troubles, without_sequencer
+    from cluster.emulator.status.figures import figure_lines, return_lines
+    from cluster.emulator.status.symbols import in_ascii
+    from cluster.emulator.status.tables import aligned, headline, knob_lines, status_table
 
     shown = in_ascii if ascii_only else str
     width = _terminal_size().columns if sys.stdout.isatty() else None
@@ -142,7 +142,7 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
     knobs = knob_lines(frame.knobs, frame.load, frame.kind) + figure_lines(frame, group)
     knobs += return_lines(frame)
     if frame.emulation:
-        from cluster.view.hardware import hardware_lines
+        from cluster.emulator.status.hardware import hardware_lines
 
         knobs += hardware_lines(frame, group)
     note(
@@ -156,8 +156,8 @@ def _print(frame: ClusterFrame, group: int, *, ascii_only: bool) -> None:
 
 
 def _gateway_timers(spec: ClusterSpec, frame: ClusterFrame) -> str:
-    from cluster.gateways.etcd.peers import election_s
-    from cluster.view.tables import missing_brokers
+    from cluster.emulator.status.tables import missing_brokers
+    from cluster.services.etcd.peers import election_s
 
     parts = []
     if spec.elects_as_etcd:
@@ -178,14 +178,14 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
     """Return what the JSON document has beside the frame."""
     from dataclasses import asdict
 
-    from cluster.view.dlog import stopped
-    from cluster.view.parts import leaders_by_part
-    from cluster.view.readiness import spare_nodes
+    from cluster.emulator.status.dlog import stopped
+    from cluster.emulator.status.parts import leaders_by_part
+    from cluster.emulator.status.readiness import spare_nodes
 
     found = ((part.node, frame.obstacle(part.node, group)) for part in frame.nodes)
     emulated = {}
     if frame.emulation:
-        from cluster.view.hardware import hardware_document
+        from cluster.emulator.status.hardware import hardware_document
 
         emulated["hardware"] = hardware_document(frame, group)
     return {
@@ -207,8 +207,8 @@ def _verdicts(frame: ClusterFrame, group: int) -> dict[str, Any]:
 def _watch(
     cluster: str | None, group: int, *, plain_lines: bool, ascii_only: bool, as_json: bool
 ) -> None:
-    from cluster.local import find_run_dir
-    from cluster.system.exits import CommandError, Exit
+    from cluster.common.exits import CommandError, Exit
+    from cluster.emulator.local import find_run_dir
     from dashboard.sources.live import LiveSource
 
     if as_json:
@@ -223,8 +223,8 @@ def _watch(
 
 def _follow(source: FrameSource, group: int, *, plain_lines: bool, ascii_only: bool) -> None:
     """Print until interrupted, or until the cluster is gone."""
-    from cluster.view.narrator import narrate
-    from cluster.view.signs import in_ascii
+    from cluster.emulator.status.narrator import narrate
+    from cluster.emulator.status.symbols import in_ascii
     from dashboard.presenter.view import Size
     from dashboard.screen.film import Film
 

@@ -31,10 +31,10 @@ def ls(every: bool, as_json: bool) -> None:
     --all also lists stopped clusters whose data is in the default directory. raftdeck does not
     remember other directories that were given with `up --data`.
     """
-    from cluster.local import remove_leftovers
+    from cluster.common.files.known import how_to_begin, known_clusters
+    from cluster.emulator.local import remove_leftovers
+    from cluster.emulator.status.tables import aligned
     from cluster.operate.stored import look_at
-    from cluster.system.known import how_to_begin, known_clusters
-    from cluster.view.tables import aligned
 
     removed = remove_leftovers()
     stored = [each for _, path in known_clusters() if (each := look_at(path)) is not None]

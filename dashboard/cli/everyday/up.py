@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.endpoints import SERVICES
-from cluster.system.exits import CommandError, Exit, NoClusterError
-from cluster.system.names import NUMBERED
-from cluster.system.set_aside import undo_interrupted_recovery
+from cluster.common.exits import CommandError, Exit, NoClusterError
+from cluster.common.files.endpoints import SERVICES
+from cluster.common.files.set_aside import undo_interrupted_recovery
+from cluster.common.names import NUMBERED
 from dashboard.cli.common import guests, own_client, progress, servers
 from dashboard.cli.common.clusters import attach, note_release_of
 from dashboard.cli.common.commands import verb
@@ -23,17 +23,17 @@ from dashboard.cli.common.output import advise_on, note, print_json
 from dashboard.cli.common.settings import node_options, setting_option
 
 if TYPE_CHECKING:
-    from cluster.local import LocalCluster
-    from cluster.spec import ClusterSpec
-    from cluster.system.paths import Holder
-    from cluster.view.frames import ClusterFrame
+    from cluster.common.files.paths import Holder
+    from cluster.emulator.local import LocalCluster
+    from cluster.emulator.spec import ClusterSpec
+    from cluster.emulator.status.frames import ClusterFrame
     from wal.policy import SyncPolicy
 
 SILENT_S: Final = 5.0
 """`down` says why it waits after this long."""
 _SLOW_STOP: Final = "waiting for the nodes to stop; one with a slow disk first finishes its writes"
 RECORDING_BYTES: Final = 64 << 20
-"""`cluster.recording.writer` says how long that lasts."""
+"""`cluster.emulator.recording.writer` says how long that lasts."""
 _POLICY: Final[tuple[str, ...]] = ("segment_bytes", "fill_step_bytes", "prepare")
 
 
@@ -140,7 +140,7 @@ def up(
     changes the engine. With --server, the
     default name is that of the server.
     """
-    from cluster.local import LocalCluster, remove_leftovers
+    from cluster.emulator.local import LocalCluster, remove_leftovers
 
     for name in remove_leftovers():
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
@@ -182,8 +182,8 @@ def up(
 
 
 def _warn_of_settings(spec: ClusterSpec) -> None:
-    from cluster.knobs.hardware import setting_warnings
-    from cluster.knobs.timers import fitting_timers, timer_warning
+    from cluster.emulator.knobs.hardware import setting_warnings
+    from cluster.emulator.knobs.timers import fitting_timers, timer_warning
     from node.config import ETCD_ELECTION_MS, OWNER
 
     if spec.open_to != OWNER:
@@ -203,11 +203,11 @@ def _warn_of_settings(spec: ClusterSpec) -> None:
 
 def chosen_spec(given: dict[str, Any]) -> ClusterSpec:
     """Make the spec of what was given, over what the data directory holds, over defaults."""
-    from cluster.knobs.hardware import unfitted_spec, with_hardware, with_zero_as
-    from cluster.knobs.timers import names_timeouts, with_fitting_timers
-    from cluster.spec import ClusterSpec, load_spec
-    from cluster.supervisor.launch import require_extras
-    from cluster.system.paths import DEFAULT_NAME, default_data_dir
+    from cluster.common.files.paths import DEFAULT_NAME, default_data_dir
+    from cluster.emulator.knobs.hardware import unfitted_spec, with_hardware, with_zero_as
+    from cluster.emulator.knobs.timers import names_timeouts, with_fitting_timers
+    from cluster.emulator.spec import ClusterSpec, load_spec
+    from cluster.emulator.supervisor.launch import require_extras
     from wal.compression import CODECS, MissingCodecError, require
 
     if "data" in given:
@@ -245,9 +245,9 @@ def replaced_policy(base: ClusterSpec, text: str, changes: dict[str, Any]) -> Sy
 
 
 def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_json: bool) -> None:
-    from cluster.local import node_error
-    from cluster.view.parts import leaders_line
-    from cluster.view.servers import title_of
+    from cluster.emulator.local import node_error
+    from cluster.emulator.status.parts import leaders_line
+    from cluster.emulator.status.servers import title_of
 
     leader = frame.leader()
     spec = cluster.spec
@@ -304,7 +304,7 @@ def _announce(cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_
             f"host {host}: {', '.join(own)}{'; warning: the cluster stops if this host fails' if is_vital else ''}"
         )
     if spec.hardware:
-        from cluster.view.hardware import described
+        from cluster.emulator.status.hardware import described
 
         click.echo(f"emulated hardware: {described(spec, spec.names)}")
     click.echo(f"data: {spec.data_dir}")
@@ -315,7 +315,7 @@ def _endpoints(cluster: LocalCluster) -> dict[str, dict[int, str]]:
     """Return the addresses by API; for a recipe without one, by port."""
     spec = cluster.spec
     if spec.server and not spec.apis:
-        from cluster.kinds.server.layout import every_address
+        from cluster.testing.kinds.server.layout import every_address
 
         return every_address(spec)
     return {api: cluster.api_endpoints(api) for api in spec.apis}
@@ -353,7 +353,7 @@ def _watch(cluster: LocalCluster) -> None:
 
 def _say_how_it_ended(cluster: LocalCluster) -> None:
     """Return if the supervisor left in good order, else clean up and say so."""
-    from cluster.local import remove_leftovers
+    from cluster.emulator.local import remove_leftovers
 
     if cluster.run_dir.name in remove_leftovers():
         raise CommandError(
@@ -371,7 +371,12 @@ def down(cluster: str | None, as_json: bool) -> None:
 
     `raftdeck up` starts it again from its data, `raftdeck rm` removes the data.
     """
-    from cluster.local import end_cluster_of, find_run_dir, names_directory, remove_leftovers
+    from cluster.emulator.local import (
+        end_cluster_of,
+        find_run_dir,
+        names_directory,
+        remove_leftovers,
+    )
 
     removed = remove_leftovers()
     if cluster and names_directory(cluster) and (holder := end_cluster_of(Path(cluster))):
@@ -401,9 +406,9 @@ def down(cluster: str | None, as_json: bool) -> None:
 
 def _nothing_to_stop(cluster: str | None) -> str:
     """Say why a cluster has stopped by itself, without the usual advice to start it; empty if it has not."""
-    from cluster.local import data_dir_named
-    from cluster.system.known import known_clusters, stop_reason
-    from cluster.system.paths import list_runs
+    from cluster.common.files.known import known_clusters, stop_reason
+    from cluster.common.files.paths import list_runs
+    from cluster.emulator.local import data_dir_named
 
     if cluster is None and any(run.alive for run in list_runs()):
         return ""
@@ -414,9 +419,9 @@ def _nothing_to_stop(cluster: str | None) -> str:
 
 def _end_lost(name: str | None) -> Holder | None:
     """End the cluster that `ls` shows as running, although its run directory is gone."""
-    from cluster.local import end_cluster_of
-    from cluster.system.known import known_clusters
-    from cluster.system.paths import holder_of_data
+    from cluster.common.files.known import known_clusters
+    from cluster.common.files.paths import holder_of_data
+    from cluster.emulator.local import end_cluster_of
 
     named = [path for each, path in known_clusters() if name in (None, each)]
     running = [path for path in named if holder_of_data(path)]

@@ -10,9 +10,9 @@ from collections.abc import Callable
 from concurrent.futures import Future, wait
 from typing import Final, TypeVar
 
-from cluster.local import STEP_VARIABLE, LocalCluster
-from cluster.supervisor.control import Control
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.local import STEP_VARIABLE, LocalCluster
+from cluster.emulator.supervisor.control import Control
 
 T = TypeVar("T")
 LOOK_S: Final = 0.25

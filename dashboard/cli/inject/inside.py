@@ -7,7 +7,7 @@ import time
 
 import click
 
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -26,10 +26,10 @@ def execute(selector: str, command: tuple[str, ...], cluster: str | None) -> Non
     directory, terminal and environment, and goes on if the node is killed. The exit code is that of the command;
     125 if the network cannot be entered, 126 if the command cannot be started, and 127 if it is not found.
     """
-    from cluster.switch.entry import command_inside
-    from cluster.system.arrivals import open_arrivals
-    from cluster.system.endpoints import FirstClient
-    from cluster.view.selectors import select
+    from cluster.common.files.arrivals import open_arrivals
+    from cluster.common.files.endpoints import FirstClient
+    from cluster.emulator.status.selectors import select
+    from cluster.external.switch.entry import command_inside
 
     if not command or not command[0]:
         raise UsageError("name a command after --, as in: raftdeck node exec n2 -- serf members")

@@ -4,14 +4,20 @@ from __future__ import annotations
 
 import click
 
-from cluster.system.exits import CommandError, Exit, UsageError
-from cluster.system.names import NUMBERED
-from cluster.view.elections import explain, who_elected
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
-from cluster.view.parts import is_plain, leaders_line
-from cluster.view.signs import INFERRED, UNKNOWN, are_roles_inferred, has_roles, why_leader_unknown
-from cluster.view.tables import leader_row, leaders, leaders_table, lost_quorum
+from cluster.common.exits import CommandError, Exit, UsageError
+from cluster.common.names import NUMBERED
+from cluster.emulator.status.elections import explain, who_elected
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.parts import is_plain, leaders_line
+from cluster.emulator.status.symbols import (
+    INFERRED,
+    UNKNOWN,
+    are_roles_inferred,
+    has_roles,
+    why_leader_unknown,
+)
+from cluster.emulator.status.tables import leader_row, leaders, leaders_table, lost_quorum
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, group_option, json_option

@@ -1,4 +1,4 @@
-"""`raftdeck node VERB SELECTOR`, made from `cluster.faults.actions`."""
+"""`raftdeck node VERB SELECTOR`, made from `cluster.emulator.faults.actions`."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
 
-from cluster.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, Group
-from cluster.faults.apis import ERRORS, REQUESTS
-from cluster.faults.options import OPTIONS, Options
-from cluster.faults.outcome import outcome
-from cluster.faults.result import ActionResult
-from cluster.system.declared import DECLARED
-from cluster.system.exits import Exit
-from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.hosts import crowded_hosts
-from cluster.view.selectors import describe_selectors
+from cluster.common.exits import Exit
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, Group
+from cluster.emulator.faults.apis import ERRORS, REQUESTS
+from cluster.emulator.faults.options import OPTIONS, Options
+from cluster.emulator.faults.outcome import outcome
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.kind.declared import DECLARED
+from cluster.emulator.status.hosts import crowded_hosts
+from cluster.emulator.status.selectors import describe_selectors
 from dashboard.cli.common import completers, progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import Verb, verb, verb_group
@@ -29,7 +29,7 @@ from dashboard.cli.inject.inside import execute
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
 
 T = TypeVar("T")
 NEWS_S: Final = 3.0
@@ -166,7 +166,7 @@ def _parameter(action: Action, name: str) -> Decorator:
 
 def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
     """Run a change of the members, and tell how far it is. The change goes on if this is interrupted."""
-    from cluster.view.tables import headline, obstacles
+    from cluster.emulator.status.tables import headline, obstacles
     from dashboard.cli.inject.following import follow
 
     hint = f"\nThe change continues if you press Ctrl-C. {_TO_CANCEL}"

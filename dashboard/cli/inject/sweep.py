@@ -9,13 +9,13 @@ from typing import Final
 
 import click
 
-from cluster.knobs.sweeps import SweepPlan
-from cluster.local import LocalCluster
-from cluster.system.exits import OperationFailedError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import CHART
-from cluster.view.limits import exceeds
-from cluster.view.sweeps import FIGURE_NAMES, Sweep, SweepTurn
+from cluster.common.exits import OperationFailedError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import CHART
+from cluster.emulator.knobs.sweeps import SweepPlan
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.limits import exceeds
+from cluster.emulator.status.sweeps import FIGURE_NAMES, Sweep, SweepTurn
 from dashboard.cli.common import progress
 from dashboard.cli.common.output import note, noting_interrupt, print_json
 
@@ -99,10 +99,10 @@ def turn_text(turn: SweepTurn) -> str:
 
 def _lines(sweep: Sweep) -> list[str]:
     """Return a row for each value. The figure that suits the knob comes first, with its spread and its factor."""
-    from cluster.knobs.sweeps import host_warning
-    from cluster.knobs.table import KNOBS
-    from cluster.view.figures import megabytes
-    from cluster.view.tables import aligned
+    from cluster.emulator.knobs.sweeps import host_warning
+    from cluster.emulator.knobs.table import KNOBS
+    from cluster.emulator.status.figures import megabytes
+    from cluster.emulator.status.tables import aligned
     from dashboard.presenter.pages.lab.effects import OF_READS, OF_TIMERS, caveat
     from dashboard.presenter.pages.lab.sweep import (
         cells_of,

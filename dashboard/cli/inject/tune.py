@@ -1,4 +1,4 @@
-"""`raftdeck tune`, made from `cluster.knobs.table`."""
+"""`raftdeck tune`, made from `cluster.emulator.knobs.table`."""
 
 from __future__ import annotations
 
@@ -10,18 +10,18 @@ from typing import Any, Final
 
 import click
 
-from cluster.knobs.hardware import hardware_of, setting_warnings
-from cluster.knobs.sweeps import parse_plan
-from cluster.knobs.table import KNOBS, read_changes
-from cluster.knobs.timers import timer_warning, timers_of
-from cluster.local import LocalCluster
-from cluster.system.exits import UsageError
-from cluster.system.kinds.protocol import OF_HARDWARE
-from cluster.system.output_kinds import CHART
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import Knobs
-from cluster.view.sweeps import ROUNDS
+from cluster.common.exits import UsageError
+from cluster.common.files.output_kinds import CHART
+from cluster.emulator.kind.protocol import OF_HARDWARE
+from cluster.emulator.knobs.hardware import hardware_of, setting_warnings
+from cluster.emulator.knobs.sweeps import parse_plan
+from cluster.emulator.knobs.table import KNOBS, read_changes
+from cluster.emulator.knobs.timers import timer_warning, timers_of
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import Knobs
+from cluster.emulator.status.sweeps import ROUNDS
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -107,9 +107,9 @@ def tune(*, unsafe: bool, restart: bool, cluster: str | None, as_json: bool, **g
 def _turn(
     found: LocalCluster, changes: dict[str, Any], *, unsafe: bool, restart: bool, as_json: bool
 ) -> None:
-    from cluster.view.reads import read_lines
-    from cluster.view.stretching import stretch_of
-    from cluster.view.tables import aligned, knob_lines
+    from cluster.emulator.status.reads import read_lines
+    from cluster.emulator.status.stretching import stretch_of
+    from cluster.emulator.status.tables import aligned, knob_lines
 
     for name, value in changes.items():
         unsafe = unsafe or confirmed(KNOBS[name].warning(value))

@@ -11,16 +11,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import check_output, open_output, write_output
-from cluster.system.output_kinds import EXPORT
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import check_output, open_output, write_output
+from cluster.common.files.output_kinds import EXPORT
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import ascii_option, group_option
 from dashboard.cli.common.output import note
 from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
 if TYPE_CHECKING:
-    from cluster.recording.reader import Recording
+    from cluster.emulator.recording.reader import Recording
     from dashboard.presenter.text import Row
     from dashboard.presenter.view import Mode
     from dashboard.screen.film import Film
@@ -131,7 +131,7 @@ def _film(theme: str, options: dict[str, Any]) -> Film:
 
 
 def _write_frames(path: Path, run: str) -> None:
-    from cluster.recording.export import documents
+    from cluster.emulator.recording.export import documents
 
     with open_recording(run) as recording:
         found = documents(recording.frames_since(0), recording.events())
@@ -139,8 +139,8 @@ def _write_frames(path: Path, run: str) -> None:
 
 
 def _write_scenario(path: Path, options: dict[str, Any]) -> None:
-    from cluster.chaos.scenario.files import as_short_toml
-    from cluster.chaos.scenario.recorded import recorded_scenario
+    from cluster.testing.chaos.scenario.files import as_short_toml
+    from cluster.testing.chaos.scenario.recorded import recorded_scenario
 
     at_ms, until_ms = _part(options)
     with open_recording(options["run"]) as recording:
@@ -153,7 +153,7 @@ def _write_scenario(path: Path, options: dict[str, Any]) -> None:
 
 
 def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
-    from cluster.recording import cast
+    from cluster.emulator.recording import cast
 
     draw = cast.plain_picture if options["plain"] else film
     width, height = _size_of(options["size"])
@@ -209,7 +209,7 @@ def _times(recording: Recording, run: str) -> tuple[int, tuple[int, int]]:
 
 def _clock(name: str, options: dict[str, Any]) -> int | None:
     """Read an option as milliseconds on the clock of the event list."""
-    from cluster.view.narrator import clock_ms
+    from cluster.emulator.status.narrator import clock_ms
 
     text = options[name]
     found = None if text is None else clock_ms(text)

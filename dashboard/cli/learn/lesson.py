@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
@@ -342,7 +342,7 @@ def _check_commands(lessons: Sequence[Lesson], name: str) -> None:
 
 
 def _require(lesson: Lesson) -> None:
-    from cluster.spec import require_extra
+    from cluster.emulator.spec import require_extra
 
     for extra in lesson.needs:
         require_extra(extra)

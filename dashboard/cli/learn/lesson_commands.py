@@ -13,13 +13,13 @@ from typing import Any
 
 import click
 
-from cluster.faults.actions import ACTIONS_BY_COMMAND, Action
-from cluster.faults.options import OPTIONS, SELECTING
-from cluster.knobs.table import KNOBS, read_changes
-from cluster.system.exits import CommandError, UsageError
-from cluster.system.suggestions import choices
-from cluster.view.conditions import parse_conditions
-from cluster.view.selectors import SELECTORS, is_selector
+from cluster.common.exits import CommandError, UsageError
+from cluster.common.text.suggestions import choices
+from cluster.emulator.faults.actions import ACTIONS_BY_COMMAND, Action
+from cluster.emulator.faults.options import OPTIONS, SELECTING
+from cluster.emulator.knobs.table import KNOBS, read_changes
+from cluster.emulator.status.conditions import parse_conditions
+from cluster.emulator.status.selectors import SELECTORS, is_selector
 from dashboard.cli.common.commands import path_of
 from dashboard.cli.common.guesses import extra_arguments
 from dashboard.cli.common.output import note

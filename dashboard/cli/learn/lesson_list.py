@@ -7,8 +7,8 @@ from typing import Any, Final
 
 import click
 
-from cluster.system import widths
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.common.text import widths
 from dashboard.cli.common.output import note, print_json
 from dashboard.course.catalogue import find, find_all, is_finished, next_of, tracks
 from dashboard.course.lesson import Lesson, load

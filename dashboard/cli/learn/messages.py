@@ -11,10 +11,10 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import NoClusterError, UsageError
-from cluster.system.kinds.names import DEFAULT_KIND
-from cluster.system.kinds.protocol import NodeKind
-from cluster.system.names import NUMBERED, NodeNames
+from cluster.common.exits import NoClusterError, UsageError
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.kind.names import DEFAULT_KIND
+from cluster.emulator.kind.protocol import NodeKind
 from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
@@ -23,7 +23,7 @@ from dashboard.cli.common.recorded import open_recording
 from node.system import cluster_time
 
 if TYPE_CHECKING:
-    from cluster.view.messages import MessageRecord
+    from cluster.emulator.status.messages import MessageRecord
 
 FOLLOW_S: Final = 0.5
 SETTLE_US: Final = 1_000_000
@@ -59,7 +59,7 @@ def messages(**options: Any) -> None:
     or held cluster, and while --follow or the dashboard's page of messages watches. --node and --kind can be
     repeated. --json prints one object per line, and folds nothing.
     """
-    from cluster.view.messages import GAP, filtered, named
+    from cluster.emulator.status.messages import GAP, filtered, named
 
     chosen = [name for name in ("follow", "replay", "seed") if options[name] not in (None, False)]
     if len(chosen) > 1:
@@ -90,7 +90,7 @@ def _nodes(given: Iterable[str], names: NodeNames) -> list[str]:
 
 
 def _kinds(options: dict[str, Any], node_kind: NodeKind) -> list[str]:
-    from cluster.view.raft_messages import check_kinds
+    from cluster.emulator.status.raft_messages import check_kinds
 
     kinds = [kind for each in options["kinds"] for kind in each.split(",")]
     if kinds and not node_kind.names_messages:
@@ -100,7 +100,7 @@ def _kinds(options: dict[str, Any], node_kind: NodeKind) -> list[str]:
 
 def _senders(options: dict[str, Any]) -> tuple[NodeNames, NodeKind]:
     """Return the names and the kind of the nodes whose messages are asked for."""
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
 
     if options["replay"] is not None:
         with open_recording(options["replay"]) as recording:
@@ -116,7 +116,7 @@ def _senders(options: dict[str, Any]) -> tuple[NodeNames, NodeKind]:
 
 
 def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
 
     if options["seed"] is not None:
         return [_simulated(options["seed"], options["profile"])]
@@ -126,16 +126,16 @@ def _batches(options: dict[str, Any]) -> Iterable[list[MessageRecord]]:
     with LocalCluster.attach(options["cluster"]) as cluster:
         if not options["follow"]:
             return [cluster.messages()]
-    from cluster.supervisor.control import MessageFeed
+    from cluster.emulator.supervisor.control import MessageFeed
 
     feed = click.get_current_context().with_resource(MessageFeed(cluster.run_dir))
     return followed(feed.take)
 
 
 def _simulated(story: str, profile: str | None) -> list[MessageRecord]:
-    from cluster.sim.campaigns.campaign import SeedFailure
-    from cluster.sim.record import messages_of
-    from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES
+    from cluster.testing.sim.campaigns.campaign import SeedFailure
+    from cluster.testing.sim.record import messages_of
+    from cluster.testing.sim.world.plan import DEFAULT_PROFILE, PROFILES
     from dashboard.cli.testing.sim import plan_of
 
     found = [each for each in PROFILES if each == (profile or DEFAULT_PROFILE)]
@@ -149,7 +149,7 @@ def _simulated(story: str, profile: str | None) -> list[MessageRecord]:
 
 def followed(take: Callable[[], list[MessageRecord]]) -> Iterator[list[MessageRecord]]:
     """Yield new records in the order of time, each when its fate has had time to become known."""
-    from cluster.view.messages import merged
+    from cluster.emulator.status.messages import merged
 
     waiting: list[MessageRecord] = []
     while True:
@@ -161,7 +161,7 @@ def followed(take: Callable[[], list[MessageRecord]]) -> Iterator[list[MessageRe
 
 
 def _lines(records: list[MessageRecord], options: dict[str, Any]) -> Iterator[str]:
-    from cluster.view.messages import MessageRow, fold
+    from cluster.emulator.status.messages import MessageRow, fold
 
     if options["as_json"]:
         yield from (json.dumps({"schema": "raftdeck.message/1"} | r.encode()) for r in records)

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common import completers
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, group_option, json_option
@@ -19,7 +19,7 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.recorded import RUN_HELP, find_place, open_recording, run_argument
 
 if TYPE_CHECKING:
-    from cluster.recording.reader import Recording, RunSummary
+    from cluster.emulator.recording.reader import Recording, RunSummary
 
 PAUSE_S_MAX: Final = 2.0
 """Longest wait between two lines of a replay: hours in which nothing happened are not waited for."""
@@ -46,7 +46,7 @@ def replay(run: str, speed: float, group: int, as_json: bool) -> None:
 
     {run_help}
     """
-    from cluster.view.narrator import narrate
+    from cluster.emulator.status.narrator import narrate
 
     with open_recording(run) as recording:
         lines = narrate(recording.frames_since(0), group)
@@ -92,7 +92,7 @@ def mark(cluster: str | None, words: tuple[str, ...], *, as_json: bool) -> None:
 
     The dashboard goes from mark to mark with ' and ".
     """
-    from cluster.local import LocalCluster
+    from cluster.emulator.local import LocalCluster
     from node.status.metrics import plain
 
     text = os.fsencode(" ".join(words)).decode(errors="replace")
@@ -110,8 +110,8 @@ def runs() -> None:
 
 
 def _all_runs(cluster: str | None) -> list[tuple[str, Path, RunSummary]]:
-    from cluster.recording.reader import list_recordings
-    from cluster.system.known import known_clusters
+    from cluster.common.files.known import known_clusters
+    from cluster.emulator.recording.reader import list_recordings
 
     if cluster is not None:
         place = find_place(cluster)[0]
@@ -130,7 +130,7 @@ def _all_runs(cluster: str | None) -> list[tuple[str, Path, RunSummary]]:
 @json_option
 def ls(cluster: str | None, as_json: bool) -> None:
     """List the recorded runs of one cluster, or of all clusters."""
-    from cluster.view.tables import aligned
+    from cluster.emulator.status.tables import aligned
 
     found = _all_runs(cluster)
     if as_json:
@@ -202,10 +202,10 @@ def show(run: str, as_json: bool) -> None:
 @json_option
 def prune(cluster: str, keep: int, as_json: bool) -> None:
     """Remove old recordings of a cluster, never the one in progress."""
-    from cluster.recording.reader import list_recordings
-    from cluster.recording.schema import RECORDING_DIRECTORY
-    from cluster.recording.writer import delete_recordings
-    from cluster.system.paths import DATA_LOCK_FILE, FileLock
+    from cluster.common.files.paths import DATA_LOCK_FILE, FileLock
+    from cluster.emulator.recording.reader import list_recordings
+    from cluster.emulator.recording.schema import RECORDING_DIRECTORY
+    from cluster.emulator.recording.writer import delete_recordings
 
     place, chosen = find_place(cluster)
     if chosen is not None:

@@ -9,8 +9,8 @@ from typing import Any, Final
 
 import click
 
-from cluster.system.exits import UsageError
-from cluster.system.output_kinds import CHART
+from cluster.common.exits import UsageError
+from cluster.common.files.output_kinds import CHART
 from dashboard.cli.common.commands import LazyVerb, Verb, verb, verb_group
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import note
@@ -470,7 +470,7 @@ def analytics_command(**options: Any) -> int:
     views      a query on a view, and on its log
     tables     the DLog document's set-ups with 10 nodes
     """  # noqa: D301 - click needs the character
-    from cluster.spec import require_extra
+    from cluster.emulator.spec import require_extra
 
     require_extra("analytics", "datafusion")
     from cluster.bench.analytics.run import AnalyticsBench, sections

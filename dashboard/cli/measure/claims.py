@@ -8,9 +8,9 @@ from typing import Any
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import CLAIM_RESULTS, CLAIMS_PAGE
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import CLAIM_RESULTS, CLAIMS_PAGE
 from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option

@@ -27,10 +27,10 @@ from cluster.bench.claims.claims import (
     table,
 )
 from cluster.bench.report import machine
-from cluster.supervisor.children.environment import module_environment
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import CLAIM_RESULTS
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import CLAIM_RESULTS
+from cluster.emulator.supervisor.children.environment import module_environment
 
 PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
 COMMAND_S_MAX: Final = 3_600.0

@@ -13,9 +13,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import BENCH_REPORT, CHART, OutputKind
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import BENCH_REPORT, CHART, OutputKind
 from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
@@ -86,7 +86,7 @@ def _write(path: Path, kind: OutputKind, text: str) -> None:
 @contextlib.contextmanager
 def scratch(data: Path | None) -> Iterator[Path]:
     """Give a new directory below `data` (or the state directory); it is gone afterwards."""
-    from cluster.system.paths import default_data_dir
+    from cluster.common.files.paths import default_data_dir
 
     parent = (data or default_data_dir("x").parent.parent).absolute()
     try:

@@ -9,7 +9,7 @@ from typing import Final
 
 import click
 
-from cluster.system.output_kinds import BENCH_REPORT
+from cluster.common.files.output_kinds import BENCH_REPORT
 from dashboard.cli.common.options import Decorator, all_of, json_option
 from dashboard.cli.common.output_option import output_option
 from wal.common.quantities import read_whole, unit_in_name

@@ -12,7 +12,7 @@ from typing import Any
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import WatchedFilesystem, log_directory, print_document, told

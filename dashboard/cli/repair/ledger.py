@@ -10,11 +10,11 @@ from typing import Any, Final
 import click
 import msgspec
 
-from cluster.local import names_directory
-from cluster.spec import load_spec, require_extra
-from cluster.system.exits import CommandError, Exit
-from cluster.system.paths import default_data_dir
-from cluster.system.text import read_text
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.paths import default_data_dir
+from cluster.common.text.plain import read_text
+from cluster.emulator.local import names_directory
+from cluster.emulator.spec import load_spec, require_extra
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import cluster_option, json_option

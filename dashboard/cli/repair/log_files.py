@@ -12,8 +12,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from cluster.system.exits import CommandError, Exit, is_of_output
-from cluster.system.paths import LAYOUT_FILE, SPEC_FILE
+from cluster.common.exits import CommandError, Exit, is_of_output
+from cluster.common.files.paths import LAYOUT_FILE, SPEC_FILE
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import only_cluster
 from dashboard.cli.common.output import note, print_json
@@ -43,8 +43,8 @@ def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def _node_directory(cluster: str, node: str) -> str:
+    from cluster.emulator.spec import load_spec
     from cluster.operate.stored import find_stored
-    from cluster.spec import load_spec
 
     data_dir = find_stored(cluster).data_dir
     directory = data_dir / node

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.text import printable
+from cluster.common.exits import CommandError, Exit
+from cluster.common.text.plain import printable
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
@@ -21,10 +21,10 @@ from dashboard.cli.common.output import note, print_json
 from dashboard.cli.repair.log_files import WatchedFilesystem
 
 if TYPE_CHECKING:
-    from cluster.operate.backup.archive import Backup, GroupTotals
-    from cluster.operate.backup.logs import Loss, Manifest
-    from cluster.operate.backup.survivors import KeptKeys, LostCluster
-    from cluster.spec import ClusterSpec
+    from cluster.emulator.spec import ClusterSpec
+    from cluster.services.backup.archive import Backup, GroupTotals
+    from cluster.services.backup.logs import Loss, Manifest
+    from cluster.services.backup.survivors import KeptKeys, LostCluster
 
 TIMEOUT_S: Final = 60.0
 
@@ -59,8 +59,8 @@ def save(file: Path, timeout: float, accept_loss: bool, cluster: str | None, as_
     transactions, the archive and views agree with each other. The command lists what it could not keep.
     If records are missing, it still writes the file, but exits with 1.
     """
-    from cluster.operate.backup.archive import Backup
-    from cluster.operate.backup.save import save as save_cluster
+    from cluster.services.backup.archive import Backup
+    from cluster.services.backup.save import save as save_cluster
 
     running = attach(cluster)
     fs = WatchedFilesystem("saving")
@@ -79,7 +79,7 @@ def status(file: Path, accept_loss: bool, as_json: bool) -> int:
 
     Exit codes: 0 intact, 1 damaged or incomplete, 2 not a backup, 4 written by a newer version.
     """
-    from cluster.operate.backup.archive import Backup
+    from cluster.services.backup.archive import Backup
 
     fs = WatchedFilesystem("checking")
     backup = Backup(file, fs)
@@ -171,9 +171,9 @@ def restore(
     It has the keys, logs, archive and settings of the old cluster, and an id of its own. So nodes and clients
     of the old cluster can't connect to it, and both may run. The command lists what it could not keep.
     """
-    from cluster.operate.backup.archive import Backup
-    from cluster.operate.backup.restore import losses_of, new_cluster, restore_cluster
-    from cluster.system.paths import default_data_dir
+    from cluster.common.files.paths import default_data_dir
+    from cluster.services.backup.archive import Backup
+    from cluster.services.backup.restore import losses_of, new_cluster, restore_cluster
 
     fs = WatchedFilesystem("restoring")
     backup = Backup(file, fs)
@@ -194,7 +194,7 @@ def _print_made(
     as_json: bool,
     **more: Any,
 ) -> None:
-    from cluster.system.paths import default_data_dir
+    from cluster.common.files.paths import default_data_dir
 
     if as_json:
         document = {
@@ -242,10 +242,10 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
     """
     from dataclasses import asdict
 
-    from cluster.operate.backup.restore import losses_of, new_cluster
-    from cluster.operate.backup.survivors import LostCluster
+    from cluster.emulator.spec import load_spec
     from cluster.operate.stored import find_stored
-    from cluster.spec import load_spec
+    from cluster.services.backup.restore import losses_of, new_cluster
+    from cluster.services.backup.survivors import LostCluster
 
     place = find_stored(cluster).data_dir
     fs = WatchedFilesystem("recovering")
@@ -287,7 +287,7 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
 
 def _warn(lost: LostCluster) -> None:
     """Show what is left, and what recovery means."""
-    from cluster.view.tables import aligned
+    from cluster.emulator.status.tables import aligned
 
     count = lost.spec.groups
     latest = [lost.latest(group).node for group in range(count)]

@@ -14,7 +14,7 @@ from typing import Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note

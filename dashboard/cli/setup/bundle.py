@@ -7,9 +7,9 @@ from pathlib import Path
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import check_output
-from cluster.system.output_kinds import BUNDLE
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import check_output
+from cluster.common.files.output_kinds import BUNDLE
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note, print_json
@@ -26,10 +26,10 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
     newest frames. The cluster may be running or stopped. FILE is a new tar.gz file
     [raftdeck-bundle-TIME.tar.gz]. docs/how-to/install.md says what is removed.
     """
+    from cluster.common.files.paths import default_data_dir
+    from cluster.emulator.status.tables import aligned
     from cluster.operate.bundle import Part, collect, write
     from cluster.operate.doctor import document
-    from cluster.system.paths import default_data_dir
-    from cluster.view.tables import aligned
     from dashboard.cli.setup.doctor import findings_for
 
     data_dir = _data_dir(cluster)
@@ -52,10 +52,10 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
 
 def _data_dir(cluster: str | None) -> Path | None:
     """Return the directory of the named cluster, or the only running one, or the only one."""
-    from cluster.local import names_directory
+    from cluster.common.files.known import known_clusters
+    from cluster.common.files.paths import holder_of_data
+    from cluster.emulator.local import names_directory
     from cluster.operate.stored import find_stored
-    from cluster.system.known import known_clusters
-    from cluster.system.paths import holder_of_data
 
     if cluster is not None:  # its CLUSTER.json may be the damaged part
         is_directory = names_directory(cluster) and Path(cluster).is_dir()

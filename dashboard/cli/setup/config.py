@@ -9,8 +9,8 @@ from typing import Any
 import click
 from click.core import ParameterSource
 
-from cluster.system.paths import config_path
-from cluster.view.tables import aligned
+from cluster.common.files.paths import config_path
+from cluster.emulator.status.tables import aligned
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.options import all_of, json_option
 from dashboard.cli.common.output import note, print_json
@@ -46,7 +46,7 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
     With a cluster, the values stored in its data directory replace the defaults. A flag, a variable or the settings file
     wins over them, as in `raftdeck up`. For the knobs of a running cluster, use `raftdeck tune`.
     """
-    from cluster.knobs.hardware import with_hardware
+    from cluster.emulator.knobs.hardware import with_hardware
 
     for name in () if where is None else ("cluster", "data" if os.sep in where else "name"):
         if ctx.get_parameter_source(name) is not ParameterSource.COMMANDLINE:
@@ -76,8 +76,8 @@ def show(ctx: click.Context, /, as_json: bool, where: str | None, **values: Any)
 
 def _stored(cluster: str) -> dict[str, object]:
     """Return the settings that a cluster keeps in its data directory."""
-    from cluster.local import data_dir_named
-    from cluster.spec import load_spec
+    from cluster.emulator.local import data_dir_named
+    from cluster.emulator.spec import load_spec
     from wal.policy import text_of_policy
 
     if not (place := data_dir_named(cluster)) or not (spec := load_spec(place)):

@@ -12,7 +12,7 @@ from typing import Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import verb
 from wal.common.installation import ROOT
 
@@ -22,9 +22,9 @@ _INDEX: Final = "README.md"
 _TEXTS: Final = (".md", ".py", ".toml", ".yml", ".json", ".go")
 _PICTURES: Final = (".svg", ".png")
 _SAMPLES: Final = (
-    "cluster/kinds/server/recipes/etcd.toml",
-    "cluster/kinds/server/recipes/kafka.toml",
-    "cluster/gateways/metrics/alerts.yml",
+    "cluster/testing/kinds/server/recipes/etcd.toml",
+    "cluster/testing/kinds/server/recipes/kafka.toml",
+    "cluster/services/metrics/alerts.yml",
     "dashboard/course/durable_kv.py",
 )
 """Files of the packages that the guides offer for copying."""

@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 import click
 
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
@@ -35,9 +35,9 @@ def findings_for(data_dir: Path) -> list[Diagnosis]:
 @click.pass_context
 def doctor(ctx: click.Context, /, data: str | None, as_json: bool) -> None:
     """Check whether this machine can run clusters, and measure its disk. Exits with 4 if not."""
+    from cluster.common.files.paths import default_data_dir
+    from cluster.emulator.status.tables import aligned
     from cluster.operate.doctor import document
-    from cluster.system.paths import default_data_dir
-    from cluster.view.tables import aligned
 
     data_dir = Path(data).expanduser().absolute() if data else default_data_dir("deck")
     findings = findings_for(data_dir)

@@ -15,7 +15,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.analytics.catalog import (
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.errors import LogError, UnknownTableError
+from cluster.client.types import ClientError
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import check_output, open_output, remove_leftovers
+from cluster.common.files.output_kinds import OutputKind, query_result
+from cluster.common.text.plain import as_text, printable
+from cluster.emulator.spec import require_extra
+from cluster.emulator.status.tables import aligned
+from cluster.services.sql.catalog import (
     ARCHIVER,
     DIRECTORY,
     KINDS,
@@ -26,16 +35,7 @@ from cluster.analytics.catalog import (
     is_archiver_frozen,
     problems_in,
 )
-from cluster.analytics.gaps import count_of, gap_warnings, gaps_of
-from cluster.client.types import ClientError
-from cluster.dlog.admin import Admin
-from cluster.dlog.errors import LogError, UnknownTableError
-from cluster.spec import require_extra
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import check_output, open_output, remove_leftovers
-from cluster.system.output_kinds import OutputKind, query_result
-from cluster.system.text import as_text, printable
-from cluster.view.tables import aligned
+from cluster.services.sql.gaps import count_of, gap_warnings, gaps_of
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
@@ -48,7 +48,7 @@ from node.system.orphans import die_with_parent
 from wal.common.quantities import read_quantity
 
 if TYPE_CHECKING:
-    from cluster.analytics.warehouse import Warehouse
+    from cluster.services.sql.warehouse import Warehouse
 
 _SHORT_S: Final = 1.0
 """CPU time. A short query keeps its priority, because a busy machine would starve it."""
@@ -131,7 +131,7 @@ def sql(query: str | None, form: str | None, output: Path | None, **options: Any
 def _warehouse(options: Options) -> Iterator[Warehouse]:
     """Without a cluster that has logs, only a query that needs a log fails."""
     require_extra("analytics", "datafusion")
-    from cluster.analytics.warehouse import Warehouse
+    from cluster.services.sql.warehouse import Warehouse
 
     with contextlib.ExitStack() as stack:
         try:
@@ -191,8 +191,8 @@ def _go_on_in_new_session(output: Path | None) -> None:
 def _check_result(query: str, kind: OutputKind, path: Path) -> None:
     """Refuse an output that the query reads, alone or as a part of a table."""
     require_extra("analytics", "datafusion")
-    from cluster.analytics.clauses import file_names_in
-    from cluster.analytics.listing import joined_table
+    from cluster.services.sql.clauses import file_names_in
+    from cluster.services.sql.listing import joined_table
 
     tables = file_names_in(query)
     inputs = [Path(os.path.expanduser(name)) for name in tables]
@@ -203,8 +203,8 @@ def _answer_to_file(
     warehouse: Warehouse, query: str, form: str, kind: OutputKind, path: Path
 ) -> None:
     """A query that fails leaves an older file as it was."""
-    from cluster.analytics.clauses import file_names_in
-    from cluster.analytics.listing import joined_table, result_marks
+    from cluster.services.sql.clauses import file_names_in
+    from cluster.services.sql.listing import joined_table, result_marks
 
     tables = file_names_in(query)
     with open_output(path, kind, tell=note) as file:
@@ -217,7 +217,7 @@ def _answer_to_file(
 def _answer(
     warehouse: Warehouse, query: str, form: str, file: Any, marks: dict[bytes, bytes] | None = None
 ) -> None:
-    from cluster.analytics.warehouse import step_back
+    from cluster.services.sql.warehouse import step_back
 
     ended, limit = threading.Event(), time.process_time() + _SHORT_S
 
@@ -235,7 +235,7 @@ def _answer(
 
 def _prompt(warehouse: Warehouse, form: str) -> None:
     """At a terminal, an error or Ctrl-C ends only the query. In a script, the first error ends all."""
-    from cluster.analytics.syntax import statements_in
+    from cluster.services.sql.syntax import statements_in
 
     is_person, lines = sys.stdin.isatty(), list[str]()
     script = _script()
@@ -368,7 +368,7 @@ def add(name: str, columns: Sequence[str], **options: Any) -> None:
     settings = {x: options[x] for x in ("search", "trim", "segment_s")}
     settings |= {x: _names(options[x]) for x in ("sort_by", "bloom")}
     with _admin(options) as admin:
-        from cluster.analytics.tables import archive
+        from cluster.services.sql.tables import archive
 
         table = archive(admin, name, typed, **{x: y for x, y in settings.items() if y is not None})
         log = admin.log(name)
@@ -438,7 +438,7 @@ def run(cluster: str | None) -> None:
     It writes the segments, and keeps the views up to date. `raftdeck up --archive` does that for you.
     """
     require_extra("analytics", "datafusion")
-    from cluster.analytics import main
+    from cluster.services.sql import main
 
     running = attach(cluster)
     if running.spec.has_archiver:
@@ -581,8 +581,8 @@ def create(
         ahead_ms=options["ahead"], drops_late=options["drop_late"],
     )  # fmt: skip
     with _admin(options) as admin:
-        from cluster.analytics.source import first_columns
-        from cluster.analytics.views import create_view
+        from cluster.services.sql.source import first_columns
+        from cluster.services.sql.views import create_view
 
         view = create_view(admin, view)
         known = first_columns(admin, admin.log(source))
@@ -603,7 +603,7 @@ def _create_from_query(name: str, query: str, options: dict[str, Any]) -> None:
             raise click.UsageError(f"--sql cannot be combined with {option.opts[0]}")
     columns = _typed(options["columns"])
     with _admin(options) as admin:
-        from cluster.analytics.views import create_sql_view
+        from cluster.services.sql.views import create_sql_view
 
         view = create_sql_view(admin, name, query, columns)
         log = admin.log(view.logs[0])
@@ -641,8 +641,8 @@ def _view_row(
     admin: Admin, directory: Path, name: str, view: View | LogError
 ) -> tuple[dict[str, Any], dict[str, Any]]:
     """Return the cells of a view, and the fields that only JSON has. A broken view gets a row too."""
-    from cluster.analytics.freshness import SEE_LIST, read_view
-    from cluster.analytics.views import SKEW_MS_MAX
+    from cluster.services.sql.freshness import SEE_LIST, read_view
+    from cluster.services.sql.views import SKEW_MS_MAX
 
     row: dict[str, Any] = {"view": name}
     row |= dict.fromkeys(("kind", "from", "behind", "late", "missed", "watermark"), "–")
@@ -681,7 +681,7 @@ def _view_row(
 def rm(name: str, yes: bool, **options: Any) -> None:
     """Remove a view with its results."""
     with _admin(options) as admin:
-        from cluster.analytics.views import drop_view
+        from cluster.services.sql.views import drop_view
 
         if not yes:
             confirm_removal(f"Remove the view {name} with its results?")

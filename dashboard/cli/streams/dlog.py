@@ -11,11 +11,12 @@ import click
 import msgspec
 
 from cluster.client.connections import hardware_margin_s
-from cluster.dlog import coordinators, schemas
-from cluster.dlog.errors import LogError
-from cluster.system.text import read_stream
-from cluster.view.dlog import unlisted
-from cluster.view.tables import aligned
+from cluster.client.dlog import coordinators
+from cluster.client.dlog.errors import LogError
+from cluster.common.text.plain import read_stream
+from cluster.emulator.status.dlog import unlisted
+from cluster.emulator.status.tables import aligned
+from cluster.services.schemas import subjects
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import confirm_removal, yes_option
@@ -350,20 +351,20 @@ def forget(yes: bool, **options: Any) -> None:
 @click.argument("file", type=click.File("rb"), required=False)
 @click.option(
     "--rule",
-    type=click.Choice(schemas.COMPATIBILITIES),
+    type=click.Choice(subjects.COMPATIBILITIES),
     help="Required compatibility with all earlier versions. [the level that was set through the REST API, or backward]",
 )
 @common
 def schema(
-    subject: str, file: BinaryIO | None, rule: schemas.Compatibility | None, **options: Any
+    subject: str, file: BinaryIO | None, rule: subjects.Compatibility | None, **options: Any
 ) -> None:
     """Register an Avro schema, or list the versions. SUBJECT is usually the name of a log."""
     with open_admin(options) as admin:
         if file is None:
-            found = schemas.versions(admin.map, subject)
+            found = subjects.versions(admin.map, subject)
         else:
             text = read_stream(file, getattr(file, "name", "-"), limit=MIB)
-            found = [schemas.register(admin.map, subject, text, rule)]
+            found = [subjects.register(admin.map, subject, text, rule)]
     table = aligned(("ID", "VERSION", "SCHEMA"), [[*map(str, each)] for each in found])
     show(options, table, versions=[each._asdict() for each in found])
 

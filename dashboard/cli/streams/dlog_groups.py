@@ -5,10 +5,10 @@ from __future__ import annotations
 import time
 from typing import Any
 
-from cluster.dlog.admin import Admin
-from cluster.dlog.groups import KAFKA
-from cluster.view.signs import UNKNOWN
-from cluster.view.tables import aligned
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.groups import KAFKA
+from cluster.emulator.status.symbols import UNKNOWN
+from cluster.emulator.status.tables import aligned
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import common, open_admin, show

@@ -13,18 +13,18 @@ from typing import Any, BinaryIO, Final
 import click
 import msgspec
 
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.changes import LogExistsError, NoSuchLogError
+from cluster.client.dlog.consumer import Consumer, Start
+from cluster.client.dlog.errors import DataLossError, GapError, LogError, RebalancedError
+from cluster.client.dlog.group_consumer import GroupConsumer
+from cluster.client.dlog.producer import Producer
+from cluster.client.dlog.reader import Entry
+from cluster.client.dlog.transactional import TransactionalProducer
 from cluster.client.types import ClientError, IndefiniteError, NoQuorumError
-from cluster.dlog.admin import Admin
-from cluster.dlog.changes import LogExistsError, NoSuchLogError
-from cluster.dlog.consumer import Consumer, Start
-from cluster.dlog.errors import DataLossError, GapError, LogError, RebalancedError
-from cluster.dlog.group_consumer import GroupConsumer
-from cluster.dlog.producer import Producer
-from cluster.dlog.reader import Entry
-from cluster.dlog.schemas import Registry
-from cluster.dlog.transactional import TransactionalProducer
-from cluster.system.exits import Exit
-from cluster.system.text import PIECE_BYTES, RecordSplitter, TextError, as_text, printable
+from cluster.common.exits import Exit
+from cluster.common.text.plain import PIECE_BYTES, RecordSplitter, TextError, as_text, printable
+from cluster.services.schemas.subjects import Registry
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.output import note
 from dashboard.cli.streams.dlog_support import (

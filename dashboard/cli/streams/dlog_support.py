@@ -10,11 +10,11 @@ import click
 import msgspec
 
 from cluster.client.connections import hardware_margin_s
+from cluster.client.dlog.admin import TIMEOUT_S, Admin
+from cluster.client.dlog.changes import NoSuchLogError
+from cluster.client.dlog.errors import LogError, QueryError, ReservedLogError
 from cluster.client.types import ClientError, IndefiniteError
-from cluster.dlog.admin import TIMEOUT_S, Admin
-from cluster.dlog.changes import NoSuchLogError
-from cluster.dlog.errors import LogError, QueryError, ReservedLogError
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.options import cluster_option, json_option
 from dashboard.cli.common.output import note, print_json

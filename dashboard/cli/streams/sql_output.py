@@ -7,14 +7,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.text import printable
+from cluster.common.exits import CommandError, Exit
+from cluster.common.text.plain import printable
 from dashboard.cli.common.output import note
 from dashboard.presenter.pages.sql import CELL_MAX, chart_lines, table_lines
 from dashboard.sources.queries import first_rows, values_of
 
 if TYPE_CHECKING:
-    from cluster.analytics.warehouse import Warehouse
+    from cluster.services.sql.warehouse import Warehouse
 
 TABLE_ROWS_MAX: Final = 1_000
 RAW_CSV: Final = "raw csv"

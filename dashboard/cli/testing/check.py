@@ -9,21 +9,21 @@ from typing import TYPE_CHECKING, Any, cast
 
 import click
 
-from cluster.chaos.workloads.catalog import is_file
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import check_output, open_output, text_of, write_output
-from cluster.system.output_kinds import HISTORY_EXPORTS, REPORT, OutputKind
-from cluster.system.text import printable
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import check_output, open_output, text_of, write_output
+from cluster.common.files.output_kinds import HISTORY_EXPORTS, REPORT, OutputKind
+from cluster.common.text.plain import printable
+from cluster.testing.chaos.workloads.catalog import is_file
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import fitted, note, print_json
 from dashboard.cli.common.workloads import NameOrFile
 
 if TYPE_CHECKING:
-    from cluster.check.budget import Budget
-    from cluster.check.finding import Judgement
-    from cluster.check.history import History
-    from cluster.check.judge import Rules
+    from cluster.testing.check.budget import Budget
+    from cluster.testing.check.finding import Judgement
+    from cluster.testing.check.history import History
+    from cluster.testing.check.judge import Rules
 
 CHECK_SCHEMA = "raftdeck.check/1"
 MODELS = (
@@ -126,8 +126,8 @@ def check(
     Exit codes: 0 pass, 1 fail, 2 no such file or not a history, 3 unknown. With --export, a history
     that only lacks reads exits with 0.
     """
-    from cluster.check.budget import Budget
-    from cluster.check.judge import NO_READS
+    from cluster.testing.check.budget import Budget
+    from cluster.testing.check.judge import NO_READS
 
     budget = Budget(chosen["timeout"], chosen["memory"])
     if model is None and str(file) != "-" and not file.exists():
@@ -164,16 +164,16 @@ def _check_outputs(outputs: list[tuple[Path, OutputKind]], inputs: list[Path]) -
 
 
 def _data_dir_of(name: str) -> Path | None:
+    from cluster.common.files.known import known_clusters
     from cluster.operate.stored import find_stored
-    from cluster.system.known import known_clusters
 
     return find_stored(name).data_dir if name in dict(known_clusters()) else None
 
 
 def _rules(chosen: dict[str, Any], budget: Budget, header: dict[str, Any]) -> Rules:
-    from cluster.check.data_types.cycles import Consistency
-    from cluster.check.judge import Rules
-    from cluster.check.linearizable.methods import Method
+    from cluster.testing.check.data_types.cycles import Consistency
+    from cluster.testing.check.judge import Rules
+    from cluster.testing.check.linearizable.methods import Method
 
     level = chosen["consistency"] or header.get("consistency", Consistency.STRICT.value)
     if level not in LEVELS:
@@ -191,9 +191,9 @@ def _check_history(
     export: tuple[tuple[str, Path], ...], *, budget: Budget,
 ) -> tuple[dict[str, Any], History, Judgement]:  # fmt: skip
     """Read, export and judge, all within the budget."""
-    from cluster.check.budget import OutOfBudgetError
-    from cluster.check.history import History, HistoryError
-    from cluster.check.judge import judge, undecided
+    from cluster.testing.check.budget import OutOfBudgetError
+    from cluster.testing.check.history import History, HistoryError
+    from cluster.testing.check.judge import judge, undecided
 
     document: dict[str, Any] = {
         "schema": CHECK_SCHEMA, "file": str(file), "model": model, "verdict": "unknown",
@@ -213,7 +213,7 @@ def _check_history(
                 _export(history, kind, path, model, budget, level=level)
             budget.doing = lambda: f"checking {len(history.operations):,} operations"
             if is_file(model):
-                from cluster.chaos.workloads.own.judging import judge_by_file
+                from cluster.testing.chaos.workloads.own.judging import judge_by_file
 
                 judgement = judge_by_file(history, model, budget)
             else:
@@ -232,8 +232,8 @@ def _read(
     file: Path, model: str | None, format_: str | None, budget: Budget
 ) -> tuple[History, str, dict[str, Any]]:
     """Read a history from a file, a pipe or standard input; without a model, it says its own."""
-    from cluster.check.formats.detect import Format, read_history
-    from cluster.check.formats.read_json import header_of, model_of
+    from cluster.testing.check.formats.detect import Format, read_history
+    from cluster.testing.check.formats.read_json import header_of, model_of
 
     chosen = None if format_ is None else Format(format_)
 
@@ -265,7 +265,7 @@ def _read(
 
 
 def _counts(history: History) -> dict[str, int]:
-    from cluster.check.history import Status
+    from cluster.testing.check.history import Status
 
     return {
         "all": len(history.operations),
@@ -277,9 +277,9 @@ def _counts(history: History) -> dict[str, int]:
 
 def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
     """Judge a run of `raftdeck test` again. Its own files do not change."""
-    from cluster.chaos.report.files import page
-    from cluster.chaos.report.result import judge_directory
-    from cluster.check.budget import OutOfBudgetError
+    from cluster.testing.chaos.report.files import page
+    from cluster.testing.chaos.report.result import judge_directory
+    from cluster.testing.check.budget import OutOfBudgetError
 
     try:
         with budget.enforced():
@@ -300,12 +300,12 @@ def _check_run(directory: Path, budget: Budget, html: Path | None, *, as_json: b
 
 def _check_logs(directory: Path, budget: Budget, html: Path | None, *, as_json: bool) -> int:
     """Judge the logs in a data directory."""
-    from cluster.check.budget import OutOfBudgetError
-    from cluster.check.finding import Judgement, Verdict, worst
-    from cluster.check.fsck import check_directory
-    from cluster.check.history import History
-    from cluster.check.judge import undecided
     from cluster.operate.stores import check_stores, runs_without_syncs
+    from cluster.testing.check.budget import OutOfBudgetError
+    from cluster.testing.check.finding import Judgement, Verdict, worst
+    from cluster.testing.check.fsck import check_directory
+    from cluster.testing.check.history import History
+    from cluster.testing.check.judge import undecided
 
     budget.doing = lambda: f"checking the logs in {directory}"
     warnings: list[str] = []
@@ -348,7 +348,7 @@ def _export(
     history: History, kind: str, path: Path, model: str, budget: Budget, *, level: str | None
 ) -> None:
     """Write a history whole, or not at all."""
-    from cluster.check.formats.exports import export_history
+    from cluster.testing.check.formats.exports import export_history
 
     budget.doing = lambda: f"writing {path}"
     with open_output(path, HISTORY_EXPORTS[kind], tell=note) as file:
@@ -360,9 +360,9 @@ def _draw(
     path: Path, name: str, history: History, judgement: Judgement, budget: Budget
 ) -> str | None:
     """Draw the failure. The verdict stands even if no time or memory is left for the picture."""
-    from cluster.check.budget import OutOfBudgetError
-    from cluster.check.finding import Verdict
-    from cluster.check.report.page import history_page
+    from cluster.testing.check.budget import OutOfBudgetError
+    from cluster.testing.check.finding import Verdict
+    from cluster.testing.check.report.page import history_page
 
     if judgement.verdict is not Verdict.FAIL:
         note(f"nothing to draw: {judgement.verdict.value}")

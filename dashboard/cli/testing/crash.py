@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.chaos.scenario.kinds import SECONDS_MAX
-from cluster.crash.plan import TIME_LIMIT_S, Plan, faults_of
+from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
+from cluster.testing.crash.plan import TIME_LIMIT_S, Plan, faults_of
 from dashboard.cli.common import progress
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
@@ -20,8 +20,8 @@ from dashboard.cli.common.output import note
 from dashboard.cli.testing import results
 
 if TYPE_CHECKING:
-    from cluster.chaos.report.result import RunResult
-    from cluster.crash.context import Progress
+    from cluster.testing.chaos.report.result import RunResult
+    from cluster.testing.crash.context import Progress
 
 _BAR_CELLS: Final = 20
 _LOG_EVERY_S: Final = 15.0
@@ -53,7 +53,7 @@ def crash_test(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     Exit codes: 0 pass, 1 fail, 2 a wrong option, a check that fails without a fault, or no check for a program whose
     results vary, 3 unknown (the program failed, a file was not tested, or the check is not reliable).
     """
-    from cluster.crash.run import run_crash_test
+    from cluster.testing.crash.run import run_crash_test
 
     plan = Plan(
         command=command, check=given["check"], setup=given["setup"], model=given["model"],

@@ -7,9 +7,9 @@ from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from cluster.check.finding import Finding, Verdict
-from cluster.system.exits import UsageError
-from cluster.system.text import printable
+from cluster.common.exits import UsageError
+from cluster.common.text.plain import printable
+from cluster.testing.check.finding import Finding, Verdict
 from dashboard.cli.common.output import note
 
 TRACK: Final = "own-raft"
@@ -22,9 +22,9 @@ def simulate(
     command: Sequence[str], first: int, out: Path, show: Callable[[str], None]
 ) -> dict[str, Any]:
     """Run the seeds, and return their document. Raises OSError."""
-    from cluster.chaos.evidence.record import new_directory
-    from cluster.chaos.report.result import TEST_SCHEMA
-    from cluster.sim.campaigns.grading import grade
+    from cluster.testing.chaos.evidence.record import new_directory
+    from cluster.testing.chaos.report.result import TEST_SCHEMA
+    from cluster.testing.sim.campaigns.grading import grade
 
     directory, seeds = new_directory(out, NAME, first), range(first, first + SEEDS)
     try:

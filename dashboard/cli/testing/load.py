@@ -11,9 +11,9 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
-from cluster.system.exits import CommandError, Exit
-from cluster.system.output_files import check_output, open_output, text_of
-from cluster.system.output_kinds import HISTORY
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.output_files import check_output, open_output, text_of
+from cluster.common.files.output_kinds import HISTORY
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach, why_no_quorum
 from dashboard.cli.common.commands import verb
@@ -22,10 +22,10 @@ from dashboard.cli.common.output import note, print_json
 
 if TYPE_CHECKING:
     from cluster.client.types import ReadMode
-    from cluster.load.history import LoadHistory
-    from cluster.load.run import Load, LoadPlan, LoadReport
-    from cluster.load.workload import Workload
-    from cluster.local import LocalCluster
+    from cluster.emulator.load.run import Load, LoadPlan, LoadReport
+    from cluster.emulator.load.workload import Workload
+    from cluster.emulator.local import LocalCluster
+    from cluster.testing.load.history import LoadHistory
 
 KEYS_MAX: Final = 10_000_000
 """Their names are held in memory: 50 bytes each, 500 MB."""
@@ -116,8 +116,8 @@ def load(
     at fixed times. Their latency counts from these times, so it also shows how long an operation had
     to wait while the cluster was slow.
     """
-    from cluster.load.run import OUTSTANDING_MAX, Interrupted, Load, LoadPlan
-    from cluster.load.workload import OWN_PREFIX
+    from cluster.emulator.load.run import OUTSTANDING_MAX, Interrupted, Load, LoadPlan
+    from cluster.emulator.load.workload import OWN_PREFIX
 
     if outstanding is None:
         outstanding = 64 if rate is None else OUTSTANDING_MAX
@@ -163,7 +163,7 @@ def load(
 @contextmanager
 def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
     """Open the history's file; close it whatever happens, and say where it is."""
-    from cluster.load.history import LoadHistory
+    from cluster.testing.load.history import LoadHistory
 
     if path is None:
         yield None
@@ -180,7 +180,7 @@ def _recorded(path: Path | None) -> Iterator[LoadHistory | None]:
 
 
 def _workload(source: Path | None, keys: int, value_bytes: int) -> Workload:
-    from cluster.load.workload import WorkloadError, read_input, synthetic
+    from cluster.emulator.load.workload import WorkloadError, read_input, synthetic
 
     try:
         return synthetic(keys, value_bytes) if source is None else read_input(source)
@@ -207,8 +207,8 @@ def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:
         return {}
     if frame.emulation is None:
         return {}
-    from cluster.view.figures import Figures
-    from cluster.view.hardware import described, limit_phrases
+    from cluster.emulator.status.figures import Figures
+    from cluster.emulator.status.hardware import described, limit_phrases
 
     measured = Figures(p50_ms=report.p50_ms, at_client=True, user_bytes_per_s=report.mb_per_s * 1e6)
     return {

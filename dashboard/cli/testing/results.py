@@ -9,14 +9,14 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.check.finding import Verdict
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import JUNIT
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import JUNIT
+from cluster.testing.check.finding import Verdict
 from dashboard.cli.common.output import fitted, print_json
 from dashboard.cli.common.output_option import output_option
 
 if TYPE_CHECKING:
-    from cluster.chaos.report.result import RunResult
+    from cluster.testing.chaos.report.result import RunResult
 
 seed_option: Final = click.option("--seed", "first", type=click.IntRange(0, 1 << 62), metavar="N", help="Seed for every random choice. [random]")  # fmt: skip
 out_option: Final = click.option("--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR", help="Where each run gets its directory. [raftdeck-runs]")  # fmt: skip
@@ -27,7 +27,7 @@ def run_seeds(
     run: Callable[[int], RunResult], given: dict[str, Any], tell: Callable[[str], None]
 ) -> list[dict[str, Any]]:
     """Run with every seed, and return the documents of the runs. Raises `CommandError`."""
-    from cluster.chaos.report.files import junit
+    from cluster.testing.chaos.report.files import junit
 
     runs: list[dict[str, Any]] = []
     count = given.get("repeat", 1)

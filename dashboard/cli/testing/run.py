@@ -8,9 +8,9 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.chaos.plan.request import TestRequest
-from cluster.chaos.scenario.kinds import SECONDS_MAX
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
+from cluster.testing.chaos.plan.request import TestRequest
+from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from dashboard.cli.common import completers, guests, servers
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import all_of, json_option
@@ -20,8 +20,8 @@ from dashboard.cli.testing import results
 from node.config import NODES_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.plan.plan import Plan
-    from cluster.chaos.report.result import RunResult
+    from cluster.testing.chaos.plan.plan import Plan
+    from cluster.testing.chaos.report.result import RunResult
 
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers", "open_to",
@@ -75,7 +75,7 @@ def run(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     Exit codes: 0 pass, 1 fail (the command failed or took too long), 2 a wrong option, 3 unknown (it never
     connected, the faults did not take effect while it ran, or no request met the faults).
     """
-    from cluster.chaos.command.streams import STDERR, STDOUT
+    from cluster.testing.chaos.command.streams import STDERR, STDOUT
 
     runs = _run_all(_plan(command, given), given, STDERR if as_json else STDOUT)
     return results.conclude(runs, given, note, as_json=as_json)
@@ -86,9 +86,9 @@ run.allow_interspersed_args = False  # the options after the command's name are 
 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
-    from cluster.chaos.plan.command import check_command
-    from cluster.chaos.plan.planning import plan_test
-    from cluster.kinds.server.settings import take_server
+    from cluster.testing.chaos.plan.command import check_command
+    from cluster.testing.chaos.plan.planning import plan_test
+    from cluster.testing.kinds.server.settings import take_server
 
     check_command(command)
     overrides = replace(guests.overrides_of(given), engine=None)  # here it is a setting
@@ -119,8 +119,8 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
 
 def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, Any]]:
     """Run the command with every seed, and return the documents of the runs. Raises `CommandError`."""
-    from cluster.chaos.command.run import run_command
-    from cluster.chaos.evidence.record import new_directory
+    from cluster.testing.chaos.command.run import run_command
+    from cluster.testing.chaos.evidence.record import new_directory
 
     def run_one(seed: int) -> RunResult:
         directory = new_directory(given["out"], plan.scenario.name, seed)

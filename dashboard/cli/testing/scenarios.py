@@ -13,16 +13,16 @@ from typing import TYPE_CHECKING, Any, get_args
 
 import click
 
-from cluster.chaos.plan.request import TestRequest
-from cluster.chaos.scenario.files import load, names, stages
-from cluster.chaos.scenario.kinds import SECONDS_MAX, ClientKind, GuestKind, WorkloadKind
-from cluster.check.finding import Verdict
-from cluster.system.exits import (
+from cluster.common.exits import (
     CommandError,
     Exit,
     UsageError,
     is_of_output,
 )
+from cluster.testing.chaos.plan.request import TestRequest
+from cluster.testing.chaos.scenario.files import load, names, stages
+from cluster.testing.chaos.scenario.kinds import SECONDS_MAX, ClientKind, GuestKind, WorkloadKind
+from cluster.testing.check.finding import Verdict
 from dashboard.cli.common import completers, guests, own_client, servers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
@@ -36,7 +36,7 @@ from dashboard.cli.testing.series import Series, run_all
 from node.config import ENGINES, GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.chaos.plan.plan import Plan
+    from cluster.testing.chaos.plan.plan import Plan
 
 
 @verb(
@@ -183,7 +183,7 @@ def test(wanted: tuple[str, ...], *, listing: bool, as_json: bool, **given: Any)
     stored = shrinking.stored_run(wanted, request, series.junit) if shrink_s else None
     plans, left_out = ([], {}) if stored else _plans(wanted, request)
     if request.is_simulated:
-        from cluster.sim.scenario import differences
+        from cluster.testing.sim.scenario import differences
 
         for text in dict.fromkeys(text for one in plans for text in differences(one.scenario)):
             note(f"warning: in the simulator: {text}")
@@ -283,7 +283,7 @@ def _name_next_stage(passed: str, command: Sequence[str]) -> None:
 
 
 def _list(*, as_json: bool) -> int:
-    from cluster.chaos.scenario.files import OPTIONAL_STAGES, SCENARIOS, STAGES
+    from cluster.testing.chaos.scenario.files import OPTIONAL_STAGES, SCENARIOS, STAGES
 
     titles = {name: load(name).title for name in names()}
     if as_json:
@@ -300,7 +300,7 @@ def _list(*, as_json: bool) -> int:
 
 def _plans(wanted: Sequence[str], request: TestRequest) -> tuple[list[Plan], dict[str, str]]:
     """Plan every test. Also return why scenarios of `all` are left out, by name. Raises `CommandError`."""
-    from cluster.chaos.plan.planning import LeftOutError, plan_test
+    from cluster.testing.chaos.plan.planning import LeftOutError, plan_test
 
     plans, left_out = [] if wanted else [plan_test(request, note)], {}
     for word in wanted:

@@ -18,16 +18,16 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.chaos.plan.request import TestRequest
-from cluster.system.exits import Exit, UsageError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import JUNIT
+from cluster.common.exits import Exit, UsageError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import JUNIT
+from cluster.testing.chaos.plan.request import TestRequest
 from dashboard.cli.common.output import file_errors, fitted, note, print_json
 from wal.common.quantities import read_quantity
 
 if TYPE_CHECKING:
-    from cluster.search.space import Space
-    from cluster.search.state import State
+    from cluster.testing.search.space import Space
+    from cluster.testing.search.state import State
 
 LIMIT_S_MIN: Final = 30
 LIMIT_S_MAX: Final = 7 * 24 * 3_600
@@ -66,10 +66,10 @@ def search(
     wanted: Sequence[str], request: TestRequest, given: Mapping[str, Any], *, as_json: bool
 ) -> int:
     """Run or continue a search, and print its result. Return the exit code. Raises `CommandError`."""
-    from cluster.search import report
-    from cluster.search.campaign import Campaign
-    from cluster.search.runs import Runs
-    from cluster.search.space import Space
+    from cluster.testing.search import report
+    from cluster.testing.search.campaign import Campaign
+    from cluster.testing.search.runs import Runs
+    from cluster.testing.search.space import Space
 
     limit_s, space = _limit_of(wanted, given, request), Space(request)
     shrink_s = given["shrink_seconds"] or min(SHRINK_S_MAX, SHRINK_SHARE * limit_s)
@@ -102,8 +102,8 @@ def search(
 
 
 def _left_out(state: State, space: Space) -> dict[str, str]:
-    from cluster.search.ingredients import AT_POINTS
-    from cluster.search.report import NOT_YET
+    from cluster.testing.search.ingredients import AT_POINTS
+    from cluster.testing.search.report import NOT_YET
 
     return {
         **{
@@ -118,7 +118,7 @@ def _left_out(state: State, space: Space) -> dict[str, str]:
 
 
 def _write(state: State, space: Space, directory: Path, junit: Path | None) -> None:
-    from cluster.search.report import as_document, as_junit
+    from cluster.testing.search.report import as_document, as_junit
 
     left_out = _left_out(state, space)
     (directory / "results.json").write_text(json.dumps(as_document(state, left_out), indent=1))
@@ -128,8 +128,8 @@ def _write(state: State, space: Space, directory: Path, junit: Path | None) -> N
 
 def _versions(request: TestRequest) -> list[int]:
     """Return when the programs were changed. After a fix, a search begins anew."""
-    from cluster.kinds.server.clients.program import client_of
-    from cluster.shrink.packing import used_by
+    from cluster.testing.kinds.server.clients.program import client_of
+    from cluster.testing.shrink.packing import used_by
 
     words = [*request.bin, request.overrides.kind or ""]
     if request.program and (server := request.program.server):
@@ -155,8 +155,8 @@ def _is_of(state: State, request: TestRequest) -> bool:
 @contextlib.contextmanager
 def _opened(request: TestRequest, out: Path, seed: int | None) -> Iterator[tuple[Path, State]]:
     """Lock an interrupted search of the same nodes and options, or else a new one. `out` can name one."""
-    from cluster.chaos.evidence.record import new_directory
-    from cluster.search.state import STATE, State, read_state
+    from cluster.testing.chaos.evidence.record import new_directory
+    from cluster.testing.search.state import STATE, State, read_state
 
     program = request.program and request.program.encode()
     tested = program, request.bin, request.overrides, _versions(request)

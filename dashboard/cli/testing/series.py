@@ -9,17 +9,17 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, NamedTuple
 
-from cluster.chaos.plan.request import TestRequest
-from cluster.check.finding import Finding, Verdict
-from cluster.system.exits import CommandError
-from cluster.system.output_files import write_output
-from cluster.system.output_kinds import JUNIT
+from cluster.common.exits import CommandError
+from cluster.common.files.output_files import write_output
+from cluster.common.files.output_kinds import JUNIT
+from cluster.testing.chaos.plan.request import TestRequest
+from cluster.testing.check.finding import Finding, Verdict
 from dashboard.cli.common import progress
 from dashboard.cli.common.output import fitted, note
 from dashboard.cli.testing import grading
 
 if TYPE_CHECKING:
-    from cluster.chaos.plan.plan import Plan
+    from cluster.testing.chaos.plan.plan import Plan
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,7 +55,7 @@ def run_all(
     show: Callable[[str], None],
 ) -> list[dict[str, Any]]:
     """Run every plan with every seed. Return the documents of the runs, in that order. Raises OSError."""
-    from cluster.chaos.report.files import junit
+    from cluster.testing.chaos.report.files import junit
 
     total = len(plans) * len(series.seeds) + series.is_graded
     runs: dict[int, dict[str, Any]] = {}
@@ -87,7 +87,7 @@ def _results(
     plans: Sequence[Plan], request: TestRequest, series: Series, total: int
 ) -> Generator[tuple[int, _Played]]:
     """Yield each run with its number when it has ended. A repeat waits until the others are yielded."""
-    from cluster.chaos.jobs import Jobs, LostWorkerError
+    from cluster.testing.chaos.jobs import Jobs, LostWorkerError
 
     size = min(series.jobs, total)
     play = partial(_play, series, is_simulated=request.is_simulated, tells=total == 1)
@@ -130,11 +130,11 @@ def _play(
     series: Series, plan: Plan, seed: int, *, is_simulated: bool, tells: bool, failed: str = ""
 ) -> _Played:
     """`failed` is the report of the same run beside others. A rare bug would look the same, so it cannot pass."""
-    from cluster.chaos.evidence.record import new_directory, read_evidence
-    from cluster.chaos.report.files import conclude, conclude_after
-    from cluster.chaos.runner import run_plan
-    from cluster.search.failures import may_be_overload
-    from cluster.sim.scenario import simulate_scenario
+    from cluster.testing.chaos.evidence.record import new_directory, read_evidence
+    from cluster.testing.chaos.report.files import conclude, conclude_after
+    from cluster.testing.chaos.runner import run_plan
+    from cluster.testing.search.failures import may_be_overload
+    from cluster.testing.sim.scenario import simulate_scenario
 
     def tell(line: str) -> None:
         if tells or series.log:

@@ -13,18 +13,18 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 import msgspec
 
-from cluster.chaos.plan.request import Overrides, TestRequest
-from cluster.chaos.scenario.files import FILE_BYTES_MAX, as_toml
-from cluster.chaos.scenario.kinds import SECONDS_MAX
-from cluster.chaos.scenario.script import Scenario
-from cluster.check.finding import Verdict
-from cluster.system.exits import UsageError
-from cluster.system.text import read_toml
+from cluster.common.exits import UsageError
+from cluster.common.text.plain import read_toml
+from cluster.testing.chaos.plan.request import Overrides, TestRequest
+from cluster.testing.chaos.scenario.files import FILE_BYTES_MAX, as_toml
+from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
+from cluster.testing.chaos.scenario.script import Scenario
+from cluster.testing.check.finding import Verdict
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
 
 if TYPE_CHECKING:
-    from cluster.chaos.report.result import RunResult
+    from cluster.testing.chaos.report.result import RunResult
 
 LIMIT_S: Final = 600
 options: Final = all_of(
@@ -51,7 +51,7 @@ def stored_run(
 
     A run's `repro.sh` names it by its unchanged scenario. Programs always come from the command line.
     """
-    from cluster.chaos.evidence.record import EVIDENCE, SIMULATED
+    from cluster.testing.chaos.evidence.record import EVIDENCE, SIMULATED
 
     path = Path(wanted[0] if wanted else os.devnull)
     is_file = path.name == "scenario.toml" and os.path.isfile(path)
@@ -98,12 +98,12 @@ def shrink_first(
     show: Callable[[str], None],
 ) -> dict[str, Any]:
     """Shrink the first failed run, and return the fields for the JSON. Raises `CommandError` or OSError."""
-    from cluster.chaos.evidence.record import EVIDENCE, REPORT, new_directory
-    from cluster.chaos.plan.planning import plan_test
-    from cluster.chaos.runner import run_plan
-    from cluster.shrink.folder import write_folder
-    from cluster.shrink.search import Shrinker, size_of, step_lines
-    from cluster.sim.scenario import simulate_scenario
+    from cluster.testing.chaos.evidence.record import EVIDENCE, REPORT, new_directory
+    from cluster.testing.chaos.plan.planning import plan_test
+    from cluster.testing.chaos.runner import run_plan
+    from cluster.testing.shrink.folder import write_folder
+    from cluster.testing.shrink.search import Shrinker, size_of, step_lines
+    from cluster.testing.sim.scenario import simulate_scenario
 
     places = (Path(run["report"]).parent for run in runs if run["verdict"] == Verdict.FAIL)
     failed = next((_judged(one) for one in places if (one / EVIDENCE).is_file()), None)
@@ -146,7 +146,7 @@ def shrink_first(
 
 
 def _judged(directory: Path) -> RunResult:
-    from cluster.chaos.report.result import judge_directory
-    from cluster.check.budget import Budget
+    from cluster.testing.chaos.report.result import judge_directory
+    from cluster.testing.check.budget import Budget
 
     return judge_directory(directory, Budget())

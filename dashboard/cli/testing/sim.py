@@ -17,8 +17,8 @@ from typing import TYPE_CHECKING, Any, Final, TypeVar
 import click
 from click.core import ParameterSource
 
-from cluster.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
+from cluster.testing.sim.world.plan import DEFAULT_PROFILE, PROFILES, Plan, Profile, draw_plan
 from dashboard.cli.common.commands import verb, verb_group
 from dashboard.cli.common.guests import logged
 from dashboard.cli.common.options import json_option, on_option
@@ -28,13 +28,13 @@ from dashboard.cli.common.screens import look_of, require_terminal, show_recordi
 from dashboard.cli.testing import sim_guests
 
 if TYPE_CHECKING:
-    from cluster.sim.campaigns.campaign import Campaign, SeedFailure
-    from cluster.sim.campaigns.corpus import OnPart
-    from cluster.sim.campaigns.parallel import Jobs, Task
-    from cluster.sim.campaigns.programs import GuestProfile
-    from cluster.sim.campaigns.shrink import Shrunk
-    from cluster.sim.guests.plan import GuestPlan
-    from cluster.sim.world.world import World
+    from cluster.testing.sim.campaigns.campaign import Campaign, SeedFailure
+    from cluster.testing.sim.campaigns.corpus import OnPart
+    from cluster.testing.sim.campaigns.parallel import Jobs, Task
+    from cluster.testing.sim.campaigns.programs import GuestProfile
+    from cluster.testing.sim.campaigns.shrink import Shrunk
+    from cluster.testing.sim.guests.plan import GuestPlan
+    from cluster.testing.sim.world.world import World
 
 _Plan = TypeVar("_Plan", Plan, "GuestPlan")
 SEEDS: Final = 100
@@ -107,7 +107,7 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
     failure ends the campaign, unless you give --no-shrink. Ctrl-C prints the summary, and keeps
     the smallest failure so far.
     """
-    from cluster.sim.campaigns.interrupt import deferred_interrupt
+    from cluster.testing.sim.campaigns.interrupt import deferred_interrupt
 
     guest = sim_guests.profile_of(options)
     # Other hosts may never answer, and a corpus would lose the seeds that were not replayed.
@@ -120,8 +120,8 @@ def run_command(seeds: int, first: int, profile: Profile, jobs: int | None, **op
 def _run_own(
     profile: Profile, first: int, seeds: int, jobs: int | None, options: dict[str, Any]
 ) -> int:
-    from cluster.sim.campaigns.parallel import Task, run_task
-    from cluster.supervisor.hosts.connection import pool_on
+    from cluster.emulator.supervisor.hosts.connection import pool_on
+    from cluster.testing.sim.campaigns.parallel import Task, run_task
 
     task = Task(first, seeds, profile, options["crash_points"])
     corpus, resume = options["corpus"], options["resume"]
@@ -157,9 +157,9 @@ def _run_own(
 def _run_guest(
     guest: GuestProfile, first: int, seeds: int, jobs: int | None, options: dict[str, Any]
 ) -> int:
-    from cluster.sim.campaigns.grading import examine
-    from cluster.sim.campaigns.parallel import run_task
-    from cluster.supervisor.hosts.connection import pool_on
+    from cluster.emulator.supervisor.hosts.connection import pool_on
+    from cluster.testing.sim.campaigns.grading import examine
+    from cluster.testing.sim.campaigns.parallel import run_task
 
     out = None if options["no_shrink"] else options["out"]
     guest = replace(guest, fail_fast=options["fail_fast"] or out is not None)
@@ -207,8 +207,8 @@ def minimise_command(corpus: Path, jobs: int | None, *, as_json: bool, **options
 
     With --bin: shrink a failing seed or schedule, for up to five minutes, and describe it.
     """
-    from cluster.sim.campaigns.corpus import minimise, read_corpus
-    from cluster.sim.campaigns.interrupt import deferred_interrupt
+    from cluster.testing.sim.campaigns.corpus import minimise, read_corpus
+    from cluster.testing.sim.campaigns.interrupt import deferred_interrupt
 
     if guest := sim_guests.profile_of(options):
         if jobs is not None:
@@ -258,7 +258,7 @@ def replay_command(
     story: str, profile: Profile, *, crash_points: bool, without: str, as_json: bool, **options: Any
 ) -> None:
     """Run one seed or schedule again, and print every change of state."""
-    from cluster.sim.campaigns.campaign import SeedFailure, traced
+    from cluster.testing.sim.campaigns.campaign import SeedFailure, traced
 
     if guest := sim_guests.profile_of(options):
         plan, named = _without(_guest_plan(story, guest), _numbers(without)), {"replayed": story}
@@ -319,8 +319,8 @@ def real_command(story: str, directory: Path, profile: Profile, *, as_json: bool
 
     Their report goes to DIR.
     """
-    from cluster.chaos.runner import run_scenario
-    from cluster.sim.real import scenario_of
+    from cluster.testing.chaos.runner import run_scenario
+    from cluster.testing.sim.real import scenario_of
 
     plan = plan_of(story, profile)
     if plan.dlog_groups:
@@ -354,9 +354,9 @@ def _campaign(
     kept_max: int = KEPT_MAX,
 ) -> tuple[Campaign, dict[str, Any], list[str]]:
     """Run a campaign, report its failures as they come, and keep the first few in `out`."""
-    from cluster.sim.campaigns.corpus import CorpusError
-    from cluster.sim.campaigns.parallel import ProgressError
-    from cluster.sim.campaigns.progress import Progress
+    from cluster.testing.sim.campaigns.corpus import CorpusError
+    from cluster.testing.sim.campaigns.parallel import ProgressError
+    from cluster.testing.sim.campaigns.progress import Progress
 
     kept: list[Callable[[], str]] = []
     so_far: Campaign | None = None
@@ -394,8 +394,14 @@ def _with_corpus(
     path: Path, task: Task, jobs: Jobs, on_chunk: OnPart, fail_fast: bool
 ) -> tuple[Campaign, dict[str, Any]]:
     """Replay the seeds of a corpus, then run fresh ones and save those that increase coverage."""
-    from cluster.sim.campaigns.campaign import Campaign
-    from cluster.sim.campaigns.corpus import grow, in_order, read_corpus, replay, write_corpus
+    from cluster.testing.sim.campaigns.campaign import Campaign
+    from cluster.testing.sim.campaigns.corpus import (
+        grow,
+        in_order,
+        read_corpus,
+        replay,
+        write_corpus,
+    )
 
     assert isinstance(task.profile, str)
     corpus = read_corpus(path)
@@ -427,8 +433,8 @@ def _tell(story: dict[str, Any], kept: list[str]) -> None:
 
 def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
     """Shrink a failing seed: here and now, or on a pool beside the campaign. The result waits for that."""
-    from cluster.sim.campaigns.artefacts import described, keep_original, keep_shrunk
-    from cluster.sim.campaigns.shrink import shrink
+    from cluster.testing.sim.campaigns.artefacts import described, keep_original, keep_shrunk
+    from cluster.testing.sim.campaigns.shrink import shrink
 
     profile = failure.profile or DEFAULT_PROFILE
     directory, plan = out / f"{profile}-{failure.seed}", draw_plan(failure.seed, profile)
@@ -454,10 +460,10 @@ def _keep(out: Path, failure: SeedFailure, jobs: Jobs) -> Callable[[], str]:
 
 def _world(story: str, profile: Profile, without: list[int], *, crash_points: bool) -> World:
     """Return the world of a seed or schedule, with its trace on; say which faults it will have."""
-    from cluster.sim.world.world import World
+    from cluster.testing.sim.world.world import World
 
     if crash_points:
-        from cluster.sim.campaigns.crash_points import CrashPointWorld, draw_point
+        from cluster.testing.sim.campaigns.crash_points import CrashPointWorld, draw_point
 
         point = draw_point(_seed(story))
         note(str(point))
@@ -489,7 +495,7 @@ def plan_of(story: str, profile: Profile) -> Plan:
 
 
 def _guest_plan(story: str, guest: GuestProfile) -> GuestPlan:
-    from cluster.sim.guests.plan import GuestPlan
+    from cluster.testing.sim.guests.plan import GuestPlan
 
     if story.removeprefix("-").isdecimal():
         return guest.plan(int(story))
@@ -506,8 +512,8 @@ def _guest_plan(story: str, guest: GuestProfile) -> GuestPlan:
 
 
 def _schedule(story: str, kind: type[_Plan]) -> _Plan:
-    from cluster.sim.world.plan_file import ScheduleError, decode_as
-    from cluster.system.text import parse_json, read_text
+    from cluster.common.text.plain import parse_json, read_text
+    from cluster.testing.sim.world.plan_file import ScheduleError, decode_as
 
     schedule = Path(story)
     if not schedule.is_file():
@@ -543,8 +549,8 @@ def _tell_failure(failure: SeedFailure, story: str) -> None:
 
 def _record(plan: Plan, directory: Path, story: str) -> int:
     """Run a plan and record it."""
-    from cluster.sim.campaigns.campaign import SeedFailure
-    from cluster.sim.record import record_run
+    from cluster.testing.sim.campaigns.campaign import SeedFailure
+    from cluster.testing.sim.record import record_run
 
     with file_errors(directory):
         outcome = record_run(plan, directory)

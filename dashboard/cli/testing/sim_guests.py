@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING, Any, Final, get_args
 import click
 from click.core import ParameterSource
 
-from cluster.chaos.plan.request import CLIENTS_MAX, Overrides, TestRequest
-from cluster.chaos.scenario.kinds import GuestKind
-from cluster.check.finding import Verdict
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
+from cluster.testing.chaos.plan.request import CLIENTS_MAX, Overrides, TestRequest
+from cluster.testing.chaos.scenario.kinds import GuestKind
+from cluster.testing.check.finding import Verdict
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import file_errors, note, print_json
 from dashboard.cli.common.spellings import NODE_ARGUMENTS
@@ -21,10 +21,10 @@ from dashboard.cli.common.workloads import NameOrFile
 from node.config import GUESTS_MAX
 
 if TYPE_CHECKING:
-    from cluster.sim.campaigns.campaign import SeedFailure
-    from cluster.sim.campaigns.programs import GuestProfile
-    from cluster.sim.guests.outcome import GuestOutcome
-    from cluster.sim.guests.plan import GuestPlan
+    from cluster.testing.sim.campaigns.campaign import SeedFailure
+    from cluster.testing.sim.campaigns.programs import GuestProfile
+    from cluster.testing.sim.guests.outcome import GuestOutcome
+    from cluster.testing.sim.guests.plan import GuestPlan
 
 _MINIMISE_S: Final = 300.0
 _AS_IN_TEST: Final = "With --bin: see raftdeck test."
@@ -108,9 +108,9 @@ def profile_of(options: Mapping[str, Any]) -> GuestProfile | None:
             flags += [flag] if options[name] is True else [flag, str(options[name])]
     if options["program"] is None:
         return None
-    from cluster.sim.campaigns.programs import GuestProfile
-    from cluster.sim.guests.choice import adapted
-    from cluster.sim.guests.processes import command_for
+    from cluster.testing.sim.campaigns.programs import GuestProfile
+    from cluster.testing.sim.guests.choice import adapted
+    from cluster.testing.sim.guests.processes import command_for
 
     words = (options["program"], *context.meta.get(NODE_ARGUMENTS, ()))
     nemesis = options["nemesis"]
@@ -143,7 +143,7 @@ def _nemesis(text: str) -> tuple[str, ...]:
 
 def _traffic(options: Mapping[str, Any], command: Sequence[str]) -> dict[str, Any]:
     """Return the keys of `[workload]` that the options give. Each seed draws the others, and its faults."""
-    from cluster.chaos.plan.planning import plan_test
+    from cluster.testing.chaos.plan.planning import plan_test
 
     given = {name: options[name] for name in _TRAFFIC if options[name] is not None}
     if "consistency_models" in given:
@@ -164,7 +164,7 @@ def headline(failure: SeedFailure, *, has_story: bool = True) -> str:
 
     Without a story, a crash keeps the program's last output.
     """
-    from cluster.sim.campaigns.programs import can_shrink
+    from cluster.testing.sim.campaigns.programs import can_shrink
 
     first = failure.text.partition("\n")[0]
     is_told_later = can_shrink(failure) and (has_story or failure.kind != "no crash")
@@ -173,7 +173,7 @@ def headline(failure: SeedFailure, *, has_story: bool = True) -> str:
 
 def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
     """Run a plan in fresh processes, and a second time if it fails."""
-    from cluster.sim.campaigns.programs import confirmed
+    from cluster.testing.sim.campaigns.programs import confirmed
 
     run = profile.run_fresh(plan)
     run = confirmed(profile, plan, run) if run.failure else run
@@ -189,9 +189,9 @@ def run_once(profile: GuestProfile, plan: GuestPlan) -> GuestOutcome:
 
 def run_debugged(profile: GuestProfile, plan: GuestPlan, attach: str | None) -> GuestOutcome:
     """Run a plan under a debugger, only once. Raises `UsageError`."""
-    from cluster.sim.guests.debugger import DebuggedProcesses
-    from cluster.sim.guests.world import run_guest
-    from node.guest.wire import guest_numbers
+    from cluster.external.maelstrom.wire import guest_numbers
+    from cluster.testing.sim.guests.debugger import DebuggedProcesses
+    from cluster.testing.sim.guests.world import run_guest
 
     numbers = guest_numbers(plan.nodes)
     if attach is not None and attach not in numbers:
@@ -233,7 +233,7 @@ def replay(
     run_plan: Callable[[GuestProfile, GuestPlan], GuestOutcome] = run_once,
 ) -> int:
     """Run `sim replay`."""
-    from cluster.sim.guests.story import whole_story
+    from cluster.testing.sim.guests.story import whole_story
 
     run = run_plan(profile, plan)
     return tell(profile, plan, run, whole_story(plan, run, logs), document)
@@ -243,9 +243,9 @@ def minimise(
     profile: GuestProfile, plan: GuestPlan, out: Path, document: dict[str, Any] | None
 ) -> int:
     """Run `sim minimise`."""
-    from cluster.sim.campaigns.artefacts import keep_guest
-    from cluster.sim.campaigns.campaign import SeedFailure
-    from cluster.sim.guests.story import ending
+    from cluster.testing.sim.campaigns.artefacts import keep_guest
+    from cluster.testing.sim.campaigns.campaign import SeedFailure
+    from cluster.testing.sim.guests.story import ending
 
     run = run_once(profile, plan)
     failure = profile.result(plan.seed, run)
@@ -260,8 +260,8 @@ def minimise(
 
 def record(profile: GuestProfile, plan: GuestPlan, directory: Path) -> int:
     """Run a plan and record it."""
-    from cluster.sim.guests.story import ending
-    from cluster.sim.record_guests import record_guest_run
+    from cluster.testing.sim.guests.story import ending
+    from cluster.testing.sim.record_guests import record_guest_run
 
     run = run_once(profile, plan)
     with file_errors(directory):

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.view.narrator import clock_text
-from cluster.view.signs import FAULTS, event_sign
+from cluster.emulator.status.narrator import clock_text
+from cluster.emulator.status.symbols import FAULTS, event_sign
 from dashboard.presenter.chrome.header import mode_span
 from dashboard.presenter.text import Row, Span, clip, fit, spread, width_of, wrapped
 from dashboard.presenter.view import SLIDE_LINES, Picture, View

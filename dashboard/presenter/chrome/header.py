@@ -4,14 +4,21 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view.dlog import lacks_catalog
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame
-from cluster.view.parts import is_plain, lacks_quorum, missing_leaders, rivals
-from cluster.view.readiness import spare_nodes
-from cluster.view.servers import title_of
-from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles, why_no_roles
-from cluster.view.tables import stopped_partitions
+from cluster.emulator.status.dlog import lacks_catalog
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.parts import is_plain, lacks_quorum, missing_leaders, rivals
+from cluster.emulator.status.readiness import spare_nodes
+from cluster.emulator.status.servers import title_of
+from cluster.emulator.status.symbols import (
+    INFERRED,
+    ROLES,
+    UNKNOWN,
+    are_roles_inferred,
+    has_roles,
+    why_no_roles,
+)
+from cluster.emulator.status.tables import stopped_partitions
 from dashboard.presenter.text import (
     Row,
     Span,

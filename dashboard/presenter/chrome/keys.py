@@ -7,8 +7,8 @@ from functools import lru_cache
 from itertools import zip_longest
 from typing import Final
 
-from cluster.system.widths import wrap
-from cluster.view.signs import in_ascii
+from cluster.common.text.widths import wrap
+from cluster.emulator.status.symbols import in_ascii
 from dashboard.presenter.text import Row, box, fit
 from dashboard.presenter.view import Scrolled, Size
 

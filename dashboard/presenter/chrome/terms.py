@@ -9,9 +9,17 @@ import re
 from collections.abc import Iterator, Mapping
 from typing import Final, NamedTuple
 
-from cluster.knobs.table import KNOBS
-from cluster.view.columns import CARD_USE, COLUMNS, DISK_RATE, DISK_USE, PER_FSYNC, PID, WAL_RATE
-from cluster.view.signs import MEANINGS
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.status.columns import (
+    CARD_USE,
+    COLUMNS,
+    DISK_RATE,
+    DISK_USE,
+    PER_FSYNC,
+    PID,
+    WAL_RATE,
+)
+from cluster.emulator.status.symbols import MEANINGS
 from dashboard.presenter.view import Page
 
 

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view.columns import commit_index
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
-from cluster.view.signs import ROLES, UNKNOWN, has_roles, standings
+from cluster.emulator.status.columns import commit_index
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.symbols import ROLES, UNKNOWN, has_roles, standings
 from dashboard.presenter.parts.panels import Column, advice, paragraph, table
 from dashboard.presenter.text import Row, Span, box, count, first_shown, scaled
 from dashboard.presenter.view import Picture, Size, View

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
-from cluster.view.nodes import SILENT_MS, NodeFrame
-from cluster.view.signs import PROCESSES, has_roles, process_standing, standings
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.nodes import SILENT_MS, NodeFrame
+from cluster.emulator.status.symbols import PROCESSES, has_roles, process_standing, standings
 from dashboard.presenter.parts.bars import side_by_side
 from dashboard.presenter.parts.panels import advice, labelled, paragraph
 from dashboard.presenter.text import Row, Span, box, duration, highlighted, scaled

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from cluster.system.text import printable
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame
-from cluster.view.signs import UNKNOWN, standings
+from cluster.common.text.plain import printable
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.symbols import UNKNOWN, standings
 from dashboard.presenter.parts.cells import amplification
 from dashboard.presenter.parts.panels import Column, advice, byte_size, paragraph, table
 from dashboard.presenter.text import Row, Span, box, count, duration, scaled

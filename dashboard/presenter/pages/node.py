@@ -7,14 +7,14 @@ from dataclasses import dataclass, replace
 from itertools import zip_longest
 from typing import Final
 
-from cluster.system.names import NodeNames
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import lacks_wal
-from cluster.view.nodes import NodeFrame
-from cluster.view.returns import outcome_text, phase_text
-from cluster.view.servers import reports_figure, reports_roles, reports_wal
-from cluster.view.signs import UNKNOWN, are_roles_inferred, ending, standings
-from cluster.view.states import ProcessState
+from cluster.common.names import NodeNames
+from cluster.emulator.status.catch_up import outcome_text, phase_text
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import lacks_wal
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.servers import reports_figure, reports_roles, reports_wal
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.status.symbols import UNKNOWN, are_roles_inferred, ending, standings
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.panels import Column, byte_size, labelled, table
 from dashboard.presenter.text import Row, Span, box, count, decimal, duration, fit, rule, wrapped

@@ -8,7 +8,7 @@ from datetime import datetime
 from decimal import Decimal
 from typing import Final, NamedTuple
 
-from cluster.view.signs import UNKNOWN
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.parts.panels import advice, paragraph
 from dashboard.presenter.text import Row, box, cells, clip, wrapped
 from dashboard.presenter.view import FIRST_QUERY, Scrolled, Size, View

@@ -10,9 +10,9 @@ import math
 from dataclasses import dataclass, replace
 from typing import Final
 
-from cluster.view.batching import batching_of
-from cluster.view.node_list import lacks_wal
-from cluster.view.signs import UNKNOWN
+from cluster.emulator.status.batching import batching_of
+from cluster.emulator.status.node_list import lacks_wal
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.pages.node import position_text
 from dashboard.presenter.parts.panels import advice
 from dashboard.presenter.text import Row, Span, box, clip, first_shown, fit, highlighted

@@ -11,16 +11,23 @@ from collections.abc import Callable, Mapping
 from functools import partial
 from typing import Final, NamedTuple
 
-from cluster.view import columns
-from cluster.view.columns import Column, Reading, commit_index
-from cluster.view.figures import short_number
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame, NodeRates
-from cluster.view.parts import part_of
-from cluster.view.progress import answer_ms
-from cluster.view.readiness import lag_text
-from cluster.view.returns import progress_text
-from cluster.view.signs import PROCESSES, UNKNOWN, Standing, ending, process_standing, standings
+from cluster.emulator.status import columns
+from cluster.emulator.status.catch_up import progress_text
+from cluster.emulator.status.columns import Column, Reading, commit_index
+from cluster.emulator.status.figures import short_number
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame, NodeRates
+from cluster.emulator.status.parts import part_of
+from cluster.emulator.status.progress import answer_ms
+from cluster.emulator.status.readiness import lag_text
+from cluster.emulator.status.symbols import (
+    PROCESSES,
+    UNKNOWN,
+    Standing,
+    ending,
+    process_standing,
+    standings,
+)
 from dashboard.presenter.history import Lag
 from dashboard.presenter.parts.panels import byte_size
 from dashboard.presenter.text import Span, decimal, scaled, short_byte_rate

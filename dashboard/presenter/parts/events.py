@@ -6,9 +6,9 @@ import re
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.view.events import Event
-from cluster.view.narrator import clock_text
-from cluster.view.signs import FAULTS, event_sign
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.narrator import clock_text
+from cluster.emulator.status.symbols import FAULTS, event_sign
 from dashboard.presenter.text import (
     Row,
     Span,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view.device_watch import FULL
-from cluster.view.frames import ClusterFrame
-from cluster.view.hardware import HOSTS_FIGURES, limit_phrases
-from cluster.view.signs import UNKNOWN
+from cluster.emulator.status.device_watch import FULL
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.hardware import HOSTS_FIGURES, limit_phrases
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.parts.bars import meter
 from dashboard.presenter.text import Row, Span, fit, width_of
 

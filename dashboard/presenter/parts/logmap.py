@@ -10,10 +10,10 @@ from __future__ import annotations
 from bisect import bisect_right
 from typing import Final, NamedTuple
 
-from cluster.view.columns import commit_index, is_outdated, proven_state
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame
-from cluster.view.signs import has_roles, standings
+from cluster.emulator.status.columns import commit_index, is_outdated, proven_state
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.symbols import has_roles, standings
 from dashboard.presenter.parts.bars import merged
 from dashboard.presenter.text import Row, Span, box, count, fit, scaled
 from dashboard.presenter.view import Picture, Size, View, nodes_shown

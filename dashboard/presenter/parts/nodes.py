@@ -9,13 +9,13 @@ from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from typing import Final
 
-from cluster.view import columns as declared
-from cluster.view.columns import Column
-from cluster.view.faults import FaultTruth, without_duration
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
-from cluster.view.nodes import NodeFrame
-from cluster.view.signs import event_sign, has_roles
+from cluster.emulator.status import columns as declared
+from cluster.emulator.status.columns import Column
+from cluster.emulator.status.faults import FaultTruth, without_duration
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.symbols import event_sign, has_roles
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import BLOCKS, nice_ceiling, sparkline

@@ -10,10 +10,10 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator, Mapping
 from typing import Final, NamedTuple
 
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.servers import has_packets, reports_wal
-from cluster.view.signs import event_sign
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.servers import has_packets, reports_wal
+from cluster.emulator.status.symbols import event_sign
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts.bars import column, median_ceiling, merged, nice_ceiling
 from dashboard.presenter.text import Row, Span, fit, plain

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view import dlog, kafka
+from cluster.emulator.status import dlog, kafka
 from dashboard.screen.deck import Deck
 from dashboard.screen.keys import Key, PageSpec, paging, scroll
 

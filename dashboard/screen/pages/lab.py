@@ -7,7 +7,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final
 
-from cluster.knobs.table import KNOBS
+from cluster.emulator.knobs.table import KNOBS
 from dashboard.presenter.pages.lab.effects import changes_of, charted, listed
 from dashboard.presenter.pages.lab.knobs import POWER, control_at, controls, selected
 from dashboard.presenter.pages.lab.page import figure_at, panel_size

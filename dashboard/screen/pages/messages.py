@@ -9,8 +9,8 @@ from typing import Final
 
 from msgspec import structs
 
-from cluster.view.faults import HOLD
-from cluster.view.messages import MessageRecord, as_of, merged, named
+from cluster.emulator.status.faults import HOLD
+from cluster.emulator.status.messages import MessageRecord, as_of, merged, named
 from dashboard.presenter.pages.messages.followed_write import Write, carriers, progress, with_write
 from dashboard.presenter.pages.messages.page import (
     Traffic,

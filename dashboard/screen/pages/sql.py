@@ -6,7 +6,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from cluster.view import dlog
+from cluster.emulator.status import dlog
 from dashboard.presenter.screen import Beside
 from dashboard.screen.deck import Deck
 from dashboard.screen.dialogs import Prompt

@@ -9,7 +9,7 @@ import pytest
 from cluster.bench.analytics import files
 from cluster.bench.analytics.run import AnalyticsBench, sections
 from cluster.bench.harness import run_bench
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
 
 pytestmark = pytest.mark.long(10)
 

@@ -9,7 +9,7 @@ import pytest
 from cluster.bench.harness import run_bench
 from cluster.bench.page import as_text
 from cluster.bench.wal.compression import NOISE, CompressionBench, sections
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 
 
 def run(tmp_path, source=None, **changes):

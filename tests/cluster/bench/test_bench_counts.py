@@ -7,8 +7,8 @@ import pytest
 
 from cluster.bench.counts import run
 from cluster.bench.counts.meters import NotCountedError, system_calls
-from cluster.system.exits import MissingExtraError
-from cluster.system.paths import list_runs
+from cluster.common.exits import MissingExtraError
+from cluster.common.files.paths import list_runs
 from dashboard.cli.main import main
 
 pytestmark = pytest.mark.process

@@ -20,7 +20,7 @@ from cluster.bench.page import as_text
 from cluster.bench.replication.driver import PacedPlan, load_plan
 from cluster.bench.report import BenchReport, limit
 from cluster.bench.stage import Reading, busy_seconds
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 
 READING = Reading(
     at_s=10.0, frames=1_000, bytes=50_000, admin_frames=100, term=2, nodes_cpu_s=4.0,

@@ -7,7 +7,7 @@ import pytest
 from cluster.bench.harness import run_bench
 from cluster.bench.kafka import client
 from cluster.bench.kafka.run import KafkaBench, sections
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 
 pytestmark = [pytest.mark.long(30), pytest.mark.alone]
 

@@ -1,4 +1,4 @@
-"""The parts of `bench kubernetes` that need no process. tests/cluster/gateways/etcd/test_kubernetes.py has the others."""
+"""The parts of `bench kubernetes` that need no process. tests/cluster/services/etcd/test_kubernetes.py has the others."""
 
 import contextlib
 import io
@@ -7,7 +7,7 @@ import json
 import pytest
 
 from cluster.bench.kubernetes.traffic import Traffic, Write, flaws
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from dashboard.cli.main import main
 
 A, B, C, D = (Write(revision, name) for revision, name in enumerate("abcd", 2))

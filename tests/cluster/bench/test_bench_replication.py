@@ -33,8 +33,8 @@ from cluster.bench.replication.run import (
 from cluster.bench.report import BenchReport
 from cluster.bench.wal import bare as bare_loops
 from cluster.client.types import ClientConfig
-from cluster.load.run import LatencyHistogram
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
+from cluster.emulator.load.run import LatencyHistogram
 from dashboard.cli.main import main
 from dashboard.cli.measure.bench import BENCHES
 from node.kv.commands import put

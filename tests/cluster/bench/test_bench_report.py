@@ -20,7 +20,7 @@ from cluster.bench.report import (
     quotient,
     required,
 )
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from dashboard.cli.measure.bench import sim_command
 
 MACHINE_FACTS = (

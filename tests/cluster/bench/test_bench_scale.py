@@ -9,8 +9,8 @@ import pytest
 from cluster.bench.page import as_text
 from cluster.bench.scale.model import LoadCase, cost_of, fit
 from cluster.bench.scale.run import Hosts, scale, sections
-from cluster.sim.world.priced import Price, PricedWorld, Prices
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.testing.sim.world.priced import Price, PricedWorld, Prices
 from tests.support.paths import ROOT
 
 LEADER = [300, 2, 1.5, 120, 0.25]

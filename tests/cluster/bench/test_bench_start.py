@@ -5,7 +5,7 @@ import json
 import pytest
 
 from cluster.bench.peers.etcd import find_etcd
-from cluster.system.paths import list_runs
+from cluster.common.files.paths import list_runs
 from dashboard.cli.main import main
 
 pytestmark = pytest.mark.process

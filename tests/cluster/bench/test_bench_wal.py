@@ -28,7 +28,7 @@ from cluster.bench.wal.run import WalBench, ratios
 from cluster.bench.wal.strace import counted
 from cluster.bench.wal.tables import sections
 from cluster.bench.wal.variants import ALL_TOGETHER, NAIVE, VARIANTS, Variant, WriteCase, run
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure.execution import conclude
 from tests.support.commands import run_raftdeck

@@ -23,7 +23,7 @@ from cluster.bench.claims.claims import (
     read_results,
     table,
 )
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
 from dashboard.cli.main import main
 from dashboard.cli.measure.claims_run import PROGRAM, Runner, lost_claims, measure_all
 from tests.support.children import child_process

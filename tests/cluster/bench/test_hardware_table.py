@@ -8,7 +8,7 @@ from cluster.bench.replication import hardware
 from cluster.bench.replication.page import sections
 from cluster.bench.replication.run import ReplicationBench
 from cluster.bench.replication.traffic import Sample, operations_per_s
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
 from tests.support.homes import processes_naming
 
 PAYLOAD = 1448 / 1500

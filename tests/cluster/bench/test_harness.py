@@ -8,7 +8,7 @@ import pytest
 
 from cluster.bench.claims.claims import table
 from cluster.bench.harness import Needs, Results, by_turns, mean_seconds, medians_of, run_bench
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from dashboard.cli.main import main
 from dashboard.cli.measure import bench as commands
 from dashboard.cli.measure.execution import only_given

@@ -16,7 +16,7 @@ from cluster.bench.paper import run as paper
 from cluster.bench.peers.etcd import find_etcd
 from cluster.bench.replication.contestants import BareSide, Case, OurSide
 from cluster.bench.replication.run import ReplicationBench
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from tests.support.commands import RAFTDECK
 from tests.support.homes import processes_naming
 from tests.support.tools import need

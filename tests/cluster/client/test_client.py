@@ -1,4 +1,4 @@
-"""The real client over real sockets (`node.lanes.client_wire`)."""
+"""The real client over real sockets (`node.wire.client`)."""
 
 from __future__ import annotations
 
@@ -24,15 +24,15 @@ from cluster.client.types import (
     NoQuorumError,
     Range,
 )
-from cluster.load.run import Load, LoadPlan
-from cluster.load.workload import synthetic
+from cluster.emulator.load.run import Load, LoadPlan
+from cluster.emulator.load.workload import synthetic
 from node.kv import commands
 from node.kv.commands import OutcomeCode
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
-from node.lanes.client_wire import ReadRequest, WriteRequest
 from node.limits import VALUE_BYTES_MAX
 from node.raft.types import GroupId, NodeId
+from node.wire.client import ReadRequest, WriteRequest
 from tests.cluster.fake_cluster import CLUSTER, GENEROUS_S, FakeCluster, Fate, held, is_put, running
 from tests.support.paths import ROOT
 

@@ -13,8 +13,8 @@ from cluster.client.types import Completion, DefiniteError, IndefiniteError, NoQ
 from node.kv import commands
 from node.kv.commands import EncodeError, OutcomeCode
 from node.kv.outcomes import Outcome
-from node.lanes.client_wire import Status
 from node.limits import KEY_BYTES_MAX, REPLIES_PER_SESSION_MAX, VALUE_BYTES_MAX
+from node.wire.client import Status
 from tests.cluster.client_script import MS, SECOND, Script, Sent, opened, script
 
 

@@ -20,11 +20,11 @@ from node.kv.commands import OutcomeCode
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome
 from node.kv.sessions import SessionBounds
-from node.lanes.client_wire import (
-    Status,
-)
 from node.limits import KEY_BYTES_MAX, REPLIES_PER_SESSION_MAX
 from node.raft.types import GroupId, NodeId
+from node.wire.client import (
+    Status,
+)
 from tests.cluster.client_script import (
     MS,
     SECOND,

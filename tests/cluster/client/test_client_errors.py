@@ -1,4 +1,4 @@
-"""Which failures of a client are definite, and which are not (`node.lanes.client_wire`)."""
+"""Which failures of a client are definite, and which are not (`node.wire.client`)."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cluster.client.types import (
 from node.kv.commands import OutcomeCode
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome
-from node.lanes.client_wire import Status
+from node.wire.client import Status
 from tests.cluster.client_script import MS, SECOND, expired, opened, script
 
 

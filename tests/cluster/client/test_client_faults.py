@@ -17,8 +17,8 @@ from cluster.client.api import AsyncClient, Client
 from cluster.client.types import ClientError, DefiniteError, Range, WaitInCallbackError
 from node.kv import commands
 from node.kv.commands import OutcomeCode
-from node.lanes.client_wire import ReadRequest
 from node.limits import KEY_BYTES_MAX
+from node.wire.client import ReadRequest
 from tests.cluster.fake_cluster import GENEROUS_S, held, is_put
 
 pytestmark = pytest.mark.usefixtures("no_thread_is_left")

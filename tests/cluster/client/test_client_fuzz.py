@@ -10,16 +10,16 @@ import pytest
 
 from cluster.client.core import ClientCore
 from cluster.client.types import ClientConfig, Get, Range
-from cluster.view.frames import ClusterFrame, FrameError
-from node.lanes.admin import Malformed, Reply, decode_reply, encode_reply
-from node.lanes.client_wire import (
+from cluster.emulator.status.frames import ClusterFrame, FrameError
+from node.status.metrics import NodeSnapshot
+from node.transport.admin import Malformed, Reply, decode_reply, encode_reply
+from node.wire.client import (
     Status,
     WriteRequest,
     encode_read_reply,
     encode_refusal,
     encode_write_reply,
 )
-from node.status.metrics import NodeSnapshot
 from tests.cluster.client_script import CLUSTER, MS, NODES, SECOND, Script, Sent
 from tests.node.mutants import Frame, mutants
 from tests.support.node_status import SNAPSHOT

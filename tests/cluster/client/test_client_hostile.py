@@ -19,7 +19,8 @@ from cluster.client.types import (
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.sessions import SessionBounds
-from node.lanes.client_wire import (
+from node.raft.types import BatchMeta, Index, NodeId, Term
+from node.wire.client import (
     ReadRequest,
     ReplyOrigin,
     Status,
@@ -28,7 +29,6 @@ from node.lanes.client_wire import (
     encode_refusal,
     encode_write_reply,
 )
-from node.raft.types import BatchMeta, Index, NodeId, Term
 from tests.cluster.client_script import (
     CLUSTER,
     MS,

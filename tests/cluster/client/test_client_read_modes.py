@@ -19,9 +19,9 @@ from cluster.client.types import (
     stale,
 )
 from node.kv.commands import EncodeError
-from node.lanes.client_wire import Consistency, Status
 from node.limits import KEY_BYTES_MAX
 from node.raft.types import NodeId
+from node.wire.client import Consistency, Status
 from tests.cluster.client_script import MS, SECOND, Script, opened, script
 from tests.cluster.fake_cluster import GENEROUS_S, running
 

@@ -14,8 +14,8 @@ from node.kv import commands, machine
 from node.kv.machine import KeyValueMachine
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome, Outcomes
-from node.lanes.client_wire import Status, encode_write_reply
 from node.raft.types import BatchMeta, Index, NodeId, Term
+from node.wire.client import Status, encode_write_reply
 from tests.cluster.client_script import MS, opened, script
 
 

@@ -8,7 +8,7 @@ from cluster.client import in_loop
 from cluster.client.connections import Endpoints
 from cluster.client.types import DefiniteError, IndefiniteError
 from node.kv import commands
-from node.lanes.client_wire import Status
+from node.wire.client import Status
 from tests.cluster.client_script import CLUSTER, SECOND, script
 
 

@@ -3,7 +3,7 @@
 import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.system.exits import Exit
+from cluster.common.exits import Exit
 from dashboard.cli.main import main
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]

@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.client.types import Get, stale
-from node.lanes.client_wire import Status
+from node.wire.client import Status
 from tests.cluster.client_script import MS, script
 
 TIMEOUT_NS = 500 * MS

@@ -4,7 +4,7 @@ import sys
 
 import pytest
 
-from node.lanes.client_wire import Status
+from node.wire.client import Status
 from tests.cluster.client_script import MS, SECOND, opened
 
 

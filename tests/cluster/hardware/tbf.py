@@ -40,8 +40,8 @@ from typing import NamedTuple
 
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.switch.entry import CLIENTS, command_inside
+from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.external.switch.entry import CLIENTS, command_inside
 from node.system.namespaces import try_network_setting
 from tests.support.packets import inside
 

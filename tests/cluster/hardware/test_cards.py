@@ -15,12 +15,12 @@ import pytest
 from confluent_kafka.admin import AdminClient, NewTopic
 from raftdeck import ClusterSpec, LocalCluster
 
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.consumer import Consumer
+from cluster.client.dlog.group_consumer import GroupConsumer
+from cluster.client.dlog.producer import Producer
 from cluster.client.store import Store
-from cluster.dlog.admin import Admin
-from cluster.dlog.consumer import Consumer
-from cluster.dlog.group_consumer import GroupConsumer
-from cluster.dlog.producer import Producer
-from cluster.system.exits import UsageError
+from cluster.common.exits import UsageError
 from tests.cluster.hardware import tbf
 from tests.support.hand import PATIENT
 from tests.support.packets import inside, needs_packets

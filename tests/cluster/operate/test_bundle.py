@@ -13,9 +13,9 @@ from pathlib import Path
 import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
+from cluster.common.text.redaction import Redactor
+from cluster.emulator.status.frames import ClusterFrame
 from cluster.operate import bundle
-from cluster.operate.redaction import Redactor
-from cluster.view.frames import ClusterFrame
 from dashboard.cli.main import main
 
 pytestmark = pytest.mark.process
@@ -24,7 +24,7 @@ MARK = "the green table is open"
 """All its words are known ones, so only the rule for marks can remove it."""
 CARD = "4111111111111111"
 CRASH = """Traceback (most recent call last):
-  File "{root}/node/main.py", line 87, in main
+  File "{root}/node/process/main.py", line 87, in main
 KeyError: b'the first value'
 ValueError: zebra-pin for {card} on {host}, token=Xk29fjQ1, key {curve}, {ledger}
 OSError: [Errno 28] No space left on device: {home}/private/notes
@@ -73,7 +73,7 @@ def test_no_planted_secret_is_in_the_bundle_of_a_running_or_stopped_cluster(home
         assert re.search(r"^ValueError: [^\d\n]+ token=", files["n1/node.log"], re.MULTILINE)
         assert json.loads(files["status.json"])["from"].startswith(source)
         assert json.loads(files["settings.json"])["engine"] == "ledger"
-        assert 'File "<RAFTDECK>/node/main.py", line 87, in main' in files["n1/node.log"]
+        assert 'File "<RAFTDECK>/node/process/main.py", line 87, in main' in files["n1/node.log"]
         assert "[Errno 28] No space left on device: <PATH>" in files["n1/node.log"]
     assert "n1 elected leader in term 1" in stopped["events.jsonl"]
     assert "n1 stopped (exit 0" in stopped["events.jsonl"], "a node on TCP once hung at its stop"

@@ -6,9 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from cluster.common.files.paths import LOCK_FILE, make_private, run_dir_of, run_root
 from cluster.operate import doctor
 from cluster.operate.doctor import CHECKS, Diagnosis, document, examine, judge_packages
-from cluster.system.paths import LOCK_FILE, make_private, run_dir_of, run_root
 from dashboard.cli.main import main
 from node.system.sockets import SOCKET_PATH_BYTES_MAX
 from wal.common import extras
@@ -137,7 +137,7 @@ def test_doctor_runs_where_zmq_is_missing(tmp_path):
         "import sys; sys.modules['zmq'] = None; from dashboard.cli.main import main;"
         "sys.exit(main(['doctor', '--json']))"
     )
-    from cluster.supervisor.children.environment import module_environment
+    from cluster.emulator.supervisor.children.environment import module_environment
 
     answer = subprocess.run(
         [sys.executable, "-P", "-c", program],

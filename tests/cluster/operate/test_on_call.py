@@ -10,11 +10,11 @@ from contextlib import ExitStack, closing
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.recording.reader import Recording
-from cluster.recording.schema import RECORDING_DIRECTORY
-from cluster.spec import ClusterSpec
-from cluster.view.tables import headline
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.recording.schema import RECORDING_DIRECTORY
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.tables import headline
 from tests.support.commands import RAFTDECK
 from tests.support.hand import SMALL, START_S
 from tests.support.terminal import Terminal

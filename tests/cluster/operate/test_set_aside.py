@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from raftdeck import LocalCluster
 
-from cluster.spec import load_spec
-from cluster.system.paths import default_data_dir
-from cluster.system.set_aside import undo_interrupted_recovery
+from cluster.common.files.paths import default_data_dir
+from cluster.common.files.set_aside import undo_interrupted_recovery
+from cluster.emulator.spec import load_spec
 from dashboard.cli.everyday.up import chosen_spec
-from tests.cluster.operate.restored import started
+from tests.cluster.services.backup.restored import started
 from tests.support.commands import call_raftdeck
 from tests.support.dlog import launched
 

@@ -8,12 +8,8 @@ import shutil
 import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.kinds.server.changes import Change, write_changes
-from cluster.kinds.server.host.starts import STARTED_DIR
-from cluster.operate.stored import remove_data
-from cluster.spec import prepare_data_dir
-from cluster.system.exits import CommandError, Exit
-from cluster.system.paths import (
+from cluster.common.exits import CommandError, Exit
+from cluster.common.files.paths import (
     DATA_LOCK_FILE,
     SPEC_FILE,
     FileLock,
@@ -22,6 +18,10 @@ from cluster.system.paths import (
     make_private,
     run_dir_of,
 )
+from cluster.emulator.spec import prepare_data_dir
+from cluster.operate.stored import remove_data
+from cluster.testing.kinds.server.changes import Change, write_changes
+from cluster.testing.kinds.server.host.starts import STARTED_DIR
 from node.config import policy_from
 from tests.support.homes import processes_naming
 from tests.support.waiting import wait_until

@@ -10,8 +10,8 @@ from contextlib import closing, suppress
 import psutil
 
 from cluster.client.types import ClientError
-from cluster.system.exits import OperationFailedError
-from cluster.view.states import ProcessState
+from cluster.common.exits import OperationFailedError
+from cluster.emulator.status.states import ProcessState
 from tests.support.waiting import wait_until
 
 TIMEOUT_S = 40

@@ -15,9 +15,9 @@ from pathlib import Path
 from random import Random
 
 from cluster.client.api import Client
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
 from tests.cluster.pairs.pair import TIMEOUT_S, Trial
 from tests.cluster.pairs.plan import Plan
 from tests.support.commands import run_raftdeck

@@ -8,17 +8,17 @@ from random import Random
 
 import pytest
 
-from cluster.faults.actions import ACTIONS_BY_NAME
-from cluster.faults.fault import ActiveFault
-from cluster.sim.scenario import _RuledNetwork
-from cluster.sim.world.heap import EventHeap
-from cluster.sim.world.network import LinkProfile
-from node.fault_rules import FaultRules
-from node.lanes.codec import Sender, encode_alone
-from node.lanes.faulty import FaultyLinks
-from node.lanes.paced import PacedLinks
-from node.messages import NodeBeat
+from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.fault import ActiveFault
+from cluster.testing.sim.scenario import _RuledNetwork
+from cluster.testing.sim.world.heap import EventHeap
+from cluster.testing.sim.world.network import LinkProfile
+from node.faults.rules import FaultRules
 from node.raft.messages import Append
+from node.transport.faulty import FaultyLinks
+from node.transport.paced import PacedLinks
+from node.wire.codec import Sender, encode_alone
+from node.wire.messages import NodeBeat
 from tests.cluster.pairs.plan import HOUR_MS, LASTING, can_be_mild, fault_of
 from tests.node.rig import CLUSTER
 from wal.common.quantities import MS

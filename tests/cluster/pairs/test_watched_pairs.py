@@ -2,8 +2,8 @@
 
 import pytest
 
-from cluster.kinds.server import KIND
-from node.fault_fields import FILES
+from cluster.testing.kinds.server import KIND
+from node.faults.fields import FILES
 from tests.cluster.pairs.plan import LASTING, fault_of
 from tests.support.servers import ask, servers, toy_recipe
 

@@ -7,7 +7,7 @@ from dataclasses import asdict
 
 from raftdeck import Admin, Client, LocalCluster, TransactionalProducer
 
-from cluster.local import end_cluster_of
+from cluster.emulator.local import end_cluster_of
 from tests.cluster.walk.model import Model
 from tests.support.commands import call_raftdeck, run_raftdeck
 

@@ -3,9 +3,9 @@
 import json
 from copy import copy
 
-from cluster.knobs.table import KNOBS
-from cluster.system.kinds.protocol import OF_HARDWARE
-from cluster.view.readiness import spare_nodes
+from cluster.emulator.kind.protocol import OF_HARDWARE
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.status.readiness import spare_nodes
 from node.config import Timers
 from tests.cluster.walk import checks, key_steps, log_steps, power_steps
 from tests.cluster.walk.model import Log

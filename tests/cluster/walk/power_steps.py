@@ -3,7 +3,7 @@
 from raftdeck import Range
 
 from cluster.client.core import group_of
-from cluster.dlog.groups import key_of
+from cluster.client.dlog.groups import key_of
 from tests.cluster.walk import checks, log_steps
 
 KILL = ("node", "kill")

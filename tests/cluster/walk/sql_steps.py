@@ -8,7 +8,7 @@ import fastavro
 import psutil
 from raftdeck import Record
 
-from cluster.analytics.catalog import DIRECTORY, LOCK
+from cluster.services.sql.catalog import DIRECTORY, LOCK
 from tests.cluster.walk import log_steps, ports, sql_checks
 from tests.cluster.walk.desk import TIMEOUT_S
 from tests.support.waiting import wait_until

@@ -4,7 +4,7 @@ from contextlib import suppress
 
 from raftdeck import DefiniteError, Producer, Range
 
-from cluster.view.conditions import parse_conditions
+from cluster.emulator.status.conditions import parse_conditions
 from node.dlog.catalog import CATALOG_KEY
 from node.kv.reserved import is_reserved
 from tests.cluster.walk import checks, disaster_steps, key_steps, knob_steps, log_steps, power_steps

@@ -8,8 +8,8 @@ import shutil
 import click
 import pytest
 
-from cluster.system.exits import Exit
-from cluster.system.paths import list_runs, run_dir_of
+from cluster.common.exits import Exit
+from cluster.common.files.paths import list_runs, run_dir_of
 from dashboard.cli.common.advice import addressed
 from dashboard.cli.main import raftdeck
 from node.system.processes import Process

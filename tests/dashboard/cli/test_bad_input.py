@@ -13,11 +13,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.processes import NodeProgram
-from cluster.system.exits import Exit
-from cluster.view.frames import ClusterFrame
+from cluster.common.exits import Exit
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.supervisor.children.processes import NodeProgram
 from node.limits import KEY_BYTES_MAX, VALUE_BYTES_MAX
 from tests.support.children import child_process
 from tests.support.commands import RAFTDECK, call_raftdeck, run_raftdeck

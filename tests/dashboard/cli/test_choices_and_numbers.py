@@ -3,10 +3,10 @@
 import click
 import pytest
 
-from cluster.chaos.scenario.commands import parse_command
-from cluster.chaos.scenario.files import load
 from cluster.client.types import LEASE, read_mode, stale
-from cluster.faults.options import OPTIONS
+from cluster.emulator.faults.options import OPTIONS
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.files import load
 from dashboard.cli.main import main, raftdeck
 from dashboard.course import lesson
 from wal.policy import policy_of_text

@@ -11,12 +11,12 @@ import sys
 import pytest
 
 from cluster.client.types import Range
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.supervisor.children.environment import module_environment
-from cluster.system.exits import Exit
-from cluster.system.paths import list_runs
-from cluster.view.states import ProcessState
+from cluster.common.exits import Exit
+from cluster.common.files.paths import list_runs
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.children.environment import module_environment
 from node.config import policy_from
 from tests.support.children import child_process
 from tests.support.commands import RAFTDECK
@@ -434,10 +434,14 @@ def test_a_mark_is_among_the_events_afterwards(call, held, three):
 
 
 NO_EVERYDAY_VERB_NEEDS = {
-    "asyncio", "cluster.supervisor.children.processes", "difflib", "hashlib", "importlib.metadata", "logging",
-    "node.faults", "psutil", "shutil", "wal.log", "wal.recovery",
+    "asyncio", "cluster.emulator.supervisor.children.processes", "difflib", "hashlib", "importlib.metadata", "logging",
+    "node.faults.disk", "psutil", "shutil", "wal.log", "wal.recovery",
 }  # fmt: skip
-FRAMES, FAULTS, CLIENT = "node.status.metrics", "cluster.faults.actions", "cluster.client.api"
+FRAMES, FAULTS, CLIENT = (
+    "node.status.metrics",
+    "cluster.emulator.faults.actions",
+    "cluster.client.api",
+)
 
 
 @pytest.mark.long(3)
@@ -458,4 +462,4 @@ def test_an_everyday_verb_imports_only_what_it_needs(three, line, needed):
     assert code == "0", answer.stderr
     assert {*NO_EVERYDAY_VERB_NEEDS, FRAMES, FAULTS, CLIENT} & set(loaded) == {needed}
     assert "dashboard.cli.common.settings" not in loaded
-    assert "cluster.spec" not in loaded or needed == FAULTS
+    assert "cluster.emulator.spec" not in loaded or needed == FAULTS

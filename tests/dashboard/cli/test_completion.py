@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.shell_completion import ShellComplete
 
-from cluster.system.paths import default_data_dir, run_dir_of
+from cluster.common.files.paths import default_data_dir, run_dir_of
 from dashboard.cli.main import raftdeck
 from tests.support.terminal import Terminal
 from tests.support.tools import need

@@ -5,7 +5,7 @@ import shutil
 
 import pytest
 
-from cluster.system.paths import list_runs
+from cluster.common.files.paths import list_runs
 from tests.support.homes import processes_naming
 
 pytestmark = pytest.mark.process

@@ -10,10 +10,10 @@ from xml.etree import ElementTree
 import pytest
 from click.testing import CliRunner
 
-from cluster.recording.reader import Recording
-from cluster.recording.schema import RECORDING_DIRECTORY, RunHeader
-from cluster.recording.writer import Recorder
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.recording.schema import RECORDING_DIRECTORY, RunHeader
+from cluster.emulator.recording.writer import Recorder
 from dashboard.cli.common.running import State
 from dashboard.cli.learn.export import export
 from dashboard.presenter.view import Size

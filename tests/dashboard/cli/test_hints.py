@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import click
 import pytest
 
-from cluster.faults.result import ActionResult
-from cluster.faults.verbs import Verbs
-from cluster.spec import ClusterSpec
-from cluster.system.exits import Exit
-from cluster.system.names import NUMBERED
-from cluster.system.paths import FileLock, Holder, default_data_dir, how_to_end, run_dir_of
+from cluster.common.exits import Exit
+from cluster.common.files.paths import FileLock, Holder, default_data_dir, how_to_end, run_dir_of
+from cluster.common.names import NUMBERED
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.verbs import Verbs
+from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.inject import nodes
 from dashboard.cli.main import main, raftdeck
 from dashboard.course import player

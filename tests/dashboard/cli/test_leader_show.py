@@ -6,8 +6,8 @@ from dataclasses import dataclass, replace
 import pytest
 
 import dashboard.cli.inject.leader
-from cluster.view.frames import ClusterFrame
-from cluster.view.tables import leaders, leaders_table
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.tables import leaders, leaders_table
 from dashboard.cli.main import main
 from node.status.metrics import GroupSnapshot
 from tests.support.frames import frame_of, node_frame

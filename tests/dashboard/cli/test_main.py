@@ -15,8 +15,8 @@ import click
 import pytest
 
 import dashboard.cli.everyday.status
-from cluster.supervisor.children.environment import module_environment
-from cluster.system.exits import CommandError, Exit, exit_of_node
+from cluster.common.exits import CommandError, Exit, exit_of_node
+from cluster.emulator.supervisor.children.environment import module_environment
 from dashboard.cli.common import option_groups
 from dashboard.cli.common.running import run
 from dashboard.cli.common.settings import SETTINGS

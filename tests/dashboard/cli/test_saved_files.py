@@ -5,8 +5,8 @@ import json
 import pytest
 
 from cluster.bench.claims import claims
-from cluster.dlog.reader import Entry
-from cluster.system.exits import CommandError
+from cluster.client.dlog.reader import Entry
+from cluster.common.exits import CommandError
 from dashboard.cli.streams import dlog_records
 from dashboard.course import catalogue, lesson
 

@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import click
 import pytest
 
-from cluster.faults.options import OPTIONS
-from cluster.spec import ClusterSpec
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.faults.options import OPTIONS
+from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.common import guesses, spellings
 from dashboard.cli.common.commands import Verb, verb
 from dashboard.cli.common.numbers import unit_of

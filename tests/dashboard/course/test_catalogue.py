@@ -5,7 +5,7 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
 from dashboard.cli.learn import lesson as command
 from dashboard.cli.learn import lesson_list
 from dashboard.cli.main import main

@@ -9,9 +9,9 @@ from unittest.mock import MagicMock, Mock
 
 import pytest
 
-from cluster.chaos.scenario import files as scenario
-from cluster.kinds.built_in.demo.tour import load_tour
-from cluster.system.exits import CommandError, Exit, WaitTimeoutError
+from cluster.common.exits import CommandError, Exit, WaitTimeoutError
+from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.kinds.built_in.demo.tour import load_tour
 from dashboard.cli.main import main
 from dashboard.course import experiments, log_experiments, progress, restore
 from dashboard.course.catalogue import course, find

@@ -6,7 +6,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.knobs.records import LOG
+from cluster.emulator.knobs.records import LOG
 from dashboard.course.dlog_experiments import disks
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from tests.support.frames import frame_of, node_frame

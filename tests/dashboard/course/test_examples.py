@@ -7,15 +7,15 @@ import sys
 import pytest
 
 from cluster.bench.claims.claims import table
-from cluster.sim.campaigns.programs import GuestProfile, run_seeds
-from cluster.sim.guests.outcome import GuestOutcome
-from cluster.sim.guests.processes import command_for
+from cluster.external.maelstrom.journal import Sent, Step
+from cluster.testing.sim.campaigns.programs import GuestProfile, run_seeds
+from cluster.testing.sim.guests.outcome import GuestOutcome
+from cluster.testing.sim.guests.processes import command_for
 from dashboard.cli.main import main
 from dashboard.course import catalogue, lesson
 from dashboard.course.example_experiments import delays_ms, slow_write
 from dashboard.course.own_raft import EXAMPLES, copy
 from dashboard.course.player import Answer
-from node.guest.journal import Sent, Step
 from wal.common.quantities import MS
 
 

@@ -6,8 +6,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.events import Event
-from cluster.view.knobs import TUNED
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.knobs import TUNED
 from dashboard.course.catalogue import find
 from dashboard.course.lesson import load, uses
 from dashboard.presenter.pages.lab.effects import ALL_FIGURES

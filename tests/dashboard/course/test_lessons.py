@@ -12,8 +12,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.system.exits import CommandError, Exit, UnavailableError
-from cluster.system.paths import list_runs
+from cluster.common.exits import CommandError, Exit, UnavailableError
+from cluster.common.files.paths import list_runs
 from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.cli.main import main
 from dashboard.course.catalogue import course, find_all

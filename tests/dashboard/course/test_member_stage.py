@@ -4,12 +4,12 @@ import re
 
 import pytest
 
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import files as scenario
-from cluster.chaos.scenario.checks import check_step
-from cluster.chaos.scenario.script import Step
-from cluster.check.finding import Verdict
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.chaos.scenario.checks import check_step
+from cluster.testing.chaos.scenario.script import Step
+from cluster.testing.check.finding import Verdict
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.member_bugs import AT_COMMIT, JOINT, MISTAKES
 from tests.planted.own_raft_bugs import edited

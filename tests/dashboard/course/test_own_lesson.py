@@ -2,10 +2,10 @@
 
 import pytest
 
-from cluster.chaos.plan.plan import spec_of
-from cluster.chaos.scenario import files as scenario
-from cluster.chaos.scenario.script import ScenarioCluster
-from cluster.system.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit
+from cluster.testing.chaos.plan.plan import spec_of
+from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.chaos.scenario.script import ScenarioCluster
 from dashboard.cli.learn.lesson_commands import check_commands
 from dashboard.cli.main import main, raftdeck
 from dashboard.course.catalogue import course

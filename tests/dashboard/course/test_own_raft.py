@@ -10,15 +10,15 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos import runner
-from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.report.result import RunResult
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import files as scenario
-from cluster.check.finding import Finding, Verdict
-from cluster.kinds.program.directed import Keys
-from cluster.sim.campaigns import grading
-from cluster.system.exits import CommandError, Exit, UsageError
+from cluster.common.exits import CommandError, Exit, UsageError
+from cluster.testing.chaos import runner
+from cluster.testing.chaos.evidence.record import Evidence
+from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.check.finding import Finding, Verdict
+from cluster.testing.kinds.program.directed import Keys
+from cluster.testing.sim.campaigns import grading
 from dashboard.cli.main import main
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.own_raft_bugs import MISTAKES, edited
@@ -173,7 +173,7 @@ def test_another_correct_raft_passes_too(stage: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("stage", STAGES)
 def test_a_raft_of_another_design_in_javascript_passes(stage: str, tmp_path: Path) -> None:
     result = play(
-        stage, Path(__file__).parents[2] / "cluster/kinds/program/nodes/raft.js", tmp_path
+        stage, Path(__file__).parents[2] / "cluster/testing/kinds/program/nodes/raft.js", tmp_path
     )
     assert result.verdict is Verdict.PASS, str(result)
 

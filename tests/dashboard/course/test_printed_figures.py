@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.events import Event
-from cluster.view.knobs import TUNED, Knobs, LoadFigures
-from cluster.view.write_time import WriteTime
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.knobs import TUNED, Knobs, LoadFigures
+from cluster.emulator.status.write_time import WriteTime
 from dashboard.course import experiments
 from dashboard.course.lab import Lab
 from dashboard.course.lesson import Lesson, Step

@@ -6,17 +6,17 @@ import re
 
 import pytest
 
-from cluster.chaos.play.scheduler import recorder_for
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import files as scenario
-from cluster.chaos.workloads.base import Pause, drive
-from cluster.chaos.workloads.guest.lin_kv import LinKv
-from cluster.chaos.workloads.options import Options
-from cluster.check.finding import Verdict
-from cluster.kinds.program.retried import Retried
-from cluster.sim.campaigns.programs import GuestProfile, run_seeds
-from cluster.sim.guests.processes import command_for
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.testing.chaos.play.scheduler import recorder_for
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.chaos.workloads.base import Pause, drive
+from cluster.testing.chaos.workloads.guest.lin_kv import LinKv
+from cluster.testing.chaos.workloads.options import Options
+from cluster.testing.check.finding import Verdict
+from cluster.testing.kinds.program.retried import Retried
+from cluster.testing.sim.campaigns.programs import GuestProfile, run_seeds
+from cluster.testing.sim.guests.processes import command_for
 from dashboard.cli.main import main
 from dashboard.course import catalogue, lesson, own_raft
 from dashboard.course.full_raft import Node

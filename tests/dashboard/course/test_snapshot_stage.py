@@ -4,9 +4,9 @@ import re
 
 import pytest
 
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import files as scenario
-from cluster.check.finding import Verdict
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.check.finding import Verdict
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.own_raft_bugs import edited
 from tests.planted.snapshot_bugs import MISTAKES, WITH_SNAPSHOTS

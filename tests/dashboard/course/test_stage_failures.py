@@ -5,22 +5,29 @@ from xml.etree import ElementTree
 
 import pytest
 
-from cluster.chaos.evidence.record import Evidence
-from cluster.chaos.play.player import Player
-from cluster.chaos.report.files import junit, page
-from cluster.chaos.report.result import judge_evidence
-from cluster.chaos.runner import run_scenario
-from cluster.chaos.scenario import files as scenario
-from cluster.check.audit.findings import NO_RULE, Offence, first_cause
-from cluster.check.audit.inquiry import Inquiry
-from cluster.check.budget import Budget
-from cluster.check.finding import Finding, Topic, Verdict
-from cluster.kinds.program.directed import NO_STATUS, SEND_STATUS
-from cluster.system.exits import UsageError
-from cluster.view.guests import GuestReport
+from cluster.common.exits import UsageError
+from cluster.emulator.status.guests import GuestReport
+from cluster.external.maelstrom.journal import Sent
+from cluster.external.maelstrom.rules import (
+    COMMIT_RISES,
+    ENTRIES_KEPT,
+    ONE_VOTE,
+    VOTES_KEPT,
+    Breach,
+    Rule,
+)
+from cluster.testing.chaos.evidence.record import Evidence
+from cluster.testing.chaos.play.player import Player
+from cluster.testing.chaos.report.files import junit, page
+from cluster.testing.chaos.report.result import judge_evidence
+from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.check.audit.findings import NO_RULE, Offence, first_cause
+from cluster.testing.check.audit.inquiry import Inquiry
+from cluster.testing.check.budget import Budget
+from cluster.testing.check.finding import Finding, Topic, Verdict
+from cluster.testing.kinds.program.directed import NO_STATUS, SEND_STATUS
 from dashboard.course.own_raft import FULL
-from node.guest.journal import Sent
-from node.guest.rules import COMMIT_RISES, ENTRIES_KEPT, ONE_VOTE, VOTES_KEPT, Breach, Rule
 from tests.planted.own_raft_bugs import MISTAKES, edited
 
 
@@ -101,7 +108,9 @@ def test_the_hint_of_a_finding_stays_and_that_of_a_step_goes_whole(tmp_path):
 
 
 def test_the_first_failure_keeps_the_operations_that_it_cannot_explain(tmp_path, monkeypatch):
-    monkeypatch.setattr("cluster.chaos.report.result.explanation", lambda _: ["read 3 at 1.0 s"])
+    monkeypatch.setattr(
+        "cluster.testing.chaos.report.result.explanation", lambda _: ["read 3 at 1.0 s"]
+    )
     result = failed(tmp_path, Finding("linearizable", Verdict.FAIL, "stale read"), breach=None)
     assert "read 3 at 1.0 s" in str(result)
 
@@ -185,7 +194,7 @@ def test_an_earlier_breach_that_cannot_fail_the_step_is_not_its_cause(
 def test_a_hasty_read_is_not_the_cause_of_a_second_vote(tmp_path, monkeypatch):
     inquiry, answer = Inquiry(3, "lin-kv", [], 0), Sent(0, 0, 1, "n0", "c1", "read_ok", b"{}")
     inquiry.offences.append(Offence(0, "n0", "reads alone", (Rule.READ,), answer))
-    monkeypatch.setattr("cluster.kinds.program.causes.inquire", lambda *_: inquiry)
+    monkeypatch.setattr("cluster.testing.kinds.program.causes.inquire", lambda *_: inquiry)
     assert lines_after(VOTED_TWICE, tmp_path)[3] == f"rule: {Rule.ONE_VOTE}"
 
 
@@ -200,7 +209,7 @@ def test_a_breach_is_only_listed_beside_a_step_that_waited_in_vain(tmp_path):
 def test_a_forbidden_leader_is_explained_by_its_election(tmp_path, monkeypatch):
     inquiry = Inquiry(3, "lin-kv", [], 0)
     inquiry.offences += [Offence(0, "n0", "errs", (x,), None) for x in (Rule.KEEPS, Rule.ELECTED)]
-    monkeypatch.setattr("cluster.kinds.program.causes.inquire", lambda *_: inquiry)
+    monkeypatch.setattr("cluster.testing.kinds.program.causes.inquire", lambda *_: inquiry)
     number = [x.expect for x in scenario.load("raft-election").step].index("no leader") + 1
     result = failed(tmp_path, failed_step(number, "a node leads", ""))
     assert result.summary[3] == f"rule: {Rule.ELECTED}"

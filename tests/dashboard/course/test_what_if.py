@@ -11,8 +11,8 @@ from contextlib import closing
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.local import LocalCluster
 from dashboard.cli.common.screens import live_controller
 from dashboard.course.catalogue import find, find_all
 from dashboard.course.lab import Lab, LessonCluster

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from cluster.view.write_time import WriteTime
+from cluster.emulator.status.write_time import WriteTime
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
 from dashboard.presenter.screen import Beside

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.events import Event
-from cluster.view.faults import FaultTruth
-from cluster.view.figures import figures_of
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import TUNED, Knobs, LoadFigures
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.figures import figures_of
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import TUNED, Knobs, LoadFigures
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
 from node.dlog.status import DlogSnapshot

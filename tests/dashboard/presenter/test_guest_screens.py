@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS
-from cluster.faults.guests import refusal
-from cluster.view.faults import FaultTruth
-from cluster.view.guests import describe
-from cluster.view.messages import MessageRecord, filtered, fold
-from cluster.view.tables import headline
+from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.guests import refusal
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.guests import describe
+from cluster.emulator.status.messages import MessageRecord, filtered, fold
+from cluster.emulator.status.tables import headline
 from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import PAGES, Size

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.knobs.table import KNOBS
-from cluster.view.regions import dangers
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.status.regions import dangers
 from dashboard.presenter.chrome.terms import terms_on
 from dashboard.presenter.pages.links import link_cell
 from dashboard.presenter.screen import Beside, compose, screen_text

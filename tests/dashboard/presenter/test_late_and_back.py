@@ -6,17 +6,17 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.gateways.metrics.families import LEADERLESS, own_points
-from cluster.supervisor.events import EventLog
-from cluster.system.exits import UsageError
-from cluster.view.expected_returns import parse_return
-from cluster.view.figures import amplification, figures_of, return_lines
-from cluster.view.knobs import Knobs, LoadFigures
-from cluster.view.narrator import narrate
-from cluster.view.obstacles import Obstacle
-from cluster.view.reads import read_lines
-from cluster.view.returns import WayBack, progress_text
-from cluster.view.tables import headline, leaders
+from cluster.common.exits import UsageError
+from cluster.emulator.status.catch_up import WayBack, progress_text
+from cluster.emulator.status.expected_catch_up import parse_return
+from cluster.emulator.status.figures import amplification, figures_of, return_lines
+from cluster.emulator.status.knobs import Knobs, LoadFigures
+from cluster.emulator.status.narrator import narrate
+from cluster.emulator.status.obstacles import Obstacle
+from cluster.emulator.status.reads import read_lines
+from cluster.emulator.status.tables import headline, leaders
+from cluster.emulator.supervisor.events import EventLog
+from cluster.services.metrics.families import LEADERLESS, own_points
 from dashboard.cli.main import main
 from dashboard.course.statements import corrections
 from dashboard.presenter.parts.logmap import log_rows

@@ -4,8 +4,8 @@ import re
 
 import pytest
 
-from cluster.faults.actions import ACTIONS_BY_NAME
-from cluster.kinds.server import KIND
+from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.testing.kinds.server import KIND
 from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import PAGES, Size

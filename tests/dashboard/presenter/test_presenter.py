@@ -8,8 +8,8 @@ from functools import cache
 
 import pytest
 
-from cluster.view.faults import FaultTruth
-from cluster.view.signs import ASCII, UNKNOWN
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.symbols import ASCII, UNKNOWN
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.cluster.page import cluster_rows
 from dashboard.presenter.pages.links import link_cell

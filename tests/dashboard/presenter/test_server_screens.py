@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS_BY_NAME
-from cluster.gateways.metrics.families import all_points
-from cluster.kinds.server import KIND as SERVER
-from cluster.recording.export import documents
-from cluster.view.rates import Seen, rates_of
-from cluster.view.tables import leaders_table, status_table
+from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.recording.export import documents
+from cluster.emulator.status.rates import Seen, rates_of
+from cluster.emulator.status.tables import leaders_table, status_table
+from cluster.services.metrics.families import all_points
+from cluster.testing.kinds.server import KIND as SERVER
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import PAGES, Size
 from dashboard.screen.guests import key_refusal, verbs_for

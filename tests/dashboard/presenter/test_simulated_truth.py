@@ -7,11 +7,11 @@ from itertools import combinations
 
 import pytest
 
-from cluster.recording.reader import Recording
-from cluster.sim.record import record_run
-from cluster.sim.world.plan import draw_plan
-from cluster.sim.world.schedule import FaultKind, ScheduledFault
-from cluster.view import columns
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.status import columns
+from cluster.testing.sim.record import record_run
+from cluster.testing.sim.world.plan import draw_plan
+from cluster.testing.sim.world.schedule import FaultKind, ScheduledFault
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.ring.log_pane import _log
 from dashboard.presenter.parts.cells import seen_by_node

@@ -5,13 +5,13 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.chaos.evidence.attempts import AttemptRecorder
-from cluster.chaos.play.client_figures import ClientMeter
-from cluster.chaos.workloads.messages import error_name
-from cluster.view.frames import ClusterFrame
-from cluster.view.rates import Seen, packet_rates
-from cluster.view.tables import status_table
-from cluster.view.traffic import Operations, PacketRates
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.rates import Seen, packet_rates
+from cluster.emulator.status.tables import status_table
+from cluster.emulator.status.traffic import Operations, PacketRates
+from cluster.testing.chaos.evidence.attempts import AttemptRecorder
+from cluster.testing.chaos.play.client_figures import ClientMeter
+from cluster.testing.chaos.workloads.messages import error_name
 from dashboard.presenter.pages.node import node_page
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size

@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS
-from cluster.view.figures import figure_lines
-from cluster.view.nodes import DiskRates
-from cluster.view.rates import Seen, rates_of
-from cluster.view.servers import user_document
-from cluster.view.tables import status_table
+from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.status.figures import figure_lines
+from cluster.emulator.status.nodes import DiskRates
+from cluster.emulator.status.rates import Seen, rates_of
+from cluster.emulator.status.servers import user_document
+from cluster.emulator.status.tables import status_table
 from dashboard.presenter.pages.overview.charts import latency_chart
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size

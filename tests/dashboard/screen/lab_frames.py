@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cluster.view.events import Event
-from cluster.view.knobs import Knobs, LoadFigures
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.knobs import Knobs, LoadFigures
 from dashboard.presenter.pages.lab.knobs import CONTROLS
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size

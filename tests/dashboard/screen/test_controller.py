@@ -7,10 +7,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS, Action
-from cluster.faults.result import ActionResult
-from cluster.view.events import Event
-from cluster.view.states import ProcessState
+from cluster.emulator.faults.actions import ACTIONS, Action
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.states import ProcessState
 from dashboard.presenter.chrome.keys import help_page
 from dashboard.presenter.pages.wal import microscope_page
 from dashboard.presenter.screen import compose

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 from click.testing import CliRunner
 
-from cluster.faults.result import ActionResult
+from cluster.emulator.faults.result import ActionResult
 from dashboard.cli.inject import faults, nodes
 
 

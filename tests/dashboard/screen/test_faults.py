@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS
-from cluster.faults.result import ActionResult
-from cluster.view.faults import FaultTruth
+from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.status.faults import FaultTruth
 from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View

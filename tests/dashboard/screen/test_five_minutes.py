@@ -7,9 +7,9 @@ from contextlib import closing
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.recording.reader import Recording
-from cluster.spec import ClusterSpec
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.spec import ClusterSpec
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size
 from dashboard.screen.controller import Controller

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from cluster.recording.reader import Recording
+from cluster.emulator.recording.reader import Recording
 from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size

@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.knobs.table import KNOBS
-from cluster.view.columns import BEHIND
-from cluster.view.knobs import TUNED
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.status.columns import BEHIND
+from cluster.emulator.status.knobs import TUNED
 from dashboard.presenter.chrome.terms import all_terms, terms_on
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size

@@ -7,12 +7,12 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.result import ActionResult
-from cluster.knobs.table import KNOBS
-from cluster.system.exits import UsageError
-from cluster.view.events import Event
-from cluster.view.figures import Figures, amplification
-from cluster.view.knobs import TUNED
+from cluster.common.exits import UsageError
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.figures import Figures, amplification
+from cluster.emulator.status.knobs import TUNED
 from dashboard.presenter.pages.lab.effects import changes_of
 from dashboard.presenter.pages.lab.knobs import CONTROLS, controls
 from dashboard.presenter.pages.lab.page import lab_page

@@ -3,10 +3,10 @@
 from dataclasses import replace
 
 from cluster.bench.sweeps import sweep_svg
-from cluster.kinds.built_in.demo.tour import batching_change
-from cluster.view.knobs import Knobs, LoadFigures, RegionLoad
-from cluster.view.nodes import NodeRates
-from cluster.view.sweeps import Sweep, SweepTurn
+from cluster.emulator.status.knobs import Knobs, LoadFigures, RegionLoad
+from cluster.emulator.status.nodes import NodeRates
+from cluster.emulator.status.sweeps import Sweep, SweepTurn
+from cluster.testing.kinds.built_in.demo.tour import batching_change
 from dashboard.presenter.pages.wal import WalSight, microscope_page
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import Size

@@ -2,8 +2,8 @@
 
 from dataclasses import replace
 
-from cluster.view.knobs import Knobs, LoadFigures
-from cluster.view.sweeps import Sweep, SweepTurn
+from cluster.emulator.status.knobs import Knobs, LoadFigures
+from cluster.emulator.status.sweeps import Sweep, SweepTurn
 from dashboard.cli.inject.sweep import turn_text
 from tests.dashboard.screen.lab_frames import screen, show
 

@@ -9,10 +9,10 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.view.events import Event
-from cluster.view.knobs import TUNED, Knobs
-from cluster.view.spreads import MachineLoad
-from cluster.view.sweeps import SWEEP_STEP, Sweep, SweepTurn
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.knobs import TUNED, Knobs
+from cluster.emulator.status.significance import MachineLoad
+from cluster.emulator.status.sweeps import SWEEP_STEP, Sweep, SweepTurn
 from dashboard.presenter.pages.lab.effects import changes_of
 from dashboard.presenter.pages.lab.page import lab_page
 from dashboard.presenter.text import width_of

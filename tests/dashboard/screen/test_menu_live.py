@@ -4,9 +4,9 @@ import contextlib
 
 import pytest
 
-from cluster.faults.actions import ACTIONS
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
+from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.common.screens import live_controller
 from tests.dashboard.keyboard import press
 from tests.support import waiting

@@ -6,10 +6,10 @@ import contextlib
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.recording.reader import Recording
-from cluster.spec import ClusterSpec
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.common.screens import wall_clock_ms
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size

@@ -5,7 +5,7 @@ from dataclasses import replace
 import pytest
 from textual import events
 
-from cluster.view.knobs import Knobs
+from cluster.emulator.status.knobs import Knobs
 from dashboard.screen.keymap import PAGES
 from tests.dashboard.pilot import run, send, shown, until
 

@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.faults import HOLD, FaultTruth
-from cluster.view.knobs import Knobs
+from cluster.emulator.status.faults import HOLD, FaultTruth
+from cluster.emulator.status.knobs import Knobs
 
 
 def pressed(rig, key, *, slow, held):

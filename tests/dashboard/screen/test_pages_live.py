@@ -6,8 +6,8 @@ from contextlib import closing
 import pytest
 
 from cluster.client.store import Store
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.main import main
 from dashboard.presenter.history import History
 from dashboard.presenter.pages.dlog.page import dlog_page

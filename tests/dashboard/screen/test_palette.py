@@ -4,8 +4,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.faults.actions import ACTIONS
-from cluster.system.declared import DECLARED, DeclaredFault
+from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.kind.declared import DECLARED, DeclaredFault
 from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
 from dashboard.screen import palette
 from dashboard.screen.keymap import KEYS, PAGES

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.knobs import Knobs
+from cluster.emulator.status.knobs import Knobs
 from dashboard.screen import palette
 from tests.dashboard import rig as rigs
 from tests.dashboard.scenes import frames_of

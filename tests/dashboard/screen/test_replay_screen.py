@@ -9,13 +9,13 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.recording.reader import Recording
-from cluster.recording.schema import PAGE_BYTES, RECORDING_FILE
-from cluster.sim.world.plan import draw_plan
-from cluster.sim.world.plan_file import encode_plan
-from cluster.sim.world.schedule import FaultKind, ScheduledFault
-from cluster.spec import ClusterSpec
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.recording.reader import Recording
+from cluster.emulator.recording.schema import PAGE_BYTES, RECORDING_FILE
+from cluster.emulator.spec import ClusterSpec
+from cluster.testing.sim.world.plan import draw_plan
+from cluster.testing.sim.world.plan_file import encode_plan
+from cluster.testing.sim.world.schedule import FaultKind, ScheduledFault
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import PAGES, Page, Size
 from dashboard.screen.controller import Controller

@@ -13,8 +13,8 @@ import psutil
 import pytest
 
 from cluster.client.api import Client
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
 from tests.support import meters
 from tests.support.commands import RAFTDECK
 from tests.support.demo import processes_of, small_input

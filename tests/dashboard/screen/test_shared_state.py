@@ -4,10 +4,10 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.view.faults import FaultTruth
-from cluster.view.knobs import Knobs
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.knobs import Knobs
 from dashboard.cli.common.screens import live_controller
 from tests.dashboard.keyboard import press
 

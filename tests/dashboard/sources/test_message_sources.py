@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.messages import MessageRecord
+from cluster.emulator.status.messages import MessageRecord
 from dashboard.sources.messages import FAMILY_MAX, newest
 
 

@@ -13,13 +13,13 @@ import msgpack
 import pytest
 import zmq
 
-from cluster.recording.schema import RECORDING_DIRECTORY, RECORDING_FILE, RunHeader
-from cluster.recording.writer import Recorder
-from cluster.supervisor.control import FRAME_STAMP
-from cluster.system.paths import FileLock, Holder, frames_path
-from cluster.view.events import Event
-from cluster.view.knobs import TUNED
-from cluster.view.signs import FAULTS
+from cluster.common.files.paths import FileLock, Holder, frames_path
+from cluster.emulator.recording.schema import RECORDING_DIRECTORY, RECORDING_FILE, RunHeader
+from cluster.emulator.recording.writer import Recorder
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.knobs import TUNED
+from cluster.emulator.status.symbols import FAULTS
+from cluster.emulator.supervisor.control import FRAME_STAMP
 from dashboard.presenter.history import History, sample_of
 from dashboard.presenter.pages.lab.effects import SETTLE_MS, changes_of
 from dashboard.sources.live import NOT_RECORDED, LiveSource

@@ -6,11 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.dlog import changes
-from cluster.sim.world.plan import draw_plan
-from cluster.sim.world.world import World
+from cluster.client.dlog import changes
+from cluster.testing.sim.world.plan import draw_plan
+from cluster.testing.sim.world.world import World
 from node.dlog.sequencer import CHECKPOINT_NS
-from node.runtime import GroupRuntime
+from node.runtime.group import GroupRuntime
 
 
 @pytest.mark.long(1)

@@ -12,7 +12,7 @@ import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
 from cluster.client.types import Range
-from cluster.spec import load_spec
+from cluster.emulator.spec import load_spec
 from dashboard.cli.main import main
 from node.engines import badger
 from node.engines.badger import KEY_BYTES_MAX, BadgerEngine

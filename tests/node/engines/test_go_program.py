@@ -6,8 +6,8 @@ from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 
-from cluster.system.engines import require_engine
-from cluster.system.exits import Exit, UnfitEnvironmentError
+from cluster.common.exits import Exit, UnfitEnvironmentError
+from cluster.emulator.kind.engines import require_engine
 from dashboard.cli.main import main
 from node.engines import go_program
 from node.engines.go_program import BuildError, built_program, program_path

@@ -12,10 +12,10 @@ import psutil
 import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
-from cluster.chaos.scenario.files import names
 from cluster.client.types import Range
-from cluster.operate.backup.save import newest_file, save
-from cluster.system.exits import CommandError
+from cluster.common.exits import CommandError
+from cluster.services.backup.save import newest_file, save
+from cluster.testing.chaos.scenario.files import names
 from dashboard.cli.main import main
 from node.config import DISK_ENGINES
 from node.engines.ledger import LedgerEngine

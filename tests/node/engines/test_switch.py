@@ -13,9 +13,9 @@ from node.engines.switch import clear_other_engines
 from node.engines.verify import engine_damage
 from node.kv import commands
 from node.kv.machine import KeyValueMachine
-from node.lanes.client_wire import WireError, _check_entries
 from node.ports import SnapshotError
 from node.raft.types import BatchMeta
+from node.wire.client import WireError, _check_entries
 
 
 def config_of(path, engine):

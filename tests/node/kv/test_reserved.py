@@ -5,9 +5,9 @@ import random
 import pytest
 from msgspec.structs import replace
 
-from cluster.dlog.groups import REBALANCES, TENURES, key_of
-from cluster.dlog.percolator.timestamps import SOURCES
-from cluster.faults.client_rules import MARKER_KEY
+from cluster.client.dlog.groups import REBALANCES, TENURES, key_of
+from cluster.client.dlog.percolator.timestamps import SOURCES
+from cluster.external.proxy.client_rules import MARKER_KEY
 from node.dlog.catalog import CATALOG_KEY
 from node.kv import commands
 from node.kv.model import Alarm, Compare, Delete, Put, ReadUserPage, RefusedError, Select, Txn

@@ -19,7 +19,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 
 from node.kv.commands import encode, encode_close_session, put
-from node.lanes.client_wire import ReadReply, Refusal, Reply, WriteReply
+from node.wire.client import ReadReply, Refusal, Reply, WriteReply
 from tests.node.rig import SESSION, Cluster, read_of, write_of
 
 OUTCOMES = {0: "OK", 3: "SESSION_EXPIRED", 4: "STALE"}

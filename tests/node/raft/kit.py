@@ -4,7 +4,7 @@ Nothing happens by itself. A test steps cores, takes their `Ready`, completes th
 requests one by one, loses or duplicates messages and restarts nodes. After each act the kit
 checks what must always hold (`Cluster.check`), and each message is checked as it leaves: it may
 claim only what is on its sender's disk. With `quiescence=True` the nodes know each other's contacts, and
-the kit does what `node.pulse` does in a process: it sends the beats of quiescent leaders, and checks the contacts.
+the kit does what `node.runtime.failure_detector` does in a process: it sends the beats of quiescent leaders, and checks the contacts.
 
 Logs are written as terms: `[1, 1, 2]` is a log of three one-entry batches.
 """
@@ -17,10 +17,8 @@ from dataclasses import dataclass, field, replace
 
 from msgspec import structs
 
-from node.messages import NodeBeat
 from node.policy.policy import Policy
 from node.raft.core import Core
-from node.raft.leadership import Leadership
 from node.raft.log_view import LogView
 from node.raft.messages import (
     Append,
@@ -32,6 +30,7 @@ from node.raft.messages import (
     VoteReply,
 )
 from node.raft.ready import ReadGrant, Ready
+from node.raft.replication import Leadership
 from node.raft.types import (
     Batch,
     BatchMeta,
@@ -45,6 +44,7 @@ from node.raft.types import (
     Role,
     Term,
 )
+from node.wire.messages import NodeBeat
 
 GROUP = GroupId(7)
 MS = 1_000_000

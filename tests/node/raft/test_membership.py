@@ -7,12 +7,12 @@ from types import SimpleNamespace
 
 import pytest
 
-from node.messages import SnapshotPart
 from node.raft.membership import first_step
 from node.raft.messages import Append, Vote
 from node.raft.quorum import is_quorum, quorum_reached
 from node.raft.types import Membership, NodeId, Role
-from node.uplink import _lagging
+from node.runtime.backpressure import _lagging
+from node.wire.messages import SnapshotPart
 from tests.node.raft.kit import MS, Cluster
 
 

@@ -3,7 +3,7 @@
 import pytest
 from msgspec.structs import replace
 
-from node.policy import heirs, members
+from node.policy import members, successor
 from node.policy.state import Peer
 from node.raft.cause import Reason
 from node.raft.messages import Append, Heartbeat, HeartbeatReply, PreVote, TimeoutNow, Wake
@@ -93,10 +93,10 @@ def test_a_follower_that_takes_no_entries_costs_one_small_probe_per_heartbeat():
 
 def test_after_a_failed_transfer_another_follower_is_the_successor():
     lone = lone_leader()
-    assert heirs.best(lone.policy, (2, 3)) == 2
+    assert successor.best(lone.policy, (2, 3)) == 2
     lone.policy.transfer(2, Reason.REMOVAL, lone.now)
     lone.policy.time_out(lone.now + 1000 * MS)
-    assert heirs.best(lone.policy, (2, 3)) == 3
+    assert successor.best(lone.policy, (2, 3)) == 3
 
 
 def test_a_follower_is_slow_until_it_stores_a_later_entry_in_time():

@@ -29,7 +29,6 @@ from __future__ import annotations
 
 from collections.abc import Callable, Sequence
 
-from node.messages import MESSAGE_TYPES, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
 from node.raft.cause import Reason
 from node.raft.core import Core
 from node.raft.messages import (
@@ -49,6 +48,7 @@ from node.raft.messages import (
     Wake,
 )
 from node.raft.types import Batch, BatchMeta, Membership, NodeId, ReadContext
+from node.wire.messages import MESSAGE_TYPES, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
 from tests.node.raft.kit import BATCH_BYTES, MS, Cluster
 
 KINDS = {kind.__name__: kind for kind in MESSAGE_TYPES.values()}

@@ -6,13 +6,13 @@ import msgpack
 import msgspec
 import pytest
 
-from cluster.supervisor.observe.status_view import StatusView
-from node.messages import NodeBeat
+from cluster.emulator.supervisor.observe.status_view import StatusView
 from node.raft.messages import Heartbeat, HeartbeatReply
 from node.raft.types import GroupId, Index, NodeId, Role, Term
 from node.status.metrics import NodeSnapshot, PeerSnapshot
 from node.status.status import group_row, links, row_key
 from node.status.wire import RowTable, encode_status
+from node.wire.messages import NodeBeat
 from tests.node.rig import GROUP, MS, Node
 
 OWN = NodeSnapshot(1, 7, 4711, 10**9)

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from node.raft.messages import Append, Heartbeat, Vote, VoteReply
 from node.raft.types import Batch, GroupId, Index, NodeId, Term
-from node.storage.compaction import CompactionPolicy, Compactor
+from node.runtime.compaction import CompactionPolicy, Compactor
 from tests.node.rig import MS, SnapshotNode, batch_of, put_entry
 from tests.wal.support import SMALL
 

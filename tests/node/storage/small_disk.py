@@ -20,10 +20,10 @@ from pathlib import Path
 from confluent_kafka.admin import AdminClient
 from raftdeck import Admin, ClusterSpec, Consumer, LocalCluster, LogError, Producer
 
-from cluster.analytics.tables import archive
 from cluster.client.types import ClientError, DefiniteError
-from cluster.view.frames import ClusterFrame
-from node.lanes.client_wire import Status
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.services.sql.tables import archive
+from node.wire.client import Status
 from tests.cluster.walk.ports import ALL_KEYS
 
 WAIT_S = 60

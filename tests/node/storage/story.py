@@ -5,7 +5,7 @@ from __future__ import annotations
 from itertools import count
 
 from node.kv.machine import KeyValueMachine
-from node.storage.compaction import CompactionPolicy
+from node.runtime.compaction import CompactionPolicy
 from node.storage.reserve import RESERVE_FILE
 from node.storage.transfer import SnapshotTransfer
 from tests.node.rig import MS, SESSION, Cluster, Node, SnapshotNode, put_entry, write_of

@@ -9,11 +9,11 @@ from typing import Any, ClassVar
 import pytest
 
 from node.kv.commands import Operation, delete, encode, put
-from node.lanes.client_wire import ReadReply, Refusal, Reply, Status, WriteReply
 from node.raft.types import Role
-from node.storage.compaction import CompactionPolicy
+from node.runtime.compaction import CompactionPolicy
 from node.storage.reserve import RESERVE_FILE
 from node.storage.store import SHARES
+from node.wire.client import ReadReply, Refusal, Reply, Status, WriteReply
 from tests.node.rig import (
     MS,
     SESSION,

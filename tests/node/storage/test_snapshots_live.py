@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from cluster.client.api import Client
-from cluster.load.workload import synthetic
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.load.workload import synthetic
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
 from wal import SyncPolicy
 
 pytestmark = pytest.mark.process

@@ -10,11 +10,11 @@ from unittest.mock import Mock, patch
 import pytest
 
 import node.storage.store
-from node.lanes.codec import batch_builder
 from node.ports import GroupWrite
 from node.raft.ready import PersistToken
 from node.raft.types import Batch, GroupId, HardState, Index, Membership, NodeId, Term
 from node.storage.store import SLOT_BYTES, WalStore, batch_of_record
+from node.wire.codec import batch_builder
 from tests.node.rig import batch_of, open_store
 from tests.wal.support import DIRECTORY, SMALL
 from wal import ClosedLogError, CorruptLogError, PoisonedLogError, Record, SegmentIO, SyncPolicy

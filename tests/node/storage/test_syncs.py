@@ -4,12 +4,12 @@ from dataclasses import replace
 
 import pytest
 
-from node.compression import BatchCompression
 from node.kv import commands
-from node.lanes.codec import build_batch
 from node.ports import GroupWrite
 from node.raft.ready import PersistToken
 from node.raft.types import HardState
+from node.wire.codec import build_batch
+from node.wire.compression import BatchCompression
 from tests.node.rig import open_store
 from tests.wal.support import SMALL
 from wal.common.quantities import SECOND

@@ -10,14 +10,14 @@ from unittest.mock import patch
 
 import pytest
 
-from node.messages import SnapshotFetch, SnapshotPart
 from node.ports import SnapshotDone
+from node.process.upkeep import Upkeep
 from node.raft.messages import Message, SnapshotOffer
 from node.raft.types import GroupId, Index, NodeId, Role, Term
-from node.storage.compaction import RETRY_NS_MIN
+from node.runtime.compaction import RETRY_NS_MIN
 from node.storage.pieces import FIRST_BYTES
 from node.storage.transfer import GIVE_UP_NS, REPEAT_NS, RETRY_NS_MAX, VERIFY_NS
-from node.upkeep import Upkeep
+from node.wire.messages import SnapshotFetch, SnapshotPart
 from tests.node.rig import GROUP, MS, Node, put_entry, write_of
 from tests.node.storage.story import (
     HEARTBEAT,
@@ -343,7 +343,7 @@ def test_after_slow_failures_no_group_fetches_for_up_to_ten_times_as_long(story)
 
 def test_the_status_and_the_log_name_the_group_and_the_full_disk_in_plain_words(story):
     upkeep = Upkeep(SimpleNamespace(groups=3, dlog_groups=0), story.late.multi, None, None)
-    with patch("node.upkeep.say") as say:
+    with patch("node.process.upkeep.say") as say:
         for attempt in (1, 2):
             now = attempt * RETRY_NS_MAX
             offer = SimpleNamespace(group=GroupId(2), sender=1, index=9, last_term=1)

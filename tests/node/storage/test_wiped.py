@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-from cluster.system.exits import CommandError, exit_of_node
-from cluster.view.frames import ClusterFrame
-from cluster.view.states import ProcessState
+from cluster.common.exits import CommandError, exit_of_node
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.states import ProcessState
 from node.exits import NodeExit
 from tests.support.hand import START_S, Start, config_for, get, kill, put, refused, stop
 from wal import OsFilesystem, SyncPolicy

@@ -6,8 +6,8 @@ import sys
 import psutil
 import pytest
 
-from cluster.supervisor.children.environment import module_environment
-from cluster.system.paths import FileLock
+from cluster.common.files.paths import FileLock
+from cluster.emulator.supervisor.children.environment import module_environment
 from tests.support.children import child_process
 from tests.support.waiting import until
 
@@ -16,8 +16,8 @@ pytestmark = pytest.mark.process
 PRELUDE = """
 import os, signal, subprocess, sys
 from pathlib import Path
-from cluster.system import outputs
-from cluster.system.paths import FileLock, Holder
+from cluster.common import outputs
+from cluster.common.files.paths import FileLock, Holder
 from node.system.orphans import GroupGuard, Watchdog
 from raftdeck import ClusterSpec, Deck, LocalCluster
 home = Path(sys.argv[1])
@@ -93,9 +93,7 @@ def test_a_lock_ends_with_its_killed_owner_although_its_fork_lives(home, kind):
     ids=["launch", "deck", "shared"],
 )
 def test_a_forked_child_that_leaves_the_block_ends_nothing(home, block):
-    code = (
-        f"{PRELUDE}from cluster.kinds.built_in.pool import ClusterPool{CHILD_EXITS.format(block)}"
-    )
+    code = f"{PRELUDE}from cluster.testing.kinds.built_in.pool import ClusterPool{CHILD_EXITS.format(block)}"
     command = [sys.executable, "-W", "ignore:This process", "-c", code, home]
     done = subprocess.run(
         command, env=module_environment(), capture_output=True, text=True, timeout=100, check=False

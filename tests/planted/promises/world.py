@@ -19,17 +19,17 @@ from random import Random
 from types import SimpleNamespace
 from unittest.mock import patch
 
-from cluster.chaos.evidence.record import Evidence, Scope
-from cluster.chaos.play import clients
-from cluster.chaos.profiles import profile_of
-from cluster.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster, Traffic
-from cluster.chaos.workloads.base import Pause
-from cluster.check.budget import Budget
-from cluster.check.formats.detect import read_history
 from cluster.client.types import DefiniteError
-from cluster.kinds.server.clients.scenarios import RATE
-from cluster.kinds.server.clients.transport import ClientTransport
-from cluster.view.faults import FaultTruth
+from cluster.emulator.status.faults import FaultTruth
+from cluster.testing.chaos.evidence.record import Evidence, Scope
+from cluster.testing.chaos.play import clients
+from cluster.testing.chaos.profiles import profile_of
+from cluster.testing.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster, Traffic
+from cluster.testing.chaos.workloads.base import Pause
+from cluster.testing.check.budget import Budget
+from cluster.testing.check.formats.detect import read_history
+from cluster.testing.kinds.server.clients.scenarios import RATE
+from cluster.testing.kinds.server.clients.transport import ClientTransport
 from tests.planted.promises import services
 from tests.planted.promises.store import Store
 from tests.support.paths import ROOT

@@ -14,7 +14,7 @@ import pytest
 from hypothesis import HealthCheck, given, settings
 from hypothesis import strategies as st
 
-from cluster.sim.world.disk import SimDisk
+from cluster.testing.sim.world.disk import SimDisk
 from wal import OsFilesystem
 from wal.faults.draws import Stream
 from wal.faults.memory_disk import MemoryDisk

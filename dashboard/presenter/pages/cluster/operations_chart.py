@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.view.figures import short_number
-from cluster.view.traffic import ClientFigures
+from cluster.emulator.status.figures import short_number
+from cluster.emulator.status.traffic import ClientFigures
 from dashboard.presenter.pages.cluster.writes_chart import close_ceiling
 from dashboard.presenter.parts.bars import column, merged
 from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, time_axis

@@ -13,11 +13,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
-from cluster.view import kafka
-from cluster.view.columns import commit_index
-from cluster.view.frames import ClusterFrame
-from cluster.view.servers import has_traffic
-from cluster.view.signs import MEANINGS, has_roles
+from cluster.emulator.status import kafka
+from cluster.emulator.status.columns import commit_index
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.servers import has_traffic
+from cluster.emulator.status.symbols import MEANINGS, has_roles
 from dashboard.presenter.pages.cluster.operations_chart import operations_rows
 from dashboard.presenter.pages.cluster.table import has_wide_past, table_rows, width_min
 from dashboard.presenter.pages.cluster.tiles import tile_rows

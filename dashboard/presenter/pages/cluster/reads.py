@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
-from cluster.view.figures import Figures, short_number
-from cluster.view.frames import ClusterFrame
-from cluster.view.reads import reading_load
+from cluster.emulator.status.figures import Figures, short_number
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.reads import reading_load
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts.bars import column
 from dashboard.presenter.text import Span, scaled, width_of

@@ -10,15 +10,15 @@ from collections.abc import Mapping, Sequence
 from itertools import compress
 from typing import Final, NamedTuple
 
-from cluster.view import columns
-from cluster.view.columns import Column
-from cluster.view.figures import with_awaited
-from cluster.view.frames import ClusterFrame
-from cluster.view.limits import has_disk_limits
-from cluster.view.returns import WayBack, progress_text
-from cluster.view.servers import has_packets, has_traffic, reports_wal
-from cluster.view.signs import PROCESSES, ending, has_roles
-from cluster.view.states import ProcessState
+from cluster.emulator.status import columns
+from cluster.emulator.status.catch_up import WayBack, progress_text
+from cluster.emulator.status.columns import Column
+from cluster.emulator.status.figures import with_awaited
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.limits import has_disk_limits
+from cluster.emulator.status.servers import has_packets, has_traffic, reports_wal
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.status.symbols import PROCESSES, ending, has_roles
 from dashboard.presenter.chrome.terms import SHORT_TITLES
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import meter

@@ -9,18 +9,18 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Final, NamedTuple
 
-from cluster.view.columns import commit_index
-from cluster.view.figures import (
+from cluster.emulator.status.columns import commit_index
+from cluster.emulator.status.figures import (
     figures_of,
     megabytes,
     short_number,
 )
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import lacks_wal
-from cluster.view.parts import missing_leaders, rivals
-from cluster.view.servers import has_packets, has_traffic, reports_wal
-from cluster.view.signs import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles
-from cluster.view.traffic import ClientFigures
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import lacks_wal
+from cluster.emulator.status.parts import missing_leaders, rivals
+from cluster.emulator.status.servers import has_packets, has_traffic, reports_wal
+from cluster.emulator.status.symbols import INFERRED, ROLES, UNKNOWN, are_roles_inferred, has_roles
+from cluster.emulator.status.traffic import ClientFigures
 from dashboard.presenter.chrome.header import HANDING_OVER, is_handing_over, leaderless
 from dashboard.presenter.history import Sample
 from dashboard.presenter.parts import cells

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.view.figures import Figures, figures_of, new_values, short_number
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import TUNED
-from cluster.view.signs import event_sign
+from cluster.emulator.status.figures import Figures, figures_of, new_values, short_number
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import TUNED
+from cluster.emulator.status.symbols import event_sign
 from dashboard.presenter.pages.cluster.reads import operations_per_s, title_with_reads, with_reads
 from dashboard.presenter.parts.bars import column, merged, nice_ceiling
 from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, recent_events, time_axis

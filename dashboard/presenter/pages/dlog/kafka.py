@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from cluster.view import kafka
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.status import kafka
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.parts.panels import Column, table
 from dashboard.presenter.text import Row, Span, box, clip
 from dashboard.presenter.view import Scrolled, Size

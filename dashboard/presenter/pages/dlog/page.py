@@ -8,11 +8,11 @@ from itertools import product
 from math import ceil
 from typing import Final
 
-from cluster.view import dlog, kafka
-from cluster.view.brokers import NO_LEADER
-from cluster.view.frames import ClusterFrame
-from cluster.view.signs import UNKNOWN
-from cluster.view.tables import missing_brokers
+from cluster.emulator.status import dlog, kafka
+from cluster.emulator.status.brokers import NO_LEADER
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.symbols import UNKNOWN
+from cluster.emulator.status.tables import missing_brokers
 from dashboard.presenter.chrome.terms import DLOG_LEGEND
 from dashboard.presenter.pages.dlog.kafka import partitions_box
 from dashboard.presenter.parts.panels import Column, advice, byte_size, labelled, table

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections import Counter
 
-from cluster.knobs.records import LOG
-from cluster.view import dlog
-from cluster.view.figures import log_bytes_per_s, megabytes
-from cluster.view.frames import ClusterFrame
+from cluster.emulator.knobs.records import LOG
+from cluster.emulator.status import dlog
+from cluster.emulator.status.figures import log_bytes_per_s, megabytes
+from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.parts.bars import meter
 from dashboard.presenter.text import Row, box
 from dashboard.presenter.view import Measured, Size, View

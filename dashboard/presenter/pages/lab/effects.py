@@ -2,7 +2,7 @@
 
 Everything comes from frames and their events, so a replay, another dashboard and a lesson show the same.
 A frame's rates look back two seconds, so they mix both states for that long after a change. Changes that
-follow each other faster count as one, because nothing between them can be measured. `cluster.view.spreads` decides
+follow each other faster count as one, because nothing between them can be measured. `cluster.emulator.status.significance` decides
 whether a difference counts.
 """
 
@@ -13,15 +13,14 @@ from collections.abc import Callable, Sequence
 from statistics import median_low
 from typing import Final, NamedTuple
 
-from cluster.knobs.records import LOG_STEP
-from cluster.knobs.table import KNOBS, READ_KNOBS
-from cluster.view.events import Event
-from cluster.view.figures import amplification
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import TUNED
-from cluster.view.reads import reading_load, reads_of
-from cluster.view.signs import FAULTS, UNKNOWN
-from cluster.view.spreads import (
+from cluster.emulator.knobs.records import LOG_STEP
+from cluster.emulator.knobs.table import KNOBS, READ_KNOBS
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.figures import amplification
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import TUNED
+from cluster.emulator.status.reads import reading_load, reads_of
+from cluster.emulator.status.significance import (
     SAME,
     SURE,
     Difference,
@@ -32,7 +31,8 @@ from cluster.view.spreads import (
     spread_of,
     worst_load,
 )
-from cluster.view.sweeps import SWEEP_STEP
+from cluster.emulator.status.sweeps import SWEEP_STEP
+from cluster.emulator.status.symbols import FAULTS, UNKNOWN
 from dashboard.presenter.history import History, Sample
 from dashboard.presenter.text import Span, scaled
 from dashboard.presenter.view import Measured, Slide
@@ -97,7 +97,7 @@ TIMER_FIGURES: Final = (
 )
 """Only a sweep measures them."""
 ALL_FIGURES: Final = (*FIGURES, SPACE, *READ_FIGURES, *TIMER_FIGURES)
-"""In the order of `cluster.view.sweeps.FIGURE_NAMES`."""
+"""In the order of `cluster.emulator.status.sweeps.FIGURE_NAMES`."""
 OF_READS: Final = tuple(map(ALL_FIGURES.index, READ_FIGURES))
 OF_TIMERS: Final = tuple(map(ALL_FIGURES.index, TIMER_FIGURES))
 _READ_KNOBS: Final = {KNOBS[name].label for name in READ_KNOBS}

@@ -1,14 +1,14 @@
-"""The panel of knobs, made from `cluster.knobs.table`, and what a click on it means."""
+"""The panel of knobs, made from `cluster.emulator.knobs.table`, and what a click on it means."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.knobs.table import KNOBS, READ_KNOBS, Knob
-from cluster.system.kinds.protocol import NodeKind
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import Knobs
-from cluster.view.signs import UNKNOWN
+from cluster.emulator.kind.protocol import NodeKind
+from cluster.emulator.knobs.table import KNOBS, READ_KNOBS, Knob
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import Knobs
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted, rule
 from dashboard.presenter.view import Size, View
 

@@ -14,13 +14,13 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Literal
 
-from cluster.knobs.table import KNOBS
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import Knobs
-from cluster.view.reads import reading_load
-from cluster.view.signs import FAULTS, event_sign
-from cluster.view.spreads import mean_load
-from cluster.view.stretching import stretch_of
+from cluster.emulator.knobs.table import KNOBS
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import Knobs
+from cluster.emulator.status.reads import reading_load
+from cluster.emulator.status.significance import mean_load
+from cluster.emulator.status.stretching import stretch_of
+from cluster.emulator.status.symbols import FAULTS, event_sign
 from dashboard.presenter.pages.lab import knobs
 from dashboard.presenter.pages.lab.disks import disk_rows, shows_disks
 from dashboard.presenter.pages.lab.effects import (

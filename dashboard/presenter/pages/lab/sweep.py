@@ -6,11 +6,11 @@ from collections.abc import Sequence
 from itertools import pairwise
 from typing import Final, NamedTuple
 
-from cluster.knobs.sweeps import host_warning
-from cluster.knobs.table import KNOBS, READ_KNOBS
-from cluster.view.signs import UNKNOWN
-from cluster.view.spreads import Spread
-from cluster.view.sweeps import FIGURE_NAMES, Sweep
+from cluster.emulator.knobs.sweeps import host_warning
+from cluster.emulator.knobs.table import KNOBS, READ_KNOBS
+from cluster.emulator.status.significance import Spread
+from cluster.emulator.status.sweeps import FIGURE_NAMES, Sweep
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.pages.lab.effects import (
     ALL_FIGURES,
     OF_READS,

@@ -9,9 +9,9 @@ from __future__ import annotations
 from itertools import accumulate
 from typing import Final
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.signs import UNKNOWN
-from cluster.view.write_time import WriteTime, milliseconds
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.symbols import UNKNOWN
+from cluster.emulator.status.write_time import WriteTime, milliseconds
 from dashboard.presenter.chrome.terms import WRITE_PARTS
 from dashboard.presenter.parts.bars import meter
 from dashboard.presenter.text import Row, Span, box, fit, width_of

@@ -9,9 +9,9 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import GAP, MessageRecord, merged
-from cluster.view.raft_messages import APPENDS
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import GAP, MessageRecord, merged
+from cluster.emulator.status.raft_messages import APPENDS
 from dashboard.presenter.text import duration
 from node.status.metrics import GroupSnapshot
 

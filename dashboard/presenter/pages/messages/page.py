@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable, Sequence
 from typing import Final, NamedTuple
 
-from cluster.system.names import NUMBERED, NodeNames
-from cluster.view.events import Event
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import GAP, MessageRecord, filtered
-from cluster.view.narrator import clock_text
-from cluster.view.node_list import listed
-from cluster.view.nodes import NodeFrame
-from cluster.view.signs import FAULTS, MARK, has_roles, standings
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import GAP, MessageRecord, filtered
+from cluster.emulator.status.narrator import clock_text
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.symbols import FAULTS, MARK, has_roles, standings
 from dashboard.presenter.pages.messages.sequence import Lanes, Line, label, lanes_for, line_rows
 from dashboard.presenter.text import (
     Row,

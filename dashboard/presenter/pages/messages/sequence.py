@@ -17,8 +17,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.view.messages import GAP, MessageRecord, MessageRow, fold
-from cluster.view.signs import event_sign
+from cluster.emulator.status.messages import GAP, MessageRecord, MessageRow, fold
+from cluster.emulator.status.symbols import event_sign
 from dashboard.presenter.text import Row, Span, clip, plain, printable, wrapped
 
 OTHERS: Final = "…"

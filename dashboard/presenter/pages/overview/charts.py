@@ -9,8 +9,8 @@ from __future__ import annotations
 from itertools import zip_longest
 from typing import Final
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.signs import FAULTS, UNKNOWN, event_sign
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.symbols import FAULTS, UNKNOWN, event_sign
 from dashboard.presenter.history import Syncs, syncs_of
 from dashboard.presenter.parts.bars import BLOCKS, bar, column, nice_ceiling, side_by_side
 from dashboard.presenter.text import Row, Span, box, fit, scaled

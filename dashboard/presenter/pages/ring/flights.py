@@ -11,11 +11,11 @@ from collections.abc import Sequence
 from statistics import median
 from typing import Final, NamedTuple
 
-from cluster.view.messages import HEARTBEATS, MessageRecord
-from cluster.view.raft_messages import READS
+from cluster.emulator.status.messages import HEARTBEATS, MessageRecord
+from cluster.emulator.status.raft_messages import READS
+from cluster.external.maelstrom.message_inference import names_reply
 from dashboard.presenter.text import Span, clip
 from node.config import SLOW_LATENCY_MS
-from node.guest.readings import names_reply
 
 FLIGHT_US: Final = SLOW_LATENCY_MS * 1_000
 """The shortest time for which a message is shown."""

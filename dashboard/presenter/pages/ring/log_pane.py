@@ -9,10 +9,10 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from cluster.view.columns import is_outdated, votes_note
-from cluster.view.frames import ClusterFrame
-from cluster.view.nodes import NodeFrame
-from cluster.view.signs import UNKNOWN
+from cluster.emulator.status.columns import is_outdated, votes_note
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.pages.ring.logs import BOX_ROWS_MAX, Log, box_rows, grid_for, index_row
 from dashboard.presenter.pages.ring.ring import standing_of, timer_level
 from dashboard.presenter.parts import cells

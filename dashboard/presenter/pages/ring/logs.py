@@ -15,8 +15,8 @@ from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final, NamedTuple
 
-from cluster.system import widths
-from cluster.view.signs import UNKNOWN
+from cluster.common.text import widths
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.parts.bars import merged, side_by_side
 from dashboard.presenter.parts.logmap import term_style
 from dashboard.presenter.text import Row, Span, clip, count, printable

@@ -9,10 +9,10 @@ from collections.abc import Iterable, Sequence
 from itertools import dropwhile
 from typing import Final
 
-from cluster.view.faults import HOLD
-from cluster.view.frames import ClusterFrame
-from cluster.view.messages import GAP, HEARTBEATS, MessageRecord
-from cluster.view.raft_messages import READS, discards
+from cluster.emulator.status.faults import HOLD
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import GAP, HEARTBEATS, MessageRecord
+from cluster.emulator.status.raft_messages import READS, discards
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.parts import cells
 from dashboard.presenter.parts.bars import side_by_side

@@ -10,9 +10,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final, NamedTuple
 
-from cluster.view.columns import votes_note
-from cluster.view.frames import ClusterFrame
-from cluster.view.signs import MEANINGS
+from cluster.emulator.status.columns import votes_note
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.symbols import MEANINGS
 from dashboard.presenter.chrome.footer import caption_rows
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.pages.ring import flights as flying

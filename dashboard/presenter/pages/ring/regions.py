@@ -5,8 +5,8 @@ from __future__ import annotations
 from itertools import product
 from typing import Final
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.hardware import distances
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.hardware import distances
 from dashboard.presenter.pages.ring.seats import Seats
 from dashboard.presenter.pages.ring.sides import Side, backdrop
 from dashboard.presenter.pages.ring.sketch import Backdrop, Sketch

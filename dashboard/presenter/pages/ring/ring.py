@@ -11,12 +11,12 @@ from collections.abc import Collection, Iterable, Mapping, Sequence
 from itertools import combinations
 from typing import Final
 
-from cluster.view.columns import votes_note
-from cluster.view.faults import HOLD
-from cluster.view.frames import ClusterFrame
-from cluster.view.node_list import listed
-from cluster.view.parts import is_plain
-from cluster.view.signs import RUNNING, Standing, has_roles
+from cluster.emulator.status.columns import votes_note
+from cluster.emulator.status.faults import HOLD
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.parts import is_plain
+from cluster.emulator.status.symbols import RUNNING, Standing, has_roles
 from dashboard.presenter.pages.messages import followed_write
 from dashboard.presenter.pages.ring.flights import (
     DROPPED_AT,

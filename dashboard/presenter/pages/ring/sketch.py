@@ -10,7 +10,7 @@ from itertools import groupby
 from operator import itemgetter
 from typing import Final, NamedTuple
 
-from cluster.view.signs import BRAILLE
+from cluster.emulator.status.symbols import BRAILLE
 from dashboard.presenter.text import Row, Span, one_cell, width_of
 from dashboard.presenter.view import Size
 

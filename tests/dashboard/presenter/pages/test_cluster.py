@@ -5,12 +5,12 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.events import Event
-from cluster.view.faults import FaultTruth
-from cluster.view.figures import megabytes
-from cluster.view.nodes import NodeRates
-from cluster.view.returns import WayBack
-from cluster.view.states import ProcessState
+from cluster.emulator.status.catch_up import WayBack
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.figures import megabytes
+from cluster.emulator.status.nodes import NodeRates
+from cluster.emulator.status.states import ProcessState
 from dashboard.presenter.chrome.fault_menu import Choice, ChordView, menu_rows
 from dashboard.presenter.pages.cluster.page import cluster_rows, essence
 from dashboard.presenter.pages.overview.page import overview_rows

@@ -5,7 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.view.brokers import BrokerSessions
+from cluster.emulator.status.brokers import BrokerSessions
 from dashboard.presenter.pages.dlog.page import dlog_page
 from dashboard.presenter.view import Size, View
 from node.dlog.status import DlogSnapshot, PartitionSnapshot

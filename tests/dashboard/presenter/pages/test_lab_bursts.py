@@ -2,7 +2,7 @@
 
 from types import SimpleNamespace
 
-from cluster.view.figures import Figures
+from cluster.emulator.status.figures import Figures
 from dashboard.presenter.pages.lab.effects import Change, reading
 
 BURSTS = [3, 3, 3, 3, 63] * 4

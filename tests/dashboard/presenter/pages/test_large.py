@@ -9,9 +9,9 @@ from types import SimpleNamespace
 import pytest
 from rich.color import ColorSystem
 
-from cluster.load.run import LoadReport
-from cluster.view.elections import REASONS
-from cluster.view.events import Event
+from cluster.emulator.load.run import LoadReport
+from cluster.emulator.status.elections import REASONS
+from cluster.emulator.status.events import Event
 from dashboard.cli.testing.load import _print
 from dashboard.presenter.parts.cells import per_fsync, seen_by_node
 from dashboard.presenter.parts.events import newest_event_rows

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.view.faults import FaultTruth
-from cluster.view.messages import GAP, MessageRecord
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.messages import GAP, MessageRecord
 from dashboard.presenter.pages.messages.followed_write import Write, progress
 from dashboard.presenter.pages.messages.sequence import label, lines_of
 from dashboard.presenter.screen import compose, screen_text

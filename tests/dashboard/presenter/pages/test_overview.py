@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cluster.view.signs import UNKNOWN
+from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.pages.overview.charts import _bands, entries_chart, latency_chart
 from dashboard.presenter.parts.bars import nice_ceiling, sparkline
 from dashboard.presenter.screen import screen_text

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.knobs import Knobs
-from cluster.view.messages import HEARTBEATS, MessageRecord
+from cluster.emulator.status.knobs import Knobs
+from cluster.emulator.status.messages import HEARTBEATS, MessageRecord
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.pages.ring.flights import are_fast, in_real_time, sampled, thinned
 from dashboard.presenter.pages.ring.page import node_at, ring_page

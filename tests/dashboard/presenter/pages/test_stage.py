@@ -7,9 +7,9 @@ from dataclasses import replace
 import pytest
 from msgspec import structs
 
-from cluster.view.messages import GAP, MessageRecord
-from cluster.view.raft_messages import READS
-from cluster.view.signs import MEANINGS, OBSTACLES
+from cluster.emulator.status.messages import GAP, MessageRecord
+from cluster.emulator.status.raft_messages import READS
+from cluster.emulator.status.symbols import MEANINGS, OBSTACLES
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.pages.ring.logs import Log, box_rows, grid_for
 from dashboard.presenter.pages.ring.page import node_at, ring_page

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.view.frames import ClusterFrame
-from cluster.view.knobs import Knobs
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import Knobs
 from dashboard.presenter.pages.lab.page import lab_page
 from dashboard.presenter.pages.lab.write_time import time_rows
 from dashboard.presenter.text import ascii_row, plain, width_of

@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.kinds.built_in.demo.tour import load_tour, step_label
+from cluster.testing.kinds.built_in.demo.tour import load_tour, step_label
 from dashboard.presenter.parts.events import cause_of, event_rows, filtered
 from dashboard.presenter.text import (
     plain,

@@ -1,0 +1,208 @@
+"""`Consumer` reads the records of a log.
+
+with Consumer(cluster.endpoints(), "orders", follow=False) as consumer:
+    for entry in consumer:
+        print(entry.offset, entry.value)
+"""
+
+from __future__ import annotations
+
+import threading
+from collections import deque
+from collections.abc import Iterable, Iterator, Mapping
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from functools import partial
+from typing import Literal, SupportsIndex
+
+from cluster.client.connections import Endpoints
+from cluster.client.dlog.admin import TIMEOUT_S, Admin
+from cluster.client.dlog.changes import partition_of
+from cluster.client.dlog.errors import GapError, LogError, TrimmedError
+from cluster.client.dlog.reader import Entry, Reader, entries_of
+from cluster.client.types import check_part
+from cluster.common.arguments import check_seconds, check_type
+from cluster.common.closing import Closing
+from node.dlog.catalog import LogSpec
+from node.dlog.records import Batch
+from wal.common.mutex import Mutex
+from wal.common.system.clock import monotonic
+
+Start = Literal["earliest", "latest"] | Mapping[int, int]
+
+
+class Consumer(Closing):
+    """Reads each partition in order. After a split or a merge, the new partitions follow the old ones.
+
+    It skips the records of aborted transactions, and waits for open ones. Apart from that, only compaction
+    removes records without an error. For one thread.
+    """
+
+    def __init__(
+        self,
+        endpoints: Endpoints,
+        log: str | LogSpec,
+        start: Start = "earliest",
+        *,
+        partitions: Iterable[int] | None = None,
+        follow: bool = True,
+        committed: bool = True,
+        timeout: float = TIMEOUT_S,
+    ) -> None:
+        """`start` may be the `positions` of an earlier consumer. Raises as `Admin` does.
+
+        Without `follow`, it ends at the records that the log has now. Without `committed`, it also gets
+        the records of open and aborted transactions.
+        """
+        check_type("start", start, Iterable, "'earliest', 'latest' or a map of offsets")
+        check_type("partitions", partitions, Iterable | None, "a list of numbers")
+        if isinstance(start, str) and start not in ("earliest", "latest"):
+            raise ValueError(f"start: {start!r} is not 'earliest', 'latest' or a map of offsets")
+        self._chosen = None if partitions is None else list(partitions)
+        self._readers: dict[int, Reader] = {}
+        self._reads: dict[int, Future[list[Batch]]] = {}
+        self._finished: set[int] = set()
+        self._begins: dict[int, int] = {}
+        """Where the partitions without a position are trimmed."""
+        self._unread: deque[Entry] = deque()
+        self._read_to: dict[int, int] = {}
+        """The position after `_unread`."""
+        self._is_outdated = False
+        self._lock = Mutex()
+        self.positions: dict[int, int] = {} if isinstance(start, str) else dict(start)
+        """For each partition that has begun: the offset after the last record that the caller has got."""
+        for offset in self.positions.values():
+            check_part("each offset of start", offset, SupportsIndex, "an integer")
+        self._admin = Admin(endpoints, timeout)
+        self._transactions = self._admin.transactions if committed else None
+        try:
+            self._log = self._admin.log(log)
+            for number in (*self.positions, *(self._chosen or ())):
+                partition_of(self._log, number)
+            ends = {} if follow and start == "earliest" else self._present_ends()
+        except BaseException:
+            self._admin.close()
+            raise
+        if start == "latest":
+            self.positions |= ends
+        self._ends = None if follow else ends
+
+    def _present_ends(self) -> dict[int, int]:
+        found = self._admin.offsets(self._log, self._numbers())
+        for number, offset in self.positions.items():
+            if number in found and not 0 <= offset <= found[number].stop:
+                raise LogError(
+                    f"partition {number} ends at offset {found[number].stop}, so it has no offset"
+                    f" {offset}"
+                )
+        if self._transactions is not None:
+            found = self._admin.offsets(self._log, self._numbers(), committed=True)
+        return {number: offsets.stop for number, offsets in found.items()}
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._admin.close()
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether no record will follow."""
+        return not (self._is_outdated or self._unread) and self._finished.issuperset(
+            self._numbers()
+        )
+
+    def __iter__(self) -> Iterator[Entry]:
+        """Yield the records one by one. `positions` follows them. Raises as `poll` does."""
+        while not self.has_ended:
+            self.wait(1.0)
+            yield from self.one_by_one()
+
+    def poll(self, wait_s: float = 1.0) -> list[Entry]:
+        """Return the next records of one partition; none after `wait_s`.
+
+        Raises `TrimmedError` or `DataLossError`; the next call continues behind the gap. Raises another
+        `ClientError` if a partition cannot be read for the time of the timeout; the next call tries again.
+        Raises `DivergedError` if a restore of the cluster has taken back records that it has read.
+        """
+        check_seconds("wait_s", wait_s)
+        deadline = monotonic() + wait_s
+        while True:
+            self.wait(max(0, deadline - monotonic()))
+            entries = self.take()
+            if entries or self.has_ended or monotonic() >= deadline:
+                return entries
+
+    def wait(self, wait_s: float) -> None:
+        """Do the first half of `poll`. It takes nothing, so another thread may do it."""
+        check_seconds("wait_s", wait_s)
+        log = self._admin.log(self._log) if self._is_outdated else None
+        with self._lock:
+            if log is not None:
+                self._log, self._is_outdated = log, False
+            unfinished = [number for number in self._numbers() if number not in self._finished]
+            ids = {self._log.partitions[number].id for number in unfinished}
+            for number in unfinished:
+                if number not in self._reads and ids.isdisjoint(
+                    self._log.partitions[number].parents
+                ):
+                    self._read_next(number)
+            reads = [] if self._unread else list(self._reads.values())
+        wait(reads, min(wait_s, threading.TIMEOUT_MAX), FIRST_COMPLETED)
+
+    def take(self) -> list[Entry]:
+        """Do the second half of `poll`, which does not wait."""
+        entries = list(self._unread) or self._decode_next()
+        self._unread.clear()
+        self._move_on()
+        return entries
+
+    def one_by_one(self) -> Iterator[Entry]:
+        """Do what `take` does. If the caller stops early, the rest stays."""
+        self._unread += () if self._unread else self._decode_next()
+        while self._unread:
+            entry = self._unread.popleft()
+            self.positions[entry.partition] = entry.offset + 1
+            yield entry
+        self._move_on()
+
+    def _move_on(self) -> None:
+        self.positions |= self._read_to
+        self._read_to = {}
+
+    def _decode_next(self) -> list[Entry]:
+        self._move_on()
+        with self._lock:
+            number = next((number for number, read in self._reads.items() if read.done()), None)
+            if number is None:
+                return []
+            try:
+                batches = self._reads.pop(number).result()
+            except GapError as gap:
+                if isinstance(gap, TrimmedError) and number not in self.positions:
+                    self._begins[number] = gap.end
+                    return []
+                self.positions[number] = gap.end
+                raise
+            start, end = self._position(number), self._readers[number].offset
+            self._read_to[number] = end = (
+                end if self._ends is None else min(end, self._ends[number])
+            )
+            self._read_next(number)
+        return [x for batch in batches for x in entries_of(batch, number, start) if x.offset < end]
+
+    def _numbers(self) -> Iterable[int]:
+        return range(len(self._log.partitions)) if self._chosen is None else self._chosen
+
+    def _position(self, number: int) -> int:
+        return self.positions.get(number, self._begins.get(number, 0))
+
+    def _read_next(self, number: int) -> None:
+        session = self._admin.session
+        if number not in self._readers:
+            self._readers[number] = Reader(
+                session.router, self._log, number, self._position(number), self._transactions
+            )
+        reader = self._readers[number]
+        if reader.has_ended or (self._ends is not None and reader.offset >= self._ends[number]):
+            self._finished.add(number)
+            self._is_outdated |= self._ends is None
+        else:
+            self._reads[number] = session.submit(partial(reader.read, self._admin.deadline()))

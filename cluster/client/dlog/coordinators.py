@@ -1,0 +1,157 @@
+"""Coordinators give unique ids, without an election and without talking to each other (the document's §4.3).
+
+    /dlog/coordinators/7   the address of the coordinator that has leased the number 7
+    /dlog/marks/7          the time mark of that number (`node.dlog.ids.Snowflake`)
+
+A client routes a key by rendezvous hashing. If that coordinator does not answer, it asks the next one.
+Ids of different coordinators are unique, but not ordered. docs/explanation/dlog.md says for which services that is enough.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable
+from typing import Final
+
+import zmq
+
+from cluster.client.api import Client
+from cluster.client.store import Store
+from cluster.client.types import (
+    ClientError,
+    DefiniteError,
+    NoQuorumDefiniteError,
+    Range,
+    prefix_end,
+)
+from cluster.common.closing import Closing, close_if_forgotten
+from node.dlog.copysets import rendezvous
+from node.dlog.ids import TWITTER, IdError, Snowflake
+from node.kv.commands import OutcomeCode
+from node.kv.model import Compare, Put, Txn
+from node.kv.reserved import Scope
+from node.system.descriptors import shortage
+from node.system.sockets import temporary_endpoint
+from node.transport.sockets import Socket
+from wal.common.system.clock import monotonic, time_ns
+
+LEASE_S: Final = 2
+ANSWER_MS: Final = 200
+"""After this time, a client asks the next coordinator. A dead one costs a tenth of it."""
+IDS_MAX: Final = 1 << TWITTER.sequence_bits
+_LEASED: Final = b"/dlog/coordinators/"
+_MARKS: Final = b"/dlog/marks/"
+
+
+class SharedMark:
+    """A time mark in group 0. Of two holders of a number, only one can raise it.
+
+    The other one can only use up its own window. So uniqueness does not depend on the lease or on clocks.
+    """
+
+    def __init__(self, client: Client, number: int) -> None:
+        self._client, self._key = client, b"%s%d" % (_MARKS, number)
+        item = client.get(self._key).item
+        self._value = item.value if item else None
+        self.reserved = int(self._value or 0)
+
+    def raise_to(self, value: int) -> None:
+        """See `node.dlog.ids.Mark`. Also raises `ClientError`."""
+        if self._client.cas(self._key, self._value, b"%d" % value).code != OutcomeCode.OK:
+            raise IdError("another coordinator has taken this coordinator number")
+        self._value, self.reserved = b"%d" % value, value
+
+
+def serve(
+    client: Client,
+    stop: threading.Event,
+    leased: Callable[[int], object],
+    margin_s: Callable[[], int] = lambda: 0,
+) -> None:
+    """Be a coordinator until `stop`. `leased` gets each number that it leases. `client` is `Admin.map`."""
+    store = Store(client, scope=Scope.INTERNAL)
+    with (
+        temporary_endpoint("raftdeck-ids-") as address,
+        zmq.Context() as context,
+        context.socket(zmq.ROUTER) as socket,
+    ):
+        socket.linger, socket.maxmsgsize = 0, 1_024
+        socket.bind(address)
+        while not stop.is_set():
+            lost = threading.Event()
+            with (
+                contextlib.suppress(ClientError, IdError, ValueError),
+                store.lease(LEASE_S + margin_s(), lost.set) as lease,
+            ):
+                number = _lease_number(store, lease, address)
+                ids = Snowflake(number, SharedMark(client, number), lambda: time_ns() // 1_000_000)
+                leased(number)
+                while not stop.is_set() and not lost.is_set():
+                    if socket.poll(100):
+                        *sender, count = socket.recv_multipart()
+                        if count.isdigit() and 0 < int(count) <= IDS_MAX:
+                            socket.send_multipart([*sender, b"%d" % ids.take(int(count)).start])
+            stop.wait(0.1)
+
+
+def _lease_number(store: Store, lease: int, address: str) -> int:
+    for number in range(1 << TWITTER.worker_bits):
+        key = b"%s%d" % (_LEASED, number)
+        if store.do(
+            Txn([Compare(key, "version", "=", 0)], [Put(key, address.encode(), lease)])
+        ).succeeded:
+            return number
+    raise IdError("all coordinator numbers are leased")
+
+
+class Ids(Closing):
+    """A client of the coordinators, for one thread."""
+
+    def __init__(self, client: Client) -> None:
+        """`client` is `Admin.map`."""
+        if why := shortage(1):
+            raise DefiniteError(why)
+        self._client, self._context = client, zmq.Context()
+        self._sockets: dict[int, Socket] = {}
+        close_if_forgotten(self, self._context, self._sockets.values())
+        self._looked_at = -float("inf")
+
+    def close(self) -> None:
+        """Close the connections."""
+        self._disconnect()
+        self._context.term()
+
+    def take(self, key: bytes = b"", count: int = 1) -> range:
+        """Return 1 to 4,096 new ids. Raises `ClientError` if no coordinator answers."""
+        if not 1 <= count <= IDS_MAX:
+            raise ValueError(f"count must be from 1 to {IDS_MAX}")
+        for age_s in (LEASE_S, 0, 0):
+            if monotonic() - self._looked_at >= age_s:
+                self._connect()
+            for number in rendezvous(key, self._sockets):
+                try:
+                    self._sockets[number].send(b"%d" % count)
+                    first = int(self._sockets[number].recv())
+                except zmq.Again:
+                    self._sockets.pop(number).close()
+                else:
+                    return range(first, first + count)
+        raise NoQuorumDefiniteError(
+            "no coordinator answers; start one with: raftdeck dlog coordinator"
+        )
+
+    def _connect(self) -> None:
+        self._disconnect()
+        self._looked_at = monotonic()
+        for item in self._client.scan(Range(_LEASED, prefix_end(_LEASED))):
+            socket = self._sockets[int(item.key.removeprefix(_LEASED))] = self._context.socket(
+                zmq.REQ
+            )
+            socket.linger, socket.immediate = 0, 1
+            socket.sndtimeo, socket.rcvtimeo = ANSWER_MS // 10, ANSWER_MS
+            socket.connect(item.value.decode())
+
+    def _disconnect(self) -> None:
+        while self._sockets:
+            self._sockets.popitem()[1].close()

@@ -1,0 +1,267 @@
+"""`GroupConsumer`: several consumers share the partitions of a log, and continue where the group has stopped.
+
+with GroupConsumer(cluster.endpoints(), "orders", "kitchen") as consumer:
+    while True:
+        cook(consumer.poll())
+        consumer.commit()
+"""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import secrets
+from collections.abc import Mapping, Sequence
+from concurrent.futures import FIRST_COMPLETED, Future, wait
+from functools import partial
+from typing import Final, Literal
+
+from cluster.client.connections import Endpoints, hardware_margin_s
+from cluster.client.dlog.admin import TIMEOUT_S, Admin
+from cluster.client.dlog.archived import finish_trims
+from cluster.client.dlog.changes import find
+from cluster.client.dlog.consumer import Consumer
+from cluster.client.dlog.errors import DivergedError, LogError, RebalancedError
+from cluster.client.dlog.groups import KAFKA, Generation, Offset, Progress, key_of
+from cluster.client.dlog.reader import Entry
+from cluster.client.store import Store
+from cluster.common.arguments import check_has, check_integer, check_seconds, check_type
+from cluster.common.closing import Closing
+from node.dlog.catalog import CATALOG_KEY, Catalog, LogSpec
+from node.kv.model import Put, RefusedError
+from node.kv.reserved import Scope
+from wal.common.system.clock import monotonic
+
+LOOK_S: Final = 0.25
+"""After this time at most, a member that reads records reacts to news of members and partitions."""
+
+
+def families(log: LogSpec) -> list[list[int]]:
+    """Group the partitions that a split or a merge connects. One member reads them, so keys keep their order."""
+    found: list[list[int]] = []
+    for number, partition in enumerate(log.partitions):
+        related = [x for x in found if any(log.partitions[n].id in partition.parents for n in x)]
+        found = [x for x in found if x not in related]
+        found.append(sorted([number, *(n for family in related for n in family)]))
+    return found
+
+
+class GroupConsumer(Closing):
+    """One member of a group, for one thread. It reads committed records.
+
+    In each new generation, every member goes back to the committed offsets. So a record may come twice.
+    For exactly once, commit the offsets in a transaction (`TransactionalProducer`).
+    """
+
+    def __init__(
+        self,
+        endpoints: Endpoints,
+        log: str,
+        group: str,
+        *,
+        start: Literal["earliest", "latest"] = "earliest",
+        follow: bool = True,
+        session_s: int = 3,
+        timeout: float = TIMEOUT_S,
+    ) -> None:
+        """`start` counts where the group has no offset. After `session_s`, a dead member loses its share."""
+        check_type("group", group, str, "a str")
+        check_integer("session_s", session_s)
+        if start not in ("earliest", "latest", None):  # releases have accepted any value
+            text = f"start must be 'earliest' or 'latest', not {start!r}; reading from the earliest"
+            logging.getLogger(__name__).warning("warning: %s", text)
+        self.generation = 0
+        self.partitions: list[int] = []
+        """The share of this member in that generation."""
+        self._group, self._start, self._session_s = group, start, session_s
+        self._given_session_s = session_s
+        self._follow, self._is_share_final = follow, False
+        self._consumer: Consumer | None = None
+        self._committed: Mapping[int, Offset] = {}
+        self._members = Generation()
+        self._polled_in: tuple[int, Generation] | None = None
+        """The generation of the first record that the caller has got and not committed."""
+        self._lease, self._name = contextlib.ExitStack(), ""
+        self._look_at = self._joined_at = 0.0
+        self._news: dict[tuple[bytes, bytes], Future[bool]] = {}
+        """By range of keys: done when it has changed, or when the wait for that has failed."""
+        self._admin = Admin(endpoints, timeout)
+        try:
+            self._log = self._admin.log(log)
+            self._look()
+        except BaseException:
+            self.close()
+            raise
+
+    def close(self) -> None:
+        """Leave the group. This commits nothing."""
+        self.rewind()
+        self._lease.close()
+        self._admin.close()
+
+    @property
+    def has_ended(self) -> bool:
+        """Whether it has read its share, if it does not `follow`. Beside others, it first waits one session."""
+        is_done = self._consumer.has_ended if self._consumer else not self.partitions
+        return is_done and self._is_share_final and not self._follow
+
+    def poll(self, wait_s: float = 1.0) -> list[Entry]:
+        """See `Consumer.poll`. After `DivergedError` it continues at the committed offsets."""
+        check_seconds("wait_s", wait_s)
+        deadline = monotonic() + wait_s
+        while True:
+            if monotonic() >= self._look_at or any(map(Future.done, self._news.values())):
+                self._look()
+            pause = max(0, min(LOOK_S, min(deadline, self._look_at) - monotonic()))
+            if self._consumer is None or self._consumer.has_ended:
+                wait(self._news.values(), pause, FIRST_COMPLETED)
+            elif entries := self._poll(self._consumer, pause):
+                self._polled_in = self._polled_in or (self.generation, self._members)
+                return entries
+            if self.has_ended or monotonic() >= deadline:
+                return []
+
+    def _poll(self, consumer: Consumer, wait_s: float) -> list[Entry]:
+        try:
+            return consumer.poll(wait_s)
+        except DivergedError:  # the positions are void, and must not be committed
+            self.rewind()
+            raise
+
+    @property
+    def progress(self) -> Progress:
+        """The offsets after the records that `poll` has returned, with the generation of the first of them."""
+        positions = self._consumer.positions if self._consumer else {}
+        offsets = {self._log.partitions[n].id: Offset(offset) for n, offset in positions.items()}
+        number, members = self._polled_in or (self.generation, self._members)
+        return Progress(self._group, number, offsets, members)
+
+    def commit(self, unprocessed: Sequence[Entry] = ()) -> None:
+        """Commit `progress`, but for a rest of the last `poll`. Raises `RebalancedError`, and then rewinds."""
+        for entry in unprocessed:
+            check_has("each of unprocessed", entry, "offset", "an Entry from poll")
+        progress = self.progress
+        rest = {
+            self._log.partitions[x.partition].id: Offset(x.offset) for x in reversed(unprocessed)
+        }
+        progress = progress._replace(offsets={**progress.offsets, **rest})
+        if self._polled_in is not None or progress.offsets != self._committed:
+            try:
+                self._admin.session.run(self._admin.groups.commit, progress)
+            except RebalancedError:
+                self.rewind()
+                raise
+        self.note_commit(progress)
+
+    def note_commit(self, progress: Progress) -> None:
+        """Take note that a transaction has committed some `progress`."""
+        self._committed, self._polled_in = progress.offsets, None
+
+    def rewind(self) -> None:
+        """Go back to the committed offsets. The caller forgets the records that it has got since."""
+        self._stop_reading()
+        self._polled_in = None
+
+    def _stop_reading(self) -> None:
+        if self._consumer is not None:
+            self._consumer.close()
+        self._consumer, self._look_at, self._committed = None, 0.0, {}
+
+    def _look(self) -> None:
+        """Follow the newest generation."""
+        began, self._look_at = monotonic(), 0.0
+        self._await_news()
+        number, members, log, sharing = self._agree()
+        is_new_log = log.partitions[0].id != self._log.partitions[0].id
+        if is_new_log or (number, members) != (self.generation, self._members):
+            self._stop_reading()
+            share = families(log)[sharing.index(self._name) :: len(sharing)]
+            self.partitions = sorted(n for family in share for n in family)
+            self._log, self.generation, self._members = log, number, members
+        # Another member may be dead. That shows only when its lease has ended.
+        self._is_share_final = len(sharing) == 1 or began > self._joined_at + self._session_s + 1
+        if self._consumer is None and self.partitions:
+            self._consumer = self._resume()
+        if self._consumer is None and self.partitions:  # an open transaction holds the offsets
+            self._look_at = monotonic() + LOOK_S
+        else:  # a member that was frozen for so long may have lost its share, and has no news yet
+            self._look_at = began + self._session_s / 2
+        if not self._is_share_final:
+            self._look_at = min(self._look_at, self._joined_at + self._session_s + 1)
+
+    def _await_news(self) -> None:
+        """Let the node tell us of the next change of the generation, the members or the logs."""
+        if self._news and not any(map(Future.done, self._news.values())):
+            return
+        session, group = self._admin.session, self._group
+        shared = session.map_of(self._admin.map)
+        revision = session.run(shared.revision)
+        for keys in (key_of(group, "generation"), key_of(group, "members0")), (CATALOG_KEY, b""):
+            if keys not in self._news or self._news[keys].done():
+                self._news[keys] = session.submit(partial(shared.changed, *keys, revision))
+
+    def _agree(self) -> tuple[int, Generation, LogSpec, list[str]]:
+        """Begin a generation if members or partitions have changed. Return it, our log, and who shares that."""
+        run, groups, group = self._admin.session.run, self._admin.groups, self._group
+        while True:
+            standing = self._admin.session.submit(partial(groups.standing, group))
+            logs = Catalog(self._admin.logs())  # in the same round trip
+            number, generation, members = standing.result()
+            log = find(logs, self._log.name)
+            sizes = {x.name: len(x.partitions) for x in logs.logs if x.name in members.values()}
+            if KAFKA in members:
+                raise LogError(f"Kafka's clients are members of the group {group}; stop them first")
+            if self._name not in members:
+                self._join()
+            elif generation == (wanted := Generation(tuple(members), sizes)):
+                sharing = [name for name, its in members.items() if its == log.name]
+                return number, generation, log, sharing
+            else:
+                run(groups.advance, group, number, wanted)
+
+    def _join(self) -> None:
+        self._lease.close()
+        self._session_s = self._given_session_s + 2 * hardware_margin_s(self._admin.endpoints)
+        store, name = Store(self._admin.map, scope=Scope.INTERNAL), secrets.token_hex(6)
+        try:
+            lease = self._lease.enter_context(store.lease(self._session_s))
+            store.do(Put(key_of(self._group, f"members/{name}"), self._log.name.encode(), lease))
+        except RefusedError as error:
+            raise LogError(f"cannot join the group {self._group}: {error}") from None
+        self._name, self._joined_at = name, monotonic()
+
+    def _resume(self) -> Consumer | None:
+        """Start reading at the committed offsets. None: they may still change."""
+        admin, log = self._admin, self._log
+        numbers = {log.partitions[number].id: number for number in self.partitions}
+        found = admin.session.run(admin.transactions.stable_offsets, self._group, numbers)
+        if found is None:
+            return None
+        start = {number: found[id_].offset for id_, number in numbers.items() if id_ in found}
+        new = [
+            n
+            for x in families(log)
+            if x[0] in self.partitions and start.keys().isdisjoint(x)
+            for n in x
+        ]
+        if self._start == "latest" and new:
+            ends = {n: span.stop for n, span in admin.offsets(log, new, committed=True).items()}
+            chosen = {log.partitions[number].id: Offset(end) for number, end in ends.items()}
+            try:
+                admin.session.run(
+                    admin.groups.commit,
+                    Progress(self._group, self.generation, chosen, self._members),
+                )
+            except RebalancedError:
+                return None
+            start |= ends
+        if unread := set(self.partitions) - start.keys():
+            finish_trims(admin, log, unread)  # they were decided before the group existed
+        return Consumer(
+            admin.endpoints,
+            log,
+            start,
+            partitions=self.partitions,
+            follow=self._follow,
+            timeout=admin.timeout,
+        )

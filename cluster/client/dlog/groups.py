@@ -1,0 +1,258 @@
+"""What group 0 stores about consumer groups. `GroupConsumer` and Kafka's clients both use it.
+
+    /dlog/groups/G/generation    its members; the version of this key is the number of the generation
+    /dlog/groups/G/offsets/P     the committed offset in the partition with the id P
+    /dlog/groups/G/staged/T      the partitions whose offsets the open transaction of producer T will commit
+    /dlog/groups/G/members/M     a leased key of each `GroupConsumer`, with the name of its log
+    /dlog/groups/G/roster        the members and assignments of Kafka's clients (`cluster.services.kafka.membership`)
+    /dlog/rebalances/G           a generation that the coordinator of Kafka's clients is asked to end
+
+A member commits only if its generation is still the newest. So a member that was frozen cannot overwrite the
+offsets of its successor.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from typing import Final, NamedTuple
+from urllib.parse import quote, unquote
+
+import msgspec
+
+from cluster.client.dlog.errors import LogError, RebalancedError
+from cluster.client.dlog.map import Map, decoded
+from cluster.client.types import prefix_end
+from node.dlog import groups as layout
+from node.dlog.catalog import LogSpec
+from node.dlog.messages import PartitionReport
+from node.kv.model import OPERATIONS_MAX, Compare, Delete, Put, Step
+
+NAME_BYTES_MAX: Final = 255
+"""Of a group, and of a transactional id."""
+KAFKA: Final = layout.KAFKA
+REBALANCES: Final = b"/dlog/rebalances/"
+TENURES: Final = b"/dlog/tenures/"
+"""See `cluster.services.kafka.fencing`."""
+_GROUPS: Final = layout.GROUPS
+
+
+class Offset(NamedTuple):
+    """The offset of the next record to process, and what Kafka's clients may add."""
+
+    offset: int
+    metadata: str = ""
+    leader_epoch: int = -1
+
+    def encode(self) -> bytes:
+        """Return a JSON array. Its length is its version: without an epoch, it has two items."""
+        return msgspec.json.encode(self if self.leader_epoch >= 0 else self[:2])
+
+
+class Generation(msgspec.Struct, frozen=True):
+    """The members that share the partitions."""
+
+    members: tuple[str, ...] = ()
+    partitions: dict[str, int] = {}
+    """How many partitions each of their logs has. Kafka's clients assign partitions themselves."""
+
+
+_NOBODY: Final = msgspec.json.encode(Generation())
+
+
+class Progress(NamedTuple):
+    """Offsets that a group wants to commit, by the ids of the partitions."""
+
+    group: str
+    generation: int | None
+    """None: whoever commits is no member, and nothing fences it."""
+    offsets: Mapping[int, Offset]
+    members: Generation | None = None
+    """Those of that generation. After a restore its number may repeat, but the names of members are random."""
+
+    @property
+    def guards(self) -> list[Compare]:
+        """Compares that hold while the generation is the newest."""
+        key = key_of(self.group, "generation")
+        guards = [] if self.generation is None else [Compare(key, "version", "=", self.generation)]
+        if self.members is not None:
+            guards.append(Compare(key, "value", "=", msgspec.json.encode(self.members)))
+        return guards
+
+    @property
+    def puts(self) -> list[Put]:
+        """The steps that commit the offsets."""
+        return [
+            Put(key_of(self.group, f"offsets/{partition}"), offset.encode())
+            for partition, offset in self.offsets.items()
+        ]
+
+    def refusal(self) -> RebalancedError:
+        """Return the error for a guard that has failed."""
+        return RebalancedError(f"group {self.group}: generation {self.generation} is over")
+
+
+def checked(name: str) -> str:
+    """Return the name of a group or a transactional id. Raises `LogError`."""
+    is_text = name.replace("\t", " ").isprintable()
+    if not (is_text and 0 < len(name.encode()) <= NAME_BYTES_MAX):
+        raise LogError(
+            f"{name[:40]!r}: a name must have 1 to {NAME_BYTES_MAX} bytes of printable text"
+        )
+    return name
+
+
+def key_of(group: str, rest: str) -> bytes:
+    """Return a key of a group. Raises `LogError`."""
+    return _GROUPS + f"{quote(checked(group), safe='')}/{rest}".encode()
+
+
+class Groups:
+    """The consumer groups of a cluster. The methods raise `ClientError`."""
+
+    def __init__(self, shared: Map) -> None:
+        self._map = shared
+
+    async def names(self) -> list[str]:
+        """Return the groups that have offsets or members."""
+        found = (await self._map.below(_GROUPS)).items()
+        return sorted(
+            {unquote(key.partition(b"/")[0]) for key, item in found if item.value != _NOBODY}
+        )
+
+    async def exists(self, group: str) -> bool:
+        """Tell whether `names` has a group."""
+        found = await self._map.below(key_of(group, ""))
+        return any(item.value != _NOBODY for item in found.values())
+
+    async def generation(self, group: str) -> tuple[int, Generation]:
+        """Return the newest generation, and its number. That is 0 before the first one."""
+        item = await self._map.get(key_of(group, "generation"))
+        return (item.version, decoded(item, Generation)) if item else (0, Generation())
+
+    async def advance(self, group: str, number: int, following: Generation, *more: Step) -> bool:
+        """Begin generation `number` + 1, unless somebody else was faster."""
+        put = Put(key_of(group, "generation"), msgspec.json.encode(following))
+        steps: list[Step] = [put, Delete(REBALANCES + group.encode()), *more]
+        return await self._map.change(Progress(group, number, {}).guards, steps) > 0
+
+    async def force_rebalance(self, group: str, *more: Step) -> int:
+        """Make the members of a group join again. Return the generation that ends, or 0 if there are no members.
+
+        The rebalance has happened when `generation` gives a higher number. The same write takes `more` steps.
+        """
+        while members := await self.members(group):
+            number, generation = await self.generation(group)
+            if KAFKA in members:  # they may still commit until all have joined
+                put = Put(REBALANCES + group.encode(), b"%d" % number)
+                if await self._map.change(Progress(group, number, {}).guards, [put, *more]):
+                    return number
+            elif await self.advance(group, number, generation, *more):
+                return number
+        return 0
+
+    async def rebalances(self) -> dict[str, int]:
+        """Return the generations of Kafka's clients that `force_rebalance` wants to end, by group."""
+        found = await self._map.below(REBALANCES)
+        return {key.decode(errors="replace"): decoded(item, int) for key, item in found.items()}
+
+    async def members(self, group: str) -> dict[str, str]:
+        """Return the members that have a lease, each with its log."""
+        found = await self._map.below(key_of(group, "members/"))
+        return {
+            key.decode(errors="replace"): item.value.decode(errors="replace")
+            for key, item in found.items()
+        }
+
+    async def standing(self, group: str) -> tuple[int, Generation, dict[str, str]]:
+        """Return the results of `generation` and `members`, from one read."""
+        key, prefix = key_of(group, "generation"), key_of(group, "members/")
+        number, generation, members = 0, Generation(), {}
+        for item in await self._map.between(key, prefix_end(prefix)):
+            if item.key == key:
+                number, generation = item.version, decoded(item, Generation)
+            elif item.key.startswith(prefix):
+                name = item.key[len(prefix) :].decode(errors="replace")
+                members[name] = item.value.decode(errors="replace")
+        return number, generation, members
+
+    async def commit(self, progress: Progress) -> None:
+        """Commit offsets, outside of a transaction. Raises `RebalancedError`."""
+        if not await self._map.change(progress.guards, progress.puts):
+            raise progress.refusal()
+
+    async def offsets(self, group: str) -> dict[int, Offset]:
+        """Return the committed offsets. To continue from them, use `Transactions.stable_offsets`."""
+        found = await self._map.below(key_of(group, "offsets/"))
+        return {int(key): decoded(item, Offset) for key, item in found.items()}
+
+    async def all_offsets(self) -> dict[str, dict[int, Offset]]:
+        """Return the committed offsets of every group."""
+        return {group: await self.offsets(group) for group in await self.names()}
+
+    async def positions(self, log: LogSpec) -> dict[str, list[int]]:
+        """Return the groups that read a log, with their offset in each partition: 0 until they commit one."""
+        found, ids = {}, [partition.id for partition in log.partitions]
+        for group, offsets in (await self.all_offsets()).items():
+            if offsets.keys() & ids or log.name in (await self.members(group)).values():
+                found[group] = [offsets[x].offset if x in offsets else 0 for x in ids]
+        return found
+
+    async def no_new_readers(self) -> list[Compare]:
+        """Return compares that hold until a group gets a new member, or its first offset in a partition."""
+        revision, bounds = await self._map.revision(), [_GROUPS]
+        # Every transaction creates a staged key, so these are left out.
+        staged = sorted(key_of(group, "staged/") for group in await self.names())
+        for prefix in staged[: OPERATIONS_MAX // 2]:
+            bounds += prefix, prefix_end(prefix)
+        bounds.append(prefix_end(_GROUPS))
+        return [
+            Compare(start, "create_revision", "<", revision + 1, end)
+            for start, end in zip(bounds[::2], bounds[1::2], strict=True)
+        ]
+
+    async def note_epoch(
+        self, partition: int, epoch: int, above: int, offsets: Mapping[str, dict[int, Offset]]
+    ) -> None:
+        """Add the epoch to the `offsets` above a checkpoint, and store it, as Kafka's clients do.
+
+        Then `pull_back` can tell them from equal offsets of later epochs at any time.
+        """
+        for group, own in offsets.items():
+            if (old := own.get(partition)) and old.offset > above and old.leader_epoch <= 0:
+                new = own[partition] = old._replace(leader_epoch=epoch)
+                key = key_of(group, f"offsets/{partition}")
+                same = Compare(key, "value", "=", old.encode())
+                await self._map.change([same], [Put(key, new.encode())])
+
+    async def pull_back(
+        self, report: PartitionReport, offsets: Mapping[str, Mapping[int, Offset]]
+    ) -> None:
+        """Move `offsets` that are beyond the end of their epoch back to it. `report` must be newer than they are."""
+        partition = report.now.id
+        for group, own in offsets.items():
+            offset, _, epoch = own.get(partition, Offset(0))
+            end = next(
+                (x.start for x in report.epochs if 0 < epoch < x.number), report.now.released
+            )
+            if offset > end:
+                progress = Progress(group, None, {partition: Offset(end)})
+                if not await self.force_rebalance(group, *progress.puts):
+                    await self.commit(progress)
+
+    async def delete_offsets(self, group: str, partitions: Iterable[int]) -> None:
+        """Delete the committed offsets in some partitions."""
+        await self._map.change([], [Delete(key_of(group, f"offsets/{x}")) for x in partitions])
+
+    async def stagers(self, group: str, partitions: Iterable[int]) -> dict[int, set[int]]:
+        """Return the producers whose open transactions have offsets for some partitions, with those."""
+        found, wanted = await self._map.below(key_of(group, "staged/")), set(partitions)
+        staged = {int(key): wanted & decoded(item, set[int]) for key, item in found.items()}
+        return {producer: own for producer, own in staged.items() if own}
+
+    async def forget(self, group: str) -> None:
+        """Delete the offsets of a group. Its generations continue, so that old members stay fenced."""
+        prefix = key_of(group, "offsets/")
+        nobody = Put(key_of(group, "generation"), _NOBODY)
+        await self._map.change(
+            [], [Delete(prefix, prefix_end(prefix)), Delete(key_of(group, "roster")), nobody]
+        )

@@ -1,0 +1,305 @@
+"""`Producer` writes records to a log, from any thread.
+
+with Producer(cluster.endpoints(), "orders") as producer:
+    partition, offset = producer.send(b"two pizzas", key=b"anna").result()
+"""
+
+from __future__ import annotations
+
+import secrets
+import threading
+from bisect import bisect_right
+from collections.abc import Iterable
+from concurrent.futures import Future, wait
+from functools import cached_property
+from itertools import accumulate
+from sys import is_finalizing
+from typing import Any, Final, NamedTuple
+
+from cluster.client.connections import Endpoints
+from cluster.client.dlog.admin import TIMEOUT_S, Admin
+from cluster.client.dlog.changes import find, partition_of
+from cluster.client.dlog.errors import LogError
+from cluster.client.dlog.reserved import Guard
+from cluster.client.dlog.writer import (
+    BATCH_BYTES,
+    RECORD_OVERHEAD_BYTES,
+    Chunk,
+    LogWriter,
+    Position,
+)
+from cluster.client.types import ClientError, DefiniteError, IndefiniteError
+from cluster.common.arguments import check_integer, check_number
+from cluster.common.closing import EXITING, Closing
+from node.dlog.catalog import LogSpec
+from node.dlog.loop import Later
+from node.dlog.records import RECORD_BYTES_MAX, Record, pack, unpack_records
+from node.limits import MIB
+from wal.arguments import wrong_type
+
+BUFFER_BYTES: Final = 16 * MIB
+_ZERO: Final = Record(None).schema
+
+
+class _Delivery:
+    """A chunk on its way. It takes further records until the session's thread comes for it."""
+
+    future: Future[None]
+
+    def __init__(self, deadline: int, partition: int | None) -> None:
+        self.done: Later[Chunk] = Later()
+        self.chunk = Chunk([], [], deadline, self.done.set, partition, is_divisible=True)
+        self.size = 0
+
+    @cached_property
+    def results(self) -> list[Position | ClientError]:
+        if is_finalizing() and not self.future.done():
+            return [IndefiniteError(EXITING)] * len(self.chunk.sizes)
+        self.future.result()
+        return self.chunk.results()
+
+
+class Receipt(NamedTuple):
+    """What becomes of the records of one call. The methods wait for it."""
+
+    parts: list[tuple[_Delivery, slice]]
+    errors: dict[ClientError, None]
+
+    @property
+    def futures(self) -> list[Future[None]]:
+        """When these are done, the methods do not wait."""
+        return [delivery.future for delivery, _ in self.parts]
+
+    def outcomes(self) -> list[Position | ClientError]:
+        """Return the position or the error of each record."""
+        found = [each for delivery, own in self.parts for each in delivery.results[own]]
+        for each in found if self.errors else ():
+            if isinstance(each, ClientError):
+                self.errors.pop(each, None)
+        return found
+
+    def result(self) -> Position:
+        """Return the position of the first record. Raises the first error of any record."""
+        if not (outcomes := self.outcomes()):
+            raise LogError("no record was sent, so there is no position")
+        for each in outcomes:
+            if isinstance(each, ClientError):
+                raise each
+        assert isinstance(outcomes[0], Position)
+        return outcomes[0]
+
+
+class Producer(Closing):
+    """Writes to a log. Records with the same key keep their order, and a retry never writes a record twice.
+
+    A record fails after about `timeout` seconds: with `DefiniteError` if it is not in the log and never will
+    be, else with `IndefiniteError`. Sending waits while `buffer_bytes` are not acknowledged.
+    """
+
+    def __init__(
+        self,
+        endpoints: Endpoints,
+        log: str | LogSpec,
+        *,
+        timeout: float = TIMEOUT_S,
+        buffer_bytes: int = BUFFER_BYTES,
+        idempotent: bool = True,
+        allows_reserved: bool = False,
+    ) -> None:
+        """Without `idempotent`, retries may repeat and reorder records. Raises as `Admin.log` does.
+
+        It refuses the logs of a view with `LogError`, unless it `allows_reserved` ones.
+        """
+        check_number("buffer_bytes", buffer_bytes)
+        self.acknowledged = 0
+        """How many records."""
+        self._admin = Admin(endpoints, timeout)
+        try:
+            catalog = self._admin.catalog()
+            spec = find(catalog, log)
+            if not allows_reserved:
+                Guard(self._admin.map).check_write(spec, {x.name for x in catalog.logs})
+        except BaseException:
+            self._admin.close()
+            raise
+        # The id only has to be unique among the 1,024 producers that a partition knows.
+        self.writer = LogWriter(
+            self._admin.session.router, spec, secrets.randbits(62) if idempotent else 0
+        )
+        self._room = buffer_bytes
+        self._changed = threading.Condition()
+        self._gathering: dict[int | None, _Delivery] = {}
+        self._pending: set[_Delivery] = set()
+        self._errors: dict[ClientError, None] = {}
+        """The first errors that no receipt has shown."""
+
+    @property
+    def has_room(self) -> bool:
+        """Whether sending would not wait."""
+        return self._room > 0 or not self._pending
+
+    def wait_for_room(self) -> None:
+        """Wait until `has_room`."""
+        with self._changed:
+            self._changed.wait_for(lambda: self.has_room)
+
+    def send(
+        self,
+        value: bytes | None,
+        key: bytes | None = None,
+        *,
+        partition: int | None = None,
+        **more: Any,
+    ) -> Receipt:
+        """Send one record. `more` are further fields of `Record`. Raises as `send_many` does."""
+        return self.send_many([Record(value, key, **more)], partition)
+
+    def send_many(self, records: Iterable[Record], partition: int | None = None) -> Receipt:
+        """Send records, by their keys or to one partition. They may end up in several batches.
+
+        Raises TypeError or `LogError` for a wrong record or partition. Then none of them is sent.
+        """
+        records = list(records)
+        sizes = _sizes_of(records)
+        if is_finalizing():
+            raise DefiniteError(EXITING)
+        if partition is not None:
+            self._know(partition)
+        parts, start, ends = [], 0, [0, *accumulate(sizes)]
+        with self._changed:
+            while not self.has_room:
+                self._changed.wait()
+            while start < len(records):
+                delivery = self._delivery_for(sizes[start], partition)
+                stop = max(
+                    start + 1, bisect_right(ends, ends[start] + BATCH_BYTES - delivery.size) - 1
+                )
+                chunk, size = delivery.chunk, ends[stop] - ends[start]
+                parts.append((delivery, slice(len(chunk.sizes), len(chunk.sizes) + stop - start)))
+                chunk.is_divisible &= stop - start == 1
+                chunk.records += records[start:stop]
+                chunk.sizes += sizes[start:stop]
+                delivery.size += size
+                self._room -= size
+                start = stop
+        return Receipt(parts, self._errors)
+
+    def _know(self, partition: int) -> None:
+        """Raise `LogError` unless the partition exists. A split may have made it since we looked."""
+        check_integer("partition", partition)
+        writer = self.writer
+
+        async def learn(log: LogSpec) -> None:
+            if len(log.partitions) > len(writer.log.partitions):
+                writer.take_back([], log)
+
+        if partition >= len(writer.log.partitions):
+            log = self._admin.log(writer.log.name)
+            if log.partitions[0].id == writer.log.partitions[0].id:
+                self._admin.session.submit(lambda: learn(log)).result()
+        partition_of(writer.log, partition)
+
+    def _delivery_for(self, size: int, partition: int | None) -> _Delivery:
+        known = self._gathering.get(partition)
+        if known is not None and known.size + size <= BATCH_BYTES:
+            return known
+        if partition is None or None in self._gathering:  # both may end up in one partition
+            self._gathering.clear()
+        delivery = _Delivery(self._admin.deadline(), partition)
+        delivery.future = self._admin.session.submit(lambda: self._deliver(delivery))
+        self._gathering[partition] = delivery
+        self._pending.add(delivery)
+        return delivery
+
+    async def _deliver(self, delivery: _Delivery) -> None:
+        with self._changed:
+            self._gathering.clear()
+        try:
+            self.writer.write(delivery.chunk)
+            await delivery.done
+        finally:
+            with self._changed:
+                for places, outcome in delivery.chunk.outcomes:
+                    if isinstance(outcome, Position):
+                        self.acknowledged += len(places)
+                    elif len(self._errors) < 1_024:
+                        self._errors[outcome] = None
+                delivery.chunk.records = []
+                self._pending.discard(delivery)
+                self._room += delivery.size
+                self._changed.notify_all()
+
+    def check(self) -> None:
+        """Raise an error that no receipt has shown, if there is one. An indefinite one comes first."""
+        with self._changed:
+            errors = sorted(self._errors, key=lambda error: isinstance(error, DefiniteError))
+            self._errors.clear()
+        if errors:
+            raise errors[0]
+
+    def flush(self) -> None:
+        """Wait for all records that were sent before. Then `check`."""
+        if is_finalizing():
+            if self._pending:
+                raise IndefiniteError(f"{EXITING}; some records are not acknowledged")
+            if self._errors:
+                raise next(iter(self._errors))
+            return
+        with self._changed:
+            futures = [delivery.future for delivery in self._pending]
+        for future in wait(futures).done:
+            future.result()
+        self.check()
+
+    def close(self) -> None:
+        """Flush, and close the connections."""
+        try:
+            self.flush()
+        finally:
+            self.abandon()
+
+    def abandon(self) -> None:
+        """Close the connections at once. Pending records fail with `IndefiniteError`."""
+        self._admin.close()
+        if is_finalizing():
+            return
+        with self._changed:
+            self._gathering.clear()
+            self._pending.clear()
+            self._errors.clear()
+            self._changed.notify_all()
+
+    def __exit__(self, kind: type[BaseException] | None, *_: object) -> None:
+        """Close. After an exception, do not wait for pending records."""
+        if kind is None:
+            self.close()
+        self.abandon()
+
+
+def _sizes_of(records: list[Record]) -> list[int]:
+    """Check records here, because the sequencer would refuse a whole batch. Return their sizes."""
+    sizes = []
+    for record in records:
+        try:
+            value, key = record.value, record.key
+        except AttributeError:
+            raise wrong_type("each of the records", "a Record", record) from None
+        is_plain = type(value) is bytes and (key is None or type(key) is bytes)
+        if is_plain and record.headers == () and record.time_ms is record.schema is _ZERO:
+            sizes.append(RECORD_OVERHEAD_BYTES + len(value or b"") + len(key or b""))
+            continue
+        try:
+            if not {type(value), type(key)} <= {bytes, type(None)}:
+                raise TypeError("key and value must be bytes or None")
+            packed = pack([record])
+            unpack_records(packed)
+            if record.time_ms < 0:
+                raise ValueError("time_ms must not be negative")
+        except (ValueError, OverflowError) as error:
+            raise TypeError(f"invalid record: {error}") from None
+        sizes.append(RECORD_OVERHEAD_BYTES + len(packed))
+    if max(sizes, default=0) > RECORD_BYTES_MAX + RECORD_OVERHEAD_BYTES:
+        raise LogError(
+            f"a record can have at most {RECORD_BYTES_MAX:,} bytes; this one has about {max(sizes):,}"
+        )
+    return sizes

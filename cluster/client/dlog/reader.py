@@ -1,0 +1,303 @@
+"""The consumer of one partition, without I/O: locate the epoch, survey the copies, fetch them.
+
+A reader of committed records stays below the last stable offset. There, every transaction has ended. The
+reader looks ahead in the heads until it has seen that end, and does not fetch the batches of an aborted one.
+So no node keeps a list of aborted ranges.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from itertools import accumulate, islice, takewhile
+from typing import cast
+
+import msgspec
+
+from cluster.client.dlog.errors import (
+    BehindEndError,
+    DataLossError,
+    DivergedError,
+    GapError,
+    TrimmedError,
+    error_of,
+)
+from cluster.client.dlog.router import Router
+from cluster.client.dlog.transactions import Transactions
+from cluster.client.types import NoQuorumDefiniteError
+from node.dlog import copies
+from node.dlog.catalog import LogSpec
+from node.dlog.copies import Found, Gap
+from node.dlog.epochs import Epoch
+from node.dlog.host import names
+from node.dlog.loop import LATE_NS, patience
+from node.dlog.messages import HEADS_MAX, Describe, Ends, Failed, Follow, Place
+from node.dlog.records import PAYLOAD_BYTES_MAX, Batch, Head, unpack_records
+from node.limits import KIB
+from node.transport.pacer import Window
+from wal.common.quantities import MS, SECOND
+
+
+class Entry(msgspec.Struct, frozen=True, gc=False):
+    """A `Record` as a consumer gets it. Epoch and offset together are its LSN."""
+
+    partition: int
+    offset: int
+    epoch: int
+    value: bytes | None
+    key: bytes | None
+    time_ms: int
+    headers: tuple[tuple[str, bytes | None], ...]
+    schema: int
+
+
+def entries_of(batch: Batch, partition: int, start: int = 0) -> list[Entry]:
+    """Decode a batch from an offset on. Compaction may have removed some records."""
+    head, appended_ms = batch.head, batch.head.totals.appended_ms
+    return [
+        Entry(
+            partition, offset, head.epoch, x.value, x.key,
+            0 if x.time_ms < 0 else x.time_ms or appended_ms, x.headers, x.schema,  # see TIME_ZERO
+        )
+        for offset, x in enumerate(unpack_records(batch.payload), head.offset)
+        if x is not None and offset >= start
+    ]  # fmt: skip
+
+
+class _Ahead:
+    """The batches that a reader has found, in order, and which of them it skips."""
+
+    def __init__(self, *, committed: bool, markers: bool) -> None:
+        self.batches: deque[Found] = deque()
+        self.epochs: dict[int, Epoch] = {}
+        """Those of the batches, by their numbers."""
+        self._committed, self._markers = committed, markers
+        self._open: dict[int, list[Head]] = {}
+        """By producer: the batches of the transaction whose end was not seen yet."""
+        self._undecided: set[int] = set()
+        self._skipped: set[int] = set()
+        """These two have the first offsets of batches."""
+
+    @property
+    def is_ready(self) -> bool:
+        """Whether the outcome of the first batch is known."""
+        return bool(self.batches) and self.batches[0].head.offset not in self._undecided
+
+    def extend(self, batches: Iterable[Found], epoch: Epoch) -> None:
+        if not self.batches:
+            self.epochs.clear()
+        self.epochs[epoch.number] = epoch
+        for found in batches:
+            self.batches.append(found)
+            head, origin = found.head, found.head.origin
+            if origin.marker and not self._markers:
+                self._skipped.add(head.offset)
+            if not (self._committed and origin.transaction):
+                continue
+            earlier = self._open.get(origin.producer, [])
+            is_same = bool(earlier) and earlier[0].origin.transaction == origin.transaction
+            if origin.marker or not is_same:
+                offsets = {each.offset for each in self._open.pop(origin.producer, ())}
+                self._undecided -= offsets
+                if not (is_same and origin.marker == "commit"):
+                    self._skipped |= offsets
+            if not origin.marker:
+                self._open.setdefault(origin.producer, []).append(head)
+                self._undecided.add(head.offset)
+
+    def wanted(self) -> list[Found]:
+        """Return the next batches to fetch. They are from one epoch."""
+        epoch = self.batches[0].head.epoch
+        known = takewhile(
+            lambda x: x.head.epoch == epoch and x.head.offset not in self._undecided,
+            islice(self.batches, HEADS_MAX),
+        )
+        return [found for found in known if found.head.offset not in self._skipped]
+
+    def drop(self, count: int, end: int) -> int:
+        """Drop `count` wanted batches, and the skipped ones around them. Return the offset after them."""
+        while self.batches and (count or self.batches[0].head.offset in self._skipped):
+            head = self.batches.popleft().head
+            count -= head.offset not in self._skipped
+            self._skipped.discard(head.offset)
+            end = head.end
+        return end
+
+
+class Reader:
+    """Reads from `offset` on. Only one `read` may run at a time."""
+
+    def __init__(
+        self,
+        router: Router,
+        log: LogSpec,
+        number: int,
+        offset: int,
+        transactions: Transactions | None = None,
+        *,
+        markers: bool = False,
+    ) -> None:
+        """With `transactions`, it reads only committed records. It also ends abandoned transactions.
+
+        With `markers`, it also returns the batches that end transactions.
+        """
+        self.offset = offset
+        self.has_ended = False
+        """Whether it has read all of a partition that was split or merged."""
+        self.place: Place | None = None
+        """What it has last heard about the partition."""
+        self._router, self._loop, self._transactions = router, router.loop, transactions
+        self._number, self._id, self._copies = number, log.partitions[number].id, log.replication.r
+        self._committed, self._markers = transactions is not None, markers
+        self._ahead = _Ahead(committed=self._committed, markers=markers)
+        # It starts wide, because no heartbeat waits behind a first fetch that is too large.
+        self._window = Window(16 * KIB, SECOND, copies.READ_BYTES)
+        self._fetch_ns = 0
+        self._last_read: tuple[Epoch, int] | None = None
+        """An epoch, and an offset that the reader has read in it."""
+        self._trusted: tuple[int, int] | None = None
+        """The identity of a later epoch that is known to follow `_last_read`."""
+
+    async def read(self, deadline: int) -> list[Batch]:
+        """Return the next batches; none if none comes for a while. The first may begin before `offset`.
+
+        Raises `GapError`, and moves behind the gap. Raises another `ClientError`, and stays.
+        """
+        timeouts = patience(500 * MS)
+        while True:
+            timeout, trouble = next(timeouts), ""
+            if not self._ahead.is_ready and not await self._has_news(deadline):
+                return []
+            while not (self._ahead.is_ready or trouble):
+                trouble = await self._look_ahead(timeout, deadline)
+            if not trouble:
+                wanted = self._ahead.wanted()
+                batches = await self._fetch(wanted, timeout, deadline) if wanted else []
+                if batches or not wanted:
+                    self.offset = self._ahead.drop(len(batches), self.offset)
+                    if batches:
+                        self._last_read = (
+                            self._ahead.epochs[wanted[0].head.epoch],
+                            batches[-1].head.end - 1,
+                        )
+                    return batches
+                trouble = "the node that stores the record does not answer"
+            self._move_to(self.offset)
+            if self._loop.now >= deadline:
+                raise NoQuorumDefiniteError(
+                    f"partition {self._number}, offset {self.offset}: {trouble}"
+                )
+            await self._loop.sleep(timeout // 32)
+
+    async def _fetch(self, wanted: list[Found], timeout: int, deadline: int) -> list[Batch]:
+        """Fetch a window of batches, or one that is larger. After a slow fetch, the next one gets more time."""
+        window, began = self._window, self._loop.now
+        sizes = list(accumulate(found.head.size for found in wanted))
+        count = max(1, sum(size <= window.size for size in sizes))
+        slowest_ns = LATE_NS * sizes[count - 1] // PAYLOAD_BYTES_MAX
+        timeout += min(2 * self._fetch_ns, slowest_ns, max(0, deadline - began - timeout))
+        batches = await copies.fetch(self._loop, wanted[:count], timeout)
+        self._fetch_ns = self._loop.now - began
+        if batches:
+            size = sizes[len(batches) - 1]
+            window.measure(size, size, self._fetch_ns, self._loop.now)
+        else:
+            window.restart()
+        return batches
+
+    def _move_to(self, offset: int) -> None:
+        self.offset, self._ahead = offset, _Ahead(committed=self._committed, markers=self._markers)
+
+    async def _has_news(self, deadline: int) -> bool:
+        """Wait a while for a record that may be read."""
+        place = await self._locate(self.offset, deadline, committed=self._committed)
+        if self._transactions and place.oldest and self.offset >= place.stable:
+            await self._transactions.settle(self._id, place.oldest)
+            return False
+        self.has_ended = place.ended and self.offset == place.released
+        return self.offset < place.released
+
+    async def _locate(self, offset: int | None, deadline: int, *, committed: bool = False) -> Place:
+        while True:
+            place = await self._router.locate(self._id, offset, deadline, committed=committed)
+            if isinstance(place, Failed):
+                raise error_of(place, self._number)
+            await self._check_history(place, deadline)
+            self.place = place
+            if self.offset < place.start:
+                raise self._skip(TrimmedError, place.start)
+            if (self.offset if offset is None else offset) <= place.released:
+                return place
+            if self._loop.now >= deadline or await self._ends_before(self.offset, place):
+                raise BehindEndError(f"partition {self._number} ends at offset {place.released}")
+            await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
+
+    async def _ends_before(self, offset: int, place: Place) -> bool:
+        """Tell whether the end is surely too low. Waiting for it to grow would skip records in silence."""
+        if not place.sequencer:
+            return False
+        ends = await self._loop.ask(place.sequencer, Follow(self._id, confirm=True), SECOND)
+        return isinstance(ends, Ends) and ends.released < offset
+
+    async def _check_history(self, place: Place, deadline: int) -> None:
+        """Raise `DivergedError` if the last record that was read is no longer in its epoch.
+
+        A restore always begins a new epoch. So the reader asks only once for each epoch.
+        """
+        if self._last_read is None or place.epoch is None:
+            return
+        (epoch, offset), found = self._last_read, place.epoch
+        if found.identity in (epoch.identity, self._trusted):
+            return
+        while True:
+            there = await self._router.locate(self._id, offset, deadline)
+            if isinstance(there, Failed):
+                raise error_of(there, self._number)
+            if offset < there.released or (there.epoch and there.epoch.number >= epoch.number):
+                break
+            if self._loop.now >= deadline:
+                raise BehindEndError(f"partition {self._number} ends at offset {there.released}")
+            await self._loop.sleep(50 * MS)  # this sequencer may not know yet that it is deposed
+        if offset >= there.start and (there.epoch and there.epoch.identity) != epoch.identity:
+            raise DivergedError(
+                f"partition {self._number} no longer has the record that this consumer read at offset"
+                f" {offset}: the cluster was restored, or a loss was accepted; create a new consumer"
+            )
+        self._trusted = found.identity
+
+    def _skip(self, kind: type[GapError], end: int) -> GapError:
+        start = self.offset
+        self._move_to(end)
+        return kind(self._number, start, end)
+
+    async def _look_ahead(self, timeout: int, deadline: int) -> str:
+        """Find further batches. If there are none to read, return why."""
+        start = self._ahead.batches[-1].end if self._ahead.batches else self.offset
+        place = self.place if start == self.offset else await self._locate(start, deadline)
+        assert place is not None
+        if start == place.released:
+            return "the end of its transaction cannot be found"
+        epoch = place.epoch
+        assert epoch is not None, "every released offset is in an epoch"
+        span = Describe(self._id, epoch.number, start, epoch.limit(place.released))
+        nodes, needed = (
+            {*place.members, *self._router.nodes()},
+            min(self._copies, len(place.members)),
+        )
+        stretch, answered = await copies.survey(self._loop, nodes, span, timeout, needed)
+        readable = [
+            *takewhile(lambda x: isinstance(x, Found) and len(x.holders) >= needed, stretch)
+        ]
+        self._ahead.extend(cast("list[Found]", readable), epoch)
+        if readable:
+            return ""
+        if nodes - answered:
+            return f"too few copies can be reached; no answer from {names(nodes - answered)}"
+        if isinstance(gap := stretch[0], Gap):
+            if gap.start < gap.trimmed_to:
+                raise self._skip(TrimmedError, gap.trimmed_to)
+            # After a restart, only the sequencer knows of a trim.
+            await self._locate(None, deadline)
+            # The gap may have had the marker of the records before it. So they count as lost too.
+            raise self._skip(DataLossError, gap.end)
+        return f"it does not yet have {needed} copies"

@@ -1,0 +1,81 @@
+"""Finds the sequencer of a partition.
+
+The router asks the node that has answered last, and follows its redirect. If that fails, it asks all nodes at
+once. They keep the question for a while. So a new sequencer answers as soon as it is ready, and a frozen node
+costs no time.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from typing import Final
+
+from cluster.client.dlog.errors import FINAL
+from node.dlog.loop import Loop, Replies, only
+from node.dlog.messages import Failed, Locate, Place, Reply, Request
+from node.dlog.refusals import Problem
+from wal.common.quantities import MS, SECOND
+
+WAIT_MS: Final = 500
+_SAYS_LITTLE: Final = (Problem.SILENT, Problem.UNREACHABLE, Problem.NOT_SEQUENCER)
+
+
+class Router:
+    """The sequencers, as far as one client knows them. Partitions are given by their ids."""
+
+    def __init__(self, loop: Loop, nodes: Callable[[], Collection[int]]) -> None:
+        self.loop, self.nodes = loop, nodes
+        self.sequencers: dict[int, int] = {}
+        self.reached: dict[int, int] = {}
+        """An offset that each partition has reached."""
+
+    async def locate(
+        self,
+        partition: int,
+        offset: int | None,
+        deadline: int,
+        *,
+        committed: bool = False,
+        is_producer: bool = False,
+    ) -> Place | Failed:
+        """See `Locate`."""
+        wait_ms = max(0, min(WAIT_MS, (deadline - self.loop.now) // MS))
+        reply = await self.ask(Locate(partition, offset, wait_ms, committed, is_producer), deadline)
+        assert isinstance(reply, Place | Failed)
+        if isinstance(reply, Place):
+            self.reached[partition] = reply.released
+        return reply
+
+    async def ask(self, request: Request, deadline: int, timeout: int = SECOND) -> Reply:
+        """Repeat a request until it succeeds or the deadline has passed. It must be safe to repeat."""
+        partition, pause, telling = request.partition, MS, None
+        while True:
+            known = self.sequencers.get(partition)
+            nodes = self.nodes() if known is None else [known]
+            replies = await self.loop.ask_all(nodes, request, timeout, _is_decided)
+            for node, reply in replies.items():
+                if not isinstance(reply, Failed):
+                    if not isinstance(reply, Place) or reply.sequencer:
+                        self.sequencers[partition] = node
+                    return reply
+                if telling is None or reply.problem not in _SAYS_LITTLE:
+                    telling = reply
+                self.failed(partition, node, reply)
+            assert telling is not None, "a cluster has nodes"
+            if telling.problem in FINAL or self.loop.now >= deadline:
+                return telling
+            await self.loop.sleep(pause)
+            pause = min(2 * pause, 100 * MS)
+
+    def failed(self, partition: int, node: int, failure: Failed) -> None:
+        """Take note of a failure, and of its redirect."""
+        if self.sequencers.get(partition) == node:
+            del self.sequencers[partition]
+            if failure.leader and failure.problem is not Problem.NOT_READY:
+                self.sequencers[partition] = failure.leader
+
+
+def _is_decided(replies: Replies) -> bool:
+    """Tell whether further replies would change nothing."""
+    failures = only(Failed, replies).values()
+    return len(failures) < len(replies) or any(each.problem in FINAL for each in failures)

@@ -1,0 +1,164 @@
+"""A thread with sockets that runs the coroutines of a client of the distributed log."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import threading
+from collections import deque
+from collections.abc import Callable, Coroutine
+from concurrent.futures import Future
+from sys import is_finalizing
+from typing import Any, Final, ParamSpec, TypeVar
+
+from cluster.client.api import Client
+from cluster.client.connections import Connections, Endpoints
+from cluster.client.dlog.map import Map, Subject
+from cluster.client.dlog.router import Router
+from cluster.client.future import ClientFuture
+from cluster.client.types import LOCAL, DefiniteError, IndefiniteError
+from cluster.common.closing import EXITING
+from node.dlog import messages
+from node.dlog.loop import Later, Loop
+from node.dlog.messages import Failed, Reply, Request
+from node.dlog.refusals import Problem
+from node.raft.types import NodeId
+from node.transport.sockets import receive_parts
+from node.wire.client import DlogRequest, Refusal, Status, decode_reply, encode_dlog_request
+from wal.common.mutex import Mutex
+from wal.common.quantities import MS
+from wal.common.system.clock import monotonic_ns, time_ns
+
+T = TypeVar("T")
+P = ParamSpec("P")
+_MESSAGES_MAX: Final = 8_192
+"""For each node: five batches for each of 1,024 partitions, with room. Producers limit the bytes."""
+_CONNECT_NS: Final = 20 * MS
+
+
+class Session:
+    """Any thread may call `submit` and `close`. `router` belongs to the session's thread."""
+
+    def __init__(self, endpoints: Endpoints) -> None:
+        self._cluster_id = endpoints.cluster_id
+        self._connections = Connections(endpoints, _MESSAGES_MAX)
+        self._loop = Loop(self._send)
+        self.router = Router(self._loop, self._connections.sockets.keys)
+        self._inbox: deque[Coroutine[Any, Any, None]] = deque()
+        self._futures: set[Future[Any]] = set()
+        self._lock = Mutex()
+        self._closed = False
+        self._pid = os.getpid()
+        self._thread = threading.Thread(target=self._run, name="raftdeck-dlog", daemon=True)
+        self._thread.start()
+
+    def submit(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Future[T]:
+        """Run a coroutine of `node.dlog.loop`. It cannot be cancelled. Raises DefiniteError after `close`."""
+        if is_finalizing():
+            raise DefiniteError(EXITING)
+        future: Future[T] = Future()
+        future.set_running_or_notify_cancel()
+
+        async def run() -> None:
+            try:
+                future.set_result(await work())
+            except Exception as error:  # it belongs to the caller
+                future.set_exception(error)
+            self._futures.discard(future)
+
+        if os.getpid() != self._pid:
+            raise DefiniteError("this process was forked; create a new client in it")
+        with self._lock:
+            if self._closed:
+                raise DefiniteError("the client was closed")
+            self._futures.add(future)
+            self._inbox.append(run())
+        if not self._connections.awake:
+            self._connections.wake()
+        return future
+
+    def map_of(self, client: Client, *, copy_of: int | None = None) -> Map:
+        """Let the coroutines of this session use a client of the replicated map, also for raftdeck's own keys.
+
+        With `copy_of`, the map only reads, and only what that node has applied.
+        """
+        client, mode = client.allowing_reserved(), None if copy_of is None else LOCAL
+
+        def submit(subject: Subject) -> Later[Any]:
+            later: Later[Any] = Later()
+
+            def answered(future: ClientFuture[Any]) -> None:
+                async def hand_over() -> None:
+                    later.set(future.exception() or future.result())
+
+                with contextlib.suppress(DefiniteError):  # the session is closed
+                    self.submit(hand_over)
+
+            client.submit(subject, node=copy_of, mode=mode).add_done_callback(answered)
+            return later
+
+        return Map(self._loop, submit, lambda: time_ns() // MS)
+
+    def run(
+        self, work: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
+    ) -> T:
+        """As `submit`, but wait for the result."""
+        return self.submit(lambda: work(*args, **kwargs)).result()
+
+    def close(self) -> None:
+        """End the thread. Unfinished work fails with IndefiniteError."""
+        self._closed = True
+        if not is_finalizing() and os.getpid() == self._pid:
+            self._connections.wake()
+            self._thread.join()
+
+    def _run(self) -> None:
+        try:
+            self._connections.wait_until_connected(monotonic_ns() + _CONNECT_NS)
+            while not self._closed:
+                self._turn()
+        finally:
+            with self._lock:
+                self._closed = True
+            for task in self._inbox:
+                task.close()
+            self._loop.cancel()
+            self._connections.close()
+            for future in self._futures:
+                future.set_exception(IndefiniteError("the client was closed"))
+
+    def _turn(self) -> None:
+        connections, loop = self._connections, self._loop
+        ready, lost = connections.wait(loop.next_deadline)
+        for node in ready:
+            while parts := receive_parts(connections.sockets[node]):
+                self._receive(node, parts)
+        now = monotonic_ns()
+        if now >= connections.members_at:
+            lost += connections.follow_members(now) or ()
+            loop.allowance_ns = connections.allowance_ns
+        for node in lost:
+            loop.lost(node)
+        while self._inbox:
+            loop.spawn(self._inbox.popleft())
+        loop.run(now)
+
+    def _receive(self, node: int, parts: list[memoryview]) -> None:
+        if len(parts) == 2:
+            number, reply = messages.decode(*parts)
+            assert isinstance(reply, Reply)
+            self._loop.receive(node, number, reply)
+        elif isinstance(refusal := decode_reply(parts), Refusal):
+            number = refusal.origin.request_id
+            if refusal.status is not Status.UNREACHABLE:
+                self._loop.receive(node, number, Failed(Problem.BAD_REQUEST, refusal.text))
+            elif number:
+                self._loop.receive(node, number, Failed(Problem.UNREACHABLE))
+            else:
+                self._loop.lost(node)
+
+    def _send(self, node: int, number: int, request: Request) -> None:
+        wrapped = DlogRequest(number, self._cluster_id, messages.encode(number, request))
+        self._connections.note_request()
+        if not self._connections.send(NodeId(node), encode_dlog_request(wrapped)):
+            self._loop.receive(node, number, Failed(Problem.UNREACHABLE))

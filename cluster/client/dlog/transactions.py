@@ -1,0 +1,562 @@
+"""The coordinator of transactions over logs. It has no process: every client runs it, on keys of group 0.
+
+    ended → open       the producer begins; the transaction gets a higher number
+    open → ending      the decision: one write, which also commits the offsets of consumer groups
+    ending → ended     every partition has its marker
+
+If a producer dies, a consumer finds its transaction at the last stable offset, and calls `settle`. That
+writes the marker if the transaction is decided. If it has expired, `settle` decides to abort it first.
+
+A producer begins the next transaction only after all commit markers are durable. So a transaction that is
+still open in a partition, and that the key no longer tells of, was aborted ("presumed abort"). That is why a
+batch which comes late cannot block a partition for ever.
+
+Every write compares the state that it replaces. So a coordinator need not read a state that it has written itself:
+it tries its next write on that, and reads only if the write fails. It never answers from its memory alone.
+A coordinator that outlives its producers may also delay the write of `ended`, so that the next beginning replaces it.
+To all others, that looks like a coordinator that is slow: they write the markers again, which changes nothing.
+
+Clocks decide when a transaction expires. Epochs and transaction numbers also jump to the clock, so that a
+cluster that was restored from a copy does not give out the numbers of its lost future again. Both rise
+whatever the clock says, so no clock decides whether a transaction is atomic. Epochs count whole seconds and
+can run ahead of the clock, so a restore may still repeat one. Then `State.owner` tells its holders apart.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from typing import Final, Literal, NamedTuple
+
+import msgspec
+from msgspec.structs import replace
+
+from cluster.client.dlog.errors import AbortedError, FencedError, LogError, MarkerError
+from cluster.client.dlog.groups import Groups, Offset, Progress, checked, key_of
+from cluster.client.dlog.map import Map, decoded
+from cluster.client.dlog.router import Router
+from cluster.client.types import ClientError, NoQuorumDefiniteError
+from node.dlog.copysets import stable_hash
+from node.dlog.ids import EPOCH_MS
+from node.dlog.messages import Append, Failed, ListProducers, ProducerList
+from node.dlog.producers import Open
+from node.dlog.records import Marker, Origin, Record, pack
+from node.dlog.refusals import Problem
+from node.kv.model import Compare, Delete, KeyValue, Put, Step
+from wal.checksum import crc32c
+from wal.common.quantities import MS, SECOND
+
+TIMEOUT_MS_MAX: Final = 15 * 60_000
+"""As in Kafka."""
+OFFSETS_MAX: Final = 500
+"""In one transaction. With a key for each group, that fits into one change of the map."""
+SPARE_BITS: Final = 16
+"""The low bits of a producer id are 0. Kafka's epochs are short, so its gateway puts their high bits there."""
+STALE_NS: Final = SECOND
+"""A deposed sequencer may still answer, without the newest records. So a record is looked for this long."""
+REMEMBERED_MAX: Final = 4_096
+"""States that a coordinator keeps in memory, with about 1 KB each. Beyond that, it reads the oldest again."""
+_LOOKS: Final = 10
+_LOST: Final = "a part of the transaction is no longer in the cluster; was the cluster restored?"
+_KEYS: Final = b"/dlog/transactions/"
+_MARKER: Final = bytes(pack([Record(None, time_ms=1)]))
+"""Its time must not count as that of the newest record."""
+
+
+class Holder(NamedTuple):
+    """The producer that has a transactional id. A higher epoch fences it."""
+
+    producer: int
+    epoch: int
+
+
+class State(msgspec.Struct, frozen=True, omit_defaults=True):
+    """A transactional id, and its newest transaction."""
+
+    name: str = ""
+    epoch: int = 0
+    resumable: int = 0
+    """An older epoch whose holder may start again, because no other producer has replaced it."""
+    timeout_ms: int = 0
+    number: int = 0
+    phase: Literal["open", "ending", "ended"] = "ended"
+    outcome: Marker = ""
+    began_ms: int = 0
+    partitions: tuple[int, ...] = ()
+    """The ids of those that get a marker."""
+    offsets: dict[str, dict[int, Offset]] = {}
+    """By group. They count once the transaction commits."""
+    skipped: int = 0
+    """How many numbers below `number` no transaction had."""
+    owner: str = ""
+    """The random name of the producer that has the id. For Kafka's clients, that of the cluster's timeline."""
+    sweep_ms: int = 0
+    """If set, a transaction expires only at multiples of this time, as if a periodic search had to find it."""
+
+    @property
+    def lifetime_ms(self) -> int:
+        """How long after its beginning the transaction expires."""
+        return self.timeout_ms + -(self.began_ms + self.timeout_ms) % (self.sweep_ms or 1)
+
+    @property
+    def count(self) -> int:
+        """How many transactions have begun."""
+        return self.number - self.skipped
+
+    def begun(self, now_ms: int) -> State:
+        """Return the state with the next transaction open."""
+        number = max(self.number + 1, now_ms)
+        skipped = self.skipped + number - self.number - 1
+        return replace(
+            self, number=number, skipped=skipped, phase="open", outcome="", began_ms=now_ms
+        )
+
+    def is_at(self, number: int | None) -> bool:
+        """Tell whether the caller's transaction is the newest one. See `extend`."""
+        return number is None or (self.number == number if number else self.phase != "open")
+
+    def expect(self, number: int | None) -> None:
+        """Raise `AbortedError` unless `is_at` holds."""
+        if self.is_at(number):
+            return
+        raise AbortedError(
+            f"the transaction of {self.name} is not the one that the cluster knows; was the cluster restored?"
+        )
+
+
+class _Stored(NamedTuple):
+    """A state that a coordinator has written."""
+
+    revision: int
+    encoded: bytes
+    state: State
+    """It is `ended` as soon as the markers are durable, even if `encoded` still says `ending`."""
+
+
+def producer_of(name: str) -> int:
+    """Return the producer id of a transactional id. Raises `LogError`."""
+    return (stable_hash(checked(name)) % (1 << (62 - SPARE_BITS))) << SPARE_BITS
+
+
+class Transactions:
+    """Any number of clients may run this at the same time. The methods raise `ClientError`."""
+
+    def __init__(
+        self, router: Router, shared: Map, timeout_ns: int, *, owner: str = "", linger_ns: int = 0
+    ) -> None:
+        """A partition has `timeout_ns` to take a marker. The write of `ended` waits for `linger_ns`."""
+        self._router, self._map, self._timeout_ns = router, shared, timeout_ns
+        self._owner, self._linger_ns = owner, linger_ns
+        self._first_seen: dict[int, tuple[int, int]] = {}
+        """By producer: an open transaction that began in our future, and when we first saw it (monotonic ns)."""
+        self._written: dict[bytes, _Stored] = {}
+        """By key, the oldest first. Somebody else may have replaced them since."""
+        self._marking: set[int] = set()
+        """The producers whose `end` has returned, and whose markers are on their way."""
+
+    def is_marking(self, name: str) -> bool:
+        """Tell whether this coordinator still sends markers after `end`. Any thread may call it."""
+        return producer_of(name) in self._marking
+
+    async def states(self) -> list[State]:
+        """Return all transactional ids."""
+        return [self._decoded(item) for item in (await self._map.below(_KEYS)).values()]
+
+    async def state(self, name: str) -> State | None:
+        """Return a transactional id. If its transaction has expired, abort that first."""
+        _, state = await self._current(producer_of(name))
+        return state if state.name == name else None
+
+    async def expire(self, name: str | None = None) -> list[str]:
+        """Treat the open transaction of an id, or of all, as timed out. Return the ids that had one."""
+        expired = []
+        for each in [x.name for x in await self.states()] if name is None else [name]:
+            while True:
+                revision, state = await self._load(producer := producer_of(each))
+                if state.name != each or state.phase != "open":
+                    break
+                if await self._time_out(producer, revision, state):
+                    expired.append(each)
+                    break
+        return expired
+
+    def through(self, shared: Map) -> Transactions:
+        """Return the same coordinator on another view of the map, such as `Map.fenced`."""
+        return self._with(shared, self._owner, self._linger_ns)
+
+    def fenced(self, guard: Compare, refusal: Callable[[], ClientError]) -> Transactions:
+        """Return the same coordinator, whose writes also need a condition. See `Map.fenced`."""
+        return self.through(self._map.fenced(guard, refusal))
+
+    def owned_by(self, owner: str, *, linger_ns: int = 0) -> Transactions:
+        """Return the same coordinator for one producer. It is fenced once another one has its id."""
+        return self._with(self._map, owner, linger_ns)
+
+    def _with(self, shared: Map, owner: str, linger_ns: int) -> Transactions:
+        same = Transactions(
+            self._router, shared, self._timeout_ns, owner=owner, linger_ns=linger_ns
+        )
+        same._written, same._marking = self._written, self._marking
+        return same
+
+    # ---- for the producer -----------------------------------------------------------------
+
+    async def start(
+        self, name: str, timeout_ms: int, epoch: int = 0, *, sweep_ms: int = 0
+    ) -> Holder:
+        """Take a transactional id. This fences its last holder, and aborts its open transaction.
+
+        A holder that starts again gives its `epoch`. Then `FencedError` tells that it was replaced.
+        """
+        if not 0 < timeout_ms <= TIMEOUT_MS_MAX:
+            raise LogError(
+                f"the timeout of a transaction must be above 0 and at most {TIMEOUT_MS_MAX // 1000} s"
+            )
+        producer = producer_of(name)
+        while True:
+            revision, old = await self._load(producer)
+            if old.name not in ("", name):
+                raise LogError(f"the id {name} has the same hash as {old.name}; choose another one")
+            if epoch and (epoch not in (old.epoch, old.resumable) or self._has_lost(old)):
+                raise _fenced(name, epoch, old)
+            following = max(old.epoch + 1, _epoch_at(self._map.wall_ms()))
+            new = replace(old, name=name, epoch=following, resumable=epoch, timeout_ms=timeout_ms)
+            new = replace(new, owner=self._owner, sweep_ms=sweep_ms)
+            if await self._decide(producer, revision, new, "abort"):
+                return Holder(producer, new.epoch)
+
+    async def forget_outcome(self, holder: Holder) -> None:
+        """After `start`: make `end` refuse the outcome of the last holder's transaction."""
+        revision, state = await self._own(holder)
+        if state.phase == "ended":
+            await self._store(holder.producer, revision, replace(state, outcome=""))
+
+    async def extend(
+        self,
+        holder: Holder,
+        partitions: Iterable[int] = (),
+        progress: Progress | None = None,
+        *,
+        number: int | None = None,
+    ) -> int:
+        """Begin a transaction unless one is open. Add partitions or offsets to it, and return its number.
+
+        `number` is the transaction that the caller has open, and 0 if it has none. Kafka's requests do not say.
+        Raises `FencedError`, `AbortedError`, or its subclass `RebalancedError`.
+        """
+        added = set(partitions)
+        while True:
+            revision, state = self._recall(holder, number) or await self._own(holder)
+            state.expect(number)
+            if state.phase == "ending":
+                await self._finish(holder.producer, revision, state)
+                continue
+            if state.phase == "ended":
+                state = state.begun(self._map.wall_ms())
+            state = replace(state, partitions=tuple(sorted({*state.partitions, *added})))
+            if progress is None:
+                if await self._store(holder.producer, revision, state):
+                    return state.number
+            elif await self._stage(holder.producer, revision, state, progress):
+                return state.number
+
+    async def add_offsets(self, holder: Holder, progress: Progress) -> None:
+        """As `extend`, but only if the open transaction has the group already. So it never begins one."""
+        while True:
+            revision, state = await self._own(holder)
+            if state.phase != "open" or progress.group not in state.offsets:
+                raise LogError(f"{state.name} has no open transaction with {progress.group}")
+            if await self._stage(holder.producer, revision, state, progress):
+                return
+
+    async def _stage(self, producer: int, revision: int, state: State, progress: Progress) -> bool:
+        group = progress.group
+        offsets = state.offsets | {group: {**state.offsets.get(group, {}), **progress.offsets}}
+        if sum(max(1, len(each)) for each in offsets.values()) > OFFSETS_MAX:
+            raise LogError(f"a transaction can commit at most {OFFSETS_MAX} offsets")
+        note = Put(key_of(group, f"staged/{producer}"), msgspec.json.encode([*offsets[group]]))
+        if await self._store(
+            producer, revision, replace(state, offsets=offsets), progress.guards, [note]
+        ):
+            return True
+        if not await self._map.change(progress.guards, []):
+            raise progress.refusal()
+        return False
+
+    async def open_in(self, holder: Holder, partition: int) -> int:
+        """Return the number of the open transaction, if a partition was added to it; else 0."""
+        _, state = await self._own(holder)
+        return state.number if state.phase == "open" and partition in state.partitions else 0
+
+    async def confirm(self, holder: Holder, number: int, written: Mapping[int, int]) -> None:
+        """Raise `AbortedError` unless the partitions still have the records of the open transaction.
+
+        `written` has the offset of its last batch in each. Sequence numbers vouch for the batches before.
+        """
+        deadline = self._router.loop.now + self._timeout_ns
+        last = (self._confirm(x, (*holder, number, at), deadline) for x, at in written.items())
+        await self._map.loop.gather(last)
+
+    async def _confirm(self, partition: int, batch: tuple[int, ...], deadline: int) -> None:
+        for _ in range(_LOOKS):
+            reply = await self._router.ask(ListProducers(partition), deadline)
+            if isinstance(reply, Failed):
+                if reply.problem is Problem.REMOVED:
+                    return
+                raise NoQuorumDefiniteError(f"a partition does not confirm its records: {reply}")
+            assert isinstance(reply, ProducerList)
+            if batch in [(x.producer, x.epoch, x.transaction, x.offset) for x in reply.producers]:
+                return
+            self._router.sequencers.pop(partition, None)
+            await self._map.loop.sleep(STALE_NS // _LOOKS)
+        raise AbortedError(_LOST)
+
+    async def end(
+        self,
+        holder: Holder,
+        outcome: Marker,
+        partitions: Iterable[int] = (),
+        *,
+        number: int | None = None,
+        added_before: Collection[int] = (),
+        group: str | None = None,
+        awaits_markers: bool = True,
+    ) -> None:
+        """Commit or abort the open transaction. It has written to `partitions`, and to those added before.
+
+        Before a commit, all its records must be acknowledged. The call may be repeated. Raises as `extend`.
+        It raises `AbortedError` if a restore has taken back the partitions `added_before` or the offsets of `group`.
+        """
+        added = set(partitions)
+        while True:
+            known = self._recall(holder, number)
+            # Only an open transaction leads to a write, which checks our memory.
+            revision, state = (
+                known if known and known[1].phase == "open" else await self._own(holder)
+            )
+            state.expect(number)
+            if state.phase != "open":
+                if state.outcome != outcome:
+                    raise LogError(f"{state.name} has no open transaction to {outcome}")
+                return
+            if set(added_before) - set(state.partitions) or group not in (None, *state.offsets):
+                if await self._decide(holder.producer, revision, state, "abort"):
+                    raise AbortedError(_LOST)
+                continue
+            state = replace(state, partitions=tuple(sorted({*state.partitions, *added})))
+            if await self._decide(holder.producer, revision, state, outcome, waits=awaits_markers):
+                return
+
+    # ---- for consumers --------------------------------------------------------------------
+
+    async def settle(self, partition: int, opened: Open) -> bool:
+        """Write the marker of a transaction that is open in a partition. False if it is not decided yet."""
+        _, state = await self._looked_up(opened.producer)
+        is_newest = state.number == opened.transaction
+        if is_newest and state.phase == "open":
+            return False
+        is_known = is_newest and state.phase == "ending" and partition in state.partitions
+        await self._mark(
+            partition, opened.producer, opened.transaction, state.outcome if is_known else "abort"
+        )
+        return True
+
+    async def supersede(self, progress: Progress) -> bool:
+        """Before a plain commit: keep the open transactions from overwriting it with their older offsets.
+
+        Return whether there were any. In that case the offsets are committed already.
+        """
+        group, is_committed = progress.group, False
+        for producer in await Groups(self._map).stagers(group, progress.offsets):
+            while True:
+                revision, state = await self._load(producer)
+                staged = state.offsets.get(group, {})
+                kept = {x: offset for x, offset in staged.items() if x not in progress.offsets}
+                if kept == staged:
+                    break
+                # The same write commits the newer offsets, so a failure cannot lose both.
+                state = replace(state, offsets=state.offsets | {group: kept})
+                if await self._store(producer, revision, state, progress.guards, progress.puts):
+                    is_committed = True
+                    break
+                if not await self._map.change(progress.guards, []):
+                    raise progress.refusal()
+        return is_committed
+
+    async def stable_offsets(
+        self, group: str, partitions: Collection[int]
+    ) -> dict[int, Offset] | None:
+        """Return the committed offsets of a group. None while a transaction may still change these."""
+        if await self.unstable(group, partitions):
+            return None
+        return await Groups(self._map).offsets(group)
+
+    async def unstable(self, group: str, partitions: Collection[int]) -> set[int]:
+        """Return those partitions in which an open transaction may still change the offset of a group."""
+        found: set[int] = set()
+        for producer, staged in (await Groups(self._map).stagers(group, partitions)).items():
+            if (await self._looked_up(producer))[1].phase == "open":
+                found |= staged
+        return found
+
+    # ---- the steps ------------------------------------------------------------------------
+
+    async def _load(self, producer: int) -> tuple[int, State]:
+        item = await self._map.get(_key_of(producer))
+        return (item.mod_revision, self._decoded(item)) if item else (0, State())
+
+    def _decoded(self, item: KeyValue) -> State:
+        known = self._written.get(item.key)
+        if known and (known.revision, known.encoded) == (item.mod_revision, item.value):
+            return known.state
+        return decoded(item, State)
+
+    async def _current(self, producer: int) -> tuple[int, State]:
+        """Load a state. If its transaction has expired, abort that, and fence the producer."""
+        while True:
+            revision, state = await self._load(producer)
+            if not self._has_expired(producer, state):
+                return revision, state
+            await self._time_out(producer, revision, state)
+
+    def _has_expired(self, producer: int, state: State) -> bool:
+        """If the producer's clock is ahead of ours, count from when we first saw its transaction."""
+        number, seen = self._first_seen.pop(producer, (0, 0))
+        if state.phase != "open":
+            return False
+        age_ms, now = self._map.wall_ms() - state.began_ms, self._map.loop.now
+        if number == state.number or age_ms < 0:
+            seen = seen if number == state.number else now
+            self._first_seen[producer] = state.number, seen
+            age_ms = max(age_ms, (now - seen) // MS)
+        return age_ms >= state.lifetime_ms
+
+    async def _time_out(self, producer: int, revision: int, state: State) -> bool:
+        fenced = replace(state, epoch=state.epoch + 1, resumable=state.epoch)
+        return await self._decide(producer, revision, fenced, "abort")
+
+    async def _looked_up(self, producer: int) -> tuple[int, State]:
+        """As `_current`. For a consumer, a failure only means that it must wait."""
+        try:
+            return await self._current(producer)
+        except LogError:
+            raise
+        except ClientError as error:
+            raise NoQuorumDefiniteError(
+                f"a transaction is open, and its state cannot be read: {error}"
+            ) from error
+
+    async def _own(self, holder: Holder) -> tuple[int, State]:
+        revision, state = await self._current(holder.producer)
+        if self._has_lost(state):
+            raise _fenced(state.name, holder.epoch, state)
+        if holder.epoch == state.epoch:
+            return revision, state
+        if holder.epoch == state.resumable:
+            raise AbortedError(f"the transaction took longer than {state.timeout_ms / 1000:g} s")
+        raise _fenced(state.name, holder.epoch, state)
+
+    def _recall(self, holder: Holder, number: int | None) -> tuple[int, State] | None:
+        """Return what we have last written, if the holder's next write can build on it. See `extend` for `number`."""
+        known = self._written.get(_key_of(holder.producer))
+        if known is None or known.state.epoch != holder.epoch or self._has_lost(known.state):
+            return None
+        state = known.state
+        # The coordinator of a group adds the offsets, so such a state has probably changed.
+        if state.offsets or state.phase == "ending" or not state.is_at(number):
+            return None
+        return None if self._has_expired(holder.producer, state) else (known.revision, state)
+
+    def _has_lost(self, state: State) -> bool:
+        return self._owner not in ("", state.owner)
+
+    async def _store(
+        self,
+        producer: int,
+        revision: int,
+        state: State,
+        guards: Sequence[Compare] = (),
+        steps: Sequence[Step] = (),
+    ) -> int:
+        """Write a state if nobody else has since `revision`. Return its revision, or 0."""
+        key, encoded = _key_of(producer), msgspec.json.encode(state)
+        unchanged = [Compare(key, "mod_revision", "=", revision)]
+        known = self._written.pop(key, None)
+        if known and known.revision == revision:  # a restore may have given out this revision again
+            unchanged.append(Compare(key, "value", "=", known.encoded))
+        revision = await self._map.change([*unchanged, *guards], [Put(key, encoded), *steps])
+        if revision:
+            self._written[key] = _Stored(revision, encoded, state)
+            if len(self._written) > REMEMBERED_MAX:
+                del self._written[next(iter(self._written))]
+        return revision
+
+    async def _decide(
+        self, producer: int, revision: int, state: State, outcome: Marker, *, waits: bool = True
+    ) -> bool:
+        """Write a state. If its transaction is open, end that in the same write, and send the markers."""
+        steps: list[Step] = []
+        if state.phase == "open":
+            for group, offsets in state.offsets.items():
+                steps.append(Delete(key_of(group, f"staged/{producer}")))
+                steps += Progress(group, None, offsets).puts if outcome == "commit" else ()
+            state = replace(state, phase="ending", outcome=outcome, offsets={})
+        revision = await self._store(producer, revision, state, (), steps)
+
+        async def finish() -> None:
+            try:
+                with contextlib.suppress(
+                    ClientError
+                ):  # the decision stands; others write the markers
+                    await self._finish(producer, revision, state)
+            finally:
+                self._marking.discard(producer)
+
+        if revision and state.phase == "ending":
+            if waits or not state.partitions:
+                await finish()
+            else:
+                self._marking.add(producer)
+                self._map.loop.spawn(finish())
+        return revision > 0
+
+    async def _finish(self, producer: int, revision: int, state: State) -> None:
+        marks = (self._mark(x, producer, state.number, state.outcome) for x in state.partitions)
+        await self._map.loop.gather(marks)
+        key, ended = _key_of(producer), replace(state, phase="ended", partitions=())
+        known = self._written.get(key)
+        if self._linger_ns and known and (known.revision, known.state) == (revision, state):
+            known = self._written[key] = known._replace(state=ended)
+            self._map.loop.spawn(self._store_later(producer, known))
+        else:
+            await self._store(producer, revision, ended)
+
+    async def _store_later(self, producer: int, known: _Stored) -> None:
+        await self._map.loop.sleep(self._linger_ns)
+        if self._written.get(_key_of(producer)) is known:
+            with contextlib.suppress(ClientError):  # the next user of the id finishes it again
+                await self._store(producer, known.revision, known.state)
+
+    async def _mark(self, partition: int, producer: int, number: int, marker: Marker) -> None:
+        origin = Origin(producer, transaction=number, marker=marker)
+        request = Append(partition, origin, crc32c(_MARKER), _MARKER)
+        reply = await self._router.ask(request, self._router.loop.now + self._timeout_ns)
+        if isinstance(reply, Failed) and reply.problem is not Problem.REMOVED:
+            raise MarkerError(f"a partition does not accept the marker of a transaction: {reply}")
+
+
+def _key_of(producer: int) -> bytes:
+    return _KEYS + b"%d" % producer
+
+
+def _epoch_at(wall_ms: int) -> int:
+    """Return the seconds since 2026. Kafka's gateway has 31 bits for an epoch, which last for 68 years."""
+    return (wall_ms - EPOCH_MS) // 1000
+
+
+def _fenced(name: str, epoch: int, state: State) -> FencedError:
+    if epoch > state.epoch:
+        return FencedError(
+            "the cluster was restored from a copy that is older than this producer; create a new producer"
+        )
+    return FencedError(f"another producer has taken the transactional id {name}")

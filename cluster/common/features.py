@@ -1,0 +1,12 @@
+"""Refuses what this operating system cannot do."""
+
+from __future__ import annotations
+
+from cluster.common.exits import UnfitEnvironmentError
+from node.system.features import refusal
+
+
+def require(feature: str, what: str = "") -> None:
+    """Raise `UnfitEnvironmentError` if this system lacks one of `FEATURES`. `what` names the command."""
+    if reason := refusal(feature, what):
+        raise UnfitEnvironmentError(reason)

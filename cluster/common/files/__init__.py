@@ -1,0 +1,1 @@
+"""The run directory, the data directory, and the output files of commands."""

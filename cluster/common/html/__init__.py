@@ -1,0 +1,1 @@
+"""The templates and the axes of all HTML pages and SVG charts."""

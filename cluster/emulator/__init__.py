@@ -1,0 +1,1 @@
+"""The emulator: starts, breaks and observes the nodes of a cluster."""

@@ -1,0 +1,64 @@
+"""raftdeck's own nodes (`node.process.main`): their faults, the transport of their clients, their judges, and the demo."""
+
+from dataclasses import fields
+from typing import Final, get_args
+
+from cluster.emulator.kind.protocol import (
+    OF_HARDWARE,
+    OF_LINKS,
+    OF_PROCESSES,
+    Code,
+    Feature,
+    NodeKind,
+    Words,
+    verbs_of,
+)
+from node.config import NODES_MAX, NodeSettings
+
+KIND: Final = NodeKind(
+    name="built_in",
+    title="raftdeck's own Raft",
+    start_advice="use another --name or --data for --bin or --server",
+    nodes_max=NODES_MAX,
+    code=Code(
+        module="node",
+        preload="node.process.main",
+        supervision="cluster.emulator.built_in.supervision:BuiltInSupervision",
+        injector="cluster.emulator.built_in.faults:BuiltInInjector",
+        load_target="cluster.emulator.built_in.load:load_target",
+        check_scenario="",  # `--bin` or `--server` may still turn the scenario into one for another kind
+        profile="cluster.testing.kinds.built_in.profile:PROFILE",
+    ),
+    words=Words(nodes="raftdeck's own nodes"),
+    verbs=OF_PROCESSES | OF_LINKS | verbs_of(
+        node="add remove replace promote churn lead storm burst timeout descriptors memory",
+        disk="slow stall fail full short flip torn powercut at lie show",
+        net="jam delay jitter bandwidth"
+            " loss duplicate replay reorder corrupt hold release deliver drop copy step",
+        clock="jump drift strobe",
+        file="wipe rollback swap truncate hole misdirect flip snapshot",
+        client="cut reset hang delay bandwidth fail fail-after lose-reply end-watch compact expire-lease"
+               " expire-token rebalance move-leader expire-transaction",
+    ),
+    knobs=OF_HARDWARE | frozenset({
+        "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "sync_ms", "compression", "nodes",
+        "power_loss", "wal", "slow", "kept_bytes", "leader_region", "read_percent", "read_mode",
+        "arrivals", "client_batching", "load_regions",
+        "heartbeat_ms", "election_ms_min", "election_ms_max", "stretch",
+        "load_type", "partitions", "write_quorum", "copysets", "coordinator", "engine",
+    }),
+    settings=frozenset(one.name for one in fields(NodeSettings)) - {"latency_ms"},
+    scenario_keys=frozenset({
+        "election_ms", "election_ms_min", "election_ms_max",
+        "groups", "engine", "history_kib", "slow", "hold", "pre_vote", "append_batches", "realistic",
+        "failover_ms", "keys", "skew", "value_bytes", "input", "api",
+    }),
+    features=frozenset(get_args(Feature)),
+    refused_verbs={"fault": "only the recipe of a real server (--server) declares faults"},
+    refused_settings={"latency_ms": "only for a program of your own; use: raftdeck net delay"},
+    runs_raft=True,
+    needs_ports=True,
+    exposes_timers=True,
+    reports_log=True,
+    reports_latency=True,
+)  # fmt: skip

@@ -1,0 +1,22 @@
+"""What the supervisor does for raftdeck's own nodes, beyond the defaults."""
+
+from __future__ import annotations
+
+import contextlib
+from pathlib import Path
+
+from cluster.common.files.timeline import running_timeline
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.emulator.supervisor.supervision import Supervision
+
+
+class BuiltInSupervision(Supervision):
+    """See `Supervision`."""
+
+    @classmethod
+    def occupy(
+        cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram  # noqa: ARG003
+    ) -> contextlib.AbstractContextManager[object]:  # fmt: skip
+        """See `Supervision`. Kafka's ports need the cluster's timeline."""
+        return running_timeline(spec.data_dir) if spec.kafka else contextlib.nullcontext()

@@ -1,0 +1,139 @@
+"""The requests and errors of etcd's and Kafka's API that a fault can name, spelt as their users know them.
+
+The supervisor and the command line check a fault without the libraries of these APIs. So the names stand here,
+and tests compare them with the ports.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Final
+
+from cluster.common.exits import UsageError
+from cluster.common.text.suggestions import choices
+from cluster.emulator.faults.kafka_codes import ERRORS_OF, KAFKA_ERRORS
+
+REQUESTS: Final[Mapping[str, tuple[str, ...]]] = {
+    "etcd": (
+        "Range", "Put", "DeleteRange", "Txn", "Compact", "Watch", "LeaseGrant", "LeaseRevoke", "LeaseKeepAlive",
+        "LeaseTimeToLive", "LeaseLeases", "Lock", "Unlock", "Campaign", "Proclaim", "Leader", "Observe", "Resign",
+        "MemberList", "MemberAdd", "MemberRemove", "Status", "Alarm", "Hash", "HashKV", "Snapshot", "MoveLeader",
+        "Defragment", "AuthStatus", "Authenticate", "AuthEnable", "AuthDisable", "UserAdd", "UserGet", "UserList",
+        "UserDelete", "UserChangePassword", "UserGrantRole", "UserRevokeRole", "RoleAdd", "RoleGet", "RoleList",
+        "RoleDelete", "RoleGrantPermission", "RoleRevokePermission",
+    ),
+    "kafka": (
+        "Produce", "Fetch", "ListOffsets", "Metadata", "ApiVersions", "FindCoordinator", "JoinGroup", "SyncGroup",
+        "Heartbeat", "LeaveGroup", "OffsetCommit", "OffsetFetch", "InitProducerId", "AddPartitionsToTxn",
+        "AddOffsetsToTxn", "TxnOffsetCommit", "EndTxn", "CreateTopics", "DeleteTopics", "DeleteRecords",
+        "ListGroups", "DescribeGroups", "DeleteGroups", "OffsetDelete",
+        "ListTransactions", "DescribeTransactions", "DescribeProducers", "OffsetForLeaderEpoch",
+        "DescribeCluster", "CreatePartitions", "DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs",
+    ),
+}  # fmt: skip
+
+WITH_SUBJECT: Final[Mapping[str, tuple[str, ...]]] = {
+    "key": (
+        "Range", "Put", "DeleteRange", "Txn", "Watch", "Lock", "Unlock", "Campaign", "Proclaim", "Leader", "Observe",
+        "Resign",
+    ),
+    "topic": (
+        "Produce", "Fetch", "ListOffsets", "Metadata", "OffsetCommit", "OffsetFetch", "AddPartitionsToTxn",
+        "TxnOffsetCommit", "CreateTopics", "DeleteTopics", "DeleteRecords", "OffsetDelete", "DescribeProducers",
+        "OffsetForLeaderEpoch", "CreatePartitions", "DescribeConfigs", "AlterConfigs", "IncrementalAlterConfigs",
+    ),
+}  # fmt: skip
+"""The requests that `--key` and `--topic` can select."""
+
+_GRPC_CODES: Final = (
+    "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "PERMISSION_DENIED",
+    "RESOURCE_EXHAUSTED", "FAILED_PRECONDITION", "ABORTED", "OUT_OF_RANGE", "UNIMPLEMENTED", "INTERNAL",
+    "UNAVAILABLE", "DATA_LOSS", "UNAUTHENTICATED",
+)  # fmt: skip
+
+ETCD_ERRORS: Final[Mapping[str, tuple[str, str]]] = {
+    "ErrTimeout": ("UNAVAILABLE", "etcdserver: request timed out"),
+    "ErrTimeoutDueToLeaderFail": ("UNAVAILABLE", "etcdserver: request timed out, possibly due to previous leader failure"),
+    "ErrTimeoutDueToConnectionLost": ("UNAVAILABLE", "etcdserver: request timed out, possibly due to connection lost"),
+    "ErrNoLeader": ("UNAVAILABLE", "etcdserver: no leader"),
+    "ErrLeaderChanged": ("UNAVAILABLE", "etcdserver: leader changed"),
+    "ErrStopped": ("UNAVAILABLE", "etcdserver: server stopped"),
+    "ErrUnhealthy": ("UNAVAILABLE", "etcdserver: unhealthy cluster"),
+    "ErrNotLeader": ("FAILED_PRECONDITION", "etcdserver: not leader"),
+    "ErrTooManyRequests": ("RESOURCE_EXHAUSTED", "etcdserver: too many requests"),
+    "ErrNoSpace": ("RESOURCE_EXHAUSTED", "etcdserver: mvcc: database space exceeded"),
+    "ErrCompacted": ("OUT_OF_RANGE", "etcdserver: mvcc: required revision has been compacted"),
+    "ErrFutureRev": ("OUT_OF_RANGE", "etcdserver: mvcc: required revision is a future revision"),
+    "ErrLeaseNotFound": ("NOT_FOUND", "etcdserver: requested lease not found"),
+    "ErrRequestTooLarge": ("INVALID_ARGUMENT", "etcdserver: request is too large"),
+    "ErrTooManyOps": ("INVALID_ARGUMENT", "etcdserver: too many operations in txn request"),
+    "ErrPermissionDenied": ("PERMISSION_DENIED", "etcdserver: permission denied"),
+    "ErrInvalidAuthToken": ("UNAUTHENTICATED", "etcdserver: invalid auth token"),
+    "ErrAuthOldRevision": ("INVALID_ARGUMENT", "etcdserver: revision of auth store is old"),
+    "ErrCorrupt": ("DATA_LOSS", "etcdserver: corrupt cluster"),
+    **{code: (code, "raftdeck: injected by client fail") for code in _GRPC_CODES},
+}  # fmt: skip
+"""The status of gRPC and the text: by the names of etcd's package `rpctypes`, and by the status alone."""
+
+IN_THE_REPLY: Final[Mapping[str, tuple[str, ...]]] = {
+    "Watch": ("ErrCompacted", "ErrInvalidAuthToken", "ErrPermissionDenied"),
+    "LeaseKeepAlive": ("ErrLeaseNotFound",),
+    "LeaseTimeToLive": ("ErrLeaseNotFound",),
+}
+"""The errors that etcd reports inside a reply, so that a stream stays open."""
+
+ERRORS: Final[Mapping[str, tuple[str, ...]]] = {
+    "etcd": tuple(ETCD_ERRORS),
+    "kafka": tuple(KAFKA_ERRORS),
+}
+"""The first one is the default."""
+
+
+def api_of(requests: str) -> str:
+    """Return the API of valid kinds of requests, with commas between them. Raises `UsageError`."""
+    found = [api for api, kinds in REQUESTS.items() if set(requests.split(",")) & set(kinds)]
+    if len(found) > 1:
+        raise UsageError(
+            f"{requests} mixes requests of etcd and Kafka; give each API its own fault"
+        )
+    return found[0]
+
+
+def apis_for(given: Mapping[str, object], of_verb: str) -> list[str]:
+    """Return the APIs that a fault of clients can hit, by its options and its verb's `api`."""
+    api = api_of(str(given["requests"])) if "requests" in given else given.get("api", of_verb)
+    return [str(api)] if api else list(REQUESTS)
+
+
+def check_subjects(requests: str, given: Mapping[str, object]) -> None:
+    """Raise `UsageError` if `--key` or `--topic` could never select one of the requests."""
+    for option, kinds in WITH_SUBJECT.items():
+        if option in given and (wrong := [x for x in requests.split(",") if x not in kinds]):
+            raise UsageError(
+                f"--{option}: {wrong[0]} does not specify a {option}; leave the option out, or choose from: {', '.join(kinds)}"
+            )
+
+
+def check_error(requests: str, error: object, *, is_applied: bool = False) -> None:
+    """Raise `UsageError` unless the API has this error. With `is_applied`, it must not be one `IN_THE_REPLY`."""
+    api = api_of(requests)
+    if error not in ERRORS[api]:
+        name = str(error)[:60]
+        raise UsageError(f"--error: {name!r} is not an error of {api}{choices(name, ERRORS[api])}")
+    for kind in requests.split(","):
+        if is_applied and error in IN_THE_REPLY.get(kind, ()):
+            raise UsageError(
+                f"--error: etcd never applies a {kind} that gets {error}; use: client fail"
+            )
+
+
+def fitting_error(requests: str, error: object = None) -> str:
+    """Return `error`, or a default, if Kafka can give it to all these requests. Raises `UsageError`."""
+    first, *others = (ERRORS_OF[kind] for kind in requests.split(","))
+    possible = [name for name in first if all(name in its for its in others)]
+    if error is not None and error not in possible:
+        raise UsageError(
+            f"--error: Kafka never answers {requests} with {error};"
+            f" choose from: {', '.join(possible)}"
+        )
+    return str(error or possible[0])

@@ -1,0 +1,230 @@
+"""One fault while it stands, and the rules that it means for links and clocks.
+
+The supervisor, the simulator and the bench of other systems all use this.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Hashable, Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, get_args
+
+from cluster.common.exits import UsageError
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.faults.actions import Action
+from cluster.emulator.faults.options import SELECTING, Options, message_kinds
+from cluster.emulator.faults.shapes import between, halves, one_way, ring
+from cluster.emulator.status.faults import CutTruth, FaultTruth
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.selectors import select
+from node.faults.rules import Link, LinkEffect, Rule
+from node.raft.types import FOREVER
+from wal.common.quantities import MS
+from wal.faults.draws import Stream
+
+BYPASSED: Final = "unknown: "
+"""Begins the proof of a fault that traffic went around, or that is in doubt."""
+SWITCH_ENDED: Final = "switch ended"
+"""The kind of the event after which a run accuses nobody."""
+DATA_OUTSIDE: Final = "data outside"
+"""The kind of the event which says that a node keeps data where no power cut reaches it."""
+
+
+@dataclass(slots=True)
+class ActiveFault:
+    """A verb on some nodes, from `from_ns` until `until_ns` (monotonic)."""
+
+    number: int
+    verb: Action
+    nodes: tuple[int, ...]
+    given: Options
+    """The options that the user gave. `peer` holds `NUMBERED` names: "n1,n2"."""
+    seed: int
+    from_ns: int
+    began_unix_ms: int
+    until_ns: int = FOREVER
+    ended_unix_ms: int | None = None
+    strikes: dict[Hashable, int] = field(default_factory=dict)
+    """How often it took effect, by who counted."""
+    notes: list[str] = field(default_factory=list)
+    unnoticed: bool = False
+    """Whether a node started from damaged files."""
+    healed: bool = field(default=False, kw_only=True)
+    now_ns: Callable[[], int] = field(default=time.monotonic_ns, kw_only=True)
+    names: NodeNames = field(default=NUMBERED, kw_only=True)
+    bypass: str = field(default="", kw_only=True)
+    """How traffic went around this fault of links. Its strikes then prove nothing."""
+    doubt: str = field(default="", kw_only=True)
+    """See `FaultTruth.doubt`."""
+    is_repairable: bool = field(default=False, kw_only=True)
+    """See `FaultTruth.is_repairable`."""
+    own_files: list[CutTruth] = field(default_factory=list, kw_only=True)
+    """See `FaultTruth.own_files`."""
+
+    def __post_init__(self) -> None:
+        """Set the end."""
+        self.last_from(self.from_ns)
+
+    def last_from(self, now: int) -> None:
+        """Let the duration count from `now`."""
+        if self.option("for_ms"):
+            self.until_ns = now + self.option("for_ms") * MS
+
+    @property
+    def is_over(self) -> bool:
+        """Whether it has expired or was healed."""
+        return self.healed or self.now_ns() >= self.until_ns
+
+    @property
+    def line(self) -> str:
+        """The command that sets this fault."""
+        given = {
+            name: self.names.join(nodes_in(str(value))) if name in SELECTING else value
+            for name, value in self.given.items()
+        }
+        return self.verb.line(self.names.join(self.nodes), given)
+
+    def pause(self, seconds: float) -> Iterator[None]:
+        """Wait for some time, but not beyond the end of the fault."""
+        until = self.now_ns() + round(seconds * 1e9)
+        yield
+        while not self.is_over and self.now_ns() <= until:
+            yield
+
+    def option(self, name: str) -> int:
+        """Return a number that was given, or the verb's default, or 0."""
+        return int(self.given.get(name, self.verb.options.get(name) or 0))
+
+    def struck(self, times: int = 1) -> None:
+        """Count a strike."""
+        self.strikes[None] = self.strikes.get(None, 0) + times
+
+    def truth(self, members: Sequence[int], now: int) -> FaultTruth:
+        """Return the fault as frames and reports show it."""
+        stands = self.ended_unix_ms is None
+        rules = [rule for rule in self.rules(members) if rule.is_on(now)] if stands else []
+        strikes = sum(self.strikes.values())
+        counted = f"{self.verb.counts}: {strikes:,}" if strikes else "no effect"
+        if self.bypass or self.doubt:
+            strikes, counted = 0, BYPASSED + (self.bypass or self.doubt)
+        is_timed = stands and self.until_ns != FOREVER
+        return FaultTruth(
+            number=self.number,
+            action=self.verb.name,
+            nodes=self.nodes,
+            text=self.line,
+            began_unix_ms=self.began_unix_ms,
+            ended_unix_ms=self.ended_unix_ms,
+            left_ms=max(0, self.until_ns - now) // MS if is_timed else None,
+            strikes=strikes,
+            proof="; ".join([counted, *self.notes]),
+            unnoticed=self.unnoticed,
+            links=tuple(link for rule in rules for link in rule.links),
+            sign=_sign(rules[0]) if rules else "",
+            cut_messages=rules[0].messages if rules and _lets_none_arrive(rules[0]) else (),
+            delay_ms=max(
+                (x.by_ns for x in rules if x.effect in ("delay", "jitter", "reorder")), default=0
+            )
+            // MS,
+            operation=str(self.given.get("on", "")),
+            doubt=self.doubt,
+            is_repairable=self.is_repairable,
+            own_files=tuple(self.own_files),
+        )
+
+    def rules(self, members: Sequence[int]) -> list[Rule]:
+        """Return the rules for a cluster of `members`; none if it is no fault of links or clocks."""
+        group = self.verb.group
+        if group not in ("net", "clock") or "for_ms" not in self.verb.options:
+            return []
+        word: Any = self.verb.word
+        if word == "hold":
+            links = one_way(self.nodes, members)
+            return [Rule(self.number, word, self.from_ns, self.until_ns, links, self.nodes)]
+        rule = Rule(
+            self.number,
+            word if group == "clock" or word in get_args(LinkEffect) else "cut",
+            self.from_ns,
+            self.until_ns,
+            messages=message_kinds(self.given),
+            odds=self.option("odds") or 100,
+            by_ns=self.option("delay_ms") * MS,
+            every_ns=self.option("every_ms") * MS,
+            rate=self.option("rate") or self.option("speed"),
+            seed=self.seed,
+        )
+        if group == "clock":
+            return [replace(rule, clocks=self.nodes)]
+        if word == "swizzle":
+            return self._swizzled(rule, members)
+        return [replace(rule, links=self._links(members))]
+
+    def _links(self, members: Sequence[int]) -> tuple[Link, ...]:
+        """Return the links of the fault's shape."""
+        peers = nodes_in(str(self.given["peer"])) if "peer" in self.given else members
+        others = [node for node in members if node not in self.nodes]
+        draws = Stream(self.seed, "shape")
+        match self.verb.word:
+            case "partition":
+                second = peers if "peer" in self.given else others
+                if both := self.names.join(node for node in second if node in self.nodes):
+                    raise UsageError(f"net partition: {both} cannot be on both sides")
+                rest = [node for node in others if node not in second]
+                return tuple(sorted({*between(self.nodes, others), *between(second, rest)}))
+            case "mute":
+                return one_way(self.nodes, peers)
+            case "deaf":
+                return one_way(peers, self.nodes)
+            case "bridge":
+                order = draws.shuffled(others)
+                return halves(order[::2] + order[1::2])
+            case "ring":
+                return ring(draws.shuffled(self.nodes))
+            case _:
+                return between(self.nodes, peers)
+
+    def _swizzled(self, rule: Rule, members: Sequence[int]) -> list[Rule]:
+        """Cut the nodes off one by one, and let them return in another order (FoundationDB)."""
+        draws = Stream(self.seed, "shape")
+        going, returning = draws.shuffled(self.nodes), draws.shuffled(self.nodes)
+        step_ns = self.option("for_ms") * MS // (2 * len(going) - 1)
+        return [
+            replace(
+                rule,
+                links=between([node], members),
+                from_ns=self.from_ns + place * step_ns,
+                until_ns=self.until_ns - returning.index(node) * step_ns,
+            )
+            for place, node in enumerate(going)
+        ]
+
+
+def with_peers(options: Options, frame: ClusterFrame, seed: int | None) -> Options:
+    """Return the options with names of nodes instead of selectors."""
+    return {
+        name: NUMBERED.join(select(str(value), frame, seed=seed).nodes)
+        if name in SELECTING
+        else value
+        for name, value in options.items()
+    }
+
+
+def nodes_in(names: str) -> tuple[int, ...]:
+    """Return the nodes for which `NUMBERED.join` gave this text."""
+    return tuple(int(name[1:]) for name in names.split(","))
+
+
+def _lets_none_arrive(rule: Rule) -> bool:
+    return rule.effect in ("cut", "jam", "loss", "corrupt") and rule.odds == 100
+
+
+def _sign(rule: Rule) -> str:
+    """Return at most four characters for a cell of the link matrix."""
+    if rule.effect in ("delay", "jitter"):
+        ms = rule.by_ns // MS
+        return f"+{ms}" if ms < 1_000 else f"+{ms // 1_000}s"
+    if rule.effect == "cut":
+        return "some" if rule.messages else "CUT"
+    words = {"duplicate": "dup", "replay": "dup", "reorder": "mix", "bandwidth": "slow"}
+    return (words | {"corrupt": "flip"}).get(rule.effect, rule.effect)

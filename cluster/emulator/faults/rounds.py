@@ -1,0 +1,76 @@
+"""The faults that operate a cluster in rounds: `storm` and `churn`.
+
+The supervisor and the simulator run these same generators, and pass in how their cluster is operated.
+A function that they pass raises `CommandError` if the cluster refuses, or takes too long.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from typing import Final
+
+from cluster.common.exits import CommandError
+from cluster.emulator.faults.fault import ActiveFault
+from cluster.emulator.status.frames import ClusterFrame
+from wal.common.quantities import MS
+from wal.faults.draws import Stream
+
+SHRINK_TIMEOUT_MS: Final = 100_000
+"""How long `churn` repeats a removal that the cluster refuses."""
+
+
+def storm(
+    fault: ActiveFault,
+    fresh_frame: Callable[[], Generator[None, None, ClusterFrame]],
+    lead: Callable[[int], Iterator[None]],
+) -> Iterator[None]:
+    """Transfer the leadership to a random healthy node, again and again."""
+    draws = Stream(fault.seed, "storm")
+    while not fault.is_over:
+        frame = yield from fresh_frame()
+        excluded = (frame.leader(), *frame.learners())
+        targets = [n for n in frame.healthy() if n in fault.nodes and n not in excluded]
+        if targets:
+            with contextlib.suppress(CommandError):  # another fault may be in the way
+                yield from lead(draws.pick(targets))
+                fault.struck()
+        yield from fault.pause(fault.option("every_ms") / 1000)
+
+
+def churn(
+    fault: ActiveFault,
+    voters: Callable[[], Sequence[int]],
+    change: Callable[[int, tuple[int, ...]], Sequence[int]],
+    until_settled: Callable[[str], Iterator[None]],
+    *,
+    replayed: Callable[[], Iterable[None]] = tuple,
+) -> Iterator[None]:
+    """Add nodes and remove as many. The last round is completed, so the cluster keeps its size.
+
+    `change` takes how many nodes join and which ones leave, and returns the new nodes.
+    `replayed` waits until `change` can trust the status of the nodes.
+    """
+    draws = Stream(fault.seed, "churn")
+    movable, count = set(fault.nodes), fault.option("count")
+    while not fault.is_over:
+        yield from replayed()
+        movable.update(change(count, ()))
+        with contextlib.suppress(CommandError):  # it takes too long; the size must return anyway
+            yield from until_settled("nodes were added")
+            fault.struck(count)
+        deadline = fault.now_ns() + SHRINK_TIMEOUT_MS * MS
+        while True:
+            yield from replayed()
+            leaving = draws.shuffled(sorted(movable.intersection(voters())))[:count]
+            try:
+                change(0, tuple(leaving))
+                break
+            except CommandError:  # other faults have left too few nodes for now
+                if fault.now_ns() > deadline:
+                    fault.notes.append("the added nodes stay")
+                    raise
+                yield
+        yield from until_settled("nodes leave")
+        fault.struck(len(leaving))
+        yield from fault.pause(fault.option("every_ms") / 1000)

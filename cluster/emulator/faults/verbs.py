@@ -1,0 +1,110 @@
+"""The verbs of `cluster.emulator.faults.actions` as methods: `cluster.net.delay("leader", by="50ms", seconds=2)`.
+
+`cluster.emulator.faults.typed_verbs` has their signatures, for editors and type checkers. The table of verbs is
+imported late, because most connections to a cluster cause no fault.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from inspect import Parameter, Signature
+from typing import TYPE_CHECKING, Generic, TypeVar
+
+from cluster.common.text.suggestions import choices
+from cluster.emulator.faults.result import ActionResult
+
+if TYPE_CHECKING:
+    from cluster.emulator.faults.actions import Action, Group
+
+_Client_co = TypeVar("_Client_co", covariant=True)
+
+
+class Verbs:
+    """The verbs of one group. They take what the command line takes, and raise `CommandError`.
+
+    A keyword is the flag without its dashes; `--for` is `seconds`. A time is a number of seconds, or a
+    text such as "50ms". A selector may be the number of a node, or a list of them.
+    """
+
+    def __init__(self, group: Group, act: Callable[..., ActionResult]) -> None:
+        self._group = group
+        self._act = act
+
+    def __dir__(self) -> list[str]:
+        from cluster.emulator.faults.actions import ACTIONS
+
+        return [action.method for action in ACTIONS if action.group == self._group]
+
+    if not TYPE_CHECKING:  # a type checker would accept every name
+
+        def __getattr__(self, word: str) -> Callable[..., ActionResult]:
+            return self._method(word)
+
+    def _method(self, word: str) -> Callable[..., ActionResult]:
+        from cluster.emulator.faults.actions import ACTIONS_BY_COMMAND
+
+        verb = ACTIONS_BY_COMMAND.get(f"{self._group} {word.replace('_', '-')}")
+        if verb is None:
+            raise AttributeError(f"{self._group} has no method {word!r}{choices(word, dir(self))}")
+        names = keywords(verb)
+
+        signature = signature_of(verb)
+
+        def run(*arguments: object, **named: object) -> ActionResult:
+            try:
+                given = dict(signature.bind(*arguments, **named).arguments)
+            except TypeError as error:
+                usage = f"{self._group}.{word}{signature}".replace("Ellipsis", "...")
+                raise TypeError(f"{error}; the method is {usage}") from None
+            selector = given.pop("selector", signature.parameters["selector"].default)
+            seed = given.pop("seed", None)
+            options = {names[keyword]: _text(value) for keyword, value in given.items()}
+            return self._act(verb.name, _text(selector), seed=seed, **options)
+
+        run.__doc__ = f"{verb.help} Keywords: {', '.join([*names, 'seed'])}."
+        return run
+
+
+class ConnectingVerbs(Verbs, Generic[_Client_co]):
+    """`cluster.client` has the verbs of its group, and `cluster.client()` connects."""
+
+    def __init__(
+        self, group: Group, act: Callable[..., ActionResult], connect: Callable[..., _Client_co]
+    ) -> None:
+        super().__init__(group, act)
+        self._connect = connect
+
+    def __call__(self, *, region: str = "") -> _Client_co:
+        """Return a new client of this cluster, which is in `region`. The caller closes it."""
+        return self._connect(region=region) if region else self._connect()
+
+
+def signature_of(verb: Action) -> Signature:
+    """Return the parameters of a verb's method. What the command takes without a flag is positional."""
+    positional = ["peer"] if verb.name == "net-partition" else verb.arguments
+    selector = "all" if verb.word == "heal" else Parameter.empty
+    parameters = [Parameter("selector", Parameter.POSITIONAL_OR_KEYWORD, default=selector)]
+    for keyword, name in keywords(verb).items():
+        kind = Parameter.POSITIONAL_OR_KEYWORD if name in positional else Parameter.KEYWORD_ONLY
+        default = Parameter.empty if name in verb.arguments else ...
+        parameters.append(Parameter(keyword, kind, default=default))
+    parameters.append(Parameter("seed", Parameter.KEYWORD_ONLY, default=None))
+    return Signature(sorted(parameters, key=lambda parameter: parameter.kind))
+
+
+def keywords(verb: Action) -> dict[str, str]:
+    """Return the keywords of a verb's method, each with the name of its option."""
+    from cluster.emulator.faults.options import OPTIONS
+
+    return {
+        "seconds" if name == "for_ms" else OPTIONS[name].flag.lstrip("-").lower(): name
+        for name in verb.options
+    }
+
+
+def _text(value: object) -> str:
+    if isinstance(value, bytes):  # a key
+        return value.decode(errors="surrogateescape")
+    if isinstance(value, Collection) and not isinstance(value, str):
+        return ",".join(map(str, value))
+    return str(value)

@@ -1,0 +1,23 @@
+"""Provides what a storage engine needs, before any process of a cluster opens it."""
+
+from __future__ import annotations
+
+from cluster.common.exits import MissingExtraError, UnfitEnvironmentError
+from node.config import BADGER, DISK_ENGINES
+from wal.common import extras
+
+
+def require_engine(name: str) -> None:
+    """Install the library of an engine, or build its program, if that is missing. Raises `CommandError`."""
+    if name == BADGER:
+        from node.engines.go_program import BuildError, built_program
+
+        try:
+            built_program()
+        except BuildError as error:
+            raise UnfitEnvironmentError(str(error)) from None
+    elif name in DISK_ENGINES:
+        try:
+            extras.require("engines", DISK_ENGINES[name][2])
+        except extras.ExtraError as error:
+            raise MissingExtraError(str(error)) from None

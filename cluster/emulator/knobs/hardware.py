@@ -1,0 +1,233 @@
+"""Changes the hardware of a cluster, for `up`, `tune`, scenarios and the fixture alike.
+
+A preset or a file replaces all five texts, and the other settings come on top. A text that names only single nodes
+or regions, such as "n3=1MB/s", leaves the others as they are.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Collection, Iterable, Mapping
+from dataclasses import replace
+from typing import Any, Final
+
+from cluster.common.exits import UsageError
+from cluster.common.names import NUMBERED
+from cluster.emulator.kind.protocol import OF_HARDWARE
+from cluster.emulator.knobs.placement import pinned, places_of_new, seated, size_of
+from cluster.emulator.knobs.presets import locate, texts_in
+from cluster.emulator.knobs.timers import refitted, timers_of
+from cluster.emulator.spec import ClusterSpec
+from node.config import NodeSettings
+from node.hardware import notation
+from node.hardware.machines import ALL, REGION, Hardware
+from node.hardware.notation import NONE, SETTINGS, join_clauses, split_clauses, texts_of
+
+_BY_NODE: Final = ("disk", "nic", "regions")
+"""The settings whose clauses can have selectors."""
+_NODE: Final = re.compile(r"n([0-9]+)")
+
+
+def hardware_of(settings: object) -> Hardware:
+    """Return the machines of knobs, or of anything else that has the five texts."""
+    return notation.read_hardware(**texts_of(settings))
+
+
+def read_setting(name: str, given: object) -> str:
+    """Check one setting as far as that needs no cluster. Return "" for `NONE`. Raises `UsageError`."""
+    if name == "hardware":
+        texts_in(given)
+        return locate(given)
+    if not isinstance(given, str):
+        raise UsageError(f"{name}: expected a str, got {given!r:.40}")
+    if (text := given.strip()).lower() in ("", NONE):
+        return ""
+    try:
+        if name == "leader_region":
+            text = (
+                NUMBERED(int(text))
+                if re.fullmatch("[0-9]{1,9}", text)
+                else text.removeprefix(REGION).lower()
+            )
+            return text if _NODE.fullmatch(text) else notation.read_name(text)
+        if name == "client_region":
+            return notation.read_name(text)
+        if name == "round_trips":
+            notation.read_round_trips(text)
+            return text
+        for selector, value in split_clauses(text).items():
+            of_regions = notation.read_regions if selector == ALL else notation.read_name
+            {"disk": notation.read_disk, "nic": notation.read_card}.get(name, of_regions)(value)
+    except ValueError as error:
+        raise UsageError(f"{name}: {error}") from None
+    return text
+
+
+def with_selected(changes: Mapping[str, Any], select: Callable[[str], Iterable[int]]) -> dict[str, Any]:  # fmt: skip
+    """Replace selectors such as `leader` by the nodes that they mean now. A region's disk and card stay the region's."""
+    found = dict(changes)
+    for name in filter(changes.get, _BY_NODE):
+        clauses = {}
+        for selector, value in split_clauses(changes[name]).items():
+            is_region = re.fullmatch(f"{REGION}[^,]+", selector) and name != "regions"
+            if selector == ALL or is_region or re.fullmatch("n[1-9][0-9]*", selector):
+                clauses[selector] = value
+            else:
+                clauses |= {NUMBERED(node): value for node in select(selector)}
+        found[name] = ";".join(f"{selector}={value}" for selector, value in clauses.items())
+    return found
+
+
+def with_zero_as(given: Mapping[str, Any], node: int) -> dict[str, Any]:
+    """Replace the selector n0, which only programs have, by the number of its node."""
+    named = filter(given.get, _BY_NODE)
+    return {**given, **{x: re.sub(r"(^|;) *n0 *=", rf"\1n{node}=", given[x]) for x in named}}
+
+
+def merged(before: Mapping[str, str], changes: Mapping[str, Any]) -> dict[str, str]:
+    """Return the five texts after a change. Other keys of `changes` are ignored. Raises `UsageError`."""
+    texts = texts_in(changes["hardware"]) if changes.get("hardware") else dict(before)
+    given = {name: read_setting(name, changes[name]) for name in SETTINGS if name in changes}
+    try:
+        for name in filter(given.get, _BY_NODE):
+            given[name] = _over(texts[name], given[name])
+        texts = _without_lost_regions(texts, given) | given
+        notation.read_hardware(**texts)
+    except ValueError as error:
+        raise UsageError(str(error)) from None
+    return texts
+
+
+def setting_warnings(settings: object, names: Collection[str] = SETTINGS) -> list[str]:
+    """Return a warning for each of these valid settings that may not mean what the user thinks."""
+    texts, found = texts_of(settings), []
+    disk, client = texts["disk"], texts["client_region"]
+    if "disk" in names and (rates := notation.with_rate_units(disk)) != disk:
+        found.append(f"disk {disk} is read as {rates}: it sets the disk's speed, not its size")
+    if "client_region" in names and client:
+        regions, pairs = _names(texts["regions"]), notation.read_round_trips(texts["round_trips"])
+        if client not in regions.union(notation.KNOWN_REGIONS, *pairs):
+            found.append(
+                f"the client region {client!r} has no nodes{notation.region_hint(client, regions)},"
+                " so clients are far from every node"
+            )
+    return found
+
+
+def check_named_nodes(texts: Mapping[str, str], last_node: int) -> None:
+    """Raise `UsageError` for a clause about a node that the cluster has never had."""
+    for name in _BY_NODE:
+        for selector in split_clauses(texts[name]):
+            if (found := _NODE.fullmatch(selector)) and int(found[1]) > last_node:
+                raise UsageError(
+                    f"{name}: there is no node {selector}; the last one is {NUMBERED(last_node)}"
+                )
+
+
+def check_size(regions: str, nodes: int) -> None:
+    """Raise `UsageError` if the regions count another number of nodes."""
+    if (size := size_of(regions)) not in (0, nodes):
+        names = ",".join(notation.read_regions(regions)[0])
+        raise UsageError(
+            f"regions: {regions} counts {size} nodes, but the cluster has {nodes}; correct the numbers, or write {names}"
+        )
+
+
+def with_hardware(given: Mapping[str, Any], stored: ClusterSpec | None = None) -> dict[str, Any]:
+    """Turn options into fields of `ClusterSpec`. A new cluster has as many nodes as its regions count."""
+    if OF_HARDWARE.isdisjoint(given):
+        return dict(given)
+    texts = merged(texts_of(stored or NodeSettings()), given)
+    settings = {name: x for name, x in given.items() if name != "hardware"} | texts
+    size = 0 if stored else size_of(texts["regions"])
+    return {"nodes": size, **settings} if size else settings
+
+
+def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
+    """Complete the settings of a cluster that starts: places, default timers, and a watcher. Raises `UsageError`."""
+    if not any(texts_of(spec).values()):
+        return spec
+    texts, members = merged(texts_of(NodeSettings()), texts_of(spec)), stored or spec
+    check_named_nodes(texts, max(members.last_node, *members.node_ids))
+    learners = {node: members.hardware.region(node) for node in members.learners}
+    voters = [node for node in members.node_ids if node not in learners]
+    general = split_clauses(stored.regions).get(ALL) if stored else None
+    if split_clauses(texts["regions"]).get(ALL) != general:
+        check_size(texts["regions"], len(voters))
+    elif texts["regions"] == general:  # the same command again must not move a node that has joined
+        texts["regions"] = members.regions
+    changes: dict[str, Any] = {**texts, "regions": seated(texts["regions"], voters, learners)}
+    timers = refitted(timers_of(spec), Hardware(), spec.hardware)
+    may_follow = spec.kind.runs_raft and not spec.keeps_timers
+    if may_follow and timers.election_ms_min > spec.timers_at(slow=False).election_ms_min:
+        changes |= timers._asdict()
+    if spec.kind.needs_watcher and spec.hardware.has_disks:
+        changes["power_loss"] = True
+    return replace(spec, **changes)
+
+
+def unfitted_spec(spec: ClusterSpec) -> ClusterSpec:
+    """Give a stored cluster the default timers back, if its hardware has chosen them."""
+    if spec.keeps_timers:
+        return spec
+    return replace(spec, **refitted(timers_of(spec), spec.hardware, Hardware())._asdict())
+
+
+def renumbered(spec: ClusterSpec, nodes: int, learners: tuple[int, ...] = ()) -> dict[str, Any]:
+    """Return the texts for a restored cluster. With as many nodes, n1, n2 and so on get the machines of the members.
+
+    `learners` keep their machines, and get the numbers after `nodes`.
+    """
+    voters = [node for node in spec.node_ids if node not in learners]
+    same = voters if nodes == len(voters) else []
+    moved = dict(enumerate(learners, nodes + 1))
+    names = {
+        NUMBERED(old): NUMBERED(new) for new, old in (*enumerate(sorted(same), 1), *moved.items())
+    }
+    texts = texts_of(spec)
+    for name in ("disk", "nic"):
+        kept = (
+            x
+            for x in split_clauses(texts[name]).items()
+            if x[0] in names or not _NODE.fullmatch(x[0])
+        )
+        texts[name] = join_clauses(
+            {names.get(selector, selector): value for selector, value in kept}
+        )
+    places = places_of_new(spec.hardware, range(1, nodes + 1), (), sorted(same))
+    places |= {new: spec.hardware.region(old) for new, old in moved.items()}
+    return texts | {"regions": pinned(spec.regions, places, moved)}
+
+
+def _over(before: str, given: str) -> str:
+    clauses = split_clauses(given)
+    return join_clauses(clauses if ALL in clauses else split_clauses(before) | clauses)
+
+
+def _without_lost_regions(texts: Mapping[str, str], given: Mapping[str, str]) -> dict[str, str]:
+    """Return the texts without what they say about the regions that a change removes."""
+    regions, client = given.get("regions", texts["regions"]), texts["client_region"]
+    moves_client = "client_region" in given or not regions
+    gone = _names(texts["regions"]) | ({client} if moves_client else set())
+    gone -= {*_names(regions), given.get("client_region", "")}
+    trips = [x for x in re.split("[,;]", texts["round_trips"]) if _avoids(x, gone)]
+    devices = {
+        name: join_clauses({x: v for x, v in split_clauses(texts[name]).items() if x.removeprefix(REGION) not in gone})
+        for name in ("disk", "nic")
+    }  # fmt: skip
+    return devices | {
+        "regions": regions,
+        "round_trips": ",".join(trips) if regions else "",
+        "client_region": "" if client in gone else client,
+    }
+
+
+def _names(regions: str) -> set[str]:
+    try:
+        return set(notation.read_regions(regions)[0])
+    except ValueError as error:
+        raise ValueError(f"regions: {error}") from None
+
+
+def _avoids(round_trip: str, regions: Collection[str]) -> bool:
+    return all(ends.isdisjoint(regions) for ends in notation.read_round_trips(round_trip))

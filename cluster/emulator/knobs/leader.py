@@ -1,0 +1,26 @@
+"""The knob `leader_region`: which nodes it names. The leaders move themselves (`node.policy.preference`)."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+
+from cluster.common.exits import UsageError
+from cluster.common.names import NUMBERED
+from cluster.common.text.suggestions import choices
+from cluster.emulator.knobs.hardware import hardware_of
+from cluster.emulator.status.knobs import Knobs
+
+
+def leader_nodes(knobs: Knobs, voters: Collection[int]) -> tuple[int, ...]:
+    """Return the voters that should lead; none without a preference, or after all of them have left."""
+    if not (place := knobs.leader_region):
+        return ()
+    hardware = hardware_of(knobs)
+    return tuple(x for x in sorted(voters) if place in (hardware.region(x), NUMBERED(x)))
+
+
+def check_leader_region(knobs: Knobs, voters: Collection[int]) -> None:
+    """Raise `UsageError` if the knob names no voter."""
+    if (place := knobs.leader_region) and not leader_nodes(knobs, voters):
+        known = [*hardware_of(knobs).by_region(voters), *map(NUMBERED, sorted(voters)), "none"]
+        raise UsageError(f"leader region: {place!r} names no voter{choices(place, known)}")

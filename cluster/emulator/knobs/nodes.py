@@ -1,0 +1,113 @@
+"""Translates between the knobs and the settings of nodes, for real and for simulated clusters."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import asdict, replace
+from typing import Any, Final
+
+from cluster.common.exits import UsageError
+from cluster.emulator.kind.protocol import OF_HARDWARE
+from cluster.emulator.knobs.hardware import hardware_of, merged
+from cluster.emulator.knobs.placement import crowding
+from cluster.emulator.knobs.presets import preset_of
+from cluster.emulator.knobs.table import KNOBS, Changes, Value
+from cluster.emulator.knobs.timers import OWN_TIMERS, check_timers, following, refitted, timers_of
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import Knobs
+from node.config import Timers
+from node.hardware.notation import texts_of
+from wal.policy import Commit, SyncPolicy, policy_of_text
+
+_COMMITS: Final[Mapping[str, Commit]] = {"naive": "record", "group": "group", "off": "buffered"}
+_WITH_OWN_KNOB: Final = ("commit", "gather_records", "gather_us")
+
+
+def with_policy(knobs: Knobs, policy: SyncPolicy) -> Knobs:
+    """Return the knobs that describe a policy."""
+    usual = asdict(_usual(policy))
+    others = ",".join(
+        f"{name}={value}"
+        for name, value in asdict(policy).items()
+        if value != usual[name] and name not in _WITH_OWN_KNOB
+    )
+    (sync,) = (word for word, commit in _COMMITS.items() if commit == policy.commit)
+    if sync != "naive":  # it has no batches, so these two knobs keep their values for later
+        knobs = replace(knobs, batch=policy.gather_records, wait_ms=policy.gather_us / 1000)
+    return replace(knobs, sync=sync, wal=others or "natural")
+
+
+def policy_of(knobs: Knobs, first: SyncPolicy) -> SyncPolicy:
+    """Return the policy for the knobs of a cluster that began with `first`. Raises `UsageError`."""
+    has_batches = knobs.sync != "naive"
+    wait_us = round(knobs.wait_ms * 1000) * has_batches
+    own = f"commit={_COMMITS[knobs.sync]},gather_records={knobs.batch * has_batches},gather_us={wait_us}"
+    return _read(f"{knobs.wal},{own}{'' if wait_us else ',gather_bytes=0'}", _usual(first))
+
+
+def changed(knobs: Knobs, changes: Changes, first: SyncPolicy, usual: Timers = OWN_TIMERS) -> Knobs:
+    """Return the knobs after a change. A preset in `wal` and a timer turn other knobs too. Raises `UsageError`.
+
+    `usual` are the default timers without emulated hardware.
+    """
+    values: dict[str, Any] = dict(changes)
+    if (text := values.pop("wal", None)) is not None:
+        policy = _read(text, policy_of(replace(knobs, wal=""), first))
+        if policy.segment_bytes != first.segment_bytes:
+            raise UsageError(
+                "segment_bytes cannot change while the cluster runs; give it to: raftdeck up --wal"
+            )
+        knobs = with_policy(knobs, policy)
+    if not OF_HARDWARE.isdisjoint(values):
+        after = with_texts(knobs, merged(texts_of(knobs), values))
+        timers = refitted(timers_of(knobs), hardware_of(knobs), hardware_of(after), usual)
+        knobs = replace(after, **timers._asdict())
+        values = {name: value for name, value in values.items() if name not in OF_HARDWARE}
+    check_timers(timers := following(timers_of(knobs), values))
+    return replace(knobs, **values | timers._asdict())
+
+
+def with_texts(knobs: Knobs, texts: Mapping[str, Any]) -> Knobs:
+    """Return the knobs with the five texts of other hardware."""
+    return replace(knobs, hardware=preset_of(texts), **texts)
+
+
+def changes_to(wanted: Knobs, now: Knobs) -> dict[str, Value]:
+    """Return the change that leads to exactly `wanted`. It names all timers or none, so that none follows another."""
+    timers = Timers._fields if timers_of(wanted) != timers_of(now) else ()
+    return {
+        name: knob.of(wanted)
+        for name, knob in KNOBS.items()
+        if (knob.of(wanted) != knob.of(now) and name != "hardware") or name in timers
+    }
+
+
+def check_vote_delay(knobs: Knobs, timeout_ms: int) -> None:
+    """Raise `UsageError` unless a node can store its vote within an election timeout."""
+    if knobs.wait_ms + knobs.sync_ms >= timeout_ms:
+        raise UsageError(
+            f"batch wait and sync time would delay each vote by {knobs.wait_ms + knobs.sync_ms:g} ms, so"
+            f" elections would fail; stay below the election timeout of {timeout_ms} ms (--election-ms-min)"
+        )
+
+
+def leavers(frame: ClusterFrame, members: Sequence[int], count: int) -> tuple[int, ...]:
+    """Choose the nodes that leave so that `count` stay: unhealthy ones, then the newest of the fullest region, and leaders last."""
+    leaders, healthy = {frame.leader(group) for group in range(frame.groups)}, frame.healthy()
+    order = sorted(members, key=lambda node: (node not in healthy, node not in leaders, node))
+    fullness = crowding(frame.hardware, order)
+    order.sort(key=lambda node: (node not in healthy, fullness[node]))
+    return tuple(sorted(order[count:]))
+
+
+def _usual(policy: SyncPolicy) -> SyncPolicy:
+    """Return the default policy with the segments of another."""
+    step = min(SyncPolicy().fill_step_bytes, policy.segment_bytes)
+    return SyncPolicy(segment_bytes=policy.segment_bytes, fill_step_bytes=step)
+
+
+def _read(text: str, base: SyncPolicy) -> SyncPolicy:
+    try:
+        return policy_of_text(text, base)
+    except ValueError as error:
+        raise UsageError(f"log options: {error}") from None

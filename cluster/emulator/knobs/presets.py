@@ -1,0 +1,102 @@
+"""`--hardware`: the presets, and the TOML file that describes machines. Both become the texts of `node.hardware.notation`."""
+
+from __future__ import annotations
+
+import os
+import reprlib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.common.exits import UsageError
+from cluster.common.text.plain import read_toml
+from cluster.common.text.suggestions import choices
+from node.hardware.machines import ALL, REGION
+from node.hardware.notation import NONE, SETTINGS, join_clauses, read_hardware, split_clauses
+from wal.arguments import expand_home
+
+PRESETS: Final[Mapping[str, Mapping[str, str]]] = {
+    NONE: {},
+    "classroom": {"disk": "2MB/s,500iops,5ms", "nic": "1MB/s"},
+    "slow": {"disk": "10MB/s,100iops,10ms", "nic": "100Mbit/s"},
+    "cloud": {"disk": "125MiB/s,3000iops,1ms", "nic": "1Gbit/s"},
+    "global": {"disk": "125MiB/s,3000iops,1ms", "nic": "1Gbit/s", "regions": "us,eu,asia"},
+}
+"""docs/reference/hardware-settings.md has the sources. A cluster stores the figures, so changing a preset changes no cluster."""
+CUSTOM: Final = "custom"
+FILE_BYTES_MAX: Final = 64 << 10
+
+_NOTHING: Final = dict.fromkeys(SETTINGS, "")
+_OF_TABLES: Final = {
+    "node": {"disk": "disk", "nic": "nic", "region": "regions"},
+    "region": {"disk": "disk", "nic": "nic"},
+}
+"""The keys of `[node.n3]` and `[region.eu]`, each with its setting."""
+
+
+def preset_of(texts: Mapping[str, str]) -> str:
+    """Return the name of the preset with these machines, wherever single nodes are; else `CUSTOM`."""
+    own = {**texts, "regions": split_clauses(texts["regions"]).get(ALL, "")}
+    return next((name for name, x in PRESETS.items() if {**_NOTHING, **x} == own), CUSTOM)
+
+
+def locate(given: object, folder: Path = Path()) -> str:
+    """Return the name of a preset, or the absolute path of a file in or below `folder`. Raises `UsageError`."""
+    if not isinstance(given, str | os.PathLike):
+        raise UsageError(f"hardware: expected a preset or a file, got {reprlib.repr(given)}")
+    text = os.fspath(given)
+    if (name := text.strip().lower()) in PRESETS:
+        return str(name)
+    if not os.path.isfile(path := folder / expand_home(text)):
+        raise UsageError(
+            f"hardware: there is no preset or file {text!r:.200}{choices(text, PRESETS)}"
+        )
+    return str(path.absolute())
+
+
+def texts_in(given: object, folder: Path = Path()) -> dict[str, str]:
+    """Return all five texts of a preset or a file. Raises `UsageError`."""
+    if (where := locate(given, folder)) in PRESETS:
+        return {**_NOTHING, **PRESETS[where]}
+    try:
+        document = read_toml(Path(where), limit=FILE_BYTES_MAX)
+    except OSError as error:
+        raise UsageError(f"{where}: {error.strerror}") from None
+    try:
+        texts = _of_document(document)
+        read_hardware(**texts)
+    except ValueError as error:
+        raise UsageError(f"{where}: {error}") from None
+    return texts
+
+
+def _of_document(document: dict[str, Any]) -> dict[str, str]:
+    tables = {name: document.pop(name, {}) for name in _OF_TABLES}
+    top = _checked("", document, ("preset", *SETTINGS))
+    if (preset := top.pop("preset", NONE).lower()) not in PRESETS:
+        raise ValueError(f"there is no preset {preset!r:.40}{choices(preset, PRESETS)}")
+    texts = {**_NOTHING, **PRESETS[preset], **top}
+    for kind, rows in tables.items():
+        if not (isinstance(rows, dict) and all(isinstance(x, dict) for x in rows.values())):
+            raise ValueError(f"{kind}: expected tables such as [node.n3] and [region.eu]")
+        for name, row in rows.items():
+            selector = REGION + name if kind == "region" else name
+            for key, value in _checked(f"{kind}.{name}.", row, (*_OF_TABLES[kind],)).items():
+                setting = _OF_TABLES[kind][key]
+                texts[setting] = join_clauses(split_clauses(f"{texts[setting]};{selector}={value}"))
+    return texts
+
+
+def _checked(prefix: str, table: Mapping[str, Any], keys: tuple[str, ...]) -> dict[str, str]:
+    found = {}
+    for key, value in table.items():
+        if (name := key.replace("-", "_")) not in keys:
+            raise ValueError(f"unknown key {prefix + key!r:.60}{choices(key, keys)}")
+        if name in found:
+            raise ValueError(f"{prefix}{key} is given twice")
+        if not isinstance(value, str):
+            raise ValueError(
+                f'{prefix}{key}: expected a text as for `raftdeck up`, such as "2MB/s"'
+            )
+        found[name] = value
+    return found

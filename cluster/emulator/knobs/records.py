@@ -1,0 +1,38 @@
+"""The distributed log that the cluster's own load writes records to, as the knobs describe it."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from cluster.common.exits import UsageError
+from cluster.emulator.status.knobs import Knobs
+
+LOG: Final = "raftdeck-load"
+COPIES: Final = 3
+LOG_STEP: Final = "dlog"
+"""The `Event.step` of the note about a seal, a split or a merge. It ends a comparison, as a fault does."""
+
+
+class Layout(NamedTuple):
+    """The knobs of the log. When one of them turns, the load makes a new log."""
+
+    partitions: int
+    write_quorum: int
+    copysets: str
+    coordinator: bool
+
+
+def layout_of(knobs: Knobs) -> Layout | None:
+    """Describe the log that the load needs; None if it writes keys."""
+    if not knobs.writes_records:
+        return None
+    return Layout(knobs.partitions, knobs.write_quorum, knobs.copysets, knobs.coordinator)
+
+
+def check_nodes(knobs: Knobs) -> None:
+    """Raise `UsageError` unless the cluster has enough nodes for the log."""
+    needed = COPIES + knobs.coordinator
+    if knobs.writes_records and knobs.nodes < needed:
+        who = f"{COPIES} copies of each record"
+        who += " and a sequencer that stores nothing" if knobs.coordinator else ""
+        raise UsageError(f"{who} need {needed} nodes, not {knobs.nodes}")

@@ -1,0 +1,137 @@
+"""Checks the request for a sweep, and follows one to its end. `cluster.emulator.supervisor.sweeper` runs it."""
+
+from __future__ import annotations
+
+import re
+import reprlib
+import time
+from collections.abc import Callable, Iterable, Mapping
+from typing import Any, Final, NamedTuple
+
+import msgspec
+
+from cluster.common.exits import CommandError, OperationFailedError, UsageError
+from cluster.common.text.suggestions import choices
+from cluster.emulator.kind.names import DEFAULT_KIND
+from cluster.emulator.kind.protocol import NodeKind
+from cluster.emulator.knobs.table import KNOBS, Knob, Value, read_changes
+from cluster.emulator.status.sweeps import ROUNDS, Sweep
+
+VALUES_MAX: Final = 8
+ROUNDS_MAX: Final = 9
+"""Every frame carries all turns. 72 of them take 12 kB, and about five minutes to measure."""
+LOOK_S: Final = 0.25
+
+Request = Callable[[Mapping[str, Any]], Any]
+"""Sends the arguments of the control verb `sweep`, and returns the answer."""
+
+
+class SweepPlan(NamedTuple):
+    """What a sweep will try."""
+
+    knob: Knob
+    values: tuple[Value, ...]
+    rounds: int
+
+    @property
+    def warning(self) -> str:
+        """Why a value needs a confirmation; empty if none does."""
+        return next(filter(None, map(self.knob.warning, self.values)), "")
+
+
+def read_plan(
+    name: object, values: object = (), rounds: object = ROUNDS, kind: NodeKind = DEFAULT_KIND
+) -> SweepPlan:
+    """Check a sweep. Without values, it has the knob's usual ones. Raises `UsageError`."""
+    if not isinstance(name, str) or name not in KNOBS:
+        raise UsageError(f"there is no knob {reprlib.repr(name)}{choices(str(name), KNOBS)}")
+    if not KNOBS[name].is_sweepable:
+        raise UsageError(f"{name}: a sweep needs the load at full pace; sweep another knob")
+    if isinstance(values, str | bytes | Mapping) or not isinstance(values, Iterable):
+        raise UsageError(f"values: expected a list, as in [3, 5, 7], got {type(values).__name__}")
+    knob = KNOBS[name]
+    given = [*values] or knob.swept or knob.steps
+    found = tuple(read_changes({name: value}, kind)[name] for value in given)
+    if twice := [value for at, value in enumerate(found) if value in found[:at]]:
+        raise UsageError(f"{knob.label}: the sweep has {knob.show(twice[0])} twice")
+    if not 2 <= len(found) <= VALUES_MAX:
+        raise UsageError(f"a sweep takes 2 to {VALUES_MAX} values, as in: {usual_text(knob)}")
+    if type(rounds) is not int or not 1 <= rounds <= ROUNDS_MAX:
+        raise UsageError(f"rounds: choose from 1 to {ROUNDS_MAX}")
+    return SweepPlan(knob, found, rounds)
+
+
+def parse_plan(text: str, rounds: int = ROUNDS, kind: NodeKind = DEFAULT_KIND) -> SweepPlan:
+    """Read "nodes=3,5,7", "nodes", or "regions=us,eu|us,asia" for values with commas. Raises `UsageError`."""
+    name, has_values, rest = text.partition("=")
+    name = name.strip().lower().removeprefix("--")
+    name = next((x.name for x in KNOBS.values() if x.label == name), name.replace("-", "_"))
+    values = (
+        [word.strip() for word in rest.split("|" if "|" in rest else ",")] if has_values else []
+    )
+    if not all(values):
+        raise UsageError(f"{reprlib.repr(text)} has an empty value; write it as nodes=3,5,7")
+    if any(re.match(r"0\d", word) for word in values):
+        raise UsageError(
+            f"{reprlib.repr(text)}: a comma separates values, so write a thousand as 1000 or 1k"
+        )
+    return read_plan(name, values, rounds, kind)
+
+
+def usual_text(knob: Knob) -> str:
+    """Return the sweep of a knob's usual values, as `parse_plan` reads it."""
+    values = [knob.show(value).replace(" ", "") for value in knob.swept or knob.steps]
+    between = "|" if any("," in value for value in values) else ","
+    return f"{knob.flag.removeprefix('--')}={between.join(values)}"
+
+
+def _ask(request: Request, **args: object) -> Sweep | None:
+    """Send one request, and return the newest sweep. Raises `CommandError`."""
+    found: Sweep | None = msgspec.convert(request(args)["sweep"], Sweep | None)
+    return found
+
+
+def start(request: Request, plan: SweepPlan, **consent: bool) -> Sweep:
+    """Begin a sweep. `consent` has `unsafe` and `restart`. Raises `CommandError`."""
+    what = {"knob": plan.knob.name, "values": plan.values, "rounds": plan.rounds}
+    sweep = _ask(request, do="start", **what, **consent)
+    assert sweep is not None
+    return sweep
+
+
+def stop(request: Request) -> Sweep | None:
+    """Stop the running sweep, and wait until the settings are back. Raises `CommandError`."""
+    sweep = _ask(request, do="stop")
+    return sweep and _follow(request, sweep, lambda _: None)
+
+
+def run(request: Request, begin: Callable[[], Sweep], watch: Callable[[Sweep], object]) -> Sweep:
+    """Start a sweep and wait for its end. An exception here, such as Ctrl-C, stops it."""
+    try:
+        sweep = _follow(request, begin(), watch)
+    except CommandError:
+        raise  # the supervisor has refused, or is gone; a sweep that runs may be somebody else's
+    except BaseException:
+        stop(request)
+        raise
+    if sweep.problem:
+        raise OperationFailedError(f"the sweep is not complete: {sweep.problem}")
+    return sweep
+
+
+def _follow(request: Request, sweep: Sweep, watch: Callable[[Sweep], object]) -> Sweep:
+    while sweep.state != "ended":
+        time.sleep(LOOK_S)
+        newer = _ask(request, do="look", number=sweep.number)
+        if newer is None:
+            raise OperationFailedError("the supervisor no longer knows the sweep")
+        if newer != sweep:
+            watch(sweep := newer)
+    return sweep
+
+
+def host_warning(sweep: Sweep) -> str:
+    """Name the values whose figures are the host's, and not those of emulated hardware; empty if there are none."""
+    if not (limited := sweep.host_limited) or not (knob := KNOBS.get(sweep.knob)):
+        return ""
+    return f"computer too slow at {knob.label} {' and '.join(map(knob.show, limited))}"

@@ -1,0 +1,306 @@
+"""The table of knobs. `raftdeck tune`, scenario steps, `LocalCluster.tune`, the dashboard and the manual come from it.
+
+The supervisor applies them (`cluster.emulator.supervisor.tuning`), and every frame has their values (`cluster.emulator.status.knobs`).
+"""
+
+from __future__ import annotations
+
+import re
+import reprlib
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final, Literal
+
+from cluster.common.exits import UnsupportedFaultError, UsageError
+from cluster.common.text.suggestions import choices
+from cluster.emulator.kind.names import DEFAULT_KIND
+from cluster.emulator.kind.protocol import NodeKind
+from cluster.emulator.knobs.hardware import merged, read_setting
+from cluster.emulator.knobs.load import read_load_regions
+from cluster.emulator.knobs.presets import PRESETS
+from cluster.emulator.knobs.records import COPIES
+from cluster.emulator.status.knobs import Knobs
+from node.config import ENGINES, NODES_MAX, TIMER_MS_MAX
+from node.dlog.copysets import RULES
+from node.hardware.notation import NONE, read_disk, texts_of
+from node.limits import MIB, VALUE_BYTES_MAX
+from node.raft.types import HOLD_BYTES_MAX
+from wal.common.quantities import read_quantity, read_whole
+from wal.compression import CODECS
+from wal.policy import policy_of_text
+
+Value = bool | int | float | str
+Changes = Mapping[str, Value]
+"""New values by the names of knobs."""
+
+NOT_DURABLE: Final = "without syncs, a power cut loses acknowledged writes"
+READ_KNOBS: Final = ("read_percent", "read_mode")
+_SWITCH: Final = {"on": True, "true": True, "off": False, "false": False}
+_UNSET: Final = {"round_trips": "known", "client_region": "(first)"}
+
+
+@dataclass(frozen=True, slots=True)
+class Knob:
+    """One setting of a running cluster. `name` is its field in `Knobs` and its keyword in Python."""
+
+    name: str
+    label: str
+    part: Literal["load", "records", "log", "members", "pace", "timers", "leader", "hardware"]
+    kind: Literal["SWITCH", "WORD", "N", "RATE", "BYTES", "MS", "PERCENT", "POLICY", "TEXT"]
+    help: str
+    steps: tuple[Value, ...]
+    """The values that the dashboard turns through. A WORD has no others."""
+    limits: tuple[float, float] = (0, 0)
+    may_be_unlimited: bool = False
+    """Whether 0 stands for "unlimited"."""
+    synonyms: Mapping[str, str] = field(default_factory=dict)
+    needs_restart: bool = False
+    """Whether a change may need a rolling restart."""
+    swept: tuple[Value, ...] = ()
+    """The values of a sweep that names none. Empty: all `steps`."""
+
+    @property
+    def is_sweepable(self) -> bool:
+        """Whether the load can be measured at each of its values."""
+        return self.name != "load" and self.part not in ("pace", "leader")
+
+    @property
+    def takes_long(self) -> bool:
+        """Whether a change takes seconds, and needs healthy nodes."""
+        return self.needs_restart or self.part == "members"
+
+    @property
+    def flag(self) -> str:
+        """Its option of `raftdeck tune`."""
+        return f"--{self.name.replace('_', '-')}"
+
+    @property
+    def is_simulated(self) -> bool:
+        """Whether `raftdeck test --simulated` can turn it. The simulator has clients and disks of its own."""
+        return self.name in ("sync", "batch", "wait_ms", "nodes") or self.part in (
+            "pace",
+            "timers",
+            "leader",
+            "hardware",
+        )
+
+    @property
+    def values(self) -> str:
+        """The valid values in words."""
+        if self.kind in ("SWITCH", "WORD"):
+            return ", ".join(map(self.show, self.steps))
+        if self.kind == "POLICY":
+            return "as for `up --wal`"
+        if self.kind == "TEXT":
+            return " | ".join(str(x) or NONE for x in self.steps) + ", or your own"
+        return " to ".join(map(self.show, self.limits)) + ", or unlimited" * self.may_be_unlimited
+
+    def of(self, knobs: Knobs) -> Value:
+        """Return this knob's value."""
+        value: Value = getattr(knobs, self.name)
+        return value
+
+    def read(self, given: object) -> Value:
+        """Return the value for a person's text or a program's value. Raises `UsageError`."""
+        if self.name == "load_regions":
+            return read_load_regions(given)
+        if self.kind == "TEXT":
+            return read_setting(self.name, NONE if given == self.show("") else given)
+        try:
+            if self.kind == "POLICY":
+                policy_of_text(str(given))
+                return str(given)
+            if self.kind in ("SWITCH", "WORD"):
+                return self._word(str(given).strip().lower())
+            return self._number(given)
+        except ValueError as error:
+            raise UsageError(f"{self.label}: {error}") from None
+
+    def show(self, value: Value) -> str:
+        """Return a value as people write it. `read` accepts the result."""
+        if isinstance(value, str):
+            return value or _UNSET.get(self.name, NONE)
+        if self.kind == "SWITCH":
+            return "on" if value else "off"
+        if self.may_be_unlimited and not value:
+            return "unlimited"
+        if self.kind == "BYTES":
+            for unit, size in (("MiB", MIB), ("MB", 10**6), ("KiB", 1024), ("kB", 1000)):
+                if value and not value % size:
+                    return f"{value // size} {unit}"
+        digits = re.sub(r"^([1-9]\d{0,2}\.\d{3})$", r"\g<1>0", f"{value:.10g}")  # not as thousands
+        return digits + {"BYTES": " B", "MS": " ms", "RATE": "/s", "PERCENT": " %"}.get(
+            self.kind, ""
+        )
+
+    def turned(self, value: Value, direction: int) -> Value:
+        """Return the next step above (1) or below (-1) a value; at the end, the value itself."""
+        if self.kind == "TEXT" and value not in self.steps:
+            return self._turned_rate(str(value), direction)
+        steps = self.steps[::direction]
+        rank = self._rank(value)
+        return next((x for x in steps if self._rank(x) * direction > rank * direction), value)
+
+    def _turned_rate(self, text: str, direction: int) -> str:
+        """Turn only the rate with which a text begins. Other texts have no order, and stay."""
+        first = re.split("[,;]", text)[0]
+        try:
+            rate = read_disk(first).bytes_per_s if self.name in ("disk", "nic") else 0
+        except ValueError:  # it begins with a selector or a direction
+            return text
+        steps = (str(x) for x in self.steps[::direction] if x and rate)
+        further = (x for x in steps if (read_disk(x).bytes_per_s - rate) * direction > 0)
+        return next(further, first) + text.removeprefix(first)
+
+    def warning(self, value: Value) -> str:
+        """Say why a value needs a confirmation; empty if it needs none."""
+        is_buffered = self.kind == "POLICY" and policy_of_text(str(value)).commit == "buffered"
+        return NOT_DURABLE if is_buffered or (self.name, value) == ("sync", "off") else ""
+
+    def refusal(self, kind: NodeKind) -> str:
+        """Say why the knob does not work with this kind of node; empty if it does."""
+        if self.name in kind.knobs:
+            return ""
+        reasons, part = (
+            kind.refused_knobs,
+            {"records": "load", "timers": "log", "leader": "log"}.get(self.part, self.part),
+        )
+        return reasons.get(self.name) or reasons.get(part) or kind.not_offered
+
+    def lacks_effect(self, knobs: Knobs) -> str:
+        """Say why the knob does not apply with these settings; empty if it does."""
+        if self.name in (*READ_KNOBS, "client_batching", "load_regions") and knobs.writes_records:
+            return "it applies only with --load-type keys"
+        if self.name == "writers" and knobs.is_poisson:
+            return "it applies only with --arrivals even"
+        if self.name == "arrivals" and not knobs.rate:
+            return "it applies only with a rate, as with --rate 200"
+        if self.name == "read_mode" and not knobs.read_percent:
+            return "it applies only with reads, as with --read-percent 50"
+        if self.name in ("round_trips", "client_region", "load_regions") and not knobs.regions:
+            return "it applies only with --regions"
+        is_of_log = self.part == "records" and self.name != "load_type"
+        return (
+            "it applies only with --load-type records"
+            if is_of_log and not knobs.writes_records
+            else ""
+        )
+
+    def _rank(self, value: Value) -> float:
+        if isinstance(value, str):
+            return self.steps.index(value) if value in self.steps else -1
+        return float("inf") if self.may_be_unlimited and not value else value
+
+    def _word(self, word: str) -> Value:
+        value = _SWITCH.get(word) if self.kind == "SWITCH" else self.synonyms.get(word, word)
+        if value is None or value not in self.steps:
+            valid = choices(word, map(self.show, self.steps))
+            raise ValueError(f"{reprlib.repr(word)} is not valid{valid}")
+        return value
+
+    def _number(self, given: object) -> float:
+        number, is_whole = given, self.kind in ("N", "BYTES", "PERCENT")
+        if isinstance(given, str):
+            if self.may_be_unlimited and given.strip().lower() in ("unlimited", "max"):
+                return 0
+            if given.startswith("-"):
+                number = -1
+            elif self.kind == "PERCENT":
+                number = read_whole(given.strip().removesuffix("%").strip(), "count")
+            elif is_whole:
+                number = read_whole(given, "count" if self.kind == "N" else "bytes")
+            else:
+                number = float(read_quantity(given, "ms" if self.kind == "MS" else "count/s"))
+        low, high = self.limits
+        if self.part == "timers" and type(number) is float and low <= number <= high:
+            if not number.is_integer():
+                raise ValueError(f"{reprlib.repr(given)} is not valid; give whole milliseconds")
+            number = int(number)
+        if type(number) is int or (type(number) is float and not is_whole):  # noqa: SIM102
+            if low <= number <= high or (self.may_be_unlimited and not number):
+                return number
+        raise ValueError(f"{reprlib.repr(given)} is not valid; choose from {self.values}")
+
+
+_ROWS: Final = (
+    Knob("load", "load", "load", "SWITCH", "The cluster's own load: it overwrites a fixed set of keys, or calls --client.", (False, True)),
+    Knob("rate", "rate", "load", "RATE", "Writes and reads per second of the load: a ceiling, or the mean of Poisson arrivals.", (1, 10, 100, 1_000, 10_000, 0), (0.1, 1_000_000), may_be_unlimited=True, swept=(100, 1_000, 0)),
+    Knob("arrivals", "arrivals", "load", "WORD", "even: the rate is a ceiling. poisson: random arrivals, which queue up in an overload.", ("even", "poisson"), synonyms={"random": "poisson"}),
+    Knob("writers", "writers", "load", "N", "Concurrent writers. Each waits for its answer before it writes again.", (1, 4, 16, 64, 256, 1_000), (1, 10_000), swept=(1, 16, 256)),
+    Knob("value_bytes", "value size", "load", "BYTES", "Size of each value of the load.", (16, 128, 1 << 10, 16 << 10, 128 << 10, MIB), (8, VALUE_BYTES_MAX), swept=(128, 16 << 10, MIB)),
+    Knob("read_percent", "reads", "load", "PERCENT", "The share of the load's operations that read a key.", (0, 10, 50, 90, 99, 100), (0, 100), swept=(10, 50, 90)),
+    Knob("read_mode", "read mode", "load", "WORD", "How the load reads. stale: from a follower, and up to 5 s old.", ("linearizable", "lease", "follower", "stale")),
+    Knob("client_batching", "client batching", "load", "SWITCH", "on: the client joins the writers' writes into one request. off: one request each.", (False, True)),
+    Knob("load_regions", "load regions", "load", "TEXT", "Regions that share the load, as in us,asia, or all. none: the client region.", ("", "all")),
+    Knob("load_type", "load type", "records", "WORD", "keys: puts that go through Raft. records: appends to a distributed log.", ("keys", "records")),
+    Knob("partitions", "partitions", "records", "N", "Partitions of the load's log. Each has a sequencer, which orders its records.", (1, 2, 4, 8, 16), (1, 64), swept=(1, 4, 16)),
+    Knob("write_quorum", "write quorum", "records", "N", f"How many of a record's {COPIES} copies are on disk before the answer.", (1, 2, 3), (1, COPIES)),
+    Knob("copysets", "copysets", "records", "WORD", "Whether all records of a partition go to the same nodes, or each to other ones.", RULES),
+    Knob("coordinator", "coordinator", "records", "SWITCH", "The sequencer only orders the records, and stores none. It needs 4 nodes.", (False, True)),
+    Knob(
+        "sync", "sync policy", "log", "WORD", "naive: one fsync per write. group: one per batch. off: none (not durable).",
+        ("naive", "group", "off"), synonyms={"record": "naive", "natural": "group", "buffered": "off"},
+    ),
+    Knob("batch", "batch size", "log", "N", "Maximum number of writes that share one fsync in a group commit.", (1, 10, 100, 1_000, 0), (1, 1_000_000), may_be_unlimited=True, swept=(1, 10, 100)),
+    Knob("wait_ms", "batch wait", "log", "MS", "How long a group commit waits for its batch to fill.", (0, 1, 2, 5, 10, 50, 100), (0, 10_000), swept=(0, 2, 10)),
+    Knob("sync_ms", "sync time", "log", "MS", "Time added to every sync of the logs, as on a slower disk.", (0, 1, 2, 4, 10, 20, 50), (0, 1_000), swept=(0, 4, 20)),
+    Knob("compression", "compression", "log", "WORD", "Compression of new batches.", tuple(CODECS), synonyms={"off": "none"}),
+    Knob("kept_bytes", "log kept", "log", "BYTES", "Log that is kept for an absent node, for all groups of a node together. If the absent node misses more, it needs a snapshot.", (64 << 10, MIB, 16 * MIB, HOLD_BYTES_MAX), (4 << 10, HOLD_BYTES_MAX), swept=(MIB, 16 * MIB, HOLD_BYTES_MAX)),
+    Knob("nodes", "nodes", "members", "N", "Number of nodes. They join and leave while the cluster serves.", (1, 3, 5, 7, 9), (1, NODES_MAX), swept=(3, 5, 7)),
+    Knob("engine", "engine", "log", "WORD", "Where the nodes keep the keys. A change restarts them one by one.", ENGINES, needs_restart=True, swept=("memory", "lmdb", "rocksdb")),
+    Knob("power_loss", "power-loss mode", "log", "SWITCH", "Keep unsynced data in memory, so that a power cut loses it.", (False, True), needs_restart=True),
+    Knob(
+        "wal", "log options", "log", "POLICY", "Presets and other fields of the log's policy, such as io=direct.",
+        ("natural", "prepare=append", "prepare=fallocate", "io=direct", "driver=pipeline"), needs_restart=True,
+        swept=("natural", "prepare=append"),
+    ),
+    Knob("slow", "slow motion", "pace", "SWITCH", "A pace that people can follow, as with `up --slow`. A change causes no election.", (False, True)),
+    Knob("heartbeat_ms", "heartbeat", "timers", "MS", "Time between two heartbeats of a leader.", (1, 3, 10, 25, 50, 100), (1, TIMER_MS_MAX), swept=(10, 50, 140)),
+    Knob("election_ms_min", "timeout from", "timers", "MS", "Shortest election timeout. The longest timeout and the heartbeat scale with it.", (3, 5, 10, 30, 75, 150, 300, 1_000, 3_000), (2, TIMER_MS_MAX), swept=(3, 10, 30, 150, 500)),
+    Knob("election_ms_max", "timeout up to", "timers", "MS", "Longest election timeout. A narrow range causes split votes.", (10, 20, 60, 150, 200, 300, 600, 2_000, 6_000), (2, TIMER_MS_MAX), swept=(150, 300, 1_000)),
+    Knob("stretch", "stretching", "timers", "SWITCH", "A node that lacks CPU makes its election timeouts longer, up to 2 s.", (False, True)),
+    Knob("leader_region", "leader region", "leader", "TEXT", "The preferred region or node, such as n2, for the leader. It leads whenever it is ready.", ("", "us", "eu", "asia")),
+    Knob("hardware", "hardware", "hardware", "TEXT", "A preset or a TOML file, which sets disks, NICs and regions at once.", tuple(PRESETS), swept=("classroom", "slow", "global")),
+    Knob("disk", "disk", "hardware", "TEXT", "Each node's emulated disk, as in 10MB/s,500iops,2ms. For one node: n3=1MB/s.", ("500kB/s", "1MB/s", "2MB/s", "10MB/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
+    Knob("nic", "NIC", "hardware", "TEXT", "Each node's emulated NIC, which its links and clients share.", ("500kB/s", "1MB/s", "2MB/s", "100Mbit/s", ""), swept=("500kB/s", "1MB/s", "2MB/s")),
+    Knob("regions", "regions", "hardware", "TEXT", "Where the nodes are, as in us:2,eu:2,asia:1. To move one: n3=eu.", ("", "us", "us,eu", "us,eu,asia"), swept=("us", "us,eu", "us,eu,asia")),
+    Knob("round_trips", "round trips", "hardware", "TEXT", "Between all regions, or as in us:eu=80ms. none: the known distances.", ("", "10ms", "50ms", "100ms", "200ms"), swept=("10ms", "50ms", "200ms")),
+    Knob("client_region", "client region", "hardware", "TEXT", "Where the load and other clients are. none: in the first region.", ("", "us", "eu", "asia"), swept=("us", "eu", "asia")),
+)  # fmt: skip
+KNOBS: Final[Mapping[str, Knob]] = {knob.name: knob for knob in _ROWS}
+
+
+def read_changes(given: Mapping[str, object], kind: NodeKind = DEFAULT_KIND) -> dict[str, Value]:
+    """Check the names and values of a change. Raises `UsageError`."""
+    for name in given:
+        if name not in KNOBS:
+            raise UsageError(f"there is no knob {reprlib.repr(name)}{choices(name, KNOBS)}")
+        if why := KNOBS[name].refusal(kind):
+            raise UnsupportedFaultError(f"{KNOBS[name].label}: {why}")
+    return {name: KNOBS[name].read(value) for name, value in given.items()}
+
+
+def with_watching(changes: Changes, knobs: Knobs, kind: NodeKind) -> dict[str, Value]:
+    """Add what a change implies: raftdeck can slow down the disk of a real server only in power-loss mode."""
+    if not kind.needs_watcher:
+        return dict(changes)
+    preset = merged(texts_of(knobs), {"hardware": changes.get("hardware")})
+    disk = changes.get("disk", preset["disk"])
+    if changes.get("power_loss") is False:
+        if disk:
+            raise UsageError(f"disk: with {kind.flag}, it needs power-loss mode; add --disk none")
+        if changes.get("sync_ms"):
+            raise UsageError(f"sync time: with {kind.flag}, it needs power-loss mode")
+        return {**changes, "sync_ms": 0}
+    needs_mode = (changes.get("sync_ms") or disk) and not knobs.power_loss
+    return {**changes, "power_loss": True} if needs_mode else dict(changes)
+
+
+def describe_change(before: Knobs, after: Knobs) -> str:
+    """Return "sync policy: naive → group; writers: 64 → 1"; empty if nothing differs."""
+    return "; ".join(
+        f"{knob.label}: {knob.show(knob.of(before))} → {knob.show(knob.of(after))}"
+        for knob in sorted(_ROWS, key=lambda x: x.part != "hardware")  # timers only follow it
+        if knob.of(before) != knob.of(after)
+        and (knob.name != "hardware" or after.hardware in PRESETS)
+    )

@@ -1,0 +1,131 @@
+"""Counts the acknowledged writes that a cluster has lost, with a fixed set of keys.
+
+Theory of operation. A key's version is the number of puts that were applied to it. So each acknowledged put that the
+cluster forgets leaves the version one too low for good, however often the key is overwritten afterwards, and whatever
+other clients write elsewhere.
+
+A put with an unknown outcome would blur that count. Therefore a key has at most one put under way, and after an
+unknown outcome it rests until it has been read: the serial number in its value tells whether that put was applied.
+"""
+
+from __future__ import annotations
+
+import functools
+import random
+from collections import deque
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass
+from itertools import count
+from typing import Any, Final
+
+from cluster.client.types import ClientError, DefiniteError
+from cluster.emulator.load.workload import Item, Workload
+from node.kv.model import KeyValue
+from node.limits import VALUE_BYTES_MAX
+from node.runtime.read_meter import LOAD_PREFIX
+
+PREFIX: Final = LOAD_PREFIX
+SERIAL_BYTES: Final = 8
+
+
+def key_of(number: int) -> bytes:
+    """Return a key of the load."""
+    return PREFIX + b"%05d" % number
+
+
+@functools.cache
+def _filler() -> bytes:
+    """Return JSON lines with random fields, which compress about as well as an application's records."""
+    line, bits = b'{"id":"%032x","status":"shipped","amount":%05d}\n', random.Random(0).getrandbits
+    lines = VALUE_BYTES_MAX // len(line % (0, 0)) + 1
+    return b"".join([line % (bits(128), bits(16)) for _ in range(lines)])
+
+
+@dataclass(slots=True)
+class _Key:
+    name: bytes
+    version: int = 0
+    """The version that was last read, plus the puts that were acknowledged since."""
+    create_revision: int = 0
+    serial: bytes = b""
+    """The beginning of the newest value that was sent."""
+    is_unknown: bool = False
+    revision: int = 0
+    """That of the newest put that was acknowledged or read back."""
+
+
+class AuditedKeys:
+    """The keys of a load, and its `Observer`. Call `workload` and `compare` only while no put is under way."""
+
+    def __init__(self) -> None:
+        self._keys: dict[bytes, _Key] = {}
+        self._idle: deque[_Key] = deque()
+        self._serials = count(random.SystemRandom().getrandbits(62))
+        self.error: ClientError | None = None
+        """The error that has ended the current workload."""
+
+    def __len__(self) -> int:
+        """Return how many keys have been read, which they must be before their first put."""
+        return len(self._keys)
+
+    @property
+    def has_unknown(self) -> bool:
+        """Whether a put's outcome is unknown, so that `compare` must come before the next workload."""
+        return any(key.is_unknown for key in self._keys.values())
+
+    def workload(self, keys: int, value_bytes: int) -> Workload:
+        """Return endless puts for at most `keys` writers. After a failed put, it raises that put's error."""
+        assert not self.has_unknown
+        self._idle = idle = deque(self._keys[key_of(number)] for number in range(keys))
+        self.error = None
+        filler, size = _filler(), value_bytes - SERIAL_BYTES
+        places = len(filler) - size
+
+        def read(_round: int) -> Iterator[Item]:
+            for serial in self._serials:
+                if self.error is not None:
+                    raise self.error
+                key, start = idle.popleft(), serial * size % places
+                key.serial = head = serial.to_bytes(SERIAL_BYTES)
+                yield Item(key.name, head + filler[start : start + size])
+
+        return Workload("the cluster's own load", keys, keys * value_bytes, read, overwrites=True)
+
+    def revision_of(self, key: bytes) -> int:
+        """Return the revision that a read of a key must reach if it begins now."""
+        return self._keys[key].revision
+
+    def submitted(self, key: bytes, value: bytes | None) -> _Key:
+        """See `Observer`."""
+        return self._keys[key]
+
+    def answered(self, operation: _Key, answer: Any) -> None:
+        """See `Observer`."""
+        if isinstance(answer, ClientError):
+            self.error, operation.is_unknown = answer, not isinstance(answer, DefiniteError)
+            return
+        if not operation.version:
+            operation.create_revision = answer.revision
+        operation.version += 1
+        operation.revision = answer.revision
+        self._idle.append(operation)
+
+    def compare(self, names: Sequence[bytes], items: Sequence[KeyValue | None]) -> tuple[int, int]:
+        """Take what the cluster has. Return the newly lost and the vanished writes (`cluster.emulator.status.knobs.Audit`)."""
+        lost = vanished = 0
+        for name, item in zip(names, items, strict=True):
+            key = self._keys.get(name, _Key(name))
+            if item is None:
+                vanished += key.version
+                self._keys[name] = _Key(name)
+                continue
+            was_applied = key.is_unknown and item.value[:SERIAL_BYTES] == key.serial
+            missing = max(0, key.version + was_applied - item.version)
+            if item.create_revision == key.create_revision:
+                lost += missing
+            else:
+                vanished += missing
+            self._keys[name] = _Key(
+                name, item.version, item.create_revision, revision=item.mod_revision
+            )
+        return lost, vanished

@@ -1,0 +1,60 @@
+"""Decides when the cluster's own load must stop, so that a forgotten one neither fills a disk nor wears it out.
+
+The load overwrites its keys, so most clusters stop growing by themselves. The engine `ledger` and a long retention
+do not.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+from pathlib import Path
+from typing import Final
+
+from cluster.emulator.status.knobs import Knobs
+
+UNATTENDED_S: Final = 15 * 60
+GROWTH_BYTES_MAX: Final = 1 << 30
+"""For each node. With the default settings, a node's log and snapshots need about half of it."""
+FREE_BYTES_MIN: Final = 2 << 30
+"""Several seconds of the fastest load. On a small file system, a tenth of its size is enough."""
+LOOK_S: Final = 1.0
+
+
+class LoadGuard:
+    """Watches one data directory."""
+
+    def __init__(self, data_dir: Path) -> None:
+        self._data_dir = data_dir
+        self._knobs = Knobs()
+        self._turned_s = self._look_at_s = 0.0
+        self._first_bytes = self._nodes = 0
+
+    def reason_to_stop(self, knobs: Knobs, now_s: float) -> str:
+        """Return why the load must stop; empty if it may go on."""
+        if knobs.load and not self._knobs.load:
+            self._first_bytes, self._nodes = self._stored_bytes(), knobs.nodes
+        else:  # the files of a removed node stay
+            self._nodes += max(0, knobs.nodes - self._knobs.nodes)
+        if knobs != self._knobs:
+            self._knobs, self._turned_s, self._look_at_s = knobs, now_s, now_s
+        if not knobs.load or now_s < self._look_at_s:
+            return ""
+        self._look_at_s = now_s + LOOK_S
+        if now_s - self._turned_s >= UNATTENDED_S:
+            return f"no knob was changed for {UNATTENDED_S // 60} minutes"
+        disk = shutil.disk_usage(self._data_dir)
+        if disk.free < min(FREE_BYTES_MIN, disk.total // 10):
+            return f"the disk has only {disk.free >> 20:,} MiB free"
+        if (grown := self._stored_bytes() - self._first_bytes) > GROWTH_BYTES_MAX * self._nodes:
+            return f"the cluster's files have grown by {grown >> 20:,} MiB"
+        return ""
+
+    def _stored_bytes(self) -> int:
+        total = 0
+        for directory, _, names in os.walk(self._data_dir):
+            for name in names:
+                with contextlib.suppress(FileNotFoundError):  # a node has just released it
+                    total += os.lstat(os.path.join(directory, name)).st_blocks * 512
+        return total

@@ -1,0 +1,384 @@
+"""The cluster's own load: a `Load` that follows the knobs, measures the last seconds, and counts lost writes.
+
+A thread runs one `Load` after the other. Each ends when a knob of the load turns, a put fails, or the supervisor
+announces a new epoch, which means that a process or a leader has changed. Between two runs no put is under way, so
+that is when the keys are read back (`cluster.emulator.load.audit`).
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import replace
+from functools import partial
+from itertools import count
+from typing import Final, Literal, NamedTuple, Protocol, runtime_checkable
+
+from cluster.client.api import Client, watch_sends
+from cluster.client.types import ClientConfig, ClientError
+from cluster.emulator.knobs.load import load_regions
+from cluster.emulator.knobs.records import Layout, layout_of
+from cluster.emulator.load.arrivals import PoissonArrivals
+from cluster.emulator.load.audit import AuditedKeys, key_of
+from cluster.emulator.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
+from cluster.emulator.load.regions import Latencies, TimedRegions, region_load
+from cluster.emulator.load.run import LatencyHistogram, Load, LoadPlan, Writable
+from cluster.emulator.load.timing import WriteTiming
+from cluster.emulator.load.window import SendWindow
+from cluster.emulator.load.writers import Connect, Placement, Writers
+from cluster.emulator.status.knobs import LOAD_WINDOW_S, Audit, Knobs, LoadFigures
+from node.kv.model import KeyValue
+from node.runtime.backlog import SYNCS_AHEAD
+
+KEYS: Final = 1_024
+"""With more writers, each has one key."""
+IN_FLIGHT_MIN: Final = 64
+OPEN_AHEAD_S: Final = 2.5
+OPEN_AHEAD_BYTES: Final = 256 << 10
+"""Poisson arrivals in flight: these bytes, plus what the cluster answers in that time. A change must wait for them."""
+BYTES_MAX: Final = 16 << 20
+"""The values of one size together, which also bounds those under way. A leader sends no more than this ahead."""
+WINDOW_S: Final = LOAD_WINDOW_S
+PUT_TIMEOUT_S: Final = 300.0
+"""A put waits through an outage, or while somebody delivers its messages by hand."""
+RETRY_S: Final = 0.25
+_IDS_PER_CLIENT: Final = 1 << 40
+"""`WriteTiming` knows a write by the id of its request, so each client counts in a range of its own."""
+
+
+class Target(Writable, Protocol):
+    """A store with etcd's data model."""
+
+    def read(self, keys: Sequence[bytes], /) -> Sequence[KeyValue | None]:
+        """Read keys linearizably. Raises `ClientError`."""
+
+    def close(self) -> None:
+        """Disconnect, and fail the pending puts."""
+
+
+class LogTarget(Target, Protocol):
+    """A distributed log that the load makes for itself (`cluster.emulator.load.records`)."""
+
+    layout: Layout | None
+
+    def lay_out(self, layout: Layout | None) -> None:
+        """Make the log, unless it exists; with None, remove it. Raises `ClientError`."""
+
+
+@runtime_checkable
+class SizelessTarget(Protocol):
+    """A target that stores something of its own in place of the load's values, so their bytes say nothing."""
+
+    ignores_values: Literal[True]
+
+
+class OwnTarget:
+    """raftdeck's own nodes as a `Target`."""
+
+    def __init__(
+        self,
+        client: Client,
+        *,
+        open_auditor: Callable[[], Client | None] = lambda: None,
+        connect: Connect | None = None,
+    ) -> None:
+        """`connect` opens the clients of the writers; without it, they share `client`.
+
+        The auditor opens when it is due, for `read` on emulated hardware.
+        """
+        self._open_auditor = open_auditor
+        self._auditor: Client | None = None
+        self._client, self._connect = client, connect
+        self._writers: Writers | None = None
+        self._first_ids = count(1, _IDS_PER_CLIENT)
+        self.put_nowait = client.put_nowait
+        self.timing = WriteTiming()
+
+    def read(self, keys: Sequence[bytes]) -> list[KeyValue | None]:
+        """See `Target`."""
+        self._auditor = self._auditor or self._open_auditor()
+        return [result.item for result in (self._auditor or self._client).get_many(keys)]
+
+    def writers(self, placement: Placement) -> Writers | Client:
+        """Return the client for a run. Call it only while no operation is under way."""
+        if self._connect is None:
+            return self._client
+        if self._writers is None or self._writers.placement != placement:
+            if self._writers is not None:
+                self._writers.close()
+            self._writers = Writers(partial(self._timed, self._connect), placement)
+        return self._writers
+
+    def close(self) -> None:
+        """See `Target`."""
+        for client in (self._writers, self._client, self._auditor):
+            if client is not None:
+                client.close()
+
+    def _timed(self, connect: Connect, region: str, config: ClientConfig) -> Client:
+        client = connect(region, config)
+        watch_sends(client, self.timing.sending, next(self._first_ids))
+        return client
+
+
+class Shape(NamedTuple):
+    """The knobs of the load within its limits. No writers: it is off."""
+
+    writers: int = 0
+    keys: int = 0
+    value_bytes: int = 0
+    rate: float = 0
+    window: int = 0
+    """The least size of the `SendWindow`; 0: the policy lets no long queue form."""
+    layout: Layout | None = None
+    """The log for records; None: the load writes keys."""
+    read_percent: int = 0
+    read_mode: str = ""
+    is_metered: bool = False
+    """Whether disks or cards are emulated."""
+    is_poisson: bool = False
+    placement: Placement = Placement()
+
+    @classmethod
+    def of(cls, knobs: Knobs) -> Shape:
+        """Apply the limits."""
+        wanted = (
+            min(max(IN_FLIGHT_MIN, int(OPEN_AHEAD_S * knobs.rate)), KEYS)
+            if knobs.is_poisson
+            else knobs.writers
+        )
+        keys = min(max(KEYS, wanted), BYTES_MAX // knobs.value_bytes)
+        writers = min(wanted, keys)
+        window = 2 * SYNCS_AHEAD * (1 if knobs.sync == "naive" else knobs.batch)
+        window *= window < writers
+        if not knobs.load:
+            return cls(layout=layout_of(knobs))
+        reads = (knobs.read_percent, knobs.read_mode) if knobs.has_reads else (0, "")
+        return cls(
+            writers,
+            keys,
+            knobs.value_bytes,
+            knobs.rate,
+            window,
+            layout_of(knobs),
+            *reads,
+            bool(knobs.disk or knobs.nic),
+            knobs.is_poisson,
+            Placement(load_regions(knobs), knobs.client_batching),
+        )
+
+
+class _Slice(NamedTuple):
+    began_s: float
+    latencies: LatencyHistogram
+    acked_bytes: int
+    reads: Answers
+    regions: Latencies
+
+
+class LiveLoad:
+    """One thread calls `steer` and `take` about ten times a second."""
+
+    def __init__(self, target: Target, open_log: Callable[[], LogTarget] | None = None) -> None:
+        """`open_log` is called when the first record is due."""
+        self._target, self._open_log = target, open_log
+        self.timing = target.timing if isinstance(target, OwnTarget) else WriteTiming()
+        self._has_sizes = not isinstance(target, SizelessTarget)
+        self._log: LogTarget | None = None
+        self._audited: dict[Target, AuditedKeys] = {target: AuditedKeys()}
+        self._changed = threading.Condition()
+        """Guards the fields below."""
+        self._shape, self._epoch = Shape(), 0
+        self._running: tuple[Load, Shape] | None = None
+        self._sender: SendWindow | None = None
+        self._window: deque[_Slice] = deque()
+        self._window_s = WINDOW_S
+        """Slow devices acknowledge a batch every few seconds. A shorter window would often have none."""
+        self._sliced_s = time.monotonic()
+        self._acked = 0
+        self._checker: CheckedReads | None = None
+        self._regions: TimedRegions | None = None
+        self._arrivals: PoissonArrivals | None = None
+        """They begin with the first run of a shape, and go on through its outages and audits."""
+        self._reads = Answers()
+        self.read_mode = ""
+        """The mode of the reads that `take` counts."""
+        self._audits: list[Audit] = []
+        self._problem = ""
+        self._crash: Exception | None = None
+        threading.Thread(target=self._work, name="load", daemon=True).start()
+
+    @property
+    def layout(self) -> Layout | None:
+        """The log that the load has made."""
+        return self._log.layout if self._log else None
+
+    def steer(self, knobs: Knobs, epoch: int) -> None:
+        """Follow the knobs. A new epoch causes an audit, also while the load is off."""
+        with self._changed:
+            if knobs.read_mode != self.read_mode:
+                self.read_mode, self._reads, self._checker = knobs.read_mode, Answers(), None
+            if (wanted := (Shape.of(knobs), epoch)) != (self._shape, self._epoch):
+                if wanted[0] != self._shape:
+                    self._arrivals = None
+                self._shape, self._epoch = wanted
+                self._changed.notify()
+                if self._running is not None:
+                    self._running[0].stop()
+                # Across an election, Poisson arrivals keep their places in the queue.
+                if self._sender is not None and self._arrivals is None:
+                    self._sender.withdraw("the load has changed")
+
+    def take(self) -> tuple[LoadFigures, list[Audit]]:
+        """Return the figures and the audits. `acked`, `reads`, `stale` and the audits are those since the last call."""
+        if self._crash is not None:
+            raise self._crash
+        with self._changed:
+            self._slice()
+            latencies, seconds = LatencyHistogram(), self._sliced_s - self._window[0].began_s
+            reads = Answers()
+            for part in self._window:
+                reads.merge(part.reads)
+                latencies.merge(part.latencies)
+            size = sum(part.acked_bytes for part in self._window)
+            arrivals, parts = self._arrivals, [part.regions for part in self._window]
+            queued, unsent = arrivals.backlog(time.monotonic_ns()) if arrivals else (0, 0)
+            figures = LoadFigures(
+                writes_per_s=round(latencies.count / seconds, 1),
+                bytes_per_s=round(size / seconds) if self._has_sizes else None,
+                p50_ms=latencies.quantile_ms(0.5),
+                p99_ms=latencies.quantile_ms(0.99),
+                writers=self._shape.writers,
+                acked=self._acked,
+                problem=self._problem if self._shape.writers else "",
+                reads_per_s=round(reads.latencies.count / seconds, 1),
+                read_p50_ms=reads.latencies.quantile_ms(0.5),
+                read_p99_ms=reads.latencies.quantile_ms(0.99),
+                stale_per_s=round(reads.stale / seconds, 1),
+                reads=self._reads.latencies.count,
+                stale=self._reads.stale,
+                queued=queued + (self._sender.waiting if arrivals and self._sender else 0),
+                unsent=unsent,
+                is_finishing=self._running is not None and self._running[1] != self._shape,
+                regions=tuple(
+                    region_load(x, parts, seconds) for x in self._shape.placement.regions
+                ),
+            )
+            self._reads = Answers()
+            audits, self._audits, self._acked = self._audits, [], 0
+        return figures, audits
+
+    def _slice(self) -> None:
+        """Move the newest answers into the window."""
+        load, shape = self._running or (None, Shape())
+        latencies = LatencyHistogram() if load is None else load.take_latencies()
+        size = latencies.count * (len(key_of(0)) + shape.value_bytes)
+        reads = self._checker.take() if self._checker else Answers()
+        self._reads.merge(reads)
+        regions = self._regions.take() if self._regions else {}
+        self._window.append(_Slice(self._sliced_s, latencies, size, reads, regions))
+        self._sliced_s = time.monotonic()
+        self._acked += latencies.count
+        if latencies.count or reads.latencies.count:
+            self._problem = ""
+        if not shape.is_metered:
+            self._window_s = WINDOW_S
+        elif median_ms := latencies.quantile_ms(0.5):
+            self._window_s = max(WINDOW_S, 2 * median_ms / 1000)
+            if shape.is_poisson:  # the wait in the queue says nothing about batches
+                self._window_s = min(self._window_s, 2 * OPEN_AHEAD_S)
+        while len(self._window) > 1 and self._window[1].began_s <= self._sliced_s - self._window_s:
+            self._window.popleft()
+
+    def _work(self) -> None:
+        audited = 0
+        while True:
+            with self._changed:
+                while (
+                    not self._shape.writers and self._epoch == audited and not self._has_old_log()
+                ):
+                    self._changed.wait()
+                shape, epoch = self._shape, self._epoch
+            try:
+                target = self._target_of(shape)
+                is_unsure = any(keys.has_unknown for keys in self._audited.values())
+                if epoch != audited or is_unsure or shape.keys > len(self._audited[target]):
+                    self._audit(target, shape.keys, epoch)
+                    audited = epoch
+                    continue
+                if self._log and (shape.layout or self.layout):
+                    self._log.lay_out(
+                        shape.layout if shape.writers or shape.layout == self.layout else None
+                    )
+                if shape.writers:
+                    self._write(target, shape, epoch)
+            except ClientError as error:
+                self._problem = str(error)
+                time.sleep(RETRY_S)
+            except Exception as error:  # `take` raises it, so the process ends with the cause
+                self._crash = error
+                return
+
+    def _has_old_log(self) -> bool:
+        return self.layout not in (None, self._shape.layout)
+
+    def _target_of(self, shape: Shape) -> Target:
+        if shape.layout is None or self._open_log is None:
+            return self._target
+        if self._log is None:
+            self._log = self._open_log()
+            self._audited[self._log] = AuditedKeys()
+        return self._log
+
+    def _audit(self, used: Target, wanted: int, epoch: int) -> None:
+        """Read `wanted` keys of the target in use, and all that were read before, also those of the other target."""
+        found = []
+        for target, keys in self._audited.items():
+            names = [key_of(n) for n in range(max(wanted if target is used else 0, len(keys)))]
+            found.append((keys, names, target.read(names) if names else ()))
+        lost, vanished = zip(
+            *(keys.compare(names, items) for keys, names, items in found), strict=True
+        )
+        with self._changed:
+            self._audits.append(Audit(epoch, sum(lost), sum(vanished)))
+
+    def _write(self, target: Target, shape: Shape, epoch: int) -> None:
+        keys, arrivals = self._audited[target], None
+        if shape.is_poisson:
+            arrivals = self._arrivals or PoissonArrivals(shape.rate, time.monotonic_ns())
+        due_ns = time.monotonic_ns if arrivals is None else lambda: arrivals.taken_ns
+        plan = LoadPlan(
+            keys.workload(shape.keys, shape.value_bytes), shape.writers, timeout_s=PUT_TIMEOUT_S,
+            rate=shape.rate or None, is_ceiling=bool(shape.rate) and not arrivals, arrivals=arrivals,
+        )  # fmt: skip
+        own = target.writers(shape.placement) if isinstance(target, OwnTarget) else None
+        sender = SendWindow(own or target, shape.window) if shape.window else None
+        if arrivals and not sender:
+            puts_min = max(2 * SYNCS_AHEAD, OPEN_AHEAD_BYTES // shape.value_bytes)
+            sender = SendWindow(own or target, puts_min, OPEN_AHEAD_S)
+        client: Writable = sender or own or target
+        checker = regions = None
+        if shape.read_percent and own:
+            client = ReadsAndWrites(client.put_nowait, own.get_nowait)
+            checker = CheckedReads(keys, due_ns)
+            plan = replace(
+                plan, read_percent=shape.read_percent, mode=MODES[shape.read_mode],
+                existing=[*map(key_of, range(shape.keys))], reads_apart=True,
+            )  # fmt: skip
+        if shape.placement.regions:
+            regions = TimedRegions(checker or keys, shape.placement.regions, due_ns)
+        load = Load(client, plan, regions or checker or keys)
+        load.timing = self.timing if own else None
+        with self._changed:
+            if (shape, epoch) != (self._shape, self._epoch):
+                return
+            self._running, self._sender, self._checker = (load, shape), sender, checker
+            self._arrivals, self._regions = arrivals, regions
+        try:
+            load.run()
+        finally:
+            with self._changed:
+                self._slice()
+                self._running = None

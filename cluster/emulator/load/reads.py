@@ -1,0 +1,92 @@
+"""Times the reads of the cluster's own load, and counts the stale answers.
+
+An answer is stale if it lacks a put of its key that was acknowledged before the read began. Revisions decide that,
+not values, so another client's put or delete never makes an answer look stale.
+"""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field
+from typing import Any, Final, NamedTuple
+
+from cluster.client.types import (
+    FOLLOWER,
+    LEASE,
+    LINEARIZABLE,
+    ClientConfig,
+    ClientError,
+    ReadMode,
+    stale,
+)
+from cluster.emulator.load.audit import AuditedKeys
+from cluster.emulator.load.run import LatencyHistogram
+
+MODES: Final[Mapping[str, ReadMode]] = {
+    "linearizable": LINEARIZABLE, "lease": LEASE, "follower": FOLLOWER, "stale": stale(5),
+}  # fmt: skip
+"""By the values of the knob `read_mode`."""
+PATIENT: Final = ClientConfig(request_timeout_ns=ClientConfig().request_timeout_ns_max)
+"""For reads from followers. After a few late answers, a usual client would send them to the leader for a whole term."""
+
+
+class ReadsAndWrites(NamedTuple):
+    """A client for `Load` whose reads do not wait in the `SendWindow` of its puts."""
+
+    put_nowait: Callable[[bytes, bytes, float], Any]
+    get_nowait: Callable[..., Any]
+
+
+@dataclass(slots=True)
+class Answers:
+    """The answered reads of some time."""
+
+    latencies: LatencyHistogram = field(default_factory=LatencyHistogram)
+    stale: int = 0
+
+    def merge(self, other: Answers) -> None:
+        """Add those of another time."""
+        self.latencies.merge(other.latencies)
+        self.stale += other.stale
+
+
+class _Read(NamedTuple):
+    revision_min: int
+    began_ns: int
+
+
+class CheckedReads:
+    """The `Observer` of a load that reads. It passes the puts on to the keys."""
+
+    def __init__(self, keys: AuditedKeys, due_ns: Callable[[], int] = time.monotonic_ns) -> None:
+        """`due_ns` tells when the operation that is being submitted became due."""
+        self._keys, self._due_ns = keys, due_ns
+        self._lock = threading.Lock()
+        self._answers = Answers()
+
+    def submitted(self, key: bytes, value: bytes | None) -> object:
+        """See `Observer`. After a failed operation it raises that error, which ends the run."""
+        if value is not None:
+            return self._keys.submitted(key, value)
+        if self._keys.error is not None:
+            raise self._keys.error
+        return _Read(self._keys.revision_of(key), self._due_ns())
+
+    def answered(self, operation: Any, answer: Any) -> None:
+        """See `Observer`."""
+        if not isinstance(operation, _Read):
+            self._keys.answered(operation, answer)
+        elif isinstance(answer, ClientError):
+            self._keys.error = answer
+        else:
+            with self._lock:
+                self._answers.latencies.add(time.monotonic_ns() - operation.began_ns)
+                self._answers.stale += answer.revision < operation.revision_min
+
+    def take(self) -> Answers:
+        """Return the answers since the last call. Any thread may call this."""
+        with self._lock:
+            taken, self._answers = self._answers, Answers()
+        return taken

@@ -1,0 +1,115 @@
+"""A distributed log as the target of the cluster's own load (`cluster.emulator.load.live.Target`).
+
+Every put is a record whose key chooses the partition. `cluster.emulator.load.offsets` counts the lost ones.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import secrets
+from collections.abc import Sequence
+from concurrent.futures import Future
+from typing import Final
+
+import msgspec
+
+from cluster.client.connections import Endpoints
+from cluster.client.dlog import changes
+from cluster.client.dlog.admin import Admin, new_id
+from cluster.client.dlog.writer import RECORD_OVERHEAD_BYTES, Chunk, LogWriter
+from cluster.client.types import ClientError
+from cluster.emulator.knobs.records import COPIES, LOG, Layout
+from cluster.emulator.load.offsets import AcknowledgedRecords
+from node.dlog.catalog import LogSpec
+from node.dlog.loop import Later
+from node.dlog.quorums import Replication
+from node.dlog.records import Record
+from node.kv.model import KeyValue
+from node.kv.outcomes import Outcome
+from node.limits import MIB
+from wal.common.quantities import SECOND
+from wal.common.system.clock import monotonic_ns
+
+RETAIN_BYTES: Final = 64 * MIB
+"""Of all partitions together."""
+STICKY_BLOCK: Final = 4_096
+"""Offsets for each copyset, so that the disks take turns every second or so."""
+
+
+class RecordTarget:
+    """Call `lay_out` and `read` only while no put is under way."""
+
+    def __init__(self, endpoints: Endpoints, dlog_groups: int) -> None:
+        self._admin, self._groups = Admin(endpoints), dlog_groups
+        self._writer: LogWriter | None = None
+        self._records = AcknowledgedRecords()
+        self.layout: Layout | None = None
+        """The log that it has made."""
+
+    def lay_out(self, layout: Layout | None) -> None:
+        """Make a log, unless it exists; with None, remove it. Raises `ClientError`."""
+        log = self._own_log()
+        if log is not None and self.layout == layout:
+            return
+        with contextlib.suppress(changes.NoSuchLogError):
+            self._admin.remove(LOG)
+        self._writer = self.layout = None
+        self._records.partitions.clear()
+        if layout is not None:
+            # The first partition is always in the same group, so its sequencer stays when a knob turns.
+            first_id = new_id() // self._groups * self._groups
+            self._admin.add(log := changes.divided(_spec_of(layout), layout.partitions, first_id))
+            self._admin.offsets(log)
+            self._writer = LogWriter(self._admin.session.router, log, secrets.randbits(62))
+            self.layout = layout
+
+    def put_nowait(self, key: bytes, value: bytes, timeout: float, /) -> Future[Outcome]:
+        """See `Target`."""
+        return self._admin.session.submit(lambda: self._append(key, value, timeout))
+
+    async def _append(self, key: bytes, value: bytes, timeout_s: float) -> Outcome:
+        writer, answer = self._writer, Later[Outcome | ClientError]()
+        assert writer is not None
+
+        def count(chunk: Chunk) -> None:
+            """The writer calls this in the order of the offsets."""
+            ((_, place),) = chunk.outcomes
+            answer.set(place if isinstance(place, ClientError) else self._records.add(key, *place))
+
+        size = RECORD_OVERHEAD_BYTES + len(key) + len(value)
+        deadline = monotonic_ns() + int(timeout_s * SECOND)
+        writer.write(Chunk([Record(value, key)], [size], deadline, count))
+        if isinstance(outcome := await answer, ClientError):
+            raise outcome
+        return outcome
+
+    def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
+        """See `Target`."""
+        log = self._own_log() if self._records.partitions else None
+        ends = self._admin.checkpoint(log, [*self._records.partitions]) if log else {}
+        return self._records.read(keys, {number: x.released for number, x in ends.items()})
+
+    def close(self) -> None:
+        """See `Target`."""
+        self._admin.close()
+
+    def _own_log(self) -> LogSpec | None:
+        """Return the present version of the log that it has made; None if somebody has removed it."""
+        with contextlib.suppress(changes.NoSuchLogError):
+            return self._admin.log(self._writer.log) if self._writer else None
+        return None
+
+
+def _spec_of(layout: Layout) -> LogSpec:
+    how = {
+        "n": COPIES,
+        "w": layout.write_quorum,
+        "copysets": layout.copysets,
+        "block": STICKY_BLOCK,
+    }
+    return LogSpec(
+        LOG,
+        replication=msgspec.convert(how, Replication),
+        sequencer_stores=not layout.coordinator,
+        retain_bytes=RETAIN_BYTES // layout.partitions,
+    )

@@ -1,0 +1,76 @@
+"""Spreads the cluster's own load over regions, and times each region. Every key belongs to one region."""
+
+from __future__ import annotations
+
+import threading
+import time
+from collections import defaultdict
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from typing import Any, NamedTuple
+
+from cluster.client.types import ClientError
+from cluster.emulator.load.audit import PREFIX
+from cluster.emulator.load.run import LatencyHistogram, Observer
+from cluster.emulator.status.knobs import RegionLoad
+
+
+class Origin(NamedTuple):
+    """The reads or the writes of one region."""
+
+    region: str
+    is_read: bool
+
+
+Latencies = Mapping[Origin, LatencyHistogram]
+
+
+def region_of(key: bytes, regions: Sequence[str]) -> str:
+    """Return where a key of the load is written and read. Empty: in the cluster's client region."""
+    return regions[int(key[len(PREFIX) :]) % len(regions)] if regions else ""
+
+
+class TimedRegions:
+    """An `Observer` that passes everything on to another."""
+
+    def __init__(
+        self, observer: Observer, regions: Sequence[str], due_ns: Callable[[], int]
+    ) -> None:
+        """`due_ns` tells when the operation that is being submitted became due."""
+        self._observer, self._regions, self._due_ns = observer, regions, due_ns
+        self._lock = threading.Lock()
+        self._latencies = defaultdict[Origin, LatencyHistogram](LatencyHistogram)
+
+    def submitted(self, key: bytes, value: bytes | None) -> tuple[Any, Origin, int]:
+        """See `Observer`."""
+        origin = Origin(region_of(key, self._regions), is_read=value is None)
+        return self._observer.submitted(key, value), origin, self._due_ns()
+
+    def answered(self, operation: tuple[Any, Origin, int], answer: Any) -> None:
+        """See `Observer`."""
+        inner, origin, due_ns = operation
+        self._observer.answered(inner, answer)
+        if not isinstance(answer, ClientError):
+            with self._lock:
+                self._latencies[origin].add(time.monotonic_ns() - due_ns)
+
+    def take(self) -> Latencies:
+        """Return the latencies since the last call. Any thread may call this."""
+        with self._lock:
+            taken, self._latencies = self._latencies, defaultdict(LatencyHistogram)
+        return taken
+
+
+def region_load(region: str, parts: Iterable[Latencies], seconds: float) -> RegionLoad:
+    """Add up what one region has measured in `seconds`."""
+    writes, reads = LatencyHistogram(), LatencyHistogram()
+    for part in parts:
+        for origin, latencies in part.items():
+            if origin.region == region:
+                (reads if origin.is_read else writes).merge(latencies)
+    return RegionLoad(
+        region=region,
+        writes_per_s=round(writes.count / seconds, 1),
+        p50_ms=writes.quantile_ms(0.5),
+        p99_ms=writes.quantile_ms(0.99),
+        read_p50_ms=reads.quantile_ms(0.5),
+    )

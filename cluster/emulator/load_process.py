@@ -1,0 +1,69 @@
+"""The process of the cluster's own load. The supervisor starts it when the knob `load` is first switched on.
+
+Ten times a second it sends its figures to the supervisor, whose answer has the knobs (`cluster.emulator.supervisor.own_load`).
+"""
+
+from __future__ import annotations
+
+import contextlib
+import sys
+import time
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+from cluster.common.exits import CommandError
+from cluster.emulator.kind.names import load_code
+from cluster.emulator.load.guard import LoadGuard
+from cluster.emulator.load.live import LiveLoad, LogTarget, Target
+from cluster.emulator.local import ACT_TIMEOUT_S, LocalCluster
+from cluster.emulator.status.knobs import Knobs
+from cluster.emulator.supervisor.control import Control
+from wal.common.system.clock import monotonic
+
+REPORT_S: Final = 0.1
+
+
+def target_of(cluster: LocalCluster) -> Target:
+    """Connect to what the load writes to. Raises `CommandError`."""
+    target: Target = load_code(cluster.spec.kind.code.load_target)(cluster)
+    return target
+
+
+def _open_log(cluster: LocalCluster, cleanup: contextlib.ExitStack) -> LogTarget:
+    from cluster.emulator.load.records import RecordTarget  # a load of keys needs none of this code
+
+    target = RecordTarget(cluster.endpoints(), cluster.spec.dlog_groups)
+    return cleanup.enter_context(contextlib.closing(target))
+
+
+def main(run_dir: Path) -> None:
+    """Follow the knobs until the supervisor ends. Raises `CommandError`."""
+    with (
+        LocalCluster(run_dir) as cluster,
+        Control(run_dir) as control,
+        contextlib.closing(target_of(cluster)) as target,
+        contextlib.ExitStack() as cleanup,
+    ):
+        load = LiveLoad(target, lambda: _open_log(cluster, cleanup))
+        guard, stop = LoadGuard(cluster.spec.data_dir), ""
+        sampled: list[tuple[int, int]] = []
+        while True:
+            figures, audits = load.take()
+            report = {"figures": figures, "audits": audits, "stop": stop, "layout": load.layout}
+            report["read_mode"] = load.read_mode
+            report["times"] = load.timing.find(sampled)
+            answer = control.request("load", msgspec.to_builtins(report), ACT_TIMEOUT_S)
+            sampled = answer["sampled"]
+            knobs = msgspec.convert(answer["knobs"], Knobs)
+            if not (stop := guard.reason_to_stop(knobs, monotonic())):
+                load.steer(knobs, answer["epoch"])
+                time.sleep(REPORT_S)
+
+
+if __name__ == "__main__":
+    try:
+        main(Path(sys.argv[1]))
+    except CommandError as error:
+        sys.exit(str(error))

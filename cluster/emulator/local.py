@@ -1,0 +1,755 @@
+"""`LocalCluster`: a cluster of real processes on this machine, as an object.
+
+    with LocalCluster.launch(ClusterSpec(name="t", data_dir=path, nodes=3)) as cluster:
+        cluster.wait_ready()
+        cluster.node.kill("leader")
+        cluster.net.delay("follower", by="50ms", seconds=2)
+
+`launch` keeps a lifeline: when this process ends, however it ends, the cluster goes down.
+`launch_detached` keeps none. Both go on with the cluster that the data directory holds, if its name,
+nodes and groups are those of the spec. `attach` finds a running cluster by its name or data directory.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import shlex
+import signal
+import sys
+import time
+from collections.abc import Callable, Collection, Iterable, Iterator
+from functools import partial
+from pathlib import Path
+from random import Random
+from types import TracebackType
+from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
+
+import msgspec
+
+from cluster.common.arguments import check_finished, check_has, check_seconds, check_type
+from cluster.common.exits import (
+    CommandError,
+    InconclusiveError,
+    NoClusterError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UnsupportedFaultError,
+    UsageError,
+    WaitTimeoutError,
+    exit_of_node,
+)
+from cluster.common.files.endpoints import HOST, SCHEMES, WHOLE_CLUSTER, Api, Published, Service
+from cluster.common.files.known import how_to_begin, known_clusters, why_stopped
+from cluster.common.files.outline import Outline
+from cluster.common.files.paths import (
+    SPEC_FILE,
+    FileLock,
+    Holder,
+    holder_of_data,
+    how_to_end,
+    learners_of,
+    list_runs,
+    nodes_of,
+    remove_leftover,
+    run_dir_of,
+)
+from cluster.common.files.sizes import LOAD_S_MAX, load_allowance_s, reading_allowance_s
+from cluster.common.late import LateModule
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.common.release import VERSION
+from cluster.emulator import status
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.typed_verbs import (
+    ClientVerbs,
+    ClockVerbs,
+    DiskVerbs,
+    FileVerbs,
+    NetVerbs,
+    NodeVerbs,
+)
+from cluster.emulator.knobs.pace import is_slowed
+from cluster.emulator.knobs.typed import KnobValues
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.control import (
+    REQUEST_TIMEOUT_S,
+    Control,
+    FrameStream,
+    read_messages,
+)
+from node.exits import PROGRAM_ENDS, NodeExit
+from node.hardware.notation import texts_of
+from node.system import cluster_time, forks
+from node.system.lane_paths import lane_endpoint
+from wal.arguments import expand_home
+from wal.common.system.clock import monotonic
+
+if TYPE_CHECKING:
+    from cluster.client.api import Client
+    from cluster.client.connections import Endpoints
+    from cluster.emulator import spec as specs
+    from cluster.emulator.status.sweeps import Sweep
+    from cluster.emulator.supervisor.children import processes
+    from cluster.external.maelstrom.client import GuestClient
+else:
+    specs = LateModule("cluster.emulator.spec")
+    processes = LateModule("cluster.emulator.supervisor.children.processes")
+
+READY_TIMEOUT_S: Final = 20.0
+ACT_TIMEOUT_S: Final = 210.0
+"""Longer than the timeout of any operation, because the supervisor's own error is better."""
+DOWN_TIMEOUT_S: Final = 90.0
+LOOK_S: Final = 0.05
+"""Longest pause between two frames of a wait. Each frame costs every node a reply of about 0.2 ms."""
+LOOK_S_PER_ROW: Final = 0.0003
+"""With many groups the pause is longer. The status of a busy group on one node costs a third of this."""
+STEP_VARIABLE: Final = "RAFTDECK_STEP"
+"""A lesson sets it for the commands of its script. They record it as their cause (`LocalCluster.as_step`)."""
+_DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
+"""After these exit codes, another start would fail in the same way. None: no process could be started."""
+
+
+def find_run_dir(where: str | None) -> Path:
+    """Find the cluster for `--cluster`: a name, a data directory, or None for the only running one.
+
+    `NoClusterError` names the running ones.
+    """
+    running = [run for run in list_runs() if run.alive]
+    listing = ", ".join(run.name for run in running) or "none"
+    if where is None:
+        if len(running) == 1:
+            return running[0].path
+        problem = "several clusters are running" if running else "no cluster is running"
+        remedy = f"choose one of {listing} with --cluster" if running else how_to_begin()
+        raise NoClusterError(f"{problem}; {remedy}")
+    if names_directory(where):
+        holder = holder_of_data(Path(expand_home(where)))
+        if holder is not None:
+            run_dir = Path(holder.run_dir)
+            if FileLock.is_held(run_dir) and FileLock.read_holder(run_dir) in (None, holder):
+                return run_dir
+            raise UnfitEnvironmentError(
+                f"{holder} runs, but its run directory {run_dir} was removed;"
+                f" end it with: {how_to_end(holder)}",
+            )
+    elif any(run.name == where for run in running):
+        return run_dir_of(where)
+    place = data_dir_named(where)
+    why = f"; {text}" if place and (text := why_stopped(place)) else ""
+    raise NoClusterError(f"no running cluster {where!r}; running: {listing}{why}")
+
+
+def data_dir_named(where: str) -> Path | None:
+    """Return the data directory for `--cluster`, also of a stopped cluster; None for an unknown name."""
+    if names_directory(where):
+        return Path(expand_home(where)).absolute()
+    return next((path for name, path in known_clusters() if name == where), None)
+
+
+def names_directory(where: str) -> bool:
+    """Tell whether `--cluster` is a data directory, and not a name."""
+    return os.sep in where or (Path(where) / SPEC_FILE).is_file()
+
+
+def end_cluster_of(data_dir: Path) -> Holder | None:
+    """End the cluster that uses a data directory. Return its supervisor; None if no cluster uses it.
+
+    This works also if the run directory was removed.
+    """
+    holder = holder_of_data(data_dir)
+    if holder is None or not _end_supervisor(holder.pid, holder.run_dir, str(holder)):
+        return None
+    return holder
+
+
+def _end_supervisor(pid: int, run_dir: str, name: str) -> bool:
+    """Ask a supervisor to end, and wait until it has. Return False if it was gone already."""
+    from node.system.processes import Process
+
+    try:
+        supervisor = Process(pid)
+        if command := supervisor.command_line():  # it has none while it exits
+            if run_dir not in command:
+                return False  # another process has got its pid
+            supervisor.signal(signal.SIGTERM)
+    except ProcessLookupError:
+        return False
+    if not supervisor.wait(DOWN_TIMEOUT_S):
+        raise UnfitEnvironmentError(f"{name} does not end")
+    return True
+
+
+class LocalCluster:
+    """A running cluster of processes, for one thread. `launch` starts one, and `attach` connects to one.
+
+    `node`, `net`, `disk`, `clock`, `file` and `client` have the faults as methods: `cluster.node.kill("leader")`.
+    """
+
+    def __init__(self, run_dir: Path, lifeline: int = -1) -> None:
+        check_type(
+            "run_dir", run_dir, Path, "a Path (use LocalCluster.launch or LocalCluster.attach)"
+        )
+        self.run_dir = run_dir
+        self._lifeline = lifeline
+        self._owned = lifeline >= 0
+        self._step = ""
+        self.seeds: Random | None = None
+        """If it is set, it gives a seed to every verb that has none."""
+        self._observes_clients = False
+        """See `observe_clients`."""
+        self.node = NodeVerbs("node", self.act)
+        self.disk = DiskVerbs("disk", self.act)
+        self.net = NetVerbs("net", self.act)
+        self.clock = ClockVerbs("clock", self.act)
+        self.file = FileVerbs("file", self.act)
+        self.client = ClientVerbs("client", self.act, self.client)
+        with contextlib.ExitStack() as opening:
+            self._control = opening.enter_context(Control(run_dir))
+            hello = self._control.greet()
+            cluster_time.follow(run_dir)
+            self.supervisor_pid: int = hello["pid"]
+            self._supervisor_run_dir: str = hello["run_dir"]
+            self._document = self._control.request("spec")
+            self._spec: specs.ClusterSpec | None = None
+            if hello.get("version") != VERSION or not outline_of(self).has_default_kind:
+                self._spec = self.spec  # fail now if this installation cannot read it
+            self._open = opening.pop_all()
+
+    # --- begin and end ----------------------------------------------------------------
+
+    @classmethod
+    def launch(cls, spec: specs.ClusterSpec, program: processes.NodeProgram | None = None) -> Self:
+        """Start a cluster that ends with this process. On return, its nodes are starting.
+
+        `program` is a user's program (`NodeProgram.of_guest`), a real server (`of_server`), or a special node for tests.
+        """
+        from cluster.emulator.supervisor.launch import start_supervisor
+
+        with forks.POSTPONED:
+            read_end, write_end = os.pipe()
+            forks.withhold(write_end)
+        try:
+            run_dir = start_supervisor(spec, read_end, program)
+            return cls(run_dir, write_end)
+        except BaseException:
+            forks.close(write_end)
+            raise
+        finally:
+            os.close(read_end)
+
+    @classmethod
+    def launch_detached(
+        cls, spec: specs.ClusterSpec, program: processes.NodeProgram | None = None
+    ) -> Self:
+        """Start a cluster that continues after this process ends. `program`: see `launch`."""
+        from cluster.emulator.supervisor.launch import start_supervisor
+
+        return cls(start_supervisor(spec, None, program))
+
+    @classmethod
+    def attach(cls, where: str | os.PathLike[str] | None = None) -> Self:
+        """Connect to a cluster by its name or data directory, or to the only one that runs. Raises `NoClusterError`."""
+        check_type("where", where, str | os.PathLike | None, "a name or a data directory")
+        return cls(find_run_dir(None if where is None else os.fspath(where)))
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        trace: TracebackType | None,
+    ) -> None:
+        """End the cluster if this object launched it; otherwise only disconnect."""
+        if self._owned and not sys.is_finalizing():  # then `close` ends it
+            with contextlib.suppress(CommandError):  # it has ended already
+                self.down()
+        self.close()
+
+    def close(self) -> None:
+        """Disconnect. A cluster from `launch` then ends by itself."""
+        self._open.close()
+        if self._lifeline >= 0:
+            forks.close(self._lifeline)
+            self._lifeline = -1
+
+    def down(self) -> None:
+        """End the cluster, and wait until only its data is left."""
+        self._control.refuse_fork()  # a forked child that leaves the parent's `with` block must end nothing
+        name = f"cluster {self.run_dir.name!r} (supervisor pid {self.supervisor_pid})"
+        if not _end_supervisor(self.supervisor_pid, self._supervisor_run_dir, name):
+            raise NoClusterError(f"{name} is already down")
+        with contextlib.suppress(ChildProcessError):  # it is reaped, or another process started it
+            os.waitpid(self.supervisor_pid, os.WNOHANG)
+
+    # --- looking ----------------------------------------------------------------------
+
+    @property
+    def spec(self) -> specs.ClusterSpec:
+        """The specification of the cluster."""
+        if self._spec is None:
+            data_dir = Path(self._document["data_dir"])
+            self._spec = specs.ClusterSpec.from_json(self._document["json"], data_dir)
+        return self._spec
+
+    def frame(self) -> status.frames.ClusterFrame:
+        """Return a frame of this moment: all running nodes are asked.
+
+        A node that does not answer within 250 ms has its earlier status in the frame.
+        """
+        return status.frames.ClusterFrame.decode(self._control.request("frame", {"fresh": True}))
+
+    def last_frame(self, timeout_s: float = REQUEST_TIMEOUT_S) -> status.frames.ClusterFrame:
+        """Return the latest status that the supervisor has, at most a second old."""
+        check_seconds("timeout_s", timeout_s)
+        return status.frames.ClusterFrame.decode(
+            self._control.request("frame", timeout_s=timeout_s)
+        )
+
+    def stream(self) -> FrameStream:
+        """Subscribe to ten frames a second. The caller closes the stream."""
+        return FrameStream(self.run_dir)
+
+    def events(self, since: int = 0) -> tuple[status.events.Event, ...]:
+        """Return the events after a number, oldest first."""
+        found = self._control.request("events", {"since": since})
+        return tuple(status.events.Event(**event) for event in found)
+
+    def messages(self, *, watch_s: float = 0) -> list[status.messages.MessageRecord]:
+        """Return the recorded messages up to this moment, oldest first.
+
+        Votes and rejections are always recorded. With `watch_s`, all messages are, for that time from now.
+        """
+        check_seconds("watch_s", watch_s)
+        if why := self.spec.kind.lacks("messages"):
+            raise UnsupportedFaultError(f"messages: {why}")
+        return read_messages(self._control, 0, watch_s, fresh=True)[0]
+
+    def faults(self, since: int = 0) -> tuple[status.faults.FaultTruth, ...]:
+        """Return the faults with the evidence of their effect, but not those that ended before `since` (Unix ms)."""
+        found = self._control.request("faults", {"since": since})
+        return msgspec.convert(found, tuple[status.faults.FaultTruth, ...])
+
+    def guest_client(self) -> GuestClient:
+        """Return a new client of a user's program. The caller closes it."""
+        from cluster.external.maelstrom.client import GuestClient
+
+        if not self.spec.guests:
+            raise UsageError(f"cluster {self.spec.name!r} runs no program of your own")
+        return GuestClient(self.run_dir, self.spec.nodes)
+
+    def guest_report(self) -> status.guests.GuestReport:
+        """Return the mistakes, changes of role and counts of messages of a user's program."""
+        return msgspec.convert(self._control.request("guests"), status.guests.GuestReport)
+
+    def wait_for(
+        self,
+        condition: Callable[[status.frames.ClusterFrame], bool] | str,
+        timeout_s: float = READY_TIMEOUT_S,
+        what: str = "",
+    ) -> status.frames.ClusterFrame:
+        """Return the first frame that meets a condition. Raises `WaitTimeoutError` after the timeout.
+
+        The condition may be a text as for `status --wait`: "healthy=all".
+        """
+        if isinstance(condition, str):
+            condition = status.conditions.parse_conditions(condition)
+        check_has(
+            "condition", condition, "__call__", 'a function or a string such as "healthy=all"'
+        )
+        check_seconds("timeout_s", timeout_s)
+        deadline = (began := monotonic()) + timeout_s
+        while not (is_met := condition(frame := self.frame())):
+            if monotonic() > deadline:
+                missing = getattr(condition, "missing", None)
+                why = missing(frame) if missing else what or "the condition does not hold"
+                raise WaitTimeoutError(f"not within {timeout_s:g} s: {why}")
+            waited_s = monotonic() - began  # a short wait looks more often
+            rows = len(frame.nodes) * frame.groups
+            time.sleep(max(min(LOOK_S, max(LOOK_S / 5, waited_s / 10)), rows * LOOK_S_PER_ROW))
+        check_finished("condition", is_met)
+        return frame
+
+    def wait_ready(
+        self, timeout_s: float | None = None, *, most: bool = False
+    ) -> status.frames.ClusterFrame:  # fmt: skip
+        """Wait until every node answers and knows the leader of every group; with `hold` or guests, until all answer.
+
+        If a node ends before that, its error is raised. With `most`, this happens only if
+        too few nodes remain to elect a leader. The timeout is 20 s, or that of a server's recipe, plus 30 s
+        for each whole GiB in the data directory, up to 10 GiB, and 1 s per node for each 100 groups.
+        """
+        own_wait = self.spec.kind.code.await_ready
+        if timeout_s is None:
+            timeout_s = self.spec.start_timeout_ms / 1000 if own_wait else READY_TIMEOUT_S
+            timeout_s += self.spec.nodes * (self.spec.groups // 100)
+            timeout_s += load_allowance_s(self.spec.data_dir) + max(
+                reading_allowance_s(self.spec.node_dir(node), self.spec.hardware.disk(node))
+                for node in self.spec.node_ids
+            )
+        check_seconds("timeout_s", timeout_s)
+
+        def ready(frame: status.frames.ClusterFrame) -> bool:
+            ended = [part for part in frame.nodes if not part.process.state.alive]
+            voters = {part.node for part in frame.nodes} - learners_of(self.run_dir)
+            if ended and not (most and 2 * sum(x.node in voters for x in ended) < len(voters)):
+                raise self._not_ready(ended, voters)
+            if not self.spec.kind.runs_raft or (self.spec.hold and frame.held()):
+                return all(part.fresh for part in frame.nodes if part not in ended)
+            groups = range(frame.groups)
+            alive = len(frame.nodes) - len(ended)
+            is_led = all(len(frame.following(group)) == alive for group in groups)
+            ports = (Published.read(self.run_dir, api) for api in self.spec.apis)
+            return is_led and not frame.late_brokers() and not any(x.late for x in ports)
+
+        timeout_s += specs.KEEPERS_S if self.spec.on else 0
+        timeout_s += self.spec.broker_session_ms / 1000
+        if self.spec.slow:  # time for two split votes
+            timeout_s += 3 * self.spec.timers.election_ms_max / 1000
+        for api in self.spec.apis:
+            self.api_endpoints(api, timeout_s)
+        if self.spec.metrics:
+            self.metrics_url(timeout_s)
+        for service in self.spec.services:
+            self.service_url(service, timeout_s)
+        for name in self._starting_companions():
+            self._await_companion(name, timeout_s)
+        if own_wait:
+            from cluster.emulator.kind.names import load_code
+
+            spare = (self.spec.nodes - 1) // 2 if most else 0
+            frame: status.frames.ClusterFrame = load_code(own_wait)(
+                self.spec, self.frame, timeout_s, spare
+            )
+            return frame
+        what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
+        return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
+
+    def _starting_companions(self) -> list[str]:
+        return list(self._control.request("hello").get("starting", ()))
+
+    def _await_companion(self, name: str, timeout_s: float) -> None:
+        def has_started(_: status.frames.ClusterFrame) -> bool:
+            if name not in self._starting_companions():
+                return True
+            self._raise_failure_of(name)
+            return False
+
+        self.wait_for(has_started, timeout_s, f"{name} has not started; see supervisor.log")
+
+    def _not_ready(self, ended: list[status.nodes.NodeFrame], voters: set[int]) -> CommandError:
+        """Give the reason and, if only a minority is damaged, the way to go on without it."""
+        if (code := ended[0].process.exit_code) in PROGRAM_ENDS:
+            own = [one for one in self.guest_report().mistakes if one.node == ended[0].node]
+            text = "\n".join([*(one.text for one in own[:-1]), *map(str, own[-1:])])
+            is_excused = code == NodeExit.CALL_REFUSED
+            return InconclusiveError(text) if is_excused else OperationFailedError(text)
+        error = node_error(ended[0], names=self.spec.names)
+        is_minority = 2 * sum(part.node in voters for part in ended) < len(voters)
+        if ended[0].process.exit_code in _DAMAGED and is_minority:
+            where = shlex.quote(str(self.spec.data_dir))
+            hint = f"To start the others: raftdeck up --most --data {where}"
+            return CommandError(error.exit_code, f"{error}. {hint}")
+        return error
+
+    # --- acting -----------------------------------------------------------------------
+
+    def act(
+        self, verb: str, selector: str, *, seed: int | None = None, **options: int | str
+    ) -> ActionResult:
+        """Apply a verb to nodes or their disks: `act("kill", "leader")`, `act("disk-full", "n2")`.
+
+        This is the untyped form of `cluster.disk.full("n2")`; docs/reference/faults.md has the verbs and selectors.
+        `seed` decides random choices. `options` are named as in `cluster.emulator.faults.options`. Returns when the verb
+        has taken effect. Raises `CommandError`.
+        """
+        args: dict[str, Any] = {"action": verb, "selector": selector, "caller": os.getpid()}
+        if options:
+            args["options"] = dict(options)
+        if self._step:
+            args["step"] = self._step
+        if seed is None and self.seeds is not None:
+            seed = self.seeds.randrange(1 << 32)
+        if seed is not None:
+            args["seed"] = seed
+        turns = len(self.frame().nodes) if options.get("rolling") else 1
+        done = self._control.request("act", args, turns * (ACT_TIMEOUT_S + LOAD_S_MAX))
+        return ActionResult(
+            verb,
+            selector,
+            tuple(done["nodes"]),
+            dict(done["states"]),
+            tuple(done["notes"]),
+            done.get("fault", 0),
+        )
+
+    def end_fault(self, number: int) -> str:
+        """End only the fault with this `ActionResult.fault`, and return the evidence of its effect. Raises `CommandError`."""
+        return str(self._control.request("end_fault", {"number": number}, ACT_TIMEOUT_S)["proof"])
+
+    def add_nodes(
+        self, count: int = 1, *, logs: str = "protect", learner: bool = False, region: str = ""
+    ) -> tuple[int, ...]:
+        """Add new nodes, and return their numbers when they have the data and vote. Raises `CommandError`.
+
+        A `learner` serves reads, and gets no vote until `node.promote`. `region` is one of the cluster's regions.
+        A change that would stop a distributed log is refused, unless `logs` is "stop".
+        """
+        args = {"count": count, "logs": logs, "step": self._step}
+        args |= {"learner": learner, "region": region}
+        done = self._control.request("add", args, ACT_TIMEOUT_S)
+        return tuple(done["added"])
+
+    def tune(
+        self, *, unsafe: bool = False, restart: bool = False, **changes: Unpack[KnobValues]
+    ) -> status.knobs.Knobs:
+        """Change live settings, and return all of them when the change is in force: `tune(sync="naive", sync_ms=4)`.
+
+        `unsafe` confirms a policy that gives up durability. `restart` allows a rolling restart, if a running log
+        cannot make the change. Raises `CommandError`; after a `UsageError` nothing has changed.
+        """
+        self._build_engines([changes.get("engine")])
+        if "hardware" in changes:
+            from cluster.emulator.knobs.presets import locate
+
+            # The supervisor has another working directory.
+            changes["hardware"] = locate(changes["hardware"])
+        args = {"options": changes, "unsafe": unsafe, "restart": restart, "step": self._step}
+        done = self._control.request("tune", {**args, "caller": os.getpid()}, ACT_TIMEOUT_S)
+        knobs = msgspec.convert(done, status.knobs.Knobs)
+        if "engine" in changes:
+            self._spec = dataclasses.replace(self.spec, engine=knobs.engine)
+        if (texts := texts_of(knobs)) != texts_of(self.spec):
+            self._spec = dataclasses.replace(self.spec, **texts)
+        return knobs
+
+    def sweep(
+        self,
+        knob: str,
+        values: Iterable[bool | float | str] = (),
+        *,
+        rounds: int = 3,
+        unsafe: bool = False,
+        restart: bool = False,
+        watch: Callable[[Sweep], object] = lambda _: None,
+    ) -> Sweep:
+        """Measure the cluster's own load at some values of a knob, in alternating runs: `sweep("nodes", [3, 5, 7])`.
+
+        Without values, it takes the knob's usual ones. `unsafe` and `restart` are as for `tune`, and `watch` gets
+        the sweep after each run. The settings return afterwards, also after Ctrl-C or an error.
+        Raises `CommandError`, also if the sweep ends early.
+        """
+        from cluster.emulator.knobs import sweeps
+
+        check_has("watch", watch, "__call__", "a function")
+        start = partial(
+            self.start_sweep, knob, values, rounds=rounds, unsafe=unsafe, restart=restart
+        )
+        return sweeps.run(partial(self._control.request, "sweep"), start, watch)
+
+    def start_sweep(
+        self,
+        knob: str,
+        values: Iterable[bool | float | str] = (),
+        *,
+        rounds: int = 3,
+        unsafe: bool = False,
+        restart: bool = False,
+    ) -> Sweep:
+        """Begin a `sweep`, and return at once. `ClusterFrame.sweep` has its progress."""
+        from cluster.emulator.knobs import sweeps
+
+        plan = sweeps.read_plan(knob, values, rounds, self.spec.kind)
+        self._build_engines(plan.values)
+        return sweeps.start(
+            partial(self._control.request, "sweep"), plan, unsafe=unsafe, restart=restart
+        )
+
+    def _build_engines(self, values: Collection[object]) -> None:
+        """The supervisor builds nothing, so its caller does."""
+        if "badger" in values and self.spec.kind.runs_raft:
+            from cluster.emulator.kind.engines import require_engine
+
+            require_engine("badger")
+
+    def stop_sweep(self) -> Sweep | None:
+        """Stop a running sweep, and wait until the settings are back. Return the newest sweep, if there is one."""
+        from cluster.emulator.knobs import sweeps
+
+        return sweeps.stop(partial(self._control.request, "sweep"))
+
+    @contextlib.contextmanager
+    def as_step(self, step: str) -> Iterator[None]:
+        """Record a scenario's step as the cause of all verbs and marks in a `with` block."""
+        before, self._step = self._step, step
+        try:
+            yield
+        finally:
+            self._step = before
+
+    def mark(self, text: str, effect: str = "") -> status.events.Event:
+        """Add a note to the events. `effect` is a measured value."""
+        args = {"text": text, "effect": effect, "step": self._step}
+        return status.events.Event(**self._control.request("mark", args))
+
+    # --- clients ----------------------------------------------------------------------
+
+    def endpoints(self, *, region: str = "") -> Endpoints:
+        """Return what a client needs to find the nodes. It can be passed to another process.
+
+        The client is in `region`, or else in $RAFTDECK_REGION, or else in the cluster's `client_region`.
+        """
+        from cluster.client.connections import Endpoints
+        from cluster.common.files.network import region_of_client
+        from node.raft.types import NodeId
+
+        outline = outline_of(self)
+        if not outline.has_default_kind and (why := self.spec.kind.lacks("clients")):
+            runs = f"cluster {self.spec.name!r} runs {self.spec.kind.title}"
+            raise UnsupportedFaultError(f"{runs}, and this needs raftdeck's own nodes; {why}")
+        members = nodes_of(self.run_dir) or self.spec.node_ids
+        nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
+        slow = outline.slow or is_slowed(self.run_dir)
+        region = region_of_client(self.run_dir, region)
+        return Endpoints(
+            bytes.fromhex(outline.cluster_id),
+            nodes,
+            outline.groups,
+            self.run_dir,
+            slow=slow,
+            region=region,
+            is_observed=self._observes_clients,
+        )
+
+    def server_endpoints(self, port: str = "", *, inside: bool = False) -> dict[int, str]:
+        """Return "HOST:PORT" for each node of a real server. `port` is a name in its recipe; default: the first.
+
+        With `inside`, a cluster on packets gives the addresses that hold in its own network.
+        """
+        from cluster.emulator.kind.names import load_code
+
+        if not (addresses_of := self.spec.kind.code.addresses):
+            raise UsageError(
+                f"cluster {self.spec.name!r} runs no real server; start one with --server"
+            )
+        found: dict[int, str] = load_code(addresses_of)(self.spec, port, inside=inside)
+        return found
+
+    def etcd_endpoints(self) -> dict[int, str]:
+        """Return "HOST:PORT" of etcd's API for each node. Raises `CommandError`."""
+        return self.api_endpoints("etcd")
+
+    def kafka_bootstrap(self) -> str:
+        """Return the addresses for `bootstrap.servers`, with commas between them. Raises `CommandError`."""
+        return ",".join(self.api_endpoints("kafka").values())
+
+    def api_endpoints(self, api: Api, timeout_s: float = READY_TIMEOUT_S) -> dict[int, str]:
+        """Return "HOST:PORT" of an API for each node. Raises `CommandError`."""
+        if api not in self.spec.apis:
+            text = f"cluster {self.spec.name} does not serve {api}'s API; stop it, and start it with --{api}"
+            raise UsageError(text)
+
+        def has_ports(frame: status.frames.ClusterFrame) -> bool:
+            published = Published.read(self.run_dir, api)
+            if published.problem:
+                raise UnfitEnvironmentError(
+                    f"{published.problem}; choose another --{api}-port, or 0"
+                )
+            without = learners_of(self.run_dir) if api == "kafka" else set()
+            if published.ports.keys() == {part.node for part in frame.nodes} - without:
+                return True
+            self._raise_failure_of(api)
+            return False
+
+        self.wait_for(
+            has_ports, timeout_s, f"the {api} gateway has not started; see supervisor.log"
+        )
+        return {
+            node: f"{HOST}:{port}" for node, port in Published.read(self.run_dir, api).ports.items()
+        }
+
+    def metrics_url(self, timeout_s: float = READY_TIMEOUT_S) -> str:
+        """Return the address of the metrics for Prometheus. Raises `CommandError`."""
+        host, _ = self.spec.metrics_address
+        port = self._await_port("metrics", "the exporter", "--metrics", timeout_s)
+        return f"http://{host}:{port}/metrics"
+
+    def registry_url(self) -> str:
+        """Return the address for `schema.registry.url`. Raises `CommandError`."""
+        return self.service_url("registry")
+
+    def flight_url(self) -> str:
+        """Return the address for `pyarrow.flight.connect`. Raises `CommandError`."""
+        return self.service_url("flight")
+
+    def service_url(self, service: Service, timeout_s: float = READY_TIMEOUT_S) -> str:
+        """Return the address of "registry" or "flight". Raises `CommandError`."""
+        if service not in self.spec.services:
+            text = f"cluster {self.spec.name} has no {service} gateway; stop it, and start it with --{service}"
+            raise UsageError(text)
+        port = self._await_port(service, f"the {service} port", f"--{service}-port", timeout_s)
+        return f"{SCHEMES[service]}://{HOST}:{port}"
+
+    def _await_port(
+        self, name: Service | Literal["metrics"], companion: str, flag: str, timeout_s: float
+    ) -> int:
+        def has_port(_: status.frames.ClusterFrame) -> bool:
+            published = Published.read(self.run_dir, name)
+            if published.problem:
+                raise UnfitEnvironmentError(f"{published.problem}; choose another {flag}, or 0")
+            if not published.ports:
+                self._raise_failure_of(companion)
+            return bool(published.ports)
+
+        self.wait_for(has_port, timeout_s, f"{companion} has not started; see supervisor.log")
+        return Published.read(self.run_dir, name).ports[WHOLE_CLUSTER]
+
+    def _raise_failure_of(self, child: str) -> None:
+        """Raise the reason if a child of the supervisor could not start."""
+        if failure := self._control.request("hello")["failures"].get(child):
+            raise UnfitEnvironmentError(f"{failure}; see: raftdeck doctor")
+
+    if TYPE_CHECKING:
+        client: ClientVerbs
+    else:
+
+        def client(self, *, region: str = "") -> Client:
+            """Return a new client of this cluster. The caller closes it.
+
+            `client` also has the faults of etcd's and Kafka's clients: `cluster.client.hang("leader")`.
+            """
+            from cluster.client.api import Client, timeout_for
+
+            endpoints = self.endpoints(region=region)
+            return Client(endpoints, timeout_for(endpoints))
+
+
+def observe_clients(cluster: LocalCluster, *, is_on: bool) -> None:
+    """Set `Endpoints.is_observed` for the clients that this object makes next."""
+    cluster._observes_clients = is_on
+
+
+def outline_of(cluster: LocalCluster) -> Outline:
+    """Return the settings that short commands need. This is much cheaper than the first use of `cluster.emulator.spec`."""
+    return msgspec.json.decode(cluster._document["json"], type=Outline)
+
+
+def node_error(part: status.nodes.NodeFrame, *, names: NodeNames = NUMBERED) -> CommandError:
+    """Say why a node does not run: how it ended, and its last output."""
+    process = part.process
+    if process.state is ProcessState.CRASHED and process.exit_code is process.signal is None:
+        return UnfitEnvironmentError(process.last_log[-1])
+    how = f"signal {process.signal}" if process.signal else f"exit {process.exit_code}"
+    words = process.last_log[-1] if process.last_log else "no output"
+    if process.state is not ProcessState.CRASHED:
+        return OperationFailedError(f"{names(part.node)} was {process.state.value} meanwhile")
+    return CommandError(
+        exit_of_node(process.exit_code), f"{names(part.node)} ended with {how}: {words}"
+    )
+
+
+def remove_leftovers() -> list[str]:
+    """Remove the run directories of dead supervisors; return their names."""
+    return [run.name for run in list_runs() if run.leftover and remove_leftover(run)]

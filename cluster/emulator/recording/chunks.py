@@ -1,0 +1,183 @@
+"""Reads recordings of version 1: the files `DATA/recording/NNNNNNNN.rec`. Nothing writes them any more.
+
+    file      8 "RDREC001" · u32 length · u32 CRC-32 · header, a msgpack map · records
+    record    u32 length · u32 CRC-32 of the rest · u8 kind · u64 unix_ms · u64 sequence · zlib of msgpack
+
+A run has one or more files, with the same `run` in their headers. A FULL record is an encoded frame with
+`events_to` in place of its events. A DELTA record has the changes against the last FULL of its file (see
+`_changed`). An EVENTS record is a list of events.
+
+`convert` loads a run into a temporary database with the tables of version 2. So the files stay as they are,
+and may be read-only. The frames are decoded only when they are asked for (`frame_document`).
+"""
+
+from __future__ import annotations
+
+import sqlite3
+import struct
+import zlib
+from collections.abc import Iterator
+from dataclasses import astuple, dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import msgpack
+import msgspec
+
+from cluster.common.exits import CommandError, Exit
+from cluster.emulator.recording.schema import (
+    RECORDING_DIRECTORY,
+    RunHeader,
+    decompress,
+    open_temporary,
+)
+from cluster.emulator.status.events import Event
+
+MALFORMED: Final = (ArithmeticError, AttributeError, LookupError, TypeError, ValueError, zlib.error)
+"""What a record raises that has a valid checksum, but not the expected content."""
+_MAGIC: Final = b"RDREC001"
+_SCHEMA: Final = "raftdeck.recording/1"
+_HEAD: Final = struct.Struct("<8sII")
+_HEADER_BYTES_MAX: Final = 4 << 10
+_RECORD: Final = struct.Struct("<IIBQQ")
+_CHECKED_FROM: Final = 8
+_FULL: Final = 1
+_EVENTS: Final = 3
+
+
+@dataclass(frozen=True, slots=True)
+class ChunkRun:
+    """One run, and its files, oldest first."""
+
+    header: RunHeader
+    paths: list[Path]
+
+
+def is_chunk(path: Path) -> bool:
+    """Tell whether a file begins like a recording of version 1."""
+    try:
+        with path.open("rb") as file:
+            return file.read(len(_MAGIC)) == _MAGIC
+    except OSError:
+        return False  # SQLite's attempt reports it
+
+
+def chunk_runs(place: Path) -> tuple[list[ChunkRun], list[str]]:
+    """Return the runs in a data directory, recording directory or file, and which files are unreadable."""
+    if place.is_file():
+        paths = [place] if is_chunk(place) else []
+    else:
+        pattern = "[0-9]" * 8 + ".rec"
+        paths = sorted((place / RECORDING_DIRECTORY).glob(pattern)) or sorted(place.glob(pattern))
+    runs: dict[str, ChunkRun] = {}
+    damage = []
+    for path in paths:
+        try:
+            with path.open("rb") as file:
+                name, header = _header(file.read(_HEADER_BYTES_MAX))
+        except OSError as error:
+            damage.append(f"{path}: {error.strerror}")
+        except (struct.error, msgspec.ValidationError, *MALFORMED):
+            damage.append(f"{path}: its header is truncated or damaged; the file is not read")
+        else:
+            runs.setdefault(name, ChunkRun(header, [])).paths.append(path)
+    return list(runs.values()), damage
+
+
+def _header(start: bytes) -> tuple[str, RunHeader]:
+    magic, length, crc = _HEAD.unpack_from(start)
+    body = start[_HEAD.size : _HEAD.size + length]
+    if magic != _MAGIC or zlib.crc32(body) != crc:
+        raise ValueError("bad checksum")
+    document = msgpack.unpackb(body)
+    if document["schema"] != _SCHEMA:
+        raise ValueError("unknown schema")
+    return str(document["run"]), msgspec.convert(document, RunHeader)
+
+
+def convert(run: ChunkRun) -> tuple[sqlite3.Connection, list[str]]:
+    """Return a temporary database with one run, and the damage found. Raises `CommandError`."""
+    database, damage = open_temporary(), []
+    try:
+        with database:
+            database.execute("INSERT INTO runs VALUES (1, ?, ?, ?, ?, ?)", astuple(run.header))
+            for path in run.paths:
+                content = path.read_bytes()
+                if (end := _insert(database, content)) < len(content):
+                    damage.append(
+                        f"{path}: the record at byte {end:,} is truncated or damaged;"
+                        f" {len(content) - end:,} bytes are not read"
+                    )
+    except (OSError, sqlite3.Error) as error:
+        database.close()
+        raise CommandError(Exit.UNFIT, f"{run.paths[0]}: cannot be converted: {error}") from None
+    return database, damage
+
+
+def _insert(database: sqlite3.Connection, content: bytes) -> int:
+    """Add the records of one file. Return where the readable ones end."""
+    end: int = _HEAD.size + _HEAD.unpack_from(content)[1]
+    [(last_ms,)] = database.execute("SELECT ifnull(max(unix_ms), 0) FROM frames").fetchall()
+    full = None
+    try:
+        for kind, unix_ms, sequence, body in _records(content, end):
+            if kind == _EVENTS:
+                events = msgspec.convert(_unpacked(body), list[Event])
+                database.executemany(
+                    "INSERT OR IGNORE INTO events VALUES (1, ?, ?, ?, ?, ?, ?, ?, ?, ?)",
+                    map(astuple, events),
+                )
+            else:
+                last_ms = max(last_ms, unix_ms)  # the clock may have been set back
+                added = database.execute(
+                    "INSERT INTO frames VALUES (NULL, 1, ?, ?, 0, ?, ?)",
+                    (last_ms, sequence, None if kind == _FULL else full, body),
+                )
+                full = added.lastrowid if kind == _FULL else full
+            end += _RECORD.size + len(body)
+    except (msgspec.ValidationError, *MALFORMED):
+        return end
+    return end
+
+
+def _records(content: bytes, at: int) -> Iterator[tuple[int, int, int, bytes]]:
+    while at + _RECORD.size <= len(content):
+        length, crc, kind, unix_ms, sequence = _RECORD.unpack_from(content, at)
+        end = at + _RECORD.size + length
+        if end > len(content) or zlib.crc32(content[at + _CHECKED_FROM : end]) != crc:
+            return
+        yield kind, unix_ms, sequence, content[at + _RECORD.size : end]
+        at = end
+
+
+def frame_document(body: bytes, full: bytes | None) -> tuple[int, dict[str, Any]]:
+    """Return `events_to` and the encoded frame of a record. `full` is the base of a DELTA record."""
+    document = _unpacked(body) if full is None else _changed(_unpacked(full), _unpacked(body))
+    for part in document["nodes"]:
+        for group in part["snapshot"]["groups"] if part["snapshot"] else ():
+            group["quiescent"] = group.pop("resting", False)
+    return document.pop("events_to"), document
+
+
+def _unpacked(body: bytes) -> Any:
+    return msgpack.unpackb(decompress(body, b""), strict_map_key=False)
+
+
+def _changed(old: Any, change: Any) -> Any:
+    """Apply a change in place.
+
+    It is a scalar (the new value), a map from the position of a key to its change, `[0, new value]`, or
+    `[1, {index: change}]` for a list.
+    """
+    if isinstance(change, dict):
+        keys = list(old)
+        inner = {keys[position]: each for position, each in change.items()}
+    elif not isinstance(change, list):
+        return change
+    elif change[0] == 0:
+        return change[1]
+    else:
+        inner = change[1]
+    for key, each in inner.items():
+        old[key] = _changed(old[key], each)
+    return old

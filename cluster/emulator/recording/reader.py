@@ -1,0 +1,350 @@
+"""Reads a recording: the frames and events of one run, in any order.
+
+Each question is a short query, so that the recorder of a running cluster never waits for a reader. The reader
+skips frames that are damaged, or that the recorder has just deleted.
+"""
+
+from __future__ import annotations
+
+import sqlite3
+from bisect import bisect_left, bisect_right
+from collections import deque
+from collections.abc import Iterable, Iterator, Sequence
+from contextlib import closing
+from dataclasses import dataclass, field, fields
+from functools import lru_cache
+from pathlib import Path
+from typing import Any, Final, Self
+
+import msgpack
+import msgspec
+
+from cluster.common.closing import Closing
+from cluster.common.exits import CommandError, InconclusiveError, UnfitEnvironmentError
+from cluster.emulator.recording.chunks import (
+    MALFORMED,
+    chunk_runs,
+    convert,
+    frame_document,
+    is_chunk,
+)
+from cluster.emulator.recording.schema import (
+    CHAIN_MAX,
+    READ_ERRORS,
+    RECORDING_DIRECTORY,
+    RECORDING_FILE,
+    RecordedCommand,
+    RunHeader,
+    decompress,
+    open_to_read,
+    unreadable,
+)
+from cluster.emulator.status.events import EVENTS_MAX, Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.messages import MessageRecord, gap_at, merged
+
+_EVENT_FIELDS: Final = tuple(spec.name for spec in fields(Event))
+EVENTS_KEPT_MAX: Final = 20_000
+"""Events of one run: 10 MB of them. The newest are kept."""
+FRAMES_CACHED: Final = 16
+PACKED_CACHED: Final = 64
+"""More than the number of frames that are compressed together."""
+
+
+@dataclass(frozen=True, slots=True)
+class RunSummary:
+    """One run in a recording."""
+
+    number: int
+    """Counted from 1, for the oldest run that still has frames."""
+    header: RunHeader
+    path: Path
+    key: int
+    """`runs.id` in the file; 0 in a recording of version 1."""
+    bytes: int
+    paths: tuple[Path, ...] = field(default=(), kw_only=True)
+    """All its files. Only version 1 has more than `path`."""
+
+
+def list_recordings(place: Path) -> list[RunSummary]:
+    """Return the runs in a data directory, a recording directory or one file, oldest first."""
+    earlier = [
+        RunSummary(
+            number, run.header, run.paths[0], 0, sum(path.stat().st_size for path in run.paths),
+            paths=tuple(run.paths),
+        )
+        for number, run in enumerate(chunk_runs(place)[0], 1)
+    ]  # fmt: skip
+    found = _open_at(place)
+    if found is None:
+        return earlier
+    path, database = found
+    sizes = "SELECT runs.*, (SELECT sum(length(data)) FROM frames WHERE run = runs.id) FROM runs"
+    with closing(database):
+        runs = _rows(database, path, f"{sizes} ORDER BY id")
+    return earlier + [
+        RunSummary(number, RunHeader(*header), path, key, size or 0, paths=(path,))
+        for number, (key, *header, size) in enumerate(runs, len(earlier) + 1)
+    ]
+
+
+def _open_at(place: Path) -> tuple[Path, sqlite3.Connection] | None:
+    path = _path_at(place)
+    database = None if path is None else open_to_read(path)
+    return None if path is None or database is None else (path, database)
+
+
+def _path_at(place: Path) -> Path | None:
+    if place.is_file():
+        return None if is_chunk(place) else place
+    found = (place / RECORDING_DIRECTORY / RECORDING_FILE, place / RECORDING_FILE)
+    return next((path for path in found if path.is_file()), None)
+
+
+def _rows(
+    database: sqlite3.Connection, path: Path, query: str, parameters: Iterable[Any] = ()
+) -> list[Any]:
+    """Return all rows at once, because an open query would make the recorder's log grow."""
+    try:
+        return database.execute(query, tuple(parameters)).fetchall()
+    except READ_ERRORS as error:
+        raise unreadable(path, error) from None
+
+
+def _no_run(place: Path, number: int | None, count: int) -> CommandError:
+    which = f"no run {number}; there are {count}" if count else "nothing is recorded"
+    if not count and place.is_file():
+        which += f" in it; if it is a copy, also copy the original's -wal file to {place.name}-wal"
+    return InconclusiveError(f"{place}: {which}; see: raftdeck runs ls")
+
+
+class Recording(Closing):
+    """Frames and events of one run, even while it is being written. One thread at a time."""
+
+    def __init__(
+        self, path: Path, database: sqlite3.Connection, number: int | None, *, earlier: int = 0
+    ) -> None:
+        """Read a run from an open file. `close` also closes the file. See `open`.
+
+        `earlier` runs are in other files, and come first in the numbering.
+        """
+        runs = _rows(database, path, "SELECT * FROM runs ORDER BY id")
+        count = earlier + len(runs)
+        self.number = count if number is None else number
+        if not earlier < self.number <= count:
+            raise _no_run(path, number, count)
+        self._run, *header = runs[self.number - earlier - 1]
+        self._is_converted = False
+        """Whether `frames.data` has the records of version 1."""
+        self._chunk_damage: tuple[str, ...] = ()
+        self.header = RunHeader(*header)
+        self.path = path
+        self._database = database
+        self._events: deque[Event] = deque(maxlen=EVENTS_KEPT_MAX)
+        self._frame = lru_cache(FRAMES_CACHED)(self._read_frame)
+        self._packed = lru_cache(PACKED_CACHED)(self._read_packed)
+
+    @classmethod
+    def open(cls, place: Path, number: int | None = None) -> Self:
+        """Open a data directory, recording directory or file: the newest run, or that `number`.
+
+        `CommandError`: there is no recording (unknown), the file is not a recording (usage), or it is
+        damaged or has a newer version (unfit).
+        """
+        old, damage = chunk_runs(place)
+        if old and number is None:
+            number = len(list_recordings(place))
+        if number is not None and 1 <= number <= len(old):
+            database, cut = convert(old[number - 1])
+            recording = cls(old[number - 1].paths[0], database, number, earlier=number - 1)
+            recording._is_converted, recording._chunk_damage = True, (*damage, *cut)
+            return recording
+        found = _open_at(place)
+        if found is None:
+            if damage and not old:
+                raise UnfitEnvironmentError(damage[0])
+            raise _no_run(place, number, len(old))
+        try:
+            recording = cls(*found, number, earlier=len(old))
+        except CommandError:
+            found[1].close()
+            raise
+        recording._chunk_damage = tuple(damage)
+        return recording
+
+    def close(self) -> None:
+        """Close the file."""
+        self._database.close()
+
+    @property
+    def damage(self) -> tuple[str, ...]:
+        """Return the damage that SQLite finds, as text. This reads the whole file."""
+        try:
+            found = _rows(self._database, self.path, "PRAGMA quick_check(3)")
+        except CommandError as error:
+            return (str(error),)
+        own = (f"{self.path}: {words}" for (words,) in found if words != "ok")
+        return (*self._chunk_damage, *own)
+
+    # --- frames -----------------------------------------------------------------------
+
+    def __len__(self) -> int:
+        """Return the number of frames."""
+        return len(self._find("1"))
+
+    def span(self) -> tuple[int, int] | None:
+        """Return the times of the first and the last frame (unix ms); None without frames."""
+        first = self._find("unix_ms", "ORDER BY unix_ms LIMIT 1")
+        last = self._find("unix_ms", "ORDER BY unix_ms DESC LIMIT 1")
+        return (first[0][0], last[0][0]) if first and last else None
+
+    def latest(self) -> ClusterFrame | None:
+        """Return the newest frame."""
+        return self._newest()
+
+    def frame_at(self, unix_ms: int) -> ClusterFrame | None:
+        """Return the newest frame up to that time; None if there is none."""
+        return self._newest("AND unix_ms <= ?", unix_ms)
+
+    def frame_from(self, unix_ms: int) -> ClusterFrame | None:
+        """Return the oldest frame from that time on; None if there is none."""
+        condition = f"AND unix_ms >= ? ORDER BY unix_ms, sequence LIMIT {CHAIN_MAX + 1}"
+        return next(self._known(key for (key,) in self._find("id", condition, unix_ms)), None)
+
+    def frames_since(self, sequence: int) -> Iterator[ClusterFrame]:
+        """Yield the frames after a number, oldest first."""
+        return self._range("AND sequence > ?", sequence)
+
+    def frames(self, start_ms: int, end_ms: int) -> Iterator[ClusterFrame]:
+        """Yield the frames from one time to another, both included, oldest first."""
+        return self._range("AND unix_ms BETWEEN ? AND ?", start_ms, end_ms)
+
+    def moments(self, start_ms: int, end_ms: int) -> list[int]:
+        """Return the times of the frames after one time and up to another. No frame is decompressed."""
+        condition = "AND unix_ms > ? AND unix_ms <= ? ORDER BY unix_ms"
+        return [unix_ms for (unix_ms,) in self._find("unix_ms", condition, start_ms, end_ms)]
+
+    def thinned(self, step_ms: int) -> Iterator[ClusterFrame]:
+        """Yield frames at this distance, frames with a new event, and the last one."""
+        found = self._find("unix_ms, id", "ORDER BY unix_ms, sequence")
+        times = [unix_ms for unix_ms, _ in found]
+        shown = {bisect_left(times, event.unix_ms) for event in self.events()}
+        shown.add(len(times) - 1)
+        last = -step_ms
+        for position, (unix_ms, key) in enumerate(found):
+            if unix_ms >= last + step_ms or position in shown:
+                last = unix_ms
+                yield from self._known([key])
+
+    def _find(self, columns: str, condition: str = "", *parameters: int) -> list[Any]:
+        query = f"SELECT {columns} FROM frames WHERE run = ? {condition}"  # noqa: S608  (both are texts of this class)
+        return _rows(self._database, self.path, query, (self._run, *parameters))
+
+    def _newest(self, condition: str = "", *parameters: int) -> ClusterFrame | None:
+        """Return the newest readable frame."""
+        order = f"ORDER BY unix_ms DESC, sequence DESC LIMIT {CHAIN_MAX + 1}"
+        found = self._find("id", f"{condition} {order}", *parameters)
+        return next(self._known(key for (key,) in found), None)
+
+    def _range(self, condition: str, *parameters: int) -> Iterator[ClusterFrame]:
+        found = self._find("id", f"{condition} ORDER BY unix_ms, sequence", *parameters)
+        return self._known(key for (key,) in found)
+
+    def _known(self, keys: Iterable[int]) -> Iterator[ClusterFrame]:
+        for key in keys:
+            frame = self._frame(key)
+            if frame is not None:
+                yield frame
+
+    def _read_frame(self, key: int) -> ClusterFrame | None:
+        """Return one frame; None if it was deleted meanwhile, or is damaged."""
+        try:
+            events_to, document = self._document(key)
+            frame = ClusterFrame.decode(document)
+        except (CommandError, RecursionError, *MALFORMED):
+            return None
+        return frame.with_events(self._events_to(events_to))
+
+    def _document(self, key: int) -> tuple[int, object]:
+        """Return `events_to` and the encoded frame."""
+        if self._is_converted:
+            full = "(SELECT data FROM frames AS other WHERE other.id = frames.base)"
+            return frame_document(*self._find(f"data, {full}", "AND id = ?", key)[0])
+        events_to, packed = self._packed(key)
+        return events_to, msgpack.unpackb(packed)
+
+    def _read_packed(self, key: int) -> tuple[int, bytes]:
+        """Return `events_to` and the bytes of one frame. LookupError if it was deleted meanwhile."""
+        found = self._find("events_to, base, data", "AND id = ?", key)
+        events_to, base, data = found[0]
+        return events_to, decompress(data, self._packed(base)[1] if base else b"")
+
+    # --- messages ---------------------------------------------------------------------
+
+    def messages(self, start_ms: int = 0, end_ms: int | None = None) -> list[MessageRecord]:
+        """Return the messages that were sent from one time to another, both included, with their last fates.
+
+        Recordings before version 3 have none. A damaged part is shown as a gap.
+        """
+        if _rows(self._database, self.path, "PRAGMA user_version")[0][0] < 3:
+            return []
+        end_ms = (1 << 62) if end_ms is None else end_ms
+        query = (
+            "SELECT first_ms, data FROM messages"
+            " WHERE run = ? AND last_ms >= ? AND first_ms <= ? ORDER BY id"
+        )
+        rows = _rows(self._database, self.path, query, (self._run, start_ms, end_ms))
+        return merged(
+            record
+            for first_ms, data in rows
+            for record in _messages(max(start_ms, first_ms), data)
+            if start_ms <= record.unix_ms <= end_ms
+        )
+
+    # --- events -----------------------------------------------------------------------
+
+    def events(self) -> tuple[Event, ...]:
+        """Return the events, oldest first. If there are too many, only the newest."""
+        self._read_events()
+        return tuple(self._events)
+
+    def commands(self) -> list[RecordedCommand]:
+        """Return the verbs that users gave, oldest first. Earlier releases recorded none. Raises `CommandError`."""
+        if not _rows(self._database, self.path, "PRAGMA table_info(commands)"):
+            return []
+        # An earlier release deletes a run without its commands, and uses its number again.
+        query = "SELECT * FROM commands WHERE run = ? AND unix_ms >= ? ORDER BY unix_ms, rowid"
+        rows = _rows(self._database, self.path, query, (self._run, self.header.started_unix_ms))
+        try:
+            return msgspec.convert([row[2:] for row in rows], list[RecordedCommand])
+        except msgspec.ValidationError:
+            raise UnfitEnvironmentError(f"{self.path}: its commands are damaged") from None
+
+    def _read_events(self) -> None:
+        """Read the events that are newer than the last known one."""
+        last = self._events[-1].sequence if self._events else 0
+        query = "SELECT * FROM events WHERE run = ? AND sequence > ? ORDER BY sequence"
+        rows = _rows(self._database, self.path, query, (self._run, last))
+        self._events += [event for row in rows if (event := _event(row)) is not None]
+
+    def _events_to(self, sequence: int) -> tuple[Event, ...]:
+        """Return the events that a frame showed: the newest ones up to a number."""
+        if not self._events or self._events[-1].sequence < sequence:
+            self._read_events()
+        end = bisect_right(self._events, sequence, key=lambda event: event.sequence)
+        return tuple(self._events[at] for at in range(max(0, end - EVENTS_MAX), end))
+
+
+def _messages(first_ms: int, data: bytes) -> list[MessageRecord]:
+    try:
+        return msgspec.msgpack.decode(decompress(data, b""), type=list[MessageRecord])
+    except (msgspec.DecodeError, *MALFORMED):
+        return [gap_at(first_ms * 1000, "this part of the recording is damaged")]
+
+
+def _event(row: Sequence[Any]) -> Event | None:
+    """Return the event of a row; None if it is damaged."""
+    try:
+        return msgspec.convert(dict(zip(_EVENT_FIELDS, row[1:], strict=True)), Event)
+    except msgspec.ValidationError:
+        return None

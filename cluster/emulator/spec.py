@@ -1,0 +1,441 @@
+"""`ClusterSpec`: the settings of a cluster, stored as `CLUSTER.json` in its data directory.
+
+    {"format": 7, "cluster_id": "0f…", "name": "deck", "nodes": 5, "groups": 1,
+     "members": [1, 2, 3, 5, 6], "leaving": [], "last_node": 6,
+     "heartbeat_ms": 50, "election_ms_min": 150, "election_ms_max": 300,
+     "wal": {"segment_bytes": 67108864, "fill_step_bytes": 4194304, "prepare": "recycle", …},
+     "compression": "none", "retain_bytes": 0, "retain_s": 0, "power_loss": false,
+     "recovery": "default", "seed": 1, "recording_bytes": 67108864}
+
+Cluster id, name, nodes and groups are fixed when the data directory is made, and only `tune` changes the engine.
+The rest may change from one `up` to the next.
+
+Versions 1 to 5 have the same fields, and version 6 adds `learners`. Up to version 6, `strict`, `realistic` and
+`kafka_dead_brokers` are not read, because such a file does not tell a choice from a default.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import re
+import shlex
+from dataclasses import KW_ONLY, asdict, dataclass, field, fields, replace
+from pathlib import Path
+from random import SystemRandom
+from typing import Any, Final
+
+from cluster.common.exits import (
+    CommandError,
+    MissingExtraError,
+    UnfitEnvironmentError,
+    UnsupportedFaultError,
+    UsageError,
+)
+from cluster.common.files.endpoints import APIS, HOST, SERVICE_PORTS, SERVICES, Api, Service
+from cluster.common.files.paths import SPEC_FILE, check_name
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.kind.declared import DeclaredFault
+from cluster.emulator.kind.names import DEFAULT_KIND, kind_of
+from cluster.emulator.kind.parts import Part, describe_sizes
+from cluster.emulator.kind.protocol import FREE_SETTINGS, NodeKind
+from node.config import ConfigError, NodeConfig, NodeSettings, policy_from
+from wal.arguments import expand_home
+from wal.common import extras
+from wal.policy import SyncPolicy
+
+KEEPERS_S: Final = 80.0
+"""A node on Ray gets this much longer to start, because its keeper needs a new process of Ray. On a busy host that has
+taken more than 30 s."""
+HOSTS_FILE: Final = "hosts.json"
+"""See `cluster.emulator.supervisor.hosts.placement`."""
+SPEC_FORMAT: Final = 7
+"""The version of the whole data directory. Every release checks it before it starts a node, so it must rise with
+any stored format that an earlier release would misread (`tests/releases/test_mark.py`)."""
+SPEC_BYTES_MAX: Final = 64 << 10
+STOP_TIMEOUT_MS_MAX: Final = 60_000
+RECORDING_BYTES_MAX: Final = 16 << 30
+
+_IGNORED: Final = frozenset({"entry_module", "entry_paths", "entry_options", "has_had_learners"})
+"""Earlier versions stored these. The module was run as a node, and is never run now."""
+_LENIENT: Final = ("strict", "realistic", "kafka_dead_brokers")
+"""Not read up to version 6."""
+_OF_MEMBERS: Final = ("members", "leaving", "last_node", "last_voters", "learners")
+_FIXED: Final = ("cluster_id", "name", "nodes", "groups", "dlog_groups", "engine", "server")
+_TYPES: Final = (
+    (("name", "cluster_id", "compression", "metrics", "workload", "kind_name"), str, "a text"),
+    (("power_loss", "is_scratch", "strict", "archive", "telemetry", *APIS), bool, "true or false"),
+    (SERVICES, bool, "true or false"),
+    (("members", "leaving", "last_voters", "learners"), (tuple, list), "a list of node numbers"),
+    (("data_dir",), (str, os.PathLike), "a path"),
+    (("wal",), SyncPolicy, "a SyncPolicy"),
+)
+"""The fields whose other checks do not test the type."""
+_OWN_FILES: Final = frozenset({"LOCK", "supervisor.log", "supervisor.log.1"})
+_ADDRESS = re.compile(r"(?:([A-Za-z0-9.-]{1,253}):)?([0-9]{1,9})")
+_LEFTOVER = re.compile(r"\.CLUSTER\.json\.[0-9]+\.tmp")
+"""A launcher that was killed while it wrote the first `CLUSTER.json` leaves this file."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSpec(NodeSettings):
+    """The settings of a cluster. Give all but `name`, `data_dir` and `nodes` by keyword.
+
+    A wrong one raises `UsageError`. Most are also options of `raftdeck up`: docs/reference/settings.md.
+    """
+
+    name: str
+    data_dir: Path
+    """A string is accepted, too."""
+    nodes: int = 3
+    """How many nodes the cluster had at its beginning."""
+    members: tuple[int, ...] = ()
+    """The nodes that it has now, if they have changed. Only the supervisor writes this and the next two."""
+    leaving: tuple[int, ...] = ()
+    """Members that shall leave."""
+    last_node: int = 0
+    """The highest number that a node has had. Numbers are never used again."""
+    cluster_id: str = field(default_factory=lambda: os.urandom(16).hex())
+    stop_timeout_ms: int = 5_000
+    """Maximum time for a clean stop. Then the node is killed."""
+    recording_bytes: int = 64 << 20
+    """Maximum size of the recording in the data directory (`cluster.emulator.recording.writer`); 0: none."""
+    metrics: str = ""
+    """Where the cluster serves metrics for Prometheus: "PORT" or "HOST:PORT"; "": nowhere."""
+    on: str = ""
+    """Where the nodes run: "ray" or "ray://HOST:PORT" (docs/how-to/hosts.md); "": on this machine."""
+    is_scratch: bool = False
+    """With `on`: whether the hosts delete the nodes' data when the cluster ends. For tests and benches."""
+    _: KW_ONLY
+    workload: str = ""
+    """With `guests`: the name of the workload that runs as long as the cluster; "": none."""
+    workload_rate: int = 10
+    """Its operations per second. The default is slow enough to follow on the page of messages."""
+    start_timeout_ms: int = 30_000
+    """With `server`: how long it may take to become ready. Its recipe sets this, and `stop_timeout_ms`."""
+    parts: tuple[Part, ...] = ()
+    """With `server`: the parts of the system. Its recipe sets this."""
+    declared: tuple[DeclaredFault, ...] = ()
+    """With `server`: the faults that its recipe declares."""
+    last_voters: tuple[int, ...] = ()
+    """The voters after the last complete change, with which a new group for logs begins. Empty: the first nodes.
+    Only the supervisor writes this."""
+    learners: tuple[int, ...] = ()
+    """The members that get the log and do not vote. Only the supervisor writes this."""
+    registry: bool = False
+    """Whether the cluster serves Confluent's REST API for its schemas."""
+    registry_port: int = SERVICE_PORTS["registry"]
+    """Its port on 127.0.0.1; 0: any free port."""
+    flight: bool = False
+    """Whether the cluster serves Arrow Flight for its logs and for queries."""
+    flight_port: int = SERVICE_PORTS["flight"]
+    """Its port on 127.0.0.1; 0: any free port."""
+
+    def __post_init__(self) -> None:
+        """Check every field. The first wrong one raises `UsageError`."""
+        self._check_types()
+        if not self.members:  # as in a restored cluster
+            object.__setattr__(self, "last_voters", ())
+        self._check_learners()
+        check_name(self.name)
+        _require("nodes", self.nodes, 1, self.kind.nodes_max)
+        _require("stop_timeout_ms", self.stop_timeout_ms, 1, STOP_TIMEOUT_MS_MAX)
+        _require("recording_bytes", self.recording_bytes, 0, RECORDING_BYTES_MAX)
+        if not re.fullmatch(r"[a-z-]{0,32}", self.workload):
+            raise UsageError(f"workload: {self.workload!r:.40} is not the name of a workload")
+        _require("workload_rate", self.workload_rate, 1, 1_000_000)
+        _require("start_timeout_ms", self.start_timeout_ms, 1, 180_000)
+        if self.on and self.kind is not DEFAULT_KIND:
+            raise UsageError(f"--on: {self.kind.title} runs only on this machine")
+        if self.metrics != "":
+            _require("metrics: port", self.metrics_address[1], 0, 65_535)
+        if self.on != "":
+            check_on(self.on)
+            # Ray's own ports are below 20,000, and Linux gives those from 32,768 to outgoing connections.
+            object.__setattr__(
+                self, "tcp_port", self.tcp_port or 20_000 + SystemRandom().randrange(12_000)
+            )
+            _require("tcp_port", self.tcp_port, 1, 65_000)
+        # Processes with another working directory use it, and get it as JSON.
+        object.__setattr__(self, "data_dir", Path(expand_home(self.data_dir)).absolute())
+        try:
+            str(self.data_dir).encode()
+        except UnicodeEncodeError:
+            text = (
+                f"data directory {str(self.data_dir)!r}: the path contains bytes that are not"
+                " valid text"
+            )
+            raise UsageError(f"{text}; use another directory") from None
+        try:
+            self.node_config(1, Path("/"))
+        except ConfigError as error:
+            raise UsageError(str(error)) from None
+        self._check_kind()
+        self._check_services()
+
+    def _check_learners(self) -> None:
+        if not self.learners:
+            return
+        if not all(node in self.members for node in self.learners) or not self.wanted_voters:
+            raise UsageError(
+                "learners: each must be a member, and one member must vote; to add a learner, use"
+                " raftdeck node add --learner (in Python: add_nodes(learner=True))"
+            )
+
+    def _check_services(self) -> None:
+        for name in SERVICES:
+            _require(f"{name}_port", getattr(self, f"{name}_port"), 0, 65_535)
+        if self.services and self.kind.lacks("clients"):
+            text = f"it needs raftdeck's own nodes, and this cluster runs {self.kind.title}"
+            raise UsageError(f"{self.services[0]}: {text}")
+        if self.flight and not self.dlog_groups:
+            raise UsageError("dlog_groups: Flight needs at least one group for logs")
+
+    def _check_kind(self) -> None:
+        kind, defaults = self.kind, NodeSettings()
+        for name in (one.name for one in fields(NodeSettings)):
+            is_free = name in kind.settings or name in FREE_SETTINGS
+            if not is_free and getattr(self, name) != getattr(defaults, name):
+                raise UsageError(f"{name}: {kind.refused_settings.get(name, kind.not_offered)}")
+
+    def _check_types(self) -> None:
+        for names, kind, wanted in _TYPES:
+            for name in names:
+                if not isinstance(value := getattr(self, name), kind):
+                    raise UsageError(f"{name}: {value!r:.40} is not {wanted}")
+
+    @property
+    def kind(self) -> NodeKind:
+        """What the nodes can do."""
+        return kind_of(self)
+
+    @property
+    def node_ids(self) -> tuple[int, ...]:
+        """Return the numbers of the present nodes."""
+        return self.members or tuple(range(1, self.nodes + 1))
+
+    @property
+    def wanted_voters(self) -> tuple[int, ...]:
+        """The nodes that vote when the present membership change is complete."""
+        return tuple(x for x in self.node_ids if x not in self.leaving and x not in self.learners)
+
+    @property
+    def wanted_learners(self) -> tuple[int, ...]:
+        """The learners that are not leaving."""
+        return tuple(node for node in self.learners if node not in self.leaving)
+
+    @property
+    def apis(self) -> list[Api]:
+        """The APIs of other systems that the cluster serves."""
+        return [api for api in APIS if getattr(self, api)]
+
+    @property
+    def services(self) -> list[Service]:
+        """What the cluster serves on one port each, whichever nodes are alive."""
+        return [name for name in SERVICES if getattr(self, name)]
+
+    @property
+    def names(self) -> NodeNames:
+        """The names of the nodes, for everything that people read."""
+        return NodeNames(self.nodes if self.kind.counts_from_zero else 0)
+
+    @property
+    def has_archiver(self) -> bool:
+        """Whether the supervisor runs an archiver."""
+        return self.archive or self.telemetry
+
+    @property
+    def metrics_address(self) -> tuple[str, int]:
+        """Host and port of `metrics`. Port 0 is any free port."""
+        found = _ADDRESS.fullmatch(self.metrics)
+        if found is None:
+            raise UsageError(f"metrics: {self.metrics!r} is not PORT or HOST:PORT")
+        return found[1] or HOST, int(found[2])
+
+    def require_local(self, what: str) -> None:
+        """Raise `UsageError` if the files of the nodes are on other hosts, or a real server's."""
+        if self.kind.lacks("wal"):
+            ran = self.server or self.kind.title
+            text = f"{what} needs the files of raftdeck's own nodes, and these ran {ran}"
+            raise UnsupportedFaultError(f"{text}; use that server's own tools")
+        if self.on:
+            text = f"{what} needs the files of the nodes, and these are on the hosts of Ray; see docs/how-to/hosts.md"
+            raise UsageError(text)
+
+    def node_dir(self, node: int) -> Path:
+        """Return a node's own data directory."""
+        return self.data_dir / NUMBERED(node)
+
+    def node_config(self, node: int, run_dir: Path) -> NodeConfig:
+        """Return the configuration of node `node`, with its sockets in `run_dir`."""
+        return NodeConfig(
+            cluster_id=self.cluster_id,
+            cluster_name=self.name,
+            node=node,
+            voters=tuple(range(1, self.nodes + 1)),
+            run_dir=run_dir,
+            data_dir=self.node_dir(node),
+            **self.shared_settings(),
+        )
+
+    def to_json(self) -> str:
+        """Return the content of `CLUSTER.json`. It does not contain its own place."""
+        document = asdict(self) | {"format": SPEC_FORMAT}
+        del document["data_dir"]
+        return json.dumps(document, indent=2, sort_keys=True) + "\n"
+
+    @classmethod
+    def from_json(cls, text: str | bytes, data_dir: Path) -> ClusterSpec:
+        """Decode the result of `to_json`. Any mistake raises a `CommandError`."""
+        try:
+            if len(text) > SPEC_BYTES_MAX:
+                raise ValueError(f"more than {SPEC_BYTES_MAX} bytes")
+            document = json.loads(text)
+            version = document.pop("format")
+            if type(version) is int and version > SPEC_FORMAT:
+                raise UnfitEnvironmentError(
+                    f"format {version} is newer than {SPEC_FORMAT}, the newest this version reads;"
+                    " update raftdeck",
+                )
+            if type(version) is int and version <= 6:
+                document = {name: x for name, x in document.items() if name not in _LENIENT}
+            return cls(data_dir=data_dir, **_typed(document))
+        except ConfigError as error:
+            raise UsageError(str(error)) from None
+        except (ValueError, TypeError, KeyError, AttributeError, RecursionError) as error:
+            raise UsageError(f"not a cluster description: {error!r}") from None
+
+
+def check_on(on: object) -> None:
+    """Raise `UsageError` unless this is a value for `--on`."""
+    if not isinstance(on, str) or not re.fullmatch(r"ray(://[\w.-]+:[0-9]{1,5})?", on):
+        text = f"--on {on!r}: use `ray`, or `ray://HOST:10001` for the port of Ray's client server"
+        raise UsageError(text)
+
+
+def require_extra(extra: str, module: str | None = None) -> None:
+    """Call `wal.common.extras.require`, and raise its error as `MissingExtraError`."""
+    try:
+        extras.require(extra, module)
+    except extras.ExtraError as error:
+        raise MissingExtraError(str(error)) from None
+
+
+def load_spec(data_dir: Path) -> ClusterSpec | None:
+    """Read a data directory's `CLUSTER.json`; None if there is none. Errors name the file."""
+    path = data_dir / SPEC_FILE
+    try:
+        with path.open("rb") as file:
+            text = file.read(SPEC_BYTES_MAX + 1)
+    except FileNotFoundError, NotADirectoryError:
+        return None
+    except OSError as error:
+        raise UnfitEnvironmentError(f"{path}: {error.strerror}") from None
+    try:
+        return ClusterSpec.from_json(text, data_dir)
+    except CommandError as error:
+        raise CommandError(error.exit_code, f"{path}: {error}") from None
+
+
+def prepare_data_dir(spec: ClusterSpec) -> ClusterSpec:
+    """Write `CLUSTER.json` into a new data directory, or check that the directory belongs to this cluster.
+
+    The caller holds the directory's lock. A directory with other content is refused (usage), and not
+    changed. Returns `spec` with the present nodes: they may have changed since the caller read the file.
+
+    A directory of an earlier release durably gets `SPEC_FORMAT`, so call this before a node can write to it.
+    """
+    found = load_spec(spec.data_dir)
+    if found is None:
+        names = {path.name for path in spec.data_dir.iterdir()} - _OWN_FILES
+        if others := sorted(name for name in names if not _LEFTOVER.fullmatch(name)):
+            raise UsageError(
+                f"data directory {spec.data_dir}: holds {others[0]!r} and no {SPEC_FILE};"
+                " give --data an empty directory, or one that raftdeck made",
+            )
+    else:
+        if bool(found.on) != bool(spec.on):
+            where = (
+                f"the hosts of Ray; add --on {found.on}"
+                if found.on
+                else "this machine; leave out --on"
+            )
+            raise UsageError(f"data directory {spec.data_dir}: its nodes are on {where}")
+        if found.kind is not spec.kind:
+            ran = f"its nodes ran {found.kind.title}; {found.kind.start_advice}"
+            raise UsageError(f"data directory {spec.data_dir}: {ran}")
+        if found.server == spec.server:
+            _check_same_parts(found, spec)
+        for name in _FIXED:
+            if (there := getattr(found, name)) != getattr(spec, name):
+                tune = f"start it without --engine, then run: raftdeck tune --engine {spec.engine}; or "
+                raise UsageError(
+                    f"data directory {spec.data_dir}: holds a cluster with {name} = {there}, not"
+                    f" {getattr(spec, name)}; {tune if name == 'engine' else ''}continue with {name} = {there}, or use another"
+                    " directory, or remove this cluster with: raftdeck rm"
+                    f" {shlex.quote(str(spec.data_dir))}",
+                )
+        spec = replace(spec, **{name: getattr(found, name) for name in _OF_MEMBERS})
+    try:
+        _store(spec, found)
+    except OSError as error:
+        raise UnfitEnvironmentError(
+            f"{spec.data_dir / SPEC_FILE}: {error.strerror}; no node starts until it is written;"
+            " check the directory's owner, mode and free space",
+        ) from None
+    return spec
+
+
+def _check_same_parts(found: ClusterSpec, spec: ClusterSpec) -> None:
+    """A node of one part must never start on the files of another."""
+    there, wanted = describe_sizes(found.parts), describe_sizes(spec.parts)
+    if there != wanted:
+        raise UsageError(
+            f"data directory {spec.data_dir}: holds a cluster with {there or 'no parts'}, but the"
+            f" recipe has {wanted or 'no parts'}; choose another --name or --data, or remove this"
+            f" cluster with: raftdeck rm {shlex.quote(str(spec.data_dir))}"
+        )
+
+
+def _store(spec: ClusterSpec, found: ClusterSpec | None) -> None:
+    """Write nothing if nothing has changed, so that a cluster can start on a full disk."""
+    from node.identity import write_atomically
+
+    # Each start takes the actions from the recipe.
+    spec = replace(spec, declared=tuple(one for one in spec.declared if not one.is_action))
+    path = spec.data_dir / SPEC_FILE
+    if found != spec or json.loads(path.read_bytes())["format"] != SPEC_FORMAT:
+        write_atomically(path, spec.to_json())
+    if found is None and spec.on:  # so a missing file always means a lost one
+        write_atomically(spec.data_dir / HOSTS_FILE, "{}\n")
+
+
+def _typed(document: dict[str, Any]) -> dict[str, Any]:
+    known = {spec.name for spec in fields(ClusterSpec)} - {"data_dir"}
+    if unknown := sorted(document.keys() - known - _IGNORED):
+        raise UsageError(f"unknown key {unknown[0]!r}")
+    typed = {name: value for name, value in document.items() if name in known}
+    for name in ("members", "leaving", "last_voters", "learners"):
+        if name in typed:
+            typed[name] = _node_numbers(name, typed[name])
+    if typed.get("members"):  # in an earlier version, the groups for logs have missed that change
+        typed.setdefault("dlog_groups", 0)
+    for name, kind in (("parts", tuple[Part, ...]), ("declared", tuple[DeclaredFault, ...])):
+        if name in document:
+            import msgspec
+
+            typed[name] = msgspec.convert(document[name], kind)
+    if "wal" in document:
+        typed["wal"] = policy_from(document["wal"])
+    return typed
+
+
+def _node_numbers(name: str, value: object) -> tuple[int, ...]:
+    if not isinstance(value, list) or not all(type(node) is int and node > 0 for node in value):
+        raise UsageError(f"{name}: expected a list of node numbers")
+    return tuple(value)
+
+
+def _require(name: str, value: object, low: int, high: int) -> None:
+    if type(value) is not int or not low <= value <= high:
+        raise UsageError(f"{name}: expected an integer from {low} to {high}, got {value!r}")

@@ -1,0 +1,190 @@
+"""Says who voted for whom, who refused whom and why, and whose log was repaired. Pure.
+
+It reads the rare `MessageRecord`s of Raft, for the events, `raftdeck leader why` and the report of a run.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from dataclasses import dataclass
+from typing import Final
+
+from cluster.emulator.status.messages import MessageRecord
+from cluster.emulator.status.raft_messages import discards
+from node.raft.trace import OTHER_LAST_TERM
+
+GROUPS_WATCHED: Final = 16
+"""With more groups, their elections and repairs would push all other events out of the event log."""
+REFUSALS_MAX: Final = 12
+"""Events for refusals between two elections: enough for one candidate among 11 nodes."""
+PRE_VOTES_MIN: Final = 3
+"""A voter's refusal of a pre-vote is an event when it has repeated it this often. Most elections have a few."""
+QUIET_US: Final = 30_000_000
+"""After this time without a refusal, the same refusal is an event again."""
+PRELUDE_US: Final = 1_000_000
+"""Campaigns this long before the winning one count as part of an election."""
+_ANSWERS: Final = frozenset({"PreVoteReply", "VoteReply", "ignore"})
+
+
+@dataclass(frozen=True, slots=True)
+class Notice:
+    """The parts of an `Event` that a record determines."""
+
+    kind: str
+    node: int
+    text: str
+    effect: str
+    group: int | None
+
+
+class EventFilter:
+    """Turns records into few events, however long a node campaigns and however many groups there are."""
+
+    def __init__(self, groups: int) -> None:
+        self._groups = groups
+        self._told: set[tuple[str, str, str]] = set()
+        """Voter, candidate and reason (without its numbers) of the refusals since the last election."""
+        self._pre_votes = Counter[tuple[str, str, str]]()
+        """How often each refusal of a pre-vote came in that time."""
+        self._refused_us = 0
+        self._unlisted_us: dict[str, int] = {}
+        """When each node last repaired a group that is not watched."""
+
+    def take(self, record: MessageRecord) -> Notice | None:
+        """Return the event for a new record, if it deserves one. Only group 0 has events for refusals."""
+        if record.kind == "discard":
+            return self._repair(record)
+        if record.group or record.duplicate:
+            return None
+        if record.kind == "elected":
+            self._forget()
+        return self._refusal(record) if _is_answer(record) and not _grants(record) else None
+
+    def _forget(self) -> None:
+        self._told.clear()
+        self._pre_votes.clear()
+
+    def _refusal(self, record: MessageRecord) -> Notice | None:
+        if record.at_us - self._refused_us > QUIET_US:
+            self._forget()
+        self._refused_us = record.at_us
+        key = record.sender, _candidate(record), re.sub(r"\d+", "", record.reason)
+        if record.kind == "PreVoteReply":
+            self._pre_votes[key] += 1
+            has_missed_leader = record.reason.startswith(OTHER_LAST_TERM)  # an event at once
+            if self._pre_votes[key] < PRE_VOTES_MIN and not has_missed_leader:
+                return None
+            key = "", *key[1:]  # further voters with the same reason explain nothing more
+        if key in self._told or len(self._told) > REFUSALS_MAX:
+            return None
+        self._told.add(key)
+        if len(self._told) > REFUSALS_MAX:
+            return _notice("refused", record, "more votes are refused", "see raftdeck messages")
+        where = " in group 0" if self._groups > 1 else ""
+        return _notice("refused", record, _answer_text(record) + where, record.reason)
+
+    def _repair(self, record: MessageRecord) -> Notice | None:
+        if (record.group or 0) < GROUPS_WATCHED:
+            where = f" in group {record.group}" if self._groups > 1 or record.group else ""
+            effect = f"its log differs from the leader's at index {record.fields['first']:,}"
+            return _notice("repaired", record, _repair_text(record) + where, effect)
+        before_us = self._unlisted_us.get(record.sender)
+        self._unlisted_us[record.sender] = record.at_us
+        if before_us is not None and record.at_us - before_us <= QUIET_US:
+            return None
+        text = f"{record.sender} discards entries in groups above {GROUPS_WATCHED - 1}"
+        return _notice("repaired", record, text, "see raftdeck messages")
+
+
+def _notice(kind: str, record: MessageRecord, text: str, effect: str) -> Notice:
+    return Notice(kind, int(record.sender.removeprefix("n")), text, effect, record.group)
+
+
+def began_us(records: Iterable[MessageRecord], candidate: str, end_us: int) -> int:
+    """Return when the election began in which a candidate campaigned until `end_us`.
+
+    `records` are of one group. On a slow network campaigns take longer, so the prelude grows with them.
+    """
+    timeouts = (
+        record.at_us
+        for record in records
+        if (record.kind, record.sender) == ("timeout", candidate) and record.at_us <= end_us
+    )
+    start_us = max(timeouts, default=end_us)
+    took_us = min(end_us - start_us, QUIET_US)
+    return end_us - took_us - max(PRELUDE_US, took_us)
+
+
+def ballots(records: Sequence[MessageRecord], group: int, term: int | None) -> list[str]:
+    """Describe the election of a term and what followed it; with None, the campaigns since the last election.
+
+    `records` are in the order of time. A repeated answer is told once, with its number.
+    """
+    own = [record for record in records if record.group == group and not record.duplicate]
+    won = [r for r in own if r.kind == "elected" and (term is None or r.fields["term"] <= term)]
+    if term is not None and not (won and won[-1].fields["term"] == term):
+        return []
+    last = None if term is None else won.pop()
+    if won:
+        own = [r for r in own if r.at_us > won[-1].at_us and not _is_late(r, won[-1])]
+    # Granted pre-votes decide nothing.
+    answers = [r for r in own if _is_answer(r) and (r.kind == "VoteReply" or not _grants(r))]
+    if last is not None:
+        since_us = began_us(own, last.sender, last.at_us)
+    else:
+        since_us = began_us(own, _candidate(answers[-1]), answers[-1].at_us) if answers else 0
+    repairs = [r for r in own if r.kind == "discard" and last and r.at_us >= last.at_us]
+    return [*_answer_lines(r for r in answers if r.at_us >= since_us), *map(_repair_text, repairs)]
+
+
+def _is_late(record: MessageRecord, elected: MessageRecord) -> bool:
+    """Tell whether a record answers the campaign that ended with `elected`."""
+    is_answer = _is_answer(record) and _candidate(record) == elected.sender
+    is_prompt = record.kind == "VoteReply" or record.at_us < elected.at_us + PRELUDE_US
+    return is_answer and is_prompt and record.fields["term"] <= elected.fields["term"]
+
+
+def _answer_lines(answers: Iterable[MessageRecord]) -> Iterator[str]:
+    newest: dict[tuple[str, str, str, bool], MessageRecord] = {}
+    counts = Counter[tuple[str, str, str, bool]]()
+    arrived = set()
+    for record in answers:
+        key = record.sender, _candidate(record), record.kind, _grants(record)
+        newest[key] = record
+        counts[key] += 1
+        if record.fate == "delivered":
+            arrived.add((key, record.fields["term"]))
+    for key, record in sorted(newest.items(), key=lambda item: item[1].at_us):
+        reason = f": {record.reason}" if record.reason and not _grants(record) else ""
+        times = f" (the last of {counts[key]:,})" if counts[key] > 1 else ""
+        is_stopped = record.failed or record.fate == "held"
+        has_arrived = (key, record.fields["term"]) in arrived
+        fate = f" [{record.fate_text}]" if is_stopped and not has_arrived else ""
+        yield _answer_text(record) + reason + times + fate
+
+
+def _is_answer(record: MessageRecord) -> bool:
+    return record.kind in _ANSWERS
+
+
+def _grants(record: MessageRecord) -> bool:
+    return bool(record.accepted)
+
+
+def _candidate(record: MessageRecord) -> str:
+    return record.receiver or f"n{record.fields['candidate']}"
+
+
+def _answer_text(record: MessageRecord) -> str:
+    voter, candidate = record.sender, _candidate(record)
+    if record.kind == "PreVoteReply":  # a refusal has the voter's term, not that of the campaign
+        return f"{voter} refuses {candidate} a pre-vote"
+    if _grants(record):
+        return f"{voter} votes for {candidate} in term {record.fields['term']}"
+    return f"{voter} refuses {candidate} a vote in term {record.fields['term']}"
+
+
+def _repair_text(record: MessageRecord) -> str:
+    return f"{record.sender} {discards(record.fields)}"

@@ -1,0 +1,145 @@
+"""The conditions of `status --wait`: turns `leader=1,healthy=5` into a test of frames. Pure."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from cluster.common.exits import UsageError
+from cluster.emulator.kind.parts import part_named
+from cluster.emulator.status import kafka
+from cluster.emulator.status.dlog import missing_records, repairs, stopped
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.parts import missing_leaders
+from cluster.emulator.status.readiness import caught_up_in_all_groups
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.status.tables import obstacles
+
+_TERM = re.compile(r"(?:([a-z][a-z0-9_]*):)?([a-z]+)(>=|=)([0-9]{1,3}|all)")
+_OF_HEALTH: Final = ("healthy", "caughtup")
+
+
+def _in_state(*states: ProcessState) -> Callable[[ClusterFrame], int]:
+    return lambda frame: sum(part.process.state in states for part in frame.nodes)
+
+
+def _leaders(frame: ClusterFrame) -> int:
+    if frame.parts:
+        return int(not missing_leaders(frame.serving()))
+    return sum(frame.leader(group) is not None for group in range(frame.groups))
+
+
+def _caught_up(frame: ClusterFrame) -> int:
+    if kafka.is_real(frame):
+        rows = kafka.partitions(frame)
+        lagging = {node for row in rows for node in row.replicas if node not in row.in_sync}
+        return len(set(frame.healthy()) - lagging)
+    return len(caught_up_in_all_groups(frame))
+
+
+QUANTITIES: Final[Mapping[str, tuple[str, Callable[[ClusterFrame], int]]]] = {
+    "leader": ("groups that have a leader (one group: 0 or 1)", _leaders),
+    "healthy": (
+        "nodes that follow the leader, can store entries and are not far behind",
+        lambda frame: len(frame.healthy()),
+    ),
+    "caughtup": (
+        "healthy nodes that have applied all that is committed",
+        _caught_up,
+    ),
+    "up": ("nodes that run", _in_state(ProcessState.RUNNING)),
+    "frozen": ("nodes that are paused", _in_state(ProcessState.FROZEN)),
+    "down": (
+        "nodes that are killed, stopped or crashed",
+        _in_state(ProcessState.KILLED, ProcessState.STOPPED, ProcessState.CRASHED),
+    ),
+    "leaders": ("nodes that lead a shard or a part", lambda frame: len(frame.leaders())),
+}
+
+
+@dataclass(frozen=True, slots=True)
+class _Condition:
+    name: str
+    relation: str
+    wanted: int | None
+    """None: all of them (groups for `leader`, else nodes)."""
+    part: str = ""
+    """The part of a recipe to which it is limited."""
+
+    def count(self, frame: ClusterFrame) -> tuple[int, int]:
+        """Return how many there are, and how many are required."""
+        if self.part:
+            frame = frame.of_part(part_named(frame.parts, self.part))
+        total = frame.groups if self.name == "leader" else len(frame.nodes)
+        if self.name == "leaders":
+            total = sum(part.leaders or 1 for part in frame.parts if part.has_roles) or 1
+        wanted = total if self.wanted is None else self.wanted
+        return QUANTITIES[self.name][1](frame), wanted
+
+    def holds(self, frame: ClusterFrame) -> bool:
+        have, wanted = self.count(frame)
+        return have >= wanted if self.relation == ">=" or self.wanted is None else have == wanted
+
+    def needs_logs(self, frame: ClusterFrame) -> bool:
+        """Tell whether this asks for the health of the whole cluster, which includes its distributed logs."""
+        is_all = not self.part and self.wanted in (None, len(frame.nodes))
+        return self.name in _OF_HEALTH and is_all
+
+
+@dataclass(frozen=True, slots=True)
+class Conditions:
+    """A frame must meet all of them."""
+
+    terms: tuple[_Condition, ...]
+
+    def __call__(self, frame: ClusterFrame) -> bool:
+        """Tell whether a frame meets every condition."""
+        return all(term.holds(frame) for term in self.terms) and not self._log_problems(frame)
+
+    def _log_problems(self, frame: ClusterFrame) -> list[str]:
+        is_asked = any(term.needs_logs(frame) for term in self.terms)
+        late = [f"the broker {frame.names(x)} waits for its session" for x in frame.late_brokers()]
+        if any(term.name == "caughtup" and term.needs_logs(frame) for term in self.terms):
+            late += repairs(frame)
+        if kafka.is_real(frame) and not kafka.is_replicated(frame):
+            late.append(kafka.summary(frame))
+        return stopped(frame) + missing_records(frame) + late if is_asked else []
+
+    def missing(self, frame: ClusterFrame) -> str:
+        """Describe the conditions that are not met."""
+        parts = []
+        for term in self.terms:
+            have, wanted = term.count(frame)
+            if not term.holds(frame):
+                name = f"{term.part}:{term.name}" if term.part else term.name
+                parts.append(f"{name} is {have}, wanted {term.relation}{wanted}")
+                if (name, term.relation) == ("leader", "=") and 0 < wanted < frame.groups:
+                    parts[-1] += (
+                        f" (it counts the leaders of all {frame.groups} groups; use leader=all)"
+                    )
+        if any(term.name in _OF_HEALTH and not term.holds(frame) for term in self.terms):
+            parts += obstacles(frame)
+        if any(term.name == "caughtup" for term in self.terms):
+            silent = (part.node for part in frame.nodes if not part.knows("commit"))
+            parts += [f"{frame.names(node)} reports no commit index" for node in silent]
+        if logs := self._log_problems(frame):
+            parts.append(logs[0] + (f" (and {len(logs) - 1} more)" if logs[1:] else ""))
+        return "; ".join(parts)
+
+
+def parse_conditions(text: str) -> Conditions:
+    """Parse `NAME=N` or `NAME>=N`, separated by commas. N may be `all`, and NAME may be `PART:NAME`. Otherwise a usage error."""
+    terms = []
+    for part in text.split(","):
+        match = _TERM.fullmatch(part.strip())
+        if not match or match[2] not in QUANTITIES:
+            names = ", ".join(QUANTITIES)
+            raise UsageError(
+                f"--wait {part!r}: write NAME=N or NAME>=N, where NAME is one of {names}"
+                " and N a number or 'all'",
+            )
+        wanted = None if match[4] == "all" else int(match[4])
+        terms.append(_Condition(match[2], match[3], wanted, match[1] or ""))
+    return Conditions(tuple(terms))

@@ -1,0 +1,43 @@
+"""What a frame says about emulated machines. `cluster.emulator.status.device_watch` measures it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+
+@dataclass(frozen=True, slots=True)
+class DeviceLoad:
+    """The use of one emulated device in the last two seconds."""
+
+    node: int
+    device: str
+    """"disk", or a direction of the NIC: "sent" or "received"."""
+    busy: float
+    """The share of the time, from 0 to 1."""
+    bytes_per_s: float
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Emulation:
+    """What the hardware allows, what limits the cluster now, and whether this computer keeps up. None is unknown."""
+
+    devices: tuple[DeviceLoad, ...] = ()
+    busiest: DeviceLoad | None = None
+    """The busiest of the devices for which writes wait."""
+    full: DeviceLoad | None = None
+    """The same, if it is full."""
+    copies: int | None = None
+    """How often each write passes that device."""
+    allowed_bytes_per_s: float | None = None
+    """The most keys and values that this hardware can take, by formula."""
+    least_write_ms: float | None = None
+    """What a write takes at the client for distances and one sync, by formula."""
+    late_ms: float = 0
+    """By how much this computer overruns the emulated waits of a write."""
+    host_problem: str = ""
+    """Why this computer limits the results; empty if it keeps up."""
+
+    def busy(self, node: int, *devices: str) -> float | None:
+        """Return the share of the busiest of some devices of a node."""
+        own = (x.busy for x in self.devices if x.node == node and x.device in devices)
+        return max(own, default=None)

@@ -1,0 +1,276 @@
+"""The figures of a whole cluster: writes, their latency, and the bytes that they cause.
+
+`status`, the dashboard and the report all take them from here (docs/reference/figures.md).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Final, NamedTuple
+
+from cluster.emulator.status.catch_up import WayBack, outcome_text, phases_text
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import lacks_wal, listed
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.reads import read_lines, reads_of
+from cluster.emulator.status.significance import MachineLoad
+from cluster.emulator.status.symbols import UNKNOWN
+from node.status.returns import WAITING
+
+SLOW_RATE: Final = 99_500
+"""Bytes per second. A lower rate would keep only one digit in MB/s."""
+
+
+class Figures(NamedTuple):
+    """Rates cover the last second, and latencies the last two. None is unknown."""
+
+    writes_per_s: float | None = None
+    """Acknowledged writes of all clients, in all groups and distributed logs."""
+    p50_ms: float | None = None
+    p99_ms: float | None = None
+    at_client: bool = False
+    """Whether the cluster's own load measured the latencies. If not, they are those of the slowest leader."""
+    user_bytes_per_s: float | None = None
+    """Keys, values and records of the acknowledged writes, counted once."""
+    wal_bytes_per_s: float | None = None
+    """The logs of all nodes."""
+    all_bytes_per_s: float | None = None
+    """Everything that all nodes write to files: logs and their preallocation, engines and snapshots."""
+    machine: MachineLoad | None = None
+    of_records: bool = False
+    """Whether the cluster's own load writes records, which do not pass through Raft's log."""
+    engine_mb: float | None = None
+    """The space that the engines of all nodes take on disk."""
+    prepared_bytes_per_s: float = 0.0
+    """The zeros among `all_bytes_per_s`. They prepare segments for later writes, some MiB at a time."""
+    reads_per_s: float | None = None
+    """Answered gets and ranges of all clients."""
+    read_p50_ms: float | None = None
+    read_p99_ms: float | None = None
+    stale_per_s: float | None = None
+    """Only the cluster's own load can tell that an answer is stale."""
+
+    @property
+    def data_bytes_per_s(self) -> float | None:
+        """All bytes without the prepared ones."""
+        whole = self.all_bytes_per_s
+        return None if whole is None else max(0, whole - self.prepared_bytes_per_s)
+
+    @property
+    def measured_at(self) -> str:
+        """Where the latencies were measured."""
+        return "client" if self.at_client else "leader"
+
+
+def figures_of(frame: ClusterFrame) -> Figures:
+    """Add up the nodes that run and answer. The writes that a lost leader has acknowledged count too.
+
+    A sum to which a late node may contribute is unknown.
+    """
+    figures = _reported_figures(frame)
+    if not (late := frame.late()):
+        return figures
+    figures = figures._replace(
+        wal_bytes_per_s=None, all_bytes_per_s=None, prepared_bytes_per_s=0, engine_mb=None
+    )
+    if not figures.writes_per_s or any(_acknowledges(frame.node(node)) for node in late):
+        figures = figures._replace(writes_per_s=None, user_bytes_per_s=None)
+        return figures if figures.at_client else figures._replace(p50_ms=None, p99_ms=None)
+    return figures
+
+
+def _acknowledges(part: NodeFrame) -> bool:
+    """Tell whether a node took writes, or could take them, when it last reported."""
+    leads = part.snapshot and any(group.role == "leader" for group in part.snapshot.groups)
+    return bool(leads or (part.rates and part.rates.writes_per_s))
+
+
+def _reported_figures(frame: ClusterFrame) -> Figures:
+    parts = [part for part in frame.nodes if part.fresh]
+    rates = [part.rates for part in parts if part.rates]
+    answered = [*rates, *(part.parting_rates for part in frame.nodes if part.parting_rates)]
+    if any(part.rates is None and _acknowledges(part) for part in parts):
+        answered = []  # the followers' zeros say nothing
+    logs = [p.rates for p in parts if p.rates and p.knows("wal") and not lacks_wal(p, frame.kind)]
+    timed = [
+        writes
+        for part in parts
+        if part.rates and part.rates.writes_per_s and part.snapshot
+        if (writes := part.snapshot.writes) and writes.p50_ns
+    ]
+    figures = Figures(
+        writes_per_s=_sum(rate.writes_per_s for rate in answered),
+        p50_ms=max((writes.p50_ns / 1e6 for writes in timed), default=None),
+        p99_ms=max((writes.p99_ns / 1e6 for writes in timed), default=None),
+        user_bytes_per_s=_sum(rate.user_bytes_per_s for rate in answered),
+        wal_bytes_per_s=_sum(rate.log_bytes_per_s for rate in logs),
+        all_bytes_per_s=_sum(rate.file_bytes_per_s for rate in rates),
+        **reads_of(frame)._asdict(),
+        machine=frame.machine,
+        prepared_bytes_per_s=sum(rate.prepared_bytes_per_s for rate in rates),
+        engine_mb=_engine_mb(frame),
+        of_records=frame.knobs is not None and frame.knobs.load and frame.knobs.writes_records,
+    )
+    if figures.all_bytes_per_s is not None and (frame.knobs is None or frame.knobs.is_durable):
+        # A log counts a batch after its sync, and the kernel before it. The whole must not trail its part.
+        whole = max(
+            figures.all_bytes_per_s, (figures.wal_bytes_per_s or 0) + figures.prepared_bytes_per_s
+        )
+        figures = figures._replace(all_bytes_per_s=whole)
+    load = frame.load
+    if load is None or frame.knobs is None or not frame.knobs.load:
+        return figures
+    if figures.writes_per_s is None:  # a real server does not count them
+        figures = figures._replace(
+            writes_per_s=load.writes_per_s, user_bytes_per_s=load.bytes_per_s
+        )
+    if load.p50_ms is None or not (figures.writes_per_s or frame.late()):
+        return figures
+    return figures._replace(p50_ms=load.p50_ms, p99_ms=load.p99_ms, at_client=True)
+
+
+def _engine_mb(frame: ClusterFrame) -> float | None:
+    sizes = [part.snapshot.map.file_bytes for part in frame.nodes if part.fresh and part.snapshot]
+    return sum(sizes) / 1e6 if sizes and min(sizes) >= 0 else None
+
+
+def entries_per_fsync(frame: ClusterFrame) -> float | None:
+    """Return how many entries share an fsync on the leader; None if it does not sync, or the load writes records."""
+    leader = frame.leader()
+    rates = frame.node(leader).rates if leader and frame.node(leader).fresh else None
+    return rates.shown_entries_per_fsync if rates and not figures_of(frame).of_records else None
+
+
+def log_bytes_per_s(part: NodeFrame) -> float | None:
+    """Return what a node writes to Raft's log and to distributed logs; None if it does not report."""
+    rates = part.rates if part.fresh else None
+    return None if rates is None else rates.log_bytes_per_s
+
+
+def amplification(moments: Iterable[Figures]) -> float | None:
+    """Return the bytes that all nodes wrote for each byte of the user; None without writes.
+
+    Pass several seconds, because snapshots and compactions come in bursts. Prepared zeros do not count:
+    at a low rate, one step of them serves minutes of writes.
+    The logs count even if the kernel has not seen them, as in power-loss mode without syncs.
+    """
+    user = written = logged = 0.0
+    for figures in moments:
+        if figures.user_bytes_per_s is not None and figures.data_bytes_per_s is not None:
+            user += figures.user_bytes_per_s
+            written += figures.data_bytes_per_s
+            logged += figures.wal_bytes_per_s or 0
+    return max(written, logged) / user if user else None
+
+
+def megabytes(bytes_per_s: float | None) -> str:
+    """Format a rate as MB/s, without the unit. Only nothing at all is 0."""
+    if bytes_per_s is None:
+        return UNKNOWN
+    value = bytes_per_s / 1e6
+    if value < 0.001:
+        return "<0.001" if value else "0"
+    return f"{value:,.{3 if value < 0.01 else 2 if value < 1 else 1 if value < 1000 else 0}f}"
+
+
+def rate_text(bytes_per_s: float | None) -> str:
+    """Format a rate with its unit: MB/s, or kB/s below `SLOW_RATE`."""
+    if not bytes_per_s or bytes_per_s >= SLOW_RATE:
+        return f"{megabytes(bytes_per_s)} MB/s"
+    value = bytes_per_s / 1000
+    return "<0.1 kB/s" if value < 0.1 else f"{value:.{1 if value < 9.95 else 0}f} kB/s"
+
+
+def short_number(value: float | None) -> str:
+    """Format a latency or a factor, with one decimal below 100."""
+    return UNKNOWN if value is None else f"{value:.1f}" if value < 99.95 else f"{value:.0f}"
+
+
+def new_values(change: str) -> str:
+    """Shorten the text of a change of settings for a chart: "writers: 64 → 1" becomes "writers 1"."""
+    return re.sub(r": (?:[^;]|;(?! ))* →", "", change)
+
+
+def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
+    """Return the lines of `status` about current writes, and about the disks of dead nodes."""
+    lines, now = [], figures_of(replace(frame, load=None))  # the load has a line of its own
+    if now.writes_per_s:
+        lines.append(
+            f"all clients: {now.writes_per_s:,.0f} writes/s; at the leader,"
+            f" median {short_number(now.p50_ms)} ms, p99 {short_number(now.p99_ms)} ms"
+        )
+        lines.append(
+            f"written: payload {rate_text(now.user_bytes_per_s)}, WALs {rate_text(now.wal_bytes_per_s)},"
+            f" all files {rate_text(now.all_bytes_per_s)}"
+            + (
+                f" ({rate_text(zeros)} of it prepares segments)"
+                if (zeros := now.prepared_bytes_per_s)
+                else ""
+            )
+        )
+        if frame.write_time is not None:
+            lines.append(str(frame.write_time))
+            if frame.emulation is None:  # otherwise `limit_phrases` gives the one diagnosis
+                lines.append(f"bottleneck: {frame.write_time.verdict}")
+    lines += read_lines(frame)
+    lines += [disk_line(frame, part) for part in listed(frame) if part.fresh and part.disk]
+    for part in frame.nodes if frame.kind.reports_log else ():
+        if not part.process.state.alive and (state := part.last_group(group)):
+            lines.append(
+                f"{frame.names(part.node)} last reported on disk:"
+                f" term {state.term}, entries up to {state.durable:,}"
+            )
+    return lines
+
+
+def with_awaited(frame: ClusterFrame, way: WayBack) -> WayBack:
+    """Rename the phase "waiting for a leader" for display, once every group has one.
+
+    A node stays in that phase until it has heard the leader, and the leader has committed an entry of its own term.
+    """
+    if way.phase != WAITING:
+        return way
+    phase = "waiting for a commit"
+    for group in range(frame.groups):
+        leader, state = frame.leader(group), frame.node(way.node).group(group)
+        if leader is None or state is None:
+            return way
+        if state.leader != leader:
+            phase = f"no contact with {frame.names(leader)}"
+    return replace(way, phase=phase)
+
+
+def return_lines(frame: ClusterFrame) -> list[str]:
+    """Return the lines of `status` about the returns that are under way, or have ended in the last minute."""
+    lines = []
+    for way in filter(None, (part.way_back for part in frame.nodes)):
+        if not way.is_over or frame.unix_ms - way.began_unix_ms < 1000 * (way.seconds + 60):
+            outcome = outcome_text(with_awaited(frame, way))
+            lines += [f"{frame.names(way.node)} {outcome}", f"  {phases_text(way)}"]
+    return lines
+
+
+def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
+    """Say what a watched node does with its disk, and what a power cut would lose now."""
+    disk, rates = part.disk, part.rates.disk if part.rates else None
+    assert disk is not None
+    work = "no fsync now"
+    if rates is not None and rates.bytes_per_fsync is not None:
+        work = (
+            f"{rates.fsyncs_per_s:,.0f} fsyncs/s, median {short_number(disk.fsync_p50_ns / 1e6)} ms,"
+            f" p99 {short_number(disk.fsync_p99_ns / 1e6)} ms, {rates.bytes_per_fsync:,.0f} bytes per fsync"
+        )
+    changes = "change of a name" if disk.unsynced_names == 1 else "changes of names"
+    names = f" and {disk.unsynced_names:,} {changes}" if disk.unsynced_names else ""
+    risk = f"a power cut would lose {disk.unsynced_bytes:,} bytes{names}"
+    if disk.doubt:
+        risk = f"a power cut would prove nothing: {disk.doubt}"
+    written = rate_text(rates.bytes_per_s if rates else None)
+    return f"{frame.names(part.node)} disk: {work}, {written}; {risk}"
+
+
+def _sum(values: Iterable[float | None]) -> float | None:
+    known = [value for value in values if value is not None]
+    return sum(known) if known else None

@@ -1,0 +1,609 @@
+"""`ClusterFrame`: the state of a whole cluster at one moment, for every reader.
+
+A supervisor merges what nodes say of themselves (protocol truth: `NodeSnapshot`) with what the
+kernel says of them (process truth) into an immutable frame. Dashboard, `status`, recorder, JSON
+and checkers consume frames and nothing else. What is not known is None, never an invented 0: a
+dead node has no snapshot, a node that has not answered lately has an old one and its age.
+
+On the wire a frame is a map of plain values (msgpack, JSON alike) with `schema`
+"raftdeck.frame/1". New fields may appear within a schema version; readers ignore unknown ones.
+
+A frame is a consistent cut. Only groups that changed are sent. A
+node that stays silent for 0.3 s is shown with the age of its last status. With a subscriber there are ten frames a
+second (five above six nodes), otherwise one, plus one for each event. Frames take at most a quarter of a core, and list
+at most 64 groups, active ones first.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping
+from dataclasses import dataclass, field, replace
+from math import inf
+from typing import Any, Final
+
+import msgspec
+
+from cluster.common.names import NodeNames
+from cluster.emulator.kind.declared import DeclaredFault
+from cluster.emulator.kind.names import kind_of
+from cluster.emulator.kind.parts import Part
+from cluster.emulator.kind.protocol import NodeKind
+from cluster.emulator.status.brokers import BrokerSessions
+from cluster.emulator.status.emulation import Emulation
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.faults import HOLD, FaultTruth
+from cluster.emulator.status.knobs import Knobs, LoadFigures
+from cluster.emulator.status.nodes import FRESH_MS, NodeFrame
+from cluster.emulator.status.obstacles import FAR_BEHIND_ENTRIES, STALLED_NS, Obstacle
+from cluster.emulator.status.significance import MachineLoad
+from cluster.emulator.status.sweeps import Sweep
+from cluster.emulator.status.traffic import ClientFigures
+from cluster.emulator.status.write_time import WriteTime
+from node.dlog.status import PartitionSnapshot
+from node.hardware.machines import Hardware
+from node.hardware.notation import read_hardware, texts_of
+from node.raft.progress import ProgressState
+from node.raft.quorum import quorum_size
+from node.status.metrics import GroupSnapshot, LagSnapshot
+
+LATE_MS_MAX: Final = 30_000
+UNANSWERED_MS_MAX: Final = 10_000
+"""The lower limit for a late status while the cluster's own load reports that it gets no answers."""
+FRAME_SCHEMA: Final = "raftdeck.frame/1"
+LOST_MS: Final = 9_000
+"""If no fault explains a node's silence, it has failed only after this time: the session of a Kafka broker."""
+_NO_HARDWARE: Final = Hardware()
+MOMENT_MS: Final = 50
+"""Statuses with a larger distance are from different times, and are not compared."""
+
+
+class FrameError(ValueError):
+    """Bytes that are not a frame, or have a schema that this version does not read."""
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterFrame:
+    """A whole cluster at one moment. `sequence` grows by one per frame of a supervisor."""
+
+    sequence: int
+    unix_ms: int
+    cluster_id: str
+    name: str
+    supervisor_pid: int
+    groups: int
+    nodes: tuple[NodeFrame, ...]
+    events: tuple[Event, ...] = ()
+    recording: bool | None = None
+    """Whether the supervisor records its frames; None if unknown."""
+    faults: tuple[FaultTruth, ...] = ()
+    """The active faults."""
+    guests: bool = field(default=False, kw_only=True)
+    """Whether the nodes run a user's program. Such a node has a group only once its status or its messages show a role."""
+    brokers: BrokerSessions | None = field(default=None, kw_only=True)
+    """Only a cluster with Kafka's gateways has them."""
+    knobs: Knobs | None = field(default=None, kw_only=True)
+    """The live settings in force. Recordings of earlier releases have none."""
+    load: LoadFigures | None = field(default=None, kw_only=True)
+    """None until the cluster's own load has run."""
+    machine: MachineLoad | None = field(default=None, kw_only=True)
+    """How busy the supervisor's machine is. It is measured only while the cluster takes writes."""
+    sweep: Sweep | None = field(default=None, kw_only=True)
+    """The running sweep, or the last one until a knob is turned."""
+    write_time: WriteTime | None = field(default=None, kw_only=True)
+    """Where a write's time goes. None without writes to raftdeck's own map, and in recordings of earlier releases."""
+    server: str = field(default="", kw_only=True)
+    """The name of the real server that the nodes run."""
+    kind_name: str = field(default="", kw_only=True)
+    """The name of a kind of node that does not come with raftdeck."""
+    parts: tuple[Part, ...] = field(default=(), kw_only=True)
+    """The parts of a system of real servers. The leader and the quorum are those of the part that serves clients."""
+    declared: tuple[DeclaredFault, ...] = field(default=(), kw_only=True)
+    """The faults that the recipe of a real server declares."""
+    clients: ClientFigures | None = field(default=None, kw_only=True)
+    """Only while a test runs a workload through a user's client."""
+    emulation: Emulation | None = field(default=None, kw_only=True)
+    """Only a cluster on emulated hardware has it."""
+    started_unix_ms: int | None = field(default=None, kw_only=True)
+    """When this run of the cluster began. Recordings of earlier releases do not tell."""
+
+    @property
+    def kind(self) -> NodeKind:
+        """What the nodes can do."""
+        return kind_of(self)
+
+    @property
+    def hardware(self) -> Hardware:
+        """The emulated machines. It is false if there are none."""
+        knobs = self.knobs
+        if knobs is None or not (knobs.disk or knobs.nic or knobs.regions):
+            return _NO_HARDWARE
+        return read_hardware(**texts_of(knobs))
+
+    @property
+    def names(self) -> NodeNames:
+        """The names of the nodes, for everything that people read."""
+        return NodeNames(len(self.nodes) if self.kind.counts_from_zero else 0)
+
+    def node(self, node: int) -> NodeFrame:
+        """Return one node's part; KeyError if there is no such node."""
+        for part in self.nodes:
+            if part.node == node:
+                return part
+        raise KeyError(node)
+
+    def of_part(self, part: Part) -> ClusterFrame:
+        """Return the frame with only the nodes of one of its `parts`."""
+        own = tuple(one for one in self.nodes if one.node in part.nodes)
+        return replace(self, nodes=own, parts=(part,))
+
+    def by_part(self) -> tuple[ClusterFrame, ...]:
+        """Return a frame for each of its `parts`; without parts, only this one."""
+        return tuple(map(self.of_part, self.parts)) if self.parts[1:] else (self,)
+
+    def around(self, node: int) -> ClusterFrame:
+        """Return the frame of a node's own part; without parts, this one."""
+        own = (self.of_part(part) for part in self.parts if node in part.nodes)
+        return next(own, self) if self.parts[1:] else self
+
+    def serving(self) -> ClusterFrame:
+        """Return the frame of the part that serves clients; without parts, this one."""
+        own = (self.of_part(part) for part in self.parts if part.serves_clients)
+        return next(own) if self.parts[1:] else self
+
+    def claimants(self, group: int = 0) -> tuple[int, ...]:
+        """Return the nodes with a fresh status that claim to lead, rightly or not."""
+        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
+        return tuple(node for node, state in states if state and state.role == "leader")
+
+    def leaders(self, group: int = 0) -> tuple[int, ...]:
+        """Return the leader of each part, and all leaders of a sharded one."""
+        if self.parts[1:]:
+            return tuple(node for own in self.by_part() for node in own.leaders(group))
+        if self._is_sharded:
+            return self.claimants(group)
+        return () if (leader := self.leader(group)) is None else (leader,)
+
+    @property
+    def _is_sharded(self) -> bool:
+        return any(part.is_sharded for part in self.parts)
+
+    def held(self) -> set[int]:
+        """Return the nodes whose messages and timers are held."""
+        return {node for fault in self.faults if fault.action == HOLD for node in fault.nodes}
+
+    def leader(self, group: int = 0) -> int | None:
+        """Return the leader of a group: of the nodes with a fresh status that lead, the one with the highest term.
+
+        A frozen or cut-off leader of an older term may still claim to lead. It does not count.
+        A leader whose status is late counts while a node with a fresh status follows it and hears it.
+        """
+        claims = [
+            (state.term, part.server.leads_since_ns if part.server else 0, part.node)
+            for part in self.serving().nodes
+            if (state := part.group(group)) is not None and state.role == "leader"
+            if part.fresh or (part.is_overdue and self._is_followed(part.node, state))
+        ]
+        return max(claims)[-1] if claims else None
+
+    def _is_followed(self, node: int, leading: GroupSnapshot) -> bool:
+        states = (part.group(leading.group) for part in self.nodes if part.has_heard(node))
+        return any(x and (x.leader, x.term) == (node, leading.term) for x in states)
+
+    def _is_at_work(self, part: NodeFrame) -> bool:
+        """Tell whether a node's own status, or that of another node, proves that it works."""
+        return part.fresh or (part.is_overdue and any(x.has_heard(part.node) for x in self.nodes))
+
+    def late(self, group: int = 0) -> tuple[int, ...]:
+        """Return the running nodes whose status is overdue, without evidence that they have stopped working.
+
+        A leader or a candidate asks all nodes. If it reports and has links to a node that nobody hears, that node is
+        silent, and not late. So is one that nobody hears for too long, because all nodes may hang.
+        """
+        if not (overdue := [part for part in self.nodes if part.is_overdue]):
+            return ()
+        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
+        askers = [node for node, state in states if state and state.role != "follower"]
+        nodes, cut = tuple(part.node for part in self.nodes), self._cut_links()
+        asked = {node for asker in askers for node in _linked(asker, nodes, cut)}
+        limit_ms = self._late_ms_max()
+        return tuple(
+            x.node
+            for x in overdue
+            if self._is_at_work(x) or (x.node not in asked and (x.snapshot_age_ms or 0) <= limit_ms)
+        )
+
+    def _late_ms_max(self) -> float:
+        if self.load is None or not self.load.writers:  # it is off, or has not reported lately
+            return LATE_MS_MAX
+        return inf if self.load.writes_per_s or self.load.reads_per_s else UNANSWERED_MS_MAX
+
+    def is_leader_unknown(self, group: int = 0) -> bool:
+        """Tell whether no `leader` is known, but a `late` node may lead a quorum."""
+        if not (late := self.late(group)) or self.leader(group) is not None:
+            return False
+        states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
+        led = (node for node, state in states if state and state.leader in late)
+        return self._margin(group, (*late, *led)) >= 0
+
+    def lacks_quorum(self, group: int = 0) -> bool:
+        """Tell whether too few nodes are `present`, even if all `late` ones that nobody hears are at work."""
+        unknown = {node for node in self.late(group) if not self._is_at_work(self.node(node))}
+        possible = len(self.present(group)) + len(unknown.intersection(self.deciding(group)))
+        return possible < self.quorum(group)
+
+    def following(self, group: int = 0) -> tuple[int, ...]:
+        """Return the nodes that run, answer, and follow (or are) the leader in its term.
+
+        A process counts only after the leader has heard it once.
+        """
+        if self.parts[1:]:
+            return tuple(node for own in self.by_part() for node in own.following(group))
+        leader = self.leader(group)
+        if leader is None:
+            return ()
+        if self._is_sharded:  # nobody tells which leader a node follows
+            return tuple(part.node for part in self.nodes if part.fresh and part.group(group))
+        lead = self.node(leader)
+        leading = lead.group(group)
+        assert leading is not None
+        return tuple(
+            part.node
+            for part in self.nodes
+            if part.fresh
+            and (state := part.group(group)) is not None
+            and (state.leader == leader or not (part.knows("leader") or state.role == "leader"))
+            and (state.term == leading.term or not (part.knows("term") and lead.knows("term")))
+            and _has_heard(lead, part)
+        )
+
+    def present(self, group: int = 0) -> tuple[int, ...]:
+        """Return the nodes that can take part in a decision now: they run, answer, and are not cut off.
+
+        A node that does not know the new leader yet can take part. A node that the leader has not heard
+        for `SILENT_MS`, and that does not follow it, cannot. Without a leader, all nodes that run and
+        answer count, because they can elect one. If faults cut links, only the `connected` nodes count.
+        """
+        connected = self.connected(group)
+        deciding = self.deciding(group, connected)
+        return tuple(node for node in connected if node in deciding)
+
+    def as_last_reported(self) -> ClusterFrame:
+        """Return the frame as if the newest status of each running node were `fresh`."""
+        return replace(self, nodes=tuple(map(_as_fresh, self.nodes)))
+
+    def in_service(self) -> tuple[int, ...]:
+        """Return the nodes that are not known to have failed, whether they vote or not.
+
+        `present` needs proof that a node works. This needs proof that it does not, so a late status changes
+        nothing. A node has failed if its process does not run, if cut links separate it from the quorum, or if
+        the leader of group 0 does not hear it: for `SILENT_MS` under a fault, and otherwise for 9 s.
+        """
+        last = self.as_last_reported()
+        running = tuple(part.node for part in last.nodes if part.fresh)
+        if (leader := last.leader()) is None:
+            return last._connected(0, running, running)
+        lead, struck = last.node(leader), {node for fault in self.faults for node in fault.nodes}
+        unheard = {
+            node
+            for node in running
+            if lead.misses(node)
+            and (node in struck or leader in struck or (lead.silence_ms(node) or 0) > LOST_MS)
+        }
+        unheard -= {node for node in last.reachable() if self.node(node).fresh}
+        return last._connected(0, tuple(x for x in running if x not in unheard), running)
+
+    def able_brokers(self) -> tuple[int, ...]:
+        """Return the brokers of Kafka that may have roles."""
+        return self.brokers.registered if self.brokers else ()
+
+    def late_brokers(self) -> tuple[int, ...]:
+        """Return the nodes that have a process, but no session of a broker that it renews."""
+        if self.brokers is None:
+            return ()
+        serving = set(self.brokers.registered) - set(self.brokers.silent)
+        serving.update(self.learners())  # they need no session
+        return tuple(x.node for x in self.nodes if x.process.state.alive and x.node not in serving)
+
+    def connected(self, group: int = 0, without: int | None = None) -> tuple[int, ...]:
+        """Return the reachable nodes that have links to the leader and back, whether they vote or not.
+
+        If cut links leave the leader no quorum, or there is none, the best connected voter takes its
+        place: that one can be elected. With `without`, answer as if that node were dead.
+        """
+        if self.parts[1:]:
+            return self.serving().connected(group, without)
+        reachable = tuple(node for node in self.reachable(group) if node != without)
+        fresh = tuple(
+            part.node for part in self.nodes if self._is_at_work(part) and part.node != without
+        )
+        return self._connected(group, reachable, fresh)
+
+    def _connected(
+        self, group: int, reachable: tuple[int, ...], fresh: tuple[int, ...]
+    ) -> tuple[int, ...]:
+        if not (cut := self._cut_links()) or self._is_sharded:
+            return reachable
+        leader = self.leader(group)
+        led = _linked(leader, reachable, cut)
+        if self._margin(group, led) >= 0:
+            return led
+        others = (_linked(node, fresh, cut) for node in self.voters(group) if node != leader)
+        return max((led, *others), key=lambda nodes: self._margin(group, nodes))
+
+    def is_leader_cut_off(self, group: int = 0) -> bool:
+        """Tell whether cut links keep the leader from a quorum. It commits nothing, and will step down."""
+        leader, cut = self.leader(group), self._cut_links()
+        if leader is None or not any(leader in link for link in cut):
+            return False
+        return self._margin(group, _linked(leader, self.reachable(group), cut)) < 0
+
+    def _margin(self, group: int, nodes: tuple[int, ...]) -> int:
+        """Return how many of these nodes a quorum can spare; below 0 if they are too few."""
+        deciding = self.deciding(group, nodes)
+        return len(set(nodes).intersection(deciding)) - self._needed(len(deciding))
+
+    def _needed(self, voters: int) -> int:
+        """One node is enough for a part that may have its leader elected elsewhere, such as in etcd."""
+        is_majority = all(part.needs_majority for part in self.serving().parts)
+        return quorum_size(voters) if is_majority else 1
+
+    def _cut_links(self) -> set[tuple[int, int]]:
+        return {link for fault in self.faults if fault.sign == "CUT" for link in fault.links}
+
+    def reachable(self, group: int = 0) -> tuple[int, ...]:
+        """Return the nodes that run, answer, and are heard by the leader, whether they vote or not."""
+        fresh = tuple(part.node for part in self.serving().nodes if self._is_at_work(part))
+        leader = self.leader(group)
+        if leader is None or not self.node(leader).fresh:
+            return fresh
+        lead = self.node(leader)
+        silent = {node for node in fresh if lead.misses(node)}
+        silent -= {node for node in self.following(group) if not self.node(node).stuck}
+        return tuple(node for node in fresh if node not in silent)
+
+    def voters(self, group: int = 0) -> tuple[int, ...]:
+        """Return the nodes that vote in a group, by the newest membership that a node reports."""
+        state = None if self.parts else self._newest(group)
+        return tuple(part.node for part in self.serving().nodes) if state is None else state.voters
+
+    def learners(self, group: int = 0) -> tuple[int, ...]:
+        """Return the permanent learners of a group. They can be `healthy`, but count for no quorum."""
+        state = self._newest(group)
+        return () if state is None else state.learners
+
+    def deciding(self, group: int = 0, among: Iterable[int] | None = None) -> tuple[int, ...]:
+        """Return the voters that `present` and `quorum` count.
+
+        Joint consensus needs a majority of the old voters and one of the new. Then these are the ones
+        that can spare fewer of the nodes `among` (default: the connected ones).
+        """
+        state = self._newest(group)
+        if state is None or not state.outgoing:
+            return self.voters(group)
+        nodes = set(self.connected(group) if among is None else among)
+        sides = state.voters, state.outgoing
+        return min(sides, key=lambda side: len(nodes.intersection(side)) - quorum_size(len(side)))
+
+    def _newest(self, group: int) -> GroupSnapshot | None:
+        """Return the state of the node that knows the newest members."""
+        known = [state for part in self.nodes if (state := part.group(group)) and state.voters]
+        return max(known, key=lambda state: (state.term, state.commit, state.last), default=None)
+
+    def voters_change(self, group: int = 0) -> str:
+        """Say how the voters of a group are changing: "n1 n2 n3 → n2 n3 n4"; empty if they are not."""
+        state = self._newest(group)
+        if state is None or not (state.outgoing or state.incoming):
+            return ""
+        before = state.outgoing or state.voters
+        after = state.incoming or state.voters
+        return " → ".join(" ".join(self.names(node) for node in part) for part in (before, after))
+
+    def quorum(self, group: int = 0) -> int:
+        """Return how many voters a decision needs."""
+        return self._needed(len(self.deciding(group)))
+
+    def healthy(self, group: int = 0) -> tuple[int, ...]:
+        """Return the ready voters and learners: they follow the leader (or lead), can store entries, and are not far behind."""
+        if self.parts[1:]:
+            return tuple(node for own in self.by_part() for node in own.healthy(group))
+        if any(part.server and not part.server.has_roles for part in self.nodes):
+            return tuple(x.node for x in self.nodes if x.fresh and x.server and x.server.ready)
+        unready = {x.node for x in self.nodes if x.server and not x.server.ready}
+        linked = set(self.connected(group)) - unready
+        return tuple(
+            n for n in self.following(group) if n in linked and not self.obstacle(n, group)
+        )
+
+    def obstacle(self, node: int, group: int = 0) -> Obstacle | None:
+        """Return what keeps a running node from voting or storing entries; None if nothing is known."""
+        return _obstacle_of(self.around(node), node, group)
+
+    def lag(self, node: int, group: int = 0) -> LagSnapshot | None:
+        """Return the time that a node needs to catch up; None if it is level with the others, or nobody knows."""
+        leader = self.leader(group)
+        leading = None if leader is None else self.node(leader).group(group)
+        lags = leading.lags if leading else None
+        seen, part = next((lag for lag in lags or () if lag.node == node), None), self.node(node)
+        own = part.snapshot.lag if part.fresh and part.snapshot else None
+        # The leader knows the bytes, but only the node knows its other groups and the earlier terms.
+        if own is None or (seen and not seen.can_vote and own.cause in ("apply", seen.cause)):
+            return seen
+        return own
+
+    def cut_stores(self, row: PartitionSnapshot) -> set[int]:
+        """Return the storage nodes of an active partition to which a fault lets no record travel, or no answer."""
+        return {
+            node
+            for fault in (self.faults if row.phase == "active" else ())
+            for node in row.nodes
+            if fault.cuts("Parcel", row.sequencer, node)
+            or fault.cuts("Parcel", node, row.sequencer)
+        }
+
+    def caught_up(self, group: int = 0) -> tuple[int, ...]:
+        """Return the healthy nodes that have applied everything that the leader has committed.
+
+        A new leader knows what is committed only after it has committed an entry of its own term.
+        """
+        if self.parts[1:]:
+            return tuple(node for own in self.by_part() for node in own.caught_up(group))
+        leader = self.leader(group)
+        if leader is None or not self.node(leader).fresh:
+            return ()
+        leading = self.node(leader).group(group)
+        assert leading is not None
+        if leading.log and leading.commit < min(leading.log[-2], leading.last):
+            return ()
+        return tuple(
+            node
+            for node in self.healthy(group)
+            if (state := self.node(node).group(group))
+            and state.applied >= leading.commit
+            and self.node(node).knows("commit")
+        )
+
+    def late_ms(self, part: NodeFrame) -> int:
+        """Return how much older a node's status is than the newest one in the frame.
+
+        0 if they are from the same moment. A node that is busy for a long time has an older status,
+        which is not compared with the leader's.
+        """
+        if not part.fresh or part.snapshot_age_ms is None:
+            return 0
+        ages = (other.snapshot_age_ms or 0 for other in self.nodes if other.fresh)
+        late = part.snapshot_age_ms - min(ages)
+        return late if late > MOMENT_MS else 0
+
+    def with_events(self, events: tuple[Event, ...]) -> ClusterFrame:
+        """Return the same frame with other events."""
+        return replace(self, events=events)
+
+    def slimmed(self, groups_max: int) -> ClusterFrame:
+        """Return the frame with at most this many groups: 0, the active ones, then the first ones.
+
+        A group is kept or left out on all nodes. `groups` still has the full number.
+        """
+        if self.groups <= groups_max:
+            return self
+        active = {
+            group.group
+            for part in self.nodes
+            if part.snapshot is not None
+            for group in part.snapshot.groups
+            if not group.quiescent
+        }
+        order = sorted(range(self.groups), key=lambda group: (group != 0, group not in active))
+        kept = frozenset(order[:groups_max])
+        return replace(self, nodes=tuple(_slimmed(part, kept) for part in self.nodes))
+
+    @property
+    def has_watched_disks(self) -> bool:
+        """Whether the metrics of the disks come from watching the files of a server or program."""
+        return any(part.reported and part.reported.disk for part in self.nodes)
+
+    def encode(self) -> dict[str, Any]:
+        """Return nested maps and lists of plain values, ready for msgpack or JSON."""
+        document: dict[str, Any] = msgspec.to_builtins(self)
+        return {"schema": FRAME_SCHEMA} | document
+
+    @classmethod
+    def decode(cls, document: object) -> ClusterFrame:
+        """Decode the result of `encode`. `FrameError` if it is malformed or has another schema.
+
+        Unknown keys are ignored, and missing ones get the default if there is one. So neighbouring
+        versions understand each other.
+        """
+        if not isinstance(document, Mapping) or document.get("schema") != FRAME_SCHEMA:
+            raise FrameError(f"not a frame of schema {FRAME_SCHEMA}")
+        try:
+            frame = msgspec.convert(document, cls)
+        except msgspec.ValidationError as error:
+            raise FrameError(f"malformed frame: {error}") from None
+        if frame.knobs is None or "engine" in document["knobs"]:
+            return frame
+        # Before the engine was a knob, only the nodes named it.
+        named = (x.reported.map.engine for x in frame.nodes if x.reported and x.reported.map.engine)
+        return replace(frame, knobs=replace(frame.knobs, engine=next(named, frame.knobs.engine)))
+
+
+def _linked(
+    center: int | None, nodes: tuple[int, ...], cut: set[tuple[int, int]]
+) -> tuple[int, ...]:
+    """Return the nodes that can exchange messages with one of them. Raft needs both directions."""
+    if center not in nodes:
+        return ()
+    return tuple(n for n in nodes if (center, n) not in cut and (n, center) not in cut)
+
+
+def _as_fresh(part: NodeFrame) -> NodeFrame:
+    is_late = (part.snapshot_age_ms or 0) > FRESH_MS
+    return replace(part, snapshot_age_ms=FRESH_MS) if is_late else part
+
+
+def _has_heard(lead: NodeFrame, part: NodeFrame) -> bool:
+    """Tell whether a leader has heard a node since that node's process began. True if unknown."""
+    silence_ms = lead.silence_ms(part.node)
+    if silence_ms is None or part.snapshot is None:
+        return True
+    uptime_ms = part.snapshot.uptime_ns / 1e6 + (part.snapshot_age_ms or 0)
+    return silence_ms + (lead.snapshot_age_ms or 0) <= uptime_ms
+
+
+def _slimmed(part: NodeFrame, kept: frozenset[int]) -> NodeFrame:
+    if part.snapshot is None:
+        return replace(part, last_groups=tuple(g for g in part.last_groups if g.group in kept))
+    groups = tuple(group for group in part.snapshot.groups if group.group in kept)
+    return replace(part, snapshot=replace(part.snapshot, groups=groups))
+
+
+def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
+    """See `ClusterFrame.obstacle`. The frame has only the part of this node."""
+    part = frame.node(node)
+    if not part.fresh or part.snapshot is None:
+        return None
+    if part.server and part.server.is_failing:
+        return Obstacle.NOT_READY
+    if node not in frame.voters(group) and node not in frame.learners(group):
+        return Obstacle.NO_VOTE
+    if part.snapshot.wal.disk_full:
+        return Obstacle.DISK_FULL
+    if part.snapshot.wal.stalled_ns > STALLED_NS:
+        return Obstacle.DISK_STALLED
+    state, lag = part.group(group), frame.lag(node, group)
+    if state is not None and state.applied < state.start:
+        return Obstacle.NEEDS_SNAPSHOT  # it is being loaded
+    late = _late_peers(frame, group).get(node)  # after the disk, which may be the cause of it
+    if late is not None:
+        return late
+    if not part.stuck:
+        follows = state is not None and state.leader == frame.leader(group)
+        if part.snapshot.lag or (follows and lag and not lag.can_lead):
+            return Obstacle.FAR_BEHIND
+        return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
+    leader = frame.leader(part.stuck[0])
+    is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
+    return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
+
+
+def _misses_records(frame: ClusterFrame, node: int) -> bool:
+    if not any("Parcel" in fault.cut_messages for fault in frame.faults):
+        return False
+    logs = (x.snapshot.dlog for x in frame.nodes if x.fresh and x.snapshot and x.snapshot.dlog)
+    return any(node in frame.cut_stores(row) for log in logs for row in log.partitions)
+
+
+def _late_peers(frame: ClusterFrame, group: int) -> dict[int, Obstacle]:
+    """Return the nodes that lack many entries of the leader's log. A node's own status overrules a late leader's."""
+    leader = frame.leader(group)
+    if leader is None or (leading := frame.node(leader).group(group)) is None:
+        return {}
+    newer = () if frame.node(leader).fresh else frame.nodes
+    ends = {part.node: own.last for part in newer if (own := part.group(group))}
+    late: dict[int, Obstacle] = {}
+    for peer in leading.peers:
+        end = ends.get(peer.node, -1)
+        if peer.state == ProgressState.COMPACTED.value and end < leading.start:
+            late[peer.node] = Obstacle.NEEDS_SNAPSHOT
+        elif leading.lags is None and leading.last - max(peer.next, end) >= FAR_BEHIND_ENTRIES:
+            late[peer.node] = Obstacle.FAR_BEHIND
+    return late

@@ -1,0 +1,107 @@
+"""What is known about a user's program beside the frames, and the words for its messages."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from functools import lru_cache
+from typing import Any, Final
+
+import msgspec
+
+from cluster.external.maelstrom.rules import Breach, Claim
+from cluster.external.maelstrom.services import SERVICES
+from cluster.external.maelstrom.wire import RAFTDECK, WAL, is_client
+
+CLIENTS: Final = "clients"
+"""The family of the messages from and to clients."""
+_NAME: Final = re.compile(r'([{,])\s*"(\w+)"\s*:\s*')
+"""The name of a field. Within a string, its quotes would be escaped."""
+
+
+class StatusChange(msgspec.Struct, frozen=True):
+    """A node has reported a new role, term or vote."""
+
+    node: int
+    unix_ms: int
+    role: str
+    term: int
+    vote: int | None = None
+    """The node that it has voted for in this term: 0 for nobody, and None if it has not said."""
+    leader: int | None = None
+    """The leader that it has named."""
+
+
+class Mistake(msgspec.Struct, frozen=True):
+    """A program has failed or broken the protocol. `kind` is a `cluster.external.maelstrom.wire.MistakeKind`."""
+
+    node: int
+    unix_ms: int
+    kind: str
+    text: str
+    """Names the node, and says what to do."""
+    stderr: tuple[str, ...] = ()
+    """The last lines that it had written there."""
+
+    def __str__(self) -> str:
+        lines = ["Its last lines on stderr:", *(f"  {line}" for line in self.stderr)]
+        return "\n".join([self.text, *(lines if self.stderr else ["It wrote nothing to stderr."])])
+
+
+class GuestReport(msgspec.Struct, frozen=True):
+    """Everything since the start of the cluster, across restarts of its nodes."""
+
+    statuses: tuple[StatusChange, ...] = ()
+    statuses_lost: int = 0
+    """Changes that did not fit. If there are any, `statuses` cannot prove that a term had one leader."""
+    mistakes: tuple[Mistake, ...] = ()
+    """The first three of each kind from each process."""
+    client_messages: int = 0
+    """Messages whose `src` or `dest` is a client, without `init`."""
+    server_messages: int = 0
+    """All others, without those of `wal` and status messages."""
+    dropped_messages: int = 0
+    """Messages that found a full queue or a node that was down. Network faults count their drops separately."""
+    used_links: tuple[tuple[int, int], ...] | None = None
+    """Sender and receiver of the links between nodes on which a message was ever sent; None if unknown."""
+    breaches: tuple[Breach, ...] = ()
+    """This and the following fields are those of `cluster.external.maelstrom.rules.Rules`."""
+    latest: tuple[Claim, ...] = ()
+    led_commit: int = 0
+
+
+def describe(kind: str, fields: Mapping[str, Any]) -> tuple[str, str]:
+    """Return the family and the summary of a record.
+
+    Between nodes, a request and its reply are one family. So are all messages of clients, and those of each
+    service. A status has none, so nothing is folded across a change of role.
+    """
+    family, body = kind.removesuffix("_ok") or kind, _shortened(kind, fields["json"])
+    other = fields.get("from", fields.get("to"))
+    if other is None:
+        return family, body
+    if other == RAFTDECK:
+        return "", f"reports {body}"
+    if is_client(other):
+        family = CLIENTS
+    elif other in (WAL, *SERVICES):
+        family = other
+    verb = "gets from" if "from" in fields else "sends to"
+    return family, f"{verb} {other}: {kind} {body}".rstrip()
+
+
+@lru_cache(maxsize=1024)  # gossip and heartbeats repeat their bodies
+def _shortened(kind: str, body: str) -> str:
+    """Return a body without the quotes of its names, and without its type if that comes first or last.
+
+    The text may be cut off, so it is not parsed.
+    """
+    if not body.isprintable():
+        body = "".join(char if char.isprintable() else " " for char in body)
+    inner = _NAME.sub(lambda name: f"{'{' if name[1] == '{' else ', '}{name[2]}: ", body)[1:]
+    typed = f'type: "{kind}"'
+    if inner == f"{typed}}}":
+        return ""
+    if inner.endswith(f", {typed}}}"):
+        return "{" + inner.removesuffix(f", {typed}}}") + "}"
+    return "{" + inner.removeprefix(f"{typed}, ")

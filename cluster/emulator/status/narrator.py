@@ -1,0 +1,124 @@
+"""What happened in a cluster, as lines of text: one per event, and one per change without an event.
+
+`raftdeck replay` and `raftdeck status --watch --plain` print these lines. The columns are those of
+TigerBeetle's simulator. The column of a mark is its node, so a change of roles is seen at a glance:
+
+      0:12.104  killed      x o ^ o o  t7   c184,221     n1 killed (signal SIGKILL) · by you → exit -9
+      time      what        nodes      term commit       words · who did it → what came of it
+
+The marks are the ASCII signs of `cluster.emulator.status.symbols`. Time is counted from the first event, the start
+of the cluster, as on the dashboard. Pure.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable, Iterator
+from typing import Final
+
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.node_list import listed
+from cluster.emulator.status.symbols import UNKNOWN, has_roles, highest, in_ascii, standings
+from wal.common.quantities import read_quantity
+
+SHOWN_MS: Final = 1_000
+"""After this time a frame will no longer show the election, because the leader was killed or deposed
+before."""
+
+
+def clock_text(unix_ms: int, start_ms: int) -> str:
+    """Format a time since the beginning: m:ss.mmm."""
+    minutes, rest = divmod(max(0, unix_ms - start_ms), 60_000)
+    return f"{minutes}:{rest // 1000:02d}.{rest % 1000:03d}"
+
+
+def clock_ms(text: str) -> int | None:
+    """Parse the result of `clock_text`, in m:ss[.mmm] or seconds, or a time such as 65s; else None."""
+    with contextlib.suppress(ValueError):
+        return round(read_quantity(text, "s") * 1000)
+    minutes, _, seconds = text.rpartition(":")
+    try:
+        return int((int(minutes or 0) * 60 + float(seconds)) * 1000)
+    except ValueError, OverflowError:
+        return None
+
+
+def words(event: Event) -> str:
+    """Return an event's text, its cause unless that is the system, and its effect.
+
+    A terminal could obey control characters, so they become "?".
+    """
+    effect = f" → {event.effect}" if event.effect else ""
+    by = "" if event.cause == "system" and not event.step else f" · by {event.by}"
+    text = f"{event.text}{by}{effect}"
+    return "".join(sign if sign.isprintable() else "?" for sign in text)
+
+
+def marks(frame: ClusterFrame, group: int = 0) -> str:
+    """Return one mark per node, in the order of their names."""
+    standing = standings(frame, group)
+    return " ".join(in_ascii(standing[part.node].sign) for part in listed(frame))
+
+
+def narrate(frames: Iterable[ClusterFrame], group: int = 0) -> Iterator[tuple[int, str]]:
+    """Yield (unix ms, line): each event, and each frame whose marks or term changed without an event.
+
+    An event comes with the first frame that shows it. Events long before the first frame have no marks,
+    because no frame shows the nodes of that time.
+    """
+    begin_ms, told, before = -1, 0, ""
+    waiting: list[Event] = []
+    frame: ClusterFrame | None = None
+    for frame in frames:
+        if begin_ms < 0:
+            begin_ms = min([frame.unix_ms, *(event.unix_ms for event in frame.events[:1])])
+        waiting += [event for event in frame.events if event.sequence > told]
+        told = max([told, *(event.sequence for event in frame.events[-1:])])
+        explained = bool(waiting)
+        while waiting and _shows(frame, waiting[0]):
+            event = waiting.pop(0)
+            seen = bool(before) or event.unix_ms >= frame.unix_ms - SHOWN_MS
+            explained = seen
+            yield event.unix_ms, _line(event, begin_ms, frame if seen else None, group)
+        now = _roles(frame, group)
+        if now != before and not explained:
+            change = Event(0, frame.unix_ms, "system", "change", None, "")
+            yield frame.unix_ms, _line(change, begin_ms, frame, group)
+        before = now
+    for event in waiting:
+        yield event.unix_ms, _line(event, begin_ms, frame, group)
+
+
+def _shows(frame: ClusterFrame, event: Event) -> bool:
+    """Tell whether a frame shows an election already, or never will.
+
+    A frame shows the newest instant for which all nodes have sent their status. A new leader is reported
+    at once.
+    """
+    if event.kind != "leader" or event.node is None or frame.unix_ms > event.unix_ms + SHOWN_MS:
+        return True
+    # The frame has no such node if it has left the cluster since.
+    states = [part.group(event.group or 0) for part in frame.nodes if part.node == event.node]
+    return all(state is None or state.role == "leader" for state in states)
+
+
+def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -> str:
+    head = f"{clock_text(event.unix_ms, begin_ms):>10}  {event.kind:<11} "
+    if frame is None:
+        return f"{head}{UNKNOWN}  {words(event)}"
+    index = highest(frame, "commit", group)
+    commit = f"c{UNKNOWN}" if index is None else f"c{index:,}"
+    is_lost = any(
+        has_roles(own) and own.lacks_quorum(group)
+        for own in frame.by_part()
+        if all(part.needs_majority for part in own.parts)
+    )
+    quorum = "NO QUORUM  " if is_lost else ""
+    return f"{head}{_roles(frame, group)} {commit:<12} {quorum}{words(event)}".rstrip()
+
+
+def _roles(frame: ClusterFrame, group: int) -> str:
+    """Return the marks and the newest term."""
+    term = highest(frame, "term", group)
+    return f"{marks(frame, group)}  t{UNKNOWN if term is None else term:<3}"

@@ -1,0 +1,71 @@
+"""What a cluster may lose now, and who has caught up, by what its leaders report (`node.policy.readiness`)."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from typing import Final
+
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.obstacles import Obstacle
+from node.status.metrics import GroupSnapshot
+
+_HARMLESS: Final = (None, Obstacle.NO_VOTE, Obstacle.NO_RECORDS)
+"""An outgoing voter still votes, and Raft does not need the records of logs."""
+
+
+def spare_nodes(frame: ClusterFrame, group: int = 0, among: Iterable[int] | None = None) -> int:
+    """Return how many more of these nodes (default: the connected ones) may fail; below 0 if they cannot serve.
+
+    The rest must be a quorum that can vote, and one of them must be able to lead.
+    """
+    nodes = tuple(frame.connected(group) if among is None else among)
+    leading = {node for node in nodes if frame.obstacle(node, group) in _HARMLESS}
+    voting = tuple(node for node in nodes if node in leading or _only_applies(frame, node, group))
+    leading &= set(frame.deciding(group, voting))
+    return min(frame._margin(group, voting), len(leading) - 1)
+
+
+def _only_applies(frame: ClusterFrame, node: int, group: int) -> bool:
+    lag = frame.lag(node, group)
+    return lag is not None and lag.can_vote and frame.obstacle(node, group) is Obstacle.FAR_BEHIND
+
+
+def lag_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
+    """Return "40 s behind: disk" for a node that is not healthy because of its lag; otherwise ""."""
+    lag = frame.lag(node, group)
+    is_behind = lag is not None and frame.obstacle(node, group) is Obstacle.FAR_BEHIND
+    return str(lag) if is_behind else ""
+
+
+def obstacle_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
+    """Say what keeps a node from its work; "" if nothing is known."""
+    obstacle = frame.obstacle(node, group)
+    return "" if obstacle is None else lag_text(frame, node, group) or obstacle.value
+
+
+def caught_up_in_all_groups(frame: ClusterFrame) -> set[int]:
+    """Return the healthy nodes that have applied all that is committed, in every group."""
+    commits = {state.group: state.commit for state in _leading(frame) if state.group}
+    return {
+        node
+        for node in frame.caught_up()
+        if all(x.applied >= commits.get(x.group, 0) for x in _states(frame.node(node)))
+    }
+
+
+def leaderless_groups(frame: ClusterFrame) -> list[int]:
+    """Return the groups that no running node leads."""
+    known = {state.group for part in frame.nodes for state in _states(part)}
+    return sorted(known - {state.group for state in _leading(frame)})
+
+
+def _leading(frame: ClusterFrame) -> list[GroupSnapshot]:
+    """Return the states of all that claim to lead, the latest terms last."""
+    running = (part for part in frame.nodes if part.fresh or part.is_overdue)
+    claims = (state for part in running for state in _states(part) if state.role == "leader")
+    return sorted(claims, key=lambda state: state.term)
+
+
+def _states(part: NodeFrame) -> tuple[GroupSnapshot, ...]:
+    return part.snapshot.groups if part.snapshot else ()

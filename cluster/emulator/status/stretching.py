@@ -1,0 +1,39 @@
+"""Tells when nodes use a longer election timeout than the one that was set (`node.raft.election.timeouts_in_force`)."""
+
+from __future__ import annotations
+
+from typing import Final, NamedTuple
+
+from cluster.emulator.status.frames import ClusterFrame
+from node.config import ELECTION_MS
+
+NOTICED: Final = 1.5
+"""A smaller factor comes and goes under any full load."""
+
+
+class Stretch(NamedTuple):
+    """The shortest election timeout of a node, in force and as it was set."""
+
+    used_ms: int
+    set_ms: int
+    node: int
+
+    @property
+    def overrules_user(self) -> bool:
+        """Whether somebody has asked for a timeout below the default, and does not get it."""
+        return self.set_ms < ELECTION_MS[0]
+
+    def __str__(self) -> str:
+        """Return "timeout stretched: 10 → 302 ms"."""
+        return f"timeout stretched: {self.set_ms:,} → {self.used_ms:,} ms"
+
+
+def stretch_of(frame: ClusterFrame) -> Stretch | None:
+    """Return the longest stretched timeout; None if none is worth a notice."""
+    found = (
+        Stretch(x.election_timeout_ns // 10**6, x.election_timeout_set_ns // 10**6, part.node)
+        for part in frame.nodes
+        if part.fresh and (x := part.snapshot)
+        if 0 < NOTICED * x.election_timeout_set_ns <= x.election_timeout_ns
+    )
+    return max(found, default=None)

@@ -1,0 +1,207 @@
+"""Where a write's time goes: queue, fsync, network and CPU (docs/reference/figures.md).
+
+Theory of operation. The client, the leader and the followers note when a sampled write passes each stage
+(`node.tracing.writes`). A write waits only for the copy that completes its quorum, so its path leads through that
+node. Each step of the path is the difference of two noted times, and belongs to one part:
+
+    queue      behind earlier requests, batches or syncs, or for its batch to fill
+    fsync      the write and the sync of its batch
+    network    the delays of its links, and the time that a socket needs
+    CPU        running, or ready to run while the thread or the core does other work
+
+A message also lies in a local socket while its reader is busy. So the shortest round trip that was ever seen counts as
+the network's, and a longer one as waiting for the CPU. Only round trips are used, so hosts need no common clock.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Final, NamedTuple
+
+if TYPE_CHECKING:
+    from node.tracing.writes import Trace
+
+LOCAL_TRIP_NS_MAX: Final = 500_000
+"""A round trip through local sockets takes 0.1 to 0.3 ms. A machine that is always saturated never shows that."""
+_CAUSES: Final = {"fsync": "fsync", "network": "network", "cpu": "CPU", "batch_wait": "batch wait"}
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class WriteTime:
+    """The parts of a typical write in ms: the mean of the middle third of the samples of the last two seconds."""
+
+    queue_ms: float
+    fsync_ms: float
+    network_ms: float
+    cpu_ms: float
+    batch_wait_ms: float
+    """The part of `queue_ms` in which the disk was idle, because the policy lets a batch fill."""
+    latency_ms: float
+    """From the beginning to the end of the same writes."""
+    bottleneck: str
+    """What takes longest, or makes the queue: "fsync", "network", "cpu" or "batch_wait"."""
+    samples: int
+    at_client: bool
+    """Whether these are writes of the cluster's own load. If not, they begin and end at the leader."""
+
+    @property
+    def parts(self) -> dict[str, float]:
+        """The four parts by their names."""
+        times = self.queue_ms, self.fsync_ms, self.network_ms, self.cpu_ms
+        return dict(zip(("queue", "fsync", "network", "CPU"), times, strict=True))
+
+    @property
+    def verdict(self) -> str:
+        """Name the bottleneck: "fsync, 81 % of the time", or "fsync; writes queue for it"."""
+        name = _CAUSES.get(self.bottleneck, self.bottleneck)
+        own = self.parts.get(name, self.batch_wait_ms)
+        if self.queue_ms - self.batch_wait_ms > own:
+            return f"{name}; writes queue for it"
+        if name == "CPU" and own < max(self.network_ms, self.fsync_ms):  # on emulated hardware
+            return "CPU; it prolongs the other parts"
+        return f"{name}, {100 * own / (sum(self.parts.values()) or 1):.0f} % of the time"
+
+    def __str__(self) -> str:
+        """Return the line of `raftdeck status`."""
+        parts = ", ".join(f"{name} {milliseconds(ms)}" for name, ms in self.parts.items())
+        where = "client" if self.at_client else "leader"
+        return f"a write's {milliseconds(self.latency_ms)} ms at the {where}: {parts}"
+
+
+def milliseconds(value: float) -> str:
+    """Format a time with about two digits that count, without the unit."""
+    return f"{value:.{0 if value >= 9.95 or value < 0.005 else 1 if value >= 0.995 else 2}f}"
+
+
+class ClientTimes(NamedTuple):
+    """When the cluster's own load handled a write (ns)."""
+
+    submitted: int
+    offered: int
+    """When the client's thread first sent what it could. The write then waits for room among the requests."""
+    sent: int
+    answered: int
+
+
+@dataclass(slots=True)
+class Path:
+    """The steps of one write, added up in ns."""
+
+    latency: int
+    queue: int = 0
+    """Before the log: behind requests and batches that are under way."""
+    disk_queue: int = 0
+    batch_wait: int = 0
+    fsync: int = 0
+    network: int = 0
+    cpu: int = 0
+    peer_socket: int | None = None
+    """The round trip through local sockets to the follower; None if the path has none."""
+    client_socket: int | None = None
+    """The same to the client."""
+
+    def add_log(self, trace: Trace) -> None:
+        """Add the time from `queued` to `stored`."""
+        fsync = min(trace.fsync_ns, trace.stored - trace.disk_free)
+        before_sync = trace.stored - trace.disk_free - fsync
+        self.disk_queue += trace.disk_free - trace.queued
+        self.fsync += fsync
+        if trace.gathers:
+            self.batch_wait += before_sync
+        else:
+            self.cpu += before_sync
+
+    def add_follower(self, leader: Trace, node: int, follower: Trace) -> None:
+        """Add the time from the leader's `queued` to the follower's answer."""
+        out, back = leader.hops[node], max(follower.hops.values(), key=lambda hop: hop.left)
+        if out.has_waited:
+            self.queue += out.handed - leader.queued
+        else:
+            self.cpu += out.handed - leader.queued
+        self.add_log(follower)
+        self.cpu += follower.queued - follower.received + back.handed - follower.stored
+        for hop in (out, back):
+            if hop.was_delayed:
+                self.network += hop.left - hop.handed
+            else:
+                self.cpu += hop.left - hop.handed
+        sockets = max(0, follower.received - out.left + out.answered - back.left)
+        if out.is_far or back.is_far:
+            self.network += sockets
+        else:
+            self.peer_socket = sockets
+
+    def add_client(self, leader: Trace, times: ClientTimes) -> None:
+        """Add the time before the leader's `arrived`, and after its `replied`."""
+        self.latency = times.answered - times.submitted
+        self.cpu += times.offered - times.submitted
+        self.queue += times.sent - times.offered
+        self.client_socket = leader.arrived - times.sent + times.answered - leader.replied
+
+
+def path_of(leader: Trace, followers: Mapping[int, Trace]) -> Path | None:
+    """Follow a write from its arrival at the leader to the reply. None if a trace on its way is missing."""
+    own = [(leader.stored, 0)] if leader.stored else []
+    copies = sorted(own + [(x.answered, n) for n, x in leader.hops.items() if x.answered])
+    if len(copies) < leader.quorum:
+        return None
+    committed, node = max([copies[leader.quorum - 1], *(own if leader.needs_own_copy else ())])
+    path = Path(leader.replied - leader.arrived)
+    if not node:
+        path.add_log(leader)
+    elif node in followers and followers[node].stored and leader.hops[node].left:
+        path.add_follower(leader, node, followers[node])
+    else:
+        return None
+    path.cpu += leader.applied - committed
+    # A backlog spreads a request over several batches, and the reply waits for the last one.
+    around = leader.queued - leader.arrived + leader.replied - leader.applied
+    if leader.was_held:
+        path.queue += around
+    else:
+        path.cpu += around
+    return path
+
+
+class Sockets(NamedTuple):
+    """The shortest round trips through local sockets so far (ns)."""
+
+    peer: float = LOCAL_TRIP_NS_MAX
+    client: float = LOCAL_TRIP_NS_MAX
+
+    def after(self, path: Path) -> Sockets:
+        """Return them after one more write."""
+        return Sockets(
+            min(self.peer, path.peer_socket or self.peer),
+            min(self.client, path.client_socket or self.client),
+        )
+
+
+def typical(paths: Sequence[Path], shortest: Sockets) -> WriteTime:
+    """Sum up at least one path. The middle third stands for the median, whose parts would not add up."""
+    third = len(paths) // 3
+    middle = sorted(paths, key=lambda path: path.latency)[third : len(paths) - third]
+    trips = [(x.peer_socket or 0, shortest.peer) for x in middle]
+    trips += [(x.client_socket or 0, shortest.client) for x in middle]
+
+    def mean_ms(total_ns: float) -> float:
+        return round(max(0, total_ns) / len(middle) / 1e6, 3)
+
+    causes = {
+        "fsync": sum(x.fsync + x.disk_queue for x in middle),
+        "network": sum(x.network for x in middle) + sum(map(min, trips)),
+        "cpu": sum(x.cpu for x in middle) + sum(max(0, took - least) for took, least in trips),
+        "batch_wait": sum(x.batch_wait for x in middle),
+    }
+    return WriteTime(
+        queue_ms=mean_ms(sum(x.queue + x.disk_queue + x.batch_wait for x in middle)),
+        fsync_ms=mean_ms(sum(x.fsync for x in middle)),
+        network_ms=mean_ms(causes["network"]),
+        cpu_ms=mean_ms(causes["cpu"]),
+        batch_wait_ms=mean_ms(causes["batch_wait"]),
+        latency_ms=mean_ms(sum(x.latency for x in middle)),
+        bottleneck=max(causes, key=causes.__getitem__),
+        samples=len(paths),
+        at_client=middle[0].client_socket is not None,
+    )

@@ -1,0 +1,46 @@
+"""Checks the arguments of the supervisor's control verbs. A wrong one raises `UsageError`."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cluster.common.exits import UsageError
+
+ARGUMENT_LENGTH_MAX: Final = 1_024
+"""Longest action or selector: four times the longest valid selector."""
+STEP_LENGTH_MAX: Final = 80
+"""Longest name of a scenario's step."""
+
+
+def integer(args: Mapping[str, Any], name: str, default: int | None) -> int | None:
+    """Return a whole number, or the default."""
+    value = args.get(name, default)
+    if value is not None and type(value) is not int:
+        # Its value is not quoted, because nested lists could be too deep for that.
+        raise UsageError(f"{name}: expected an integer, got {type(value).__name__}")
+    return value
+
+
+def text(args: Mapping[str, Any], name: str) -> str:
+    """Return a text that is not too long."""
+    value = args.get(name)
+    if type(value) is not str or len(value) > ARGUMENT_LENGTH_MAX:
+        raise UsageError(f"{name}: expected a string of at most {ARGUMENT_LENGTH_MAX} characters")
+    return value
+
+
+def step(args: Mapping[str, Any]) -> str:
+    """Return the scenario's step that a request names as its cause; "" for a person's request."""
+    step = args.get("step", "")
+    if not isinstance(step, str) or len(step) > STEP_LENGTH_MAX:
+        raise UsageError(f"step: expected a string of at most {STEP_LENGTH_MAX} characters")
+    return step
+
+
+def options(args: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the options of a verb. The verb itself checks their values."""
+    options = args.get("options", {})
+    if not isinstance(options, dict) or not all(isinstance(name, str) for name in options):
+        raise UsageError("options: expected a map with string keys")
+    return options

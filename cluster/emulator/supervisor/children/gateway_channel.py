@@ -1,0 +1,56 @@
+"""What the supervisor and the process of a port tell each other: lines of JSON on a pair of sockets.
+
+The port's socket is its stdin. The supervisor sends `Order`s, and the port answers each with a `Receipt`. The first
+order has a `View`, and its receipt says that the port listens.
+
+A port exits at the end of file. Both sides are the same installation, so the messages have no version.
+"""
+
+from __future__ import annotations
+
+from typing import Generic, TypeVar
+
+import msgspec
+
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.external.proxy.client_rules import ClientRule
+
+T = TypeVar("T")
+
+
+class View(msgspec.Struct, frozen=True):
+    """What a port knows of the cluster. `numbers` has the port of each node, also of a dead one."""
+
+    frame: ClusterFrame
+    numbers: dict[int, int]
+
+
+class Order(msgspec.Struct, frozen=True):
+    """The view if it has changed, and the standing faults."""
+
+    view: View | None
+    rules: tuple[ClientRule, ...]
+
+
+class Receipt(msgspec.Struct, frozen=True):
+    """An order is in force, or `problem` says why the port cannot listen."""
+
+    problem: str = ""
+
+
+def line_of(message: Order | Receipt) -> bytes:
+    """Encode a message."""
+    return msgspec.json.encode(message) + b"\n"
+
+
+class Lines(Generic[T]):
+    """Decodes the messages of one direction."""
+
+    def __init__(self, kind: type[T]) -> None:
+        self._decoder = msgspec.json.Decoder(kind)
+        self._rest = b""
+
+    def feed(self, received: bytes) -> list[T]:
+        """Return the messages that these bytes complete."""
+        *lines, self._rest = (self._rest + received).split(b"\n")
+        return [self._decoder.decode(line) for line in lines if line]

@@ -1,0 +1,219 @@
+"""Where the process of a node lives: on this machine, or on a host of Ray (`cluster.emulator.supervisor.hosts`).
+
+A home only starts, signals and measures. `cluster.emulator.supervisor.children.processes` says what that means.
+
+The main thread must start the process, because Linux kills it when the *thread* that started it ends.
+SIGCHLD tells the supervisor that a process may have ended, also one on another host.
+
+The lifeline is a pipe whose write end only the parent has. When the node reads end of file, the parent is
+dead, whatever killed it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import signal
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import replace
+from typing import Any, Final, NamedTuple, Protocol
+
+import psutil
+
+from cluster.common.names import NUMBERED
+from cluster.emulator.supervisor.children.child import Child
+from cluster.emulator.supervisor.children.forker import Launch
+from cluster.emulator.supervisor.children.nodelog import NodeLog
+from cluster.emulator.supervisor.children.starter import Starter
+from node.config import BADGER, NodeConfig
+from node.faults.rules import Rule
+from node.identity import write_atomically
+from node.system.family import children_of
+from node.system.processes import set_soft_limit
+
+MEASURE_INTERVAL_S: Final = 0.5
+TRACED_S: Final = 1.0
+"""A tracer that keeps a process in one stop for this long has frozen it. strace needs microseconds."""
+
+
+class Usage(NamedTuple):
+    """What the kernel says about a living process."""
+
+    is_frozen: bool
+    cpu_percent: float | None
+    rss_bytes: int | None
+
+
+class Home(Protocol):
+    """The processes of one node, one after the other. No method blocks."""
+
+    log: NodeLog
+    host: str | None
+    """The address of its host; None: this machine."""
+    pid: int | None
+    """None without a process, and until another host has told it."""
+    has_process: bool
+    """True from `spawn` until `reap` has returned the exit code."""
+    clock_ahead_ns: int
+    """The host's monotonic clock minus ours."""
+
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """Change fields of the configuration with which the next process starts."""
+
+    def spawn(self) -> None:
+        """Start a process. OSError if the files of the node cannot be written."""
+
+    def signal(self, number: signal.Signals) -> None:
+        """Send a signal, if there is a process."""
+
+    def limit(self, kind: int, soft: int | None) -> None:
+        """Set a soft limit of the module `resource`; None: the process's own."""
+
+    def usage(self) -> Usage | None:
+        """Return None if the process has ended."""
+
+    def reap(self) -> int | None:
+        """Return the exit code, or the signal below zero, once. None while the process runs."""
+
+    def share_rules(self, rules: Sequence[Rule]) -> bool:
+        """Bring the rules of faults to the node's host. Call it until it returns True."""
+
+    def leave(self) -> None:
+        """The node has left the cluster. Remove its run files, so that the clients forget it."""
+
+
+class LocalHome:
+    """A `Home` whose processes are children of this one. For the main thread only."""
+
+    host: str | None = None
+    clock_ahead_ns = 0
+
+    def __init__(
+        self, config: NodeConfig, module: str, paths: tuple[str, ...], starter: Starter
+    ) -> None:
+        self.log = NodeLog(config.data_dir / "node.log")
+        self.pid: int | None = None
+        self.has_process = False
+        self._config, self._module, self._paths, self._starter = config, module, paths, starter
+        self._config_path = config.run_dir / f"{NUMBERED(config.node)}.json"
+        self._child: Child | None = None
+        self._lifeline = -1
+        self._usual_limits: dict[int, int] = {}
+        self._measured: psutil.Process | None = None
+        self._measured_at = self._cpu_s = 0.0
+        self._usage = Usage(False, None, None)
+        self._traced: tuple[int, float] | None = None
+        """During a tracer's stop: the process's context switches, and when the stop was first seen."""
+
+    def configure(self, settings: Mapping[str, Any]) -> None:
+        """See `Home`."""
+        self._config = replace(self._config, **settings)
+
+    def spawn(self) -> None:
+        """See `Home`."""
+        assert self._child is None
+        write_atomically(self._config_path, self._config.to_json())
+        self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
+        self._remove_sockets()
+        read_end, write_end = os.pipe()
+        output = self.log.open()
+        try:
+            with open(os.devnull, "rb") as nothing:
+                arguments, streams = self._arguments(read_end), (nothing.fileno(), output, output)
+                launch = Launch(self._module, arguments, streams, (read_end,), paths=self._paths)
+                self._child = self._starter.start(launch)
+        except OSError:
+            os.close(write_end)
+            raise
+        finally:
+            os.close(output)
+            os.close(read_end)
+        self.pid, self.has_process = self._child.pid, True
+        self._lifeline, self._usual_limits = write_end, {}
+        self._measured, self._traced, self._usage = None, None, Usage(False, None, None)
+
+    def _arguments(self, lifeline: int) -> list[str]:
+        """Return the arguments of the node (`node.process.main`)."""
+        arguments = ["--config", str(self._config_path), "--parent-pid", str(os.getpid())]
+        return [*arguments, "--lifeline-fd", str(lifeline)]
+
+    def signal(self, number: signal.Signals) -> None:
+        """See `Home`."""
+        if self._child is not None:
+            self._child.send_signal(number)
+
+    def limit(self, kind: int, soft: int | None) -> None:
+        """See `Home`."""
+        if self.pid is not None:
+            usual = self._usual_limits.setdefault(kind, set_soft_limit(self.pid, kind))
+            set_soft_limit(self.pid, kind, usual if soft is None else soft)
+
+    def usage(self) -> Usage | None:
+        """See `Home`. CPU time and memory are read at most every half second: CPU time counts in 10 ms."""
+        if self.pid is None:
+            return None
+        now, (_, cpu_percent, rss_bytes) = time.monotonic(), self._usage
+        try:
+            if self._measured is None:
+                self._measured = psutil.Process(self.pid)
+                self._measured_at, (self._cpu_s, rss_bytes) = now, self._totals(self._measured)
+            elif now >= self._measured_at + MEASURE_INTERVAL_S:
+                cpu_s, rss_bytes = self._totals(self._measured)
+                cpu_percent = round(
+                    100 * max(0, cpu_s - self._cpu_s) / (now - self._measured_at), 1
+                )
+                self._measured_at, self._cpu_s = now, cpu_s
+            is_frozen = self._is_frozen(self._measured, now)
+        except psutil.Error:
+            return None
+        self._usage = Usage(is_frozen, cpu_percent, rss_bytes)
+        return self._usage
+
+    def _totals(self, node: psutil.Process) -> tuple[float, int]:
+        """Return the CPU seconds and the resident bytes of a node, with the children that run its engine."""
+        cpu_s, rss_bytes = sum(node.cpu_times()[:2]), node.memory_info().rss
+        for child in children_of(node.pid) if self._config.engine == BADGER else ():
+            with contextlib.suppress(psutil.Error):  # it has just ended
+                cpu_s += sum(child.cpu_times()[:2])
+                rss_bytes += child.memory_info().rss
+        return cpu_s, rss_bytes
+
+    def _is_frozen(self, process: psutil.Process, now: float) -> bool:
+        """Tell whether a signal or a debugger keeps the process from running.
+
+        Under a tracer, the kernel shows one state for a system call, a breakpoint and SIGSTOP. Only the
+        first one soon ends, which the number of context switches shows.
+        """
+        status = process.status()
+        if status != psutil.STATUS_TRACING_STOP:
+            self._traced = None
+            return status == psutil.STATUS_STOPPED
+        switches = sum(process.num_ctx_switches())
+        if self._traced is None or self._traced[0] != switches:
+            self._traced = switches, now
+        return self._usage.is_frozen or now >= self._traced[1] + TRACED_S
+
+    def reap(self) -> int | None:
+        """See `Home`."""
+        if self._child is None or (code := self._child.poll()) is None:
+            return None
+        os.close(self._lifeline)
+        self._child, self.pid, self.has_process, self._lifeline = None, None, False, -1
+        return code
+
+    def share_rules(self, rules: Sequence[Rule]) -> bool:
+        """See `Home`. The node reads the same run directory."""
+        return True
+
+    def leave(self) -> None:
+        """See `Home`."""
+        self._config_path.unlink(missing_ok=True)
+        self.log.close()
+        self._remove_sockets()
+
+    def _remove_sockets(self) -> None:
+        """Remove the sockets of a killed process, so that they do not suggest that the node runs."""
+        for path in self._config_path.parent.glob(f"{NUMBERED(self._config.node)}.*"):
+            if path.is_socket():
+                path.unlink(missing_ok=True)

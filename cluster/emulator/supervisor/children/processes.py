@@ -1,0 +1,370 @@
+"""The state of one node's process, as the supervisor knows it. `cluster.emulator.supervisor.children.process_backend` talks to the kernel.
+
+The name of an end follows from the command that was given before it:
+
+    command       ended by               name
+    kill          SIGKILL                killed (user)
+    stop          exit 0, 72 or SIGTERM  stopped (user)
+    stop, late    SIGKILL                killed (user): the clean stop took too long
+    nothing       exit 0                 stopped (system): it stopped by itself
+    anything      anything else          crashed (system)
+"""
+
+from __future__ import annotations
+
+import json
+import os
+import signal
+import time
+from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final, Literal
+
+from cluster.common.arguments import check_seconds
+from cluster.emulator.kind.names import DEFAULT_KIND, load_code, load_kind, shipped_kinds
+from cluster.emulator.kind.protocol import NodeKind
+from cluster.emulator.status.events import Cause
+from cluster.emulator.status.nodes import ProcessTruth
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.children.guest_home import GuestHome
+from cluster.emulator.supervisor.children.process_backend import Home, LocalHome
+from cluster.emulator.supervisor.children.starter import Starter
+from node.config import EntryOption, NodeConfig
+from node.exits import NodeExit
+from node.faults.fields import WATCH
+from node.system import cluster_time
+
+CRASH_LINES: Final = 8
+INIT_TIMEOUT_S: Final = 10.0
+
+Intent = Literal["none", "kill", "stop"]
+
+
+@dataclass(frozen=True, slots=True)
+class Exited:
+    """How a process ended: exactly one of exit code and signal is set."""
+
+    code: int | None
+    signal: int | None
+
+    @property
+    def number(self) -> int:
+        """Return the exit code, or the signal's number below zero."""
+        return -self.signal if self.signal is not None else self.code or 0
+
+    def __str__(self) -> str:
+        if self.signal is not None:
+            return f"signal {signal.Signals(self.signal).name}"
+        if self.code == NodeExit.DECLARED_EXIT:  # it is shown only if the recipe does not excuse it
+            return f"exit {self.code}"
+        known = {int(member): member.name.lower().replace("_", " ") for member in NodeExit}
+        name = known.get(self.code if self.code is not None else -1)
+        return f"exit {self.code}" + (f" ({name})" if name else "")
+
+
+@dataclass(frozen=True, slots=True)
+class Plan:
+    """Planned work on a node, as the words for `ProcessTruth.planned`. A fault has `NO_PLAN`."""
+
+    down: str
+    returning: str = ""
+    is_rolling: bool = False
+    """Whether it is a step of a rolling restart. Then the event of the stop has these words too."""
+
+
+NO_PLAN: Final = Plan("")
+
+
+@dataclass(frozen=True, slots=True)
+class NodeProgram:
+    """The program that runs as a node. raftdeck's own, the wrapper of a user's program or of a server, or one with a planted bug.
+
+    `LocalCluster.launch` takes it as an argument. It is never stored on disk, because a data
+    directory must not be able to choose code that raftdeck runs.
+    """
+
+    module: str = "node"
+    """The module for `python -m`."""
+    paths: tuple[str, ...] = ()
+    """Directories that Python searches first for modules."""
+    options: Mapping[str, EntryOption] = field(default_factory=dict)
+    """Options for the program; they are a part of the node's configuration."""
+    kind_name: str = field(default="", kw_only=True)
+    """The name of its kind, if that does not come with raftdeck."""
+
+    @classmethod
+    def of_guest(
+        cls, command: Sequence[str | os.PathLike[str]], *, init_timeout_s: float = INIT_TIMEOUT_S
+    ) -> NodeProgram:
+        """Return a user's program with its arguments, to run in the current directory. Raises `UsageError`."""
+        check_seconds("init_timeout_s", init_timeout_s)
+        code = load_kind("program").code
+        return cls(code.module, options=load_code(code.find)(command, init_timeout_s))
+
+    @classmethod
+    def of_server(
+        cls,
+        server: str | os.PathLike[str],
+        args: Sequence[str] = (),
+        *,
+        properties: Mapping[str, object] | None = None,
+        network: str | None = None,
+    ) -> NodeProgram:
+        """Return a real server: "etcd", "kafka", the path of either, or a recipe. Raises `CommandError`.
+
+        `args` are further flags, as a list or in one string, and `properties` further lines of its configuration.
+        `network` is "proxy" or "packets", and overrides the recipe.
+        """
+        code = load_kind("server").code
+        found = cls(code.module, options=load_code(code.find)(server, args, properties, network))
+        return replace(found, kind_name="packets") if found.server.network == "packets" else found
+
+    @property
+    def kind(self) -> NodeKind:
+        """What these nodes can do. A module that no kind names is a variant of raftdeck's own node."""
+        if self.kind_name:
+            return load_kind(self.kind_name)
+        return next((x for x in shipped_kinds() if x.code.module == self.module), DEFAULT_KIND)
+
+    @property
+    def server(self) -> Any:
+        """The real server, if this is one; otherwise None."""
+        describe = self.kind.code.describe
+        return load_code(describe)(self) if describe else None
+
+    @property
+    def is_guest(self) -> bool:
+        """Whether this is a user's program."""
+        return self.kind.name == "program"
+
+    @property
+    def shared_module(self) -> str | None:
+        """The module that the forker loads. A special node has none, because it may change any import."""
+        code = self.kind.code
+        return None if self.paths or self.module != code.module else code.preload or None
+
+    def home(self, config: NodeConfig, starter: Starter | None = None) -> LocalHome:
+        """Return a home on this machine in which this program runs."""
+        config = replace(config, entry_options=self.options)
+        home = GuestHome if self.kind.child else LocalHome
+        return home(config, self.module, self.paths, starter or Starter())
+
+    def watching(self, *, files: bool) -> NodeProgram:
+        """Return a wrapper that watches the own files of its program, or does not, whatever the power-loss mode."""
+        return replace(self, options={**self.options, WATCH: files})
+
+    def encode(self) -> str:
+        """Return the program as JSON, for the supervisor's command line."""
+        return json.dumps([self.module, self.paths, dict(self.options), self.kind_name])
+
+    @classmethod
+    def decode(cls, text: str) -> NodeProgram:
+        """Decode the result of `encode`."""
+        module, paths, options, *kind_name = json.loads(text)
+        return cls(module, tuple(paths), options, kind_name="".join(kind_name))
+
+
+class NodeProcess:
+    """The present and all earlier processes of one node. For the supervisor's main thread only.
+
+    A *life* of a node is the time from one start of its process to the end of that process.
+    """
+
+    def __init__(self, node: int, home: Home) -> None:
+        self.node = node
+        self.home = home
+        self.log = home.log
+        self.spawned_ns = self.thawed_ns = 0
+        """When the newest start and the newest `thaw` began, on the monotonic clock."""
+        self.plan = NO_PLAN
+        """It lasts from a planned stop until the node has returned, or a fault has hit it."""
+        self._intent: Intent = "none"
+        self._freeze_asked = self._thaw_asked = self._held_back = False
+        self._exited: Exited | None = None
+        self._last_log: tuple[str, ...] = ()
+        self._limits: dict[int, dict[int, int]] = {}
+        """By resource: the limit of each fault."""
+        self._starts = 0
+        self._state = ProcessState.STOPPED
+        self._cause: Cause = "user"
+        self._since_unix_ms = cluster_time.unix_ms()
+        self._cpu_percent: float | None = None
+        self._rss_bytes: int | None = None
+
+    @property
+    def state(self) -> ProcessState:
+        """The state when `observe`, `reap` or an action last checked it."""
+        return self._state
+
+    @property
+    def alive(self) -> bool:
+        """True while there is a process that has not been reaped."""
+        return self.home.has_process
+
+    @property
+    def pid(self) -> int | None:
+        """The process id while alive."""
+        return self.home.pid
+
+    @property
+    def starts(self) -> int:
+        """Number of starts."""
+        return self._starts
+
+    @property
+    def exited(self) -> Exited | None:
+        """How the last life ended; None while alive or before the first."""
+        return self._exited
+
+    @property
+    def cause(self) -> Cause:
+        """Who caused the present state: a user or the system."""
+        return self._cause
+
+    @property
+    def is_suspended(self) -> bool:
+        """Whether the process is frozen, or held back."""
+        return self._state is ProcessState.FROZEN or self._held_back
+
+    @property
+    def is_returning_as_planned(self) -> bool:
+        """Whether this process was started after a planned stop, and its plan still lasts."""
+        return self.plan is not NO_PLAN and self.alive and self._intent == "none"
+
+    def soft_limit(self, kind: int) -> int | None:
+        """Return the limit that faults have set with `limit`."""
+        return min(self._limits.get(kind, {}).values(), default=None)
+
+    def lives(self, life: int) -> bool:
+        """Tell whether the process of the start with this number still exists."""
+        return self.alive and self._starts == life
+
+    def spawn(self) -> None:
+        """Start a process. OSError if the files of the node cannot be written."""
+        self.spawned_ns = time.monotonic_ns()
+        self.home.spawn()
+        self._begin_life()
+
+    def fail_to_start(self, why: str) -> None:
+        """Record that the start failed, and why. There is no exit code, since there was no process."""
+        self._exited, self._last_log = None, (why,)
+        self._become(ProcessState.CRASHED, "system")
+
+    def _begin_life(self) -> None:
+        self._starts += 1
+        self._limits = {}
+        self._intent = "none"
+        self._freeze_asked = self._thaw_asked = self._held_back = False
+        self._exited = None
+        self._last_log = ()
+        self._cpu_percent = self._rss_bytes = None
+        self._become(ProcessState.RUNNING, "user")
+
+    def ask_to_stop(self) -> None:
+        """Send SIGTERM for a clean stop. Thaw a frozen process first, or it would not get the signal."""
+        self._intent, self._thaw_asked = "stop", True
+        self.home.signal(signal.SIGCONT)
+        self.home.signal(signal.SIGTERM)
+
+    def kill(self) -> None:
+        """Send SIGKILL. It also ends a frozen process."""
+        self._intent = "kill"
+        self.home.signal(signal.SIGKILL)
+
+    def expect_end(self) -> None:
+        """Record that a command told the process to kill itself."""
+        self._intent = "kill"
+
+    def freeze(self) -> None:
+        """Send SIGSTOP. `observe` tells when the process has stopped."""
+        self._freeze_asked, self._thaw_asked = True, False
+        self.home.signal(signal.SIGSTOP)
+
+    def thaw(self) -> None:
+        """Send SIGCONT."""
+        self.thawed_ns = time.monotonic_ns()
+        self._freeze_asked, self._thaw_asked = False, True
+        self.home.signal(signal.SIGCONT)
+
+    def hold_back(self) -> bool:
+        """Stop the process until `let_run`, without calling it frozen. False if it does not run."""
+        if self._state is not ProcessState.RUNNING or self._intent != "none":
+            return False
+        self._held_back = True
+        self.home.signal(signal.SIGSTOP)
+        return True
+
+    def let_run(self) -> None:
+        """End `hold_back`. A process that was frozen meanwhile stays frozen."""
+        self._held_back = False
+        if not self._freeze_asked:
+            self.home.signal(signal.SIGCONT)
+
+    def limit(self, kind: int, fault: int, soft: int | None) -> None:
+        """Set a soft limit of the module `resource` for a fault; None ends it. The lowest limit counts."""
+        if self.alive:
+            limits = self._limits.setdefault(kind, {})
+            limits.pop(fault, None)
+            limits |= {} if soft is None else {fault: soft}
+            self.home.limit(kind, self.soft_limit(kind))
+
+    def reap(self) -> Exited | None:
+        """If the process has ended, record that and return how it ended."""
+        if (code := self.home.reap()) is None:
+            return None
+        self._exited = exited = Exited(None, -code) if code < 0 else Exited(int(code), None)
+        self._cpu_percent = self._rss_bytes = None
+        state, cause = _classify(self._intent, exited)
+        if state is ProcessState.CRASHED:
+            self._last_log = self.log.last_lines(CRASH_LINES)
+        self._become(state, cause)
+        return exited
+
+    def observe(self) -> ProcessState:
+        """Ask the kernel about the process: frozen or not, CPU time, memory."""
+        if not self.alive or (usage := self.home.usage()) is None:
+            return self._state  # if the process has ended, `reap` will tell how
+        frozen, self._cpu_percent, self._rss_bytes = usage
+        frozen &= self._freeze_asked or not self._held_back
+        is_dying = self._intent == "kill" and not self._thaw_asked  # SIGKILL wakes a frozen process
+        if frozen and self._state is ProcessState.RUNNING:
+            self._become(ProcessState.FROZEN, "user" if self._freeze_asked else "system")
+        elif not (frozen or is_dying) and self._state is ProcessState.FROZEN:
+            self._become(ProcessState.RUNNING, "user" if self._thaw_asked else "system")
+            self._thaw_asked = False
+        return self._state
+
+    def _become(self, state: ProcessState, cause: Cause) -> None:
+        self._state, self._cause, self._since_unix_ms = state, cause, cluster_time.unix_ms()
+        if cause != "user" or state not in (ProcessState.RUNNING, ProcessState.STOPPED):
+            self.plan = NO_PLAN
+
+    def truth(self) -> ProcessTruth:
+        """Return what the supervisor knows about the process, for a frame."""
+        exited = self._exited
+        return ProcessTruth(
+            state=self._state,
+            cause=self._cause,
+            since_unix_ms=self._since_unix_ms,
+            starts=self._starts,
+            pid=self.pid,
+            exit_code=exited.code if exited else None,
+            signal=exited.signal if exited else None,
+            cpu_percent=self._cpu_percent,
+            rss_bytes=self._rss_bytes,
+            last_log=self._last_log,
+            host=self.home.host,
+            planned=self.plan.returning if self.is_returning_as_planned else self.plan.down,
+        )
+
+
+def _classify(intent: Intent, exited: Exited) -> tuple[ProcessState, Cause]:
+    """Return the name of an end; the table at the top of this file has the rules."""
+    if intent == "kill" and exited.signal == signal.SIGKILL:
+        return ProcessState.KILLED, "user"
+    is_willing = exited.code in (NodeExit.CLEAN, NodeExit.DECLARED_EXIT)
+    if intent in ("stop", "kill") and (is_willing or exited.signal == signal.SIGTERM):
+        return ProcessState.STOPPED, "user"
+    if exited.code == 0:
+        return ProcessState.STOPPED, "system"
+    return ProcessState.CRASHED, "system"

@@ -1,0 +1,76 @@
+"""The processes beside the nodes and ports: the archiver, the exporter of metrics, the services, and the workload of guests.
+
+Their output goes into the supervisor's log. Each calls `control.report_start`, for which `up` waits.
+"""
+
+from __future__ import annotations
+
+import os
+import subprocess
+import time
+from pathlib import Path
+from typing import Final
+
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.supervisor.children.child import Child
+from cluster.emulator.supervisor.children.forker import Launch
+from cluster.emulator.supervisor.children.starter import Starter
+from cluster.emulator.supervisor.events import EventLog
+
+RESTART_S: Final = 2.0
+"""Least time between two starts."""
+
+
+def companions_of(
+    spec: ClusterSpec, run_dir: Path, events: EventLog, starter: Starter
+) -> list[Companion]:
+    """Return the companions that a cluster shall have."""
+    modules = {"the archiver": "cluster.services.sql.main"} if spec.has_archiver else {}
+    modules |= {"the exporter": "cluster.services.metrics.exporter"} if spec.metrics else {}
+    modules |= {f"the {name} port": f"cluster.gateways.{name}.server" for name in spec.services}
+    modules |= {"the workload": "cluster.testing.kinds.program.load"} if spec.workload else {}
+    return [
+        Companion(name, launch_of(module, run_dir), events, starter)
+        for name, module in modules.items()
+    ]
+
+
+def launch_of(module: str, run_dir: Path) -> Launch:
+    """Return how a companion is started."""
+    return Launch(module, (str(run_dir), str(os.getpid())), (0, 1, subprocess.PIPE))
+
+
+class Companion:
+    """Keeps one process running."""
+
+    def __init__(self, name: str, launch: Launch, events: EventLog, starter: Starter) -> None:
+        self.name, self._launch, self._events, self._starter = name, launch, events, starter
+        self._process: Child | None = None
+        self._start_at = 0.0
+        self.failure = ""
+        """Why its last process has failed, if it has."""
+        self.has_started = False
+        """Whether any of its processes has reported its start."""
+
+    def note_start(self, pid: int | None) -> None:
+        """Take the report of a process, if it is ours."""
+        self.has_started |= self._process is not None and self._process.pid == pid
+
+    def step(self) -> None:
+        """Start the process if it does not run."""
+        if (process := self._process) is not None and process.returncode is not None:
+            self._process, text = None, f"{self.name} {process.describe_end()}"
+            self.failure = text if process.has_failed else ""
+            self._events.add("gateway", f"{text}; restarting it", cause="system")
+        if self._process is None and time.monotonic() >= self._start_at:
+            self._start_at = time.monotonic() + RESTART_S
+            try:
+                self._process = self._starter.start(self._launch)
+            except OSError as error:
+                self.failure = f"{self.name} cannot start: {error.strerror}"
+                self._events.add("gateway", self.failure, cause="system")
+
+    def close(self) -> None:
+        """Kill the process."""
+        if self._process is not None:
+            self._process.end()

@@ -1,0 +1,212 @@
+"""Starts all children of a supervisor or keeper: through a forker if possible, else as new interpreters.
+
+Both ways give a child of this process with the same command line, descriptors and environment, which ends when
+this process does. The kernel ends a fork. A watchdog ends a new interpreter, because that may be frozen before it
+can ask the kernel. Only Linux has forkers: other systems cannot adopt their forks.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import gc
+import os
+import socket
+import subprocess
+from collections.abc import Container, Mapping
+from dataclasses import dataclass
+from importlib import import_module
+from pathlib import Path
+from typing import Final
+
+import msgspec
+import psutil
+
+from cluster.emulator.supervisor.children.child import Child
+from cluster.emulator.supervisor.children.environment import module_environment
+from cluster.emulator.supervisor.children.forker import Launch, serve
+from node.console import say
+from node.system.orphans import (
+    Watchdog,
+    adopt_orphans,
+    kernel_ends_orphans,
+    leave_orphans,
+    reap_children,
+)
+from node.system.processes import is_frozen
+
+FORK_TIMEOUT_S: Final = 2.0
+"""A fork takes about 5 ms. The supervisor waits this long at most once, because it then ends the forker."""
+_ANY_MODULE: Final = ""
+_PRELOAD_MODULE: Final = "cluster.emulator.supervisor.children.preload"
+
+
+@dataclass(slots=True)
+class _Forker:
+    process: Child
+    requests: socket.socket
+    is_loading: bool
+
+    def fork(self, launch: Launch) -> int:
+        """Return the pid of a new child. The caller must adopt orphans. Raises OSError or UnicodeEncodeError."""
+        assert not launch.paths, "they could replace modules that the forker has loaded"
+        if self.process.poll() is not None or is_frozen(self.process.pid):
+            raise ChildProcessError("it has ended or is frozen")
+        ours, theirs = socket.socketpair()
+        with ours, theirs:
+            ours.settimeout(FORK_TIMEOUT_S)
+            descriptors = [theirs.fileno(), *launch.streams, *launch.kept]
+            socket.send_fds(self.requests, [msgspec.json.encode(launch)], descriptors)
+            theirs.close()
+            if not (answer := ours.recv(16)):
+                raise ChildProcessError("it did not fork")
+            ours.send(b"!")
+            return int(answer)
+
+
+class Starter:
+    """Starts and reaps processes. For the main thread only."""
+
+    def __init__(self) -> None:
+        self._forkers: dict[str, _Forker] = {}
+        """By the module that they start."""
+        self._children: dict[int, Child] = {}
+        self._spawned: set[int] = set()
+        self._has_adopted = self._reaps_orphans = False
+        self._watchdog = Watchdog()
+
+    def open_forker(self, module: str, run_dir: Path) -> None:
+        """Load a module, and fork the forker for all children. Call it before this process handles signals.
+
+        From then on, all children must come from `start`. A process with threads gets no forker.
+        """
+        if not kernel_ends_orphans():
+            return
+        import_module(module)
+        if psutil.Process().num_threads() > 1:
+            return
+        gc.freeze()  # otherwise a collection would copy the pages that the processes share
+        ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
+        with theirs:
+            supervisor = os.getpid()
+            if (pid := os.fork()) == 0:
+                ours.close()
+                serve(theirs, supervisor, run_dir, module)
+        self._children[pid] = process = Child(pid)
+        self._forkers[_ANY_MODULE] = _Forker(process, ours, is_loading=False)
+
+    def reap_orphans(self) -> None:
+        """From now on, also reap what a dead child leaves behind. All children must then come from `start`.
+
+        An init may reap late or never. PostgreSQL does not start while its pid file names a zombie.
+        """
+        self._has_adopted = self._reaps_orphans = kernel_ends_orphans()
+        adopt_orphans()
+
+    def preload(self, module: str, run_dir: Path, variables: Mapping[str, str]) -> None:
+        """Start a forker for one module whose imports are slow, and which the other children must not have."""
+        if kernel_ends_orphans():
+            ours, theirs = socket.socketpair(type=socket.SOCK_DGRAM)
+            with theirs:
+                arguments = module, str(run_dir), str(os.getpid())
+                launch = Launch(_PRELOAD_MODULE, arguments, (theirs.fileno(), 1, 2), (), variables)
+                self._forkers[module] = _Forker(self.start(launch), ours, is_loading=True)
+
+    def is_loading(self, module: str) -> bool:
+        """Tell whether `start` would be quicker after a wait."""
+        forker = self._forkers.get(module)
+        return forker is not None and forker.is_loading and not is_frozen(forker.process.pid)
+
+    def start(self, launch: Launch) -> Child:
+        """Start a process. Raises OSError."""
+        stderr = -1
+        with contextlib.ExitStack() as always, contextlib.ExitStack() as undo:
+            if launch.streams[2] == subprocess.PIPE:
+                stderr, its_stderr = os.pipe()
+                undo.callback(os.close, stderr)
+                always.callback(os.close, its_stderr)
+                os.set_blocking(stderr, False)
+                launch = msgspec.structs.replace(launch, streams=(*launch.streams[:2], its_stderr))
+            pid = self._fork(launch) or self._spawn(launch)
+            undo.pop_all()
+        self._children[pid] = child = Child(pid, stderr)
+        self._update_watchdog()
+        return child
+
+    def _fork(self, launch: Launch) -> int | None:
+        for module in (launch.module, _ANY_MODULE):
+            if (forker := self._forkers.get(module)) is not None and not forker.is_loading:
+                self._has_adopted = True
+                adopt_orphans()
+                try:
+                    return forker.fork(launch)
+                except (OSError, UnicodeEncodeError) as error:
+                    say(f"ended the forker ({error}); processes start more slowly without it")
+                    self._end_forker(module)
+                finally:
+                    if not self._reaps_orphans:
+                        leave_orphans()
+        return None
+
+    def _spawn(self, launch: Launch) -> int:
+        stdin, stdout, stderr = launch.streams
+        process = subprocess.Popen(
+            launch.command,
+            stdin=stdin,
+            stdout=stdout,
+            stderr=stderr,
+            cwd="/",
+            env=module_environment(launch.paths) | dict(launch.variables),
+            pass_fds=launch.kept,
+        )
+        process.returncode = 0  # `Child` reaps it, so Popen must not
+        self._spawned.add(process.pid)
+        return process.pid
+
+    @property
+    def descriptors(self) -> set[int]:
+        """What `receive` waits for."""
+        loading = {each.requests.fileno() for each in self._forkers.values() if each.is_loading}
+        return loading | {child.stderr for child in self._children.values() if child.stderr >= 0}
+
+    def receive(self, ready: Container[object]) -> None:
+        """Take the news of the children. `ready` has the `descriptors` that are readable."""
+        for forker in self._forkers.values():
+            if forker.requests.fileno() in ready:
+                forker.is_loading = False
+        for child in self._children.values():
+            if child.stderr in ready:
+                child.copy_stderr()
+
+    def reap(self) -> None:
+        """Give each child that has ended its `returncode`. Call it after SIGCHLD."""
+        if self._has_adopted:  # perhaps also strangers, such as the program of a dead node
+            for pid, code in reap_children().items():
+                if pid in self._children:
+                    self._children[pid].record_end(code)
+        self._children = {pid: each for pid, each in self._children.items() if each.poll() is None}
+        for module, forker in list(self._forkers.items()):
+            if forker.process.returncode is not None:
+                say(
+                    f"a forker {forker.process.describe_end()}; processes start more slowly without it"
+                )
+                self._end_forker(module)
+        self._update_watchdog()
+
+    def _update_watchdog(self) -> None:
+        self._spawned &= {pid for pid, child in self._children.items() if child.returncode is None}
+        try:
+            self._watchdog.guard(self._spawned)
+        except OSError as error:  # the next call tries again
+            say(f"the watchdog cannot start, so a frozen child could outlive this process: {error}")
+
+    def _end_forker(self, module: str) -> None:
+        forker = self._forkers.pop(module)
+        forker.process.end()
+        forker.requests.close()
+
+    def close(self) -> None:
+        """End the forkers and the watchdog. Call it when the other children have ended."""
+        for module in list(self._forkers):
+            self._end_forker(module)
+        self.reap()
+        self._watchdog.close()

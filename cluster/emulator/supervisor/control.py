@@ -1,0 +1,302 @@
+"""The client side of the supervisor's control socket and frame stream. One thread for each.
+
+A request belongs to the supervisor that runs when it is made, and it cannot begin after it has failed. ZeroMQ would
+keep it for whoever binds the socket next, and a frozen supervisor would read it when it runs again. So a request names
+its supervisor and its deadline, and after a failure the socket is replaced. The next request goes to the supervisor
+that runs then.
+"""
+
+from __future__ import annotations
+
+import errno
+import os
+import struct
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+import msgpack
+import msgspec
+import zmq
+
+from cluster.common.arguments import check_seconds
+from cluster.common.closing import Closing, close_if_forgotten
+from cluster.common.exits import CommandError, NoClusterError, UnfitEnvironmentError, UsageError
+from cluster.common.files.paths import FileLock, control_path, frames_path
+from cluster.common.names import NUMBERED
+from cluster.common.release import note_release
+from cluster.emulator import status
+from node.raft.types import FOREVER
+from node.system.descriptors import shortage
+from node.system.lane_paths import lane_path
+from node.transport.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
+from node.transport.sockets import Dialer, receive_parts, wait_for_event
+from wal.common.system.clock import monotonic
+
+REQUEST_TIMEOUT_S = 10.0
+LOOK_INTERVAL_S = 0.25
+"""How often a waiting request checks that the supervisor is alive."""
+LAST_WORDS_MS = 100
+LEASE_S = 3.0
+"""For this time after a feed's request, the nodes note appends, heartbeats and syncs."""
+FRAME_STAMP = struct.Struct("<QQ")
+"""The sequence number of a published frame, and when it was sent, in ms on the machine's monotonic clock."""
+FRAME_AGE_S_MAX = 1.0
+"""Five intervals between frames. A full queue drops the new frames, so an older frame may not be the newest."""
+
+
+RESTARTED = "the supervisor that this command was meant for is gone, so nothing was done"
+
+
+class LateSupervisorError(UnfitEnvironmentError):
+    """The supervisor lives, but did not answer in time. That says nothing about the nodes."""
+
+
+def supervisor_of(run_dir: Path) -> int:
+    """Return the pid of the last supervisor that has locked a run directory; 0 if none is known."""
+    holder = FileLock.read_holder(run_dir)
+    return holder.pid if holder else 0
+
+
+class Control(Closing):
+    """Requests to one supervisor. `CommandError`: it refused the request, or it is gone.
+
+    With `node`, the requests go to the admin lane of that node, which has the same layout.
+    """
+
+    def __init__(self, run_dir: Path, node: int = 0) -> None:
+        self._run_dir = run_dir
+        self._path = lane_path(run_dir, node, "admin") if node else control_path(run_dir)
+        self._is_for_node = bool(node)
+        self._to = NUMBERED(node) if node else "the supervisor"
+        self._context = _new_context()
+        self._socket = self._connect()
+        self._sockets = [self._socket]
+        close_if_forgotten(self, self._context, self._sockets)
+        self._number = self._supervisor = 0
+        self._pid = os.getpid()
+
+    def close(self) -> None:
+        """Close the connection. The supervisor continues."""
+        self._socket.close()
+        self._context.term()
+
+    def request(
+        self,
+        verb: str,
+        args: Mapping[str, Any] | None = None,
+        timeout_s: float = REQUEST_TIMEOUT_S,
+    ) -> Any:
+        """Send one request and return its payload."""
+        self.refuse_fork()
+        self._number += 1
+        if (pid := supervisor_of(self._run_dir)) or FileLock.is_held(self._run_dir):
+            self._supervisor = pid  # otherwise the request names the one that is gone
+        deadline = monotonic() + timeout_s
+        try:
+            request = encode_request(self._number, verb, {**(args or {}), **self._limits(deadline)})
+        except (OverflowError, TypeError, ValueError) as error:
+            raise UsageError(f"{verb}: an argument cannot be sent: {error}") from None
+        try:
+            reply = self._exchange(request, deadline, verb)
+        except BaseException:
+            self._drop_unsent()
+            raise
+        if not reply.ok:
+            raise CommandError.decode(reply.payload)
+        return reply.payload
+
+    def greet(self, timeout_s: float = REQUEST_TIMEOUT_S) -> Any:
+        """Return the supervisor's `hello`, and warn if it runs another release."""
+        hello = self.request("hello", None, timeout_s)
+        note_release(hello["name"], hello["pid"], hello.get("version", "before 0.7.0"))
+        return hello
+
+    def _limits(self, deadline: float) -> dict[str, int]:
+        """Return the arguments that say who may begin a request, and until when."""
+        if self._is_for_node:  # its host may have another clock, and its verbs can be repeated
+            return {}
+        limits = {"until_ns": int(min(deadline * 1e9, FOREVER))}
+        return limits | ({"supervisor": self._supervisor} if self._supervisor else {})
+
+    def _exchange(self, request: bytes, deadline: float, verb: str) -> Reply:
+        self._wait(zmq.POLLOUT, deadline, verb)
+        self._socket.send(request)
+        while True:
+            self._wait(zmq.POLLIN, deadline, verb)
+            try:
+                reply = decode_reply(self._socket.recv())
+            except Malformed as error:
+                raise UnfitEnvironmentError(f"supervisor of {self._name}: {error}") from None
+            if reply.number == self._number:
+                return reply
+
+    def _drop_unsent(self) -> None:
+        """Replace the socket, because its queue may still hold a request."""
+        if not self._socket.closed:
+            self._socket.close()
+            self._sockets[0] = self._socket = self._connect()
+
+    def _connect(self) -> zmq.Socket[bytes]:
+        socket = _new_socket(self._context, zmq.DEALER)
+        socket.connect(f"ipc://{self._path}")
+        return socket
+
+    def _is_gone(self) -> bool:
+        is_replaced = self._supervisor and supervisor_of(self._run_dir) not in (0, self._supervisor)
+        return bool(is_replaced) or not FileLock.is_held(self._run_dir)
+
+    def refuse_fork(self) -> None:
+        """Raise `CommandError` in a forked child."""
+        _refuse_fork(self._pid)
+
+    @property
+    def _name(self) -> str:
+        return f"cluster {self._run_dir.name!r}"
+
+    def _is_shut(self) -> bool:
+        from node.transport.admission import shut_path
+
+        return shut_path(control_path(self._run_dir)).exists()
+
+    def _wait(self, flag: int, deadline: float, verb: str) -> None:
+        while True:
+            remaining = deadline - monotonic()
+            if wait_for_event(
+                self._socket, int(max(0, min(remaining, LOOK_INTERVAL_S)) * 1000), flag
+            ):
+                return
+            if self._is_gone():
+                # The last answer may have arrived between the two checks.
+                if wait_for_event(self._socket, LAST_WORDS_MS, flag):
+                    return
+                raise NoClusterError(f"{self._name}: its supervisor is gone; see: raftdeck ls")
+            if remaining <= 0 and self._is_shut():
+                raise UnfitEnvironmentError(
+                    f"{self._name}: too many connections to its supervisor are open; end some"
+                    " programs that watch or control it",
+                )
+            if remaining <= 0:
+                kind = UnfitEnvironmentError if self._is_for_node else LateSupervisorError
+                raise kind(
+                    f"{self._name}: {self._to} did not answer {verb!r} in time; the request may"
+                    " have begun, see: raftdeck status"
+                )
+
+
+def report_start(run_dir: Path) -> None:
+    """Tell the supervisor that this process, one of its companions, has started. Raises `CommandError`."""
+    with Control(run_dir) as control:
+        control.request("started", {"pid": os.getpid()})
+
+
+def read_messages(
+    control: Control, since: int, watch_s: float, *, fresh: bool = False
+) -> tuple[list[status.messages.MessageRecord], int]:
+    """Return the records that changed after a version, in the order of time, and the newest version."""
+    pages: list[list[status.messages.MessageRecord]] = []
+    while True:
+        args = {"since": since, "watch_ms": round(watch_s * 1000), "fresh": fresh and not pages}
+        answer = control.request("messages", args)
+        pages.append(msgspec.convert(answer["records"], list[status.messages.MessageRecord]))
+        since = answer["version"]
+        if not answer["more"]:
+            return status.messages.merged(*pages), since
+
+
+class MessageFeed(Closing):
+    """Follows the messages of a running cluster. `CommandError`: the supervisor is gone."""
+
+    def __init__(self, run_dir: Path) -> None:
+        self._control = Control(run_dir)
+        self._version = 0
+
+    def take(self, *, watch: bool = True) -> list[status.messages.MessageRecord]:
+        """Return the records that are new or have changed. With `watch`, renew the lease of `LEASE_S`."""
+        records, self._version = read_messages(self._control, self._version, LEASE_S * watch)
+        return records
+
+    def renew(self) -> None:
+        """Renew the lease, and fetch no record."""
+        self._control.request("messages", {"since": 1 << 62, "watch_ms": round(LEASE_S * 1000)})
+
+    def close(self) -> None:
+        """Disconnect. The lease ends by itself."""
+        self._control.close()
+
+
+class FrameStream:
+    """A subscription. While it exists, the supervisor publishes ten frames a second, or five with many nodes."""
+
+    def __init__(self, run_dir: Path) -> None:
+        self._context = _new_context()
+        self._socket = _new_socket(self._context, zmq.SUB)
+        self._dialer = Dialer(self._socket, f"ipc://{frames_path(run_dir)}")
+        close_if_forgotten(self, self._context, [self._socket, self._dialer.monitor])
+        self._socket.set(zmq.SUBSCRIBE, b"frame")
+        self._pid = os.getpid()
+        self.malformed = 0
+
+    def newest(self, timeout_s: float) -> status.frames.ClusterFrame | None:
+        """Wait for a frame and return the newest one, which was sent within the last second; None after the timeout.
+
+        If only older frames have queued up, it waits up to a second for the next one, whatever the timeout.
+        """
+        check_seconds("timeout_s", timeout_s)
+        _refuse_fork(self._pid)
+        deadline = monotonic() + timeout_s
+        try:
+            packed, is_old = self._take_last()
+            if is_old:
+                deadline = max(deadline, monotonic() + FRAME_AGE_S_MAX)
+            while packed is None or is_old:
+                if (left_s := deadline - monotonic()) <= 0:
+                    return None
+                wait_for_event(self._socket, int(min(left_s, LOOK_INTERVAL_S) * 1000) + 1)
+                packed, is_old = self._take_last()
+            return status.frames.ClusterFrame.decode(msgpack.unpackb(packed))
+        except status.frames.FrameError, ValueError, struct.error, msgpack.UnpackException:
+            self.malformed += 1
+            return None
+
+    def _take_last(self) -> tuple[memoryview | None, bool]:
+        """Empty the queue. Return its last frame, and whether that is old."""
+        self._dialer.maintain()
+        last = None
+        while parts := receive_parts(self._socket):
+            last = parts
+        if last is None:
+            return None, False
+        _, stamp, packed = last
+        _, sent_ms = FRAME_STAMP.unpack(stamp)
+        return packed, monotonic() - sent_ms / 1000 > FRAME_AGE_S_MAX
+
+    def close(self) -> None:
+        """End the subscription."""
+        self._dialer.close()
+        self._context.term()
+
+
+def _refuse_fork(made_by: int) -> None:
+    """Raise `CommandError` in a forked child, because ZeroMQ's threads exist only in the parent."""
+    if os.getpid() != made_by:
+        raise UnfitEnvironmentError(
+            "this process was forked and has no connection to the cluster; connect again with"
+            " LocalCluster.attach",
+        )
+
+
+def _new_context() -> zmq.Context[zmq.Socket[bytes]]:
+    if why := shortage(1):
+        raise OSError(errno.EMFILE, why)
+    return zmq.Context()
+
+
+def _new_socket(context: zmq.Context[zmq.Socket[bytes]], kind: int) -> zmq.Socket[bytes]:
+    socket = context.socket(kind)
+    socket.set(zmq.LINGER, 0)
+    # Not IMMEDIATE: with it, answers that are not read yet are lost when the peer leaves.
+    socket.set(zmq.RECONNECT_IVL, 10)
+    socket.set(zmq.RCVHWM, 64)
+    socket.set(zmq.MAXMSGSIZE, MESSAGE_BYTES_MAX)
+    return socket

@@ -1,0 +1,167 @@
+"""What a change of the engine needs besides the rolling restart of `cluster.emulator.supervisor.tuning`.
+
+Theory of operation. Snapshots and logs are the same for every engine, and a node builds a new engine from them
+(`node.engines.switch`). So nodes with different engines serve together, and a change may stop at any point. Before it,
+every node writes a new snapshot, which also proves that the disk has a good one.
+
+`CLUSTER.json` names the engine with which `up` continues. It changes when all nodes run the new one, so an interrupted
+change is undone. The ledger is special, because all nodes must have the same entries:
+
+* Each node builds its ledger from another snapshot. So when all have one, an entry in the log makes them begin anew
+  from the same state (`KeyValueMachine`). The engine is stored when every node has a snapshot of that ledger.
+  So no node replays the entry later, which an earlier release would do without this effect.
+* A node that has left the ledger cannot continue it. So a change from the ledger is stored first, and never undone.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import time
+from dataclasses import replace
+from typing import Final
+
+from cluster.common.exits import (
+    CommandError,
+    OperationFailedError,
+    UnavailableError,
+    UnfitEnvironmentError,
+)
+from cluster.emulator.kind.engines import require_engine
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.supervisor.members import Members
+from cluster.emulator.supervisor.operations import Operation, Operations, sleep
+
+LEDGER: Final = "ledger"
+LOOK_S: Final = 0.05
+RETRY_S: Final = 1.0
+SNAPSHOT_TIMEOUT_S: Final = 120.0
+STORE_TIMEOUT_S: Final = 60.0
+SPACE_FACTOR: Final = 3
+"""The free space that a change needs, in sizes of the keys and values: one for a snapshot, and two for the engine."""
+
+
+class EngineChange:
+    """The wanted engine is that of `operations.spec`, and the stored one that of `members.spec`. Main thread."""
+
+    def __init__(self, operations: Operations, members: Members) -> None:
+        self._operations, self._members = operations, members
+        self._storing: Operation | None = None
+        self._has_left_ledger = False
+        """Whether a node that runs the ledger may have its whole history. Otherwise it is from a failed change."""
+        self._problem = ""
+        """Why the last attempt to store the engine has failed."""
+
+    @property
+    def stored(self) -> str:
+        """The engine with which `up` continues, and to which a failed change returns."""
+        return self._members.spec.engine
+
+    def needs_restart(self, engine: object) -> bool:
+        """Tell whether `engine`, if any was asked for, is not yet that of every node."""
+        if engine is None:
+            return False
+        running = {snapshot.map.engine for snapshot in self._operations.observer.snapshots()}
+        return running | {self._operations.spec.engine} != {engine}
+
+    def check(self, engine: str) -> None:
+        """Raise `CommandError` if the nodes cannot run this engine."""
+        spec = self._operations.spec
+        replace(spec, engine=engine)  # it checks the number of groups
+        require_engine(engine)
+        running = {snapshot.map.engine for snapshot in self._operations.observer.snapshots()}
+        if engine == LEDGER != spec.engine and self._has_left_ledger and LEDGER in running:
+            raise OperationFailedError(
+                "some nodes still have an earlier ledger, which a new one would overwrite; first"
+                f" complete the last change: raftdeck tune --engine {spec.engine}"
+            )
+
+    def prepare(self, frame: ClusterFrame) -> Operation:
+        """Let the healthy nodes of a frame write new snapshots. Raises `CommandError`."""
+        spec = self._operations.spec
+        size = sum(part.snapshot.map.item_bytes for part in frame.nodes if part.snapshot)
+        if not spec.on and (free := shutil.disk_usage(spec.data_dir).free) < SPACE_FACTOR * size:
+            raise UnfitEnvironmentError(
+                f"engine: a change needs about {SPACE_FACTOR * size:,} bytes, and {spec.data_dir}"
+                f" has {free:,} free; nothing was changed"
+            )
+        try:
+            for part in frame.nodes:
+                for group in range(spec.groups):
+                    yield from self._snapshot(part.node, group)
+        except CommandError as error:
+            raise CommandError(error.exit_code, f"engine: {error}; nothing was changed") from None
+
+    def _snapshot(self, node: int, group: int) -> Operation:
+        asked, deadline = self._operations.asked, time.monotonic() + SNAPSHOT_TIMEOUT_S
+        name = self._operations.spec.names(node)
+        answer = yield from asked(node, "snapshot", {"group": group, "again": True})
+        index, failed = answer["applied"], answer["failed"]
+        while answer["snapshot"] < index:
+            yield from sleep(LOOK_S)
+            answer = yield from asked(node, "snapshot", {"group": group, "index": index})
+            if answer["failed"] > failed:
+                raise OperationFailedError(f"{name} {answer['problem'] or 'has no new snapshot'}")
+            if time.monotonic() > deadline:
+                raise UnavailableError(f"{name} has no snapshot after {SNAPSHOT_TIMEOUT_S:.0f} s")
+
+    def begin(self, engine: str) -> None:
+        """Call this before any node can start with `engine`. Raises `CommandError`."""
+        if self.stored == LEDGER != engine:
+            self._members.store_engine(engine)
+            self._has_left_ledger = True
+        elif engine == LEDGER:
+            self._has_left_ledger = False
+
+    def step(self, *, is_restarting: bool) -> None:
+        """Store the wanted engine as soon as all nodes run it. Called once per turn."""
+        if is_restarting or self._operations.spec.engine == self.stored:
+            self._storing, self._problem = None, ""
+            return
+        self._storing = self._storing or self._store(self._operations.spec.engine)
+        if next(self._storing, True):
+            self._storing = None
+
+    def until_stored(self) -> Operation:
+        """Wait for `step`. Raises `CommandError`."""
+        deadline = time.monotonic() + STORE_TIMEOUT_S
+        while (engine := self._operations.spec.engine) != self.stored:
+            if time.monotonic() > deadline:
+                raise UnavailableError(
+                    f"engine: the change to {engine} is not complete: {self._problem or 'see raftdeck status'}."
+                    f" It continues, but a stopped cluster would start with {self.stored}"
+                )
+            yield
+
+    def _store(self, engine: str) -> Operation:
+        try:
+            frame = yield from self._operations.fresh_frame()
+            if others := [
+                x.node for x in frame.nodes
+                if not (x.fresh and x.snapshot and x.snapshot.map.engine == engine)
+            ]:  # fmt: skip
+                raise UnavailableError(f"it does not run on {frame.names.join(others, ', ')}")
+            for group in range(frame.groups if engine == LEDGER else 0):
+                yield from self._begin_ledger(group)
+                for part in frame.nodes:
+                    yield from self._snapshot(part.node, group)
+            self._members.store_engine(engine)
+        except CommandError as error:
+            self._problem = str(error)
+            yield from sleep(RETRY_S)
+
+    def _begin_ledger(self, group: int) -> Operation:
+        """Write the entry, and wait until all nodes have applied it. Raises `CommandError`."""
+        operations = self._operations
+        leader = operations.observer.newest_frame(os.getpid()).leader(group)
+        if leader is None:
+            raise UnavailableError(f"group {group} has no leader")
+        term, index = yield from operations.asked(leader, "ledger", {"group": group})
+        while True:
+            frame = yield from operations.fresh_frame()
+            rows = [part.group(group) if part.fresh else None for part in frame.nodes]
+            if not all(row and row.term <= term for row in rows):
+                raise UnavailableError("a node has stopped, or the leader has changed")
+            if all(row and row.applied >= index for row in rows):
+                return
+            yield from sleep(LOOK_S)

@@ -1,0 +1,138 @@
+"""The event log of a cluster: a numbered list of bounded length."""
+
+from __future__ import annotations
+
+import contextlib
+from collections import deque
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from cluster.emulator.status.ballots import EventFilter, Notice
+from cluster.emulator.status.events import Cause, Event
+from cluster.emulator.status.messages import MessageRecord
+from cluster.emulator.status.symbols import MARK
+from node.console import shortened
+from node.system import cluster_time
+
+EVENTS_KEPT_MAX: Final = 2_000
+"""An hour of chaos at one event every two seconds; about 300 bytes each."""
+TEXT_BYTES_MAX: Final = 1_200
+"""Enough for how a node crashed and the last line of its output (`cluster.emulator.supervisor.children.nodelog`)."""
+
+
+class EventLog:
+    """The newest events of a supervisor.
+
+    The supervisor numbers all events from 1 on, so a reader notices when it missed some.
+    """
+
+    def __init__(self) -> None:
+        self._events: deque[Event] = deque(maxlen=EVENTS_KEPT_MAX)
+        self._steps: dict[int, str] = {}
+        self._sequence = 0
+        self.is_shutting_down = False
+        """From then on, the supervisor itself stops the nodes. It does not know who has sent it the signal."""
+
+    @property
+    def sequence(self) -> int:
+        """Number of the newest event; 0 before the first."""
+        return self._sequence
+
+    @contextlib.contextmanager
+    def credited(self, nodes: Iterable[int], step: str) -> Iterator[None]:
+        """While the block runs, add the scenario's step to every event that a command causes.
+
+        A node that another block has credited keeps that step.
+        """
+        credited = {node: step for node in nodes if step and node not in self._steps}
+        self._steps |= credited
+        try:
+            yield
+        finally:
+            for node in credited:
+                self._steps.pop(node, None)
+
+    def step_of(self, node: int) -> str:
+        """Return the step that is credited with a node's events now; empty if none is."""
+        return self._steps.get(node, "")
+
+    def add(
+        self,
+        kind: str,
+        text: str,
+        *,
+        cause: Cause,
+        node: int | None = None,
+        effect: str = "",
+        group: int | None = None,
+        step: str = "",
+        ago_s: float = 0.0,
+    ) -> Event:
+        """Record an event that happened `ago_s` seconds ago, but no earlier than the previous event.
+
+        `step` is the name of the scenario's step that caused it.
+        """
+        self._sequence += 1
+        unix_ms = cluster_time.unix_ms()
+        if ago_s and self._events:
+            unix_ms = max(unix_ms - int(ago_s * 1000), self._events[-1].unix_ms)
+        if self.is_shutting_down:
+            cause = "system"
+        if cause == "user" and node is not None:
+            step = step or self.step_of(node)
+        event = Event(
+            self._sequence, unix_ms, cause, kind, node, shortened(text, TEXT_BYTES_MAX),
+            effect=shortened(effect, TEXT_BYTES_MAX), step=step, group=group,
+        )  # fmt: skip
+        self._events.append(event)
+        return event
+
+    def mark(self, text: str, effect: str, step: str) -> Event:
+        """Record a note of a person or a scenario."""
+        return self.add(MARK, text, cause="user", effect=effect, step=step)
+
+    def since(self, sequence: int, limit: int = EVENTS_KEPT_MAX) -> tuple[Event, ...]:
+        """Return the events after a number, oldest first, at most the newest `limit`."""
+        count = min(limit, len(self._events), max(0, self._sequence - sequence))
+        return tuple(self._events)[-count:] if count else ()
+
+
+class MessageEvents:
+    """Adds the events for refused votes and repaired logs, at the times of their messages."""
+
+    def __init__(
+        self, events: EventLog, groups: int, look: Callable[[], Iterable[None]] = tuple
+    ) -> None:
+        """`look` reads the status of all nodes, and yields while it waits."""
+        self._events = events
+        self._look = look
+        self._adding: Iterator[None] = iter(())
+        self._filter = EventFilter(groups)
+        self._repairs: list[tuple[Notice, int]] = []
+
+    def take(self, record: MessageRecord) -> None:
+        """Take a new record. A repair waits for `step`, because its leader's status may not be read yet."""
+        if (notice := self._filter.take(record)) is None:
+            return
+        if notice.kind == "repaired":
+            self._repairs.append((notice, record.at_us))
+        else:
+            self._add(notice, record.at_us)
+
+    def step(self) -> None:
+        """Add the repairs whose leaders are known by now. Call it when all sockets have been read."""
+        if next(self._adding, True) and self._repairs:
+            self._adding = self._add_repairs()
+            next(self._adding, None)
+
+    def _add_repairs(self) -> Iterator[None]:
+        repairs, self._repairs = self._repairs, []
+        yield from self._look()
+        for repair in repairs:
+            self._add(*repair)
+
+    def _add(self, notice: Notice, at_us: int) -> None:
+        self._events.add(
+            notice.kind, notice.text, cause="system", node=notice.node, effect=notice.effect,
+            group=notice.group, ago_s=max(0.0, cluster_time.unix_s() - at_us / 1e6),
+        )  # fmt: skip

@@ -1,0 +1,78 @@
+"""What a sweep of a timer measures: the time without a leader, and the needless elections. Both are of group 0."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Sequence
+from typing import Final
+
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.operations import Operation, Operations, sleep
+from node.system import cluster_time
+
+Look = Callable[[int | None], Operation]
+"""Returns a frame, or raises `CommandError` if the sweep must stop. It gets the node that the sweep has frozen."""
+
+LOOK_S: Final = 0.02
+WAIT_S: Final = 5.0
+TIMEOUTS: Final = 4
+"""A new leader may take `WAIT_S`, and this many of the longest election timeouts."""
+
+
+def elections_per_min(frames: Sequence[ClusterFrame]) -> float | None:
+    """Return how fast the term has risen."""
+    if not (elapsed_ms := frames[-1].unix_ms - frames[0].unix_ms):
+        return None
+    return round(max(0, _term(frames[-1]) - _term(frames[0])) * 60_000 / elapsed_ms, 1)
+
+
+def leaderless_ms(operations: Operations, look: Look) -> Operation:
+    """Freeze the leader until another node leads. Return that time; None if no other node can, or does.
+
+    A kill would not test the timers, because followers notice a closed connection at once.
+    If `look` raises an error, the leader is thawed.
+    """
+    deadline = time.monotonic() + WAIT_S + TIMEOUTS * operations.spec.timers.election_ms_max / 1000
+    while time.monotonic() <= deadline:
+        frame: ClusterFrame = yield from look(None)
+        running = {x.node for x in frame.nodes if x.process.state is ProcessState.RUNNING}
+        if len(running.intersection(frame.voters())) <= frame.quorum():
+            return None
+        if (leader := frame.leader()) is not None and leader in running:
+            process, frozen_ms = operations.processes[leader], cluster_time.unix_s() * 1000
+            try:
+                yield from operations.pause(leader)
+                led_ms = yield from _until_led(look, leader, _term(frame), deadline)
+            finally:
+                if process.alive:
+                    process.thaw()
+            if process.alive:
+                yield from operations.resume(leader)
+            if led_ms is not None and led_ms > frozen_ms:  # else it had lost its role already
+                return round(led_ms - frozen_ms, 1)
+        yield from sleep(LOOK_S)
+    return None
+
+
+def _until_led(look: Look, old: int, term: int, deadline: float) -> Operation:
+    """Return when the next leader was elected, by its own report (Unix ms)."""
+    while time.monotonic() <= deadline:
+        frame: ClusterFrame = yield from look(old)
+        for part in frame.nodes:
+            row = part.group(0)
+            if (
+                part.node != old
+                and part.snapshot
+                and row
+                and row.role == "leader"
+                and row.term > term
+            ):
+                led_ms = (part.snapshot.uptime_ns - row.led_at_ns) / 1e6
+                return frame.unix_ms - (part.snapshot_age_ms or 0) - led_ms
+        yield from sleep(LOOK_S)
+    return None
+
+
+def _term(frame: ClusterFrame) -> int:
+    return max((row.term for part in frame.nodes if (row := part.last_group(0))), default=0)

@@ -1,0 +1,207 @@
+"""Connects this process to a Ray cluster, and runs functions there."""
+
+from __future__ import annotations
+
+import contextlib
+import logging
+import os
+import sys
+import tempfile
+import threading
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, wait
+from functools import partial
+from pathlib import Path
+from typing import Any, Final, TypeVar
+
+from cluster.common.exits import CommandError, UnfitEnvironmentError
+from cluster.emulator.spec import check_on, require_extra
+from cluster.emulator.supervisor.hosts.code import code_digest, packages, require_code
+from node.console import say
+
+CONNECT_S: Final = 25.0
+"""Ray itself tries for minutes."""
+RETRIES: Final = 5
+"""How often Ray runs a task again after its worker has died."""
+WATCH_S: Final = 1.0
+"""How often Ray is asked for its hosts."""
+_T = TypeVar("_T")
+
+
+def connect(on: str) -> Any:
+    """Return the module `ray`, connected. Ray brings our code to the hosts. Raises `CommandError`."""
+    check_on(on)
+    if on == "ray" and os.environ.get("RAY_ADDRESS") == "local":
+        raise UnfitEnvironmentError(
+            "RAY_ADDRESS=local would start a new Ray, which calls cloud metadata services; unset it, and"
+            " start Ray as docs/how-to/hosts.md describes"
+        )
+    require_extra("ray", "ray")
+    os.environ.setdefault("RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO", "0")  # it would warn about GPUs
+    # Ray would report a SIGTERM as a crash.
+    os.environ.setdefault("RAY_DISABLE_FAILURE_SIGNAL_HANDLER", "1")
+    import ray
+
+    if ray.is_initialized():
+        return ray
+    code: dict[str, Any] = {"py_modules": list(map(str, packages())), "excludes": ["__pycache__"]}
+    quiet: dict[str, Any] = {"log_to_driver": False, "logging_level": logging.ERROR}
+    address = "auto" if on == "ray" else on
+    try:
+        # Without a working directory, workers import first from the path of our current directory,
+        # where their host may have an older checkout.
+        with tempfile.TemporaryDirectory(prefix="raftdeck-") as directory:
+            Path(directory, "code.sha256").write_text(code_digest(), encoding="ascii")
+            code["working_dir"] = directory
+            # In another thread, Ray also leaves our signal handlers alone.
+            within(CONNECT_S, lambda: ray.init(address, runtime_env=code, **quiet))
+    except Exception as error:  # Ray raises many kinds
+        why = last_line(error)
+        if "token" in str(error).lower():
+            why = "it is not running, or its token is not in ~/.ray/auth_token or RAY_AUTH_TOKEN"
+        advice = (
+            "start it: ray get-auth-token --generate && ray start --head; see docs/how-to/hosts.md"
+            if on == "ray"
+            else "on that host, run: ray start --head --ray-client-server-port 10001"
+        )
+        raise UnfitEnvironmentError(f"cannot reach Ray (--on {on}): {why}; {advice}") from None
+    return ray
+
+
+def in_thread(function: Callable[[], _T]) -> Future[_T]:
+    """Call Ray in another thread, because without its head Ray ignores timeouts."""
+    done = Future[_T]()
+
+    def call() -> None:
+        try:
+            done.set_result(function())
+        except Exception as error:  # the caller's thread raises it
+            done.set_exception(error)
+
+    threading.Thread(target=call, name="ray", daemon=True).start()
+    return done
+
+
+def within(seconds: float, function: Callable[[], _T]) -> _T:
+    """Wait for the result of `in_thread`. Raises TimeoutError."""
+    done = in_thread(function)
+    if not wait([done], seconds).done:
+        raise TimeoutError(f"no answer in {seconds:.0f} s")
+    return done.result()
+
+
+@contextlib.contextmanager
+def connected(on: str) -> Iterator[Any]:
+    """Give `connect(on)` for a while. Ray prints its warnings on stdout; meanwhile they go to stderr."""
+    if "ray" in sys.modules and sys.modules["ray"].is_initialized():
+        yield sys.modules["ray"]
+        return
+    with contextlib.redirect_stdout(sys.stderr):
+        ray = connect(on)
+        try:
+            yield ray
+        finally:
+            ray.shutdown()
+
+
+def hosts_of(ray: Any) -> list[str]:
+    """Return the addresses of the living hosts. A host without CPUs only watches, so it is left out."""
+    alive = [node for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")]
+    return sorted({node["NodeManagerAddress"] for node in alive})
+
+
+def on_host(address: str) -> dict[str, Any]:
+    """Return Ray's options for work that must run on one host, even if all its CPUs are taken."""
+    return {"num_cpus": 0, "resources": {f"node:{address}": 0.001}}
+
+
+def last_line(error: BaseException) -> str:
+    """Return the gist of one of Ray's errors, which can have whole tracebacks."""
+    lines = [line.strip() for line in str(error).splitlines() if any(map(str.isalpha, line))]
+    return (lines[-1] if lines else type(error).__name__)[:300].rstrip(".")
+
+
+class RayPool:
+    """Runs functions as Ray's tasks, with one CPU each. See `cluster.testing.sim.campaigns.parallel.Pool`.
+
+    Ray retries a task when the connection to its worker breaks, which takes minutes if the host dies silently.
+    It declares the host dead much earlier, but does not tell which tasks ran there. So the pool then submits
+    all unfinished tasks again. They are deterministic, and the first result counts.
+    """
+
+    def __init__(self, ray: Any, jobs: int | None = None) -> None:
+        """At most `jobs` tasks run at a time; None: all CPUs of Ray. Raises `CommandError`."""
+        self.cpus = cpus = int(ray.cluster_resources().get("CPU", 0))
+        if not cpus:
+            raise UnfitEnvironmentError(
+                "Ray has no CPUs; add a host: ray start --address HEAD:6379"
+            )
+        self.size = jobs or 2 * cpus
+        self._call = ray.remote(max_retries=RETRIES)(call_checked)
+        self._ray = ray
+        self._unfinished: dict[Future[Any], tuple[Any, ...]] = {}
+        self._closing = threading.Event()
+        self._watcher = threading.Thread(target=self._watch, name="hosts", daemon=True)
+        self._watcher.start()
+
+    def submit(self, function: Callable[..., _T], /, *arguments: Any) -> Future[_T]:
+        """Begin a task. Its future raises `CommandError` if Ray cannot finish it."""
+        result = Future[_T]()
+        self._unfinished[result] = call = (function, *arguments)
+        try:
+            self._begin(result, call)
+        except Exception as error:  # Ray raises many kinds
+            raise UnfitEnvironmentError(f"Ray is lost: {last_line(error)}") from None
+        return result
+
+    def close(self) -> None:
+        """Submit nothing again. Call it before Ray's `shutdown`, after which a task would start a new Ray."""
+        self._closing.set()
+        self._unfinished.clear()
+        self._watcher.join(CONNECT_S)
+
+    def _begin(self, result: Future[Any], call: tuple[Any, ...]) -> None:
+        task = self._call.remote(code_digest(), *call).future()
+        task.add_done_callback(partial(self._finish, result))
+
+    def _finish(self, result: Future[_T], task: Future[_T]) -> None:
+        if self._unfinished.pop(result, None) is None:
+            return
+        if (error := task.exception()) is None:
+            result.set_result(task.result())
+        elif isinstance(cause := getattr(error, "cause", error), CommandError):
+            result.set_exception(cause)
+        else:
+            text = f"Ray could not run a task: {last_line(error)}; see docs/how-to/hosts.md"
+            result.set_exception(UnfitEnvironmentError(text))
+
+    def _watch(self) -> None:
+        known: dict[str, str] = {}
+        while not self._closing.is_set():
+            with contextlib.suppress(Exception):  # Ray is lost; the tasks report that
+                nodes = [node for node in self._ray.nodes() if node["Alive"]]
+                alive = {node["NodeID"]: node["NodeManagerAddress"] for node in nodes}
+                if lost := sorted(known[raylet] for raylet in known.keys() - alive.keys()):
+                    has_cpus = any(node["Resources"].get("CPU") for node in nodes)
+                    sequel = "run on the other hosts" if has_cpus else "wait for a new host"
+                    say(f"Ray has lost {', '.join(lost)}; the unfinished seeds {sequel}")
+                    for result, call in self._unfinished.copy().items():
+                        self._begin(result, call)
+                known = alive
+            self._closing.wait(WATCH_S)
+
+
+@contextlib.contextmanager
+def pool_on(on: str, jobs: int | None = None) -> Iterator[RayPool | None]:
+    """Give the pool for `--on`; None if that is empty. Its tasks end with the block."""
+    if not on:
+        yield None
+        return
+    with connected(on) as ray, contextlib.closing(RayPool(ray, jobs)) as pool:
+        yield pool
+
+
+def call_checked(digest: str, function: Callable[..., _T], *arguments: Any) -> _T:
+    """Run a function on a host, if that has the caller's code. Every task goes through this."""
+    require_code(digest)
+    return function(*arguments)

@@ -1,0 +1,263 @@
+"""Damages the files of stopped nodes (`raftdeck file`), without losing anything.
+
+Theory of operation. The supervisor stops the node, and renames its directory to `DATA/intact/nI`. It puts a
+damaged copy in its place, and starts the node. The node must refuse these files. When the fault is over, the
+intact directory returns. It also returns when the cluster stops or starts.
+
+If the node accepts the damaged files, it makes new promises with them. Then the intact directory is an older
+copy and must never return, so it is renamed to `DATA/intact/nI.old`. A real server or a user's program
+may do that with its own files, because it may repair them.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shutil
+import stat
+import time
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.common.exits import CommandError, OperationFailedError, UsageError
+from cluster.emulator.supervisor.inject.faults import Faults, Running
+from cluster.emulator.supervisor.inject.own_files import (
+    aims_at_own_files,
+    check_unshared,
+    chosen,
+    matching,
+)
+from cluster.emulator.supervisor.operations import Operation, Operations, together
+from node.faults.fields import FILES, JOURNAL
+from node.storage.guard import read_end
+from node.storage.snapshots import SNAPSHOT_DIRECTORY
+from wal import OsFilesystem
+from wal.faults.draws import Stream
+from wal.faults.filesystem import flip_bit
+from wal.segment import number_of_position, offset_of_position, segment_name
+
+INTACT: Final = "intact"
+ROLLBACK_S: Final = 0.3
+"""How long a node runs after the copy was made to which it is rolled back."""
+_SECTOR: Final = 512
+_OUTPUT: Final = "node.log*"
+"""The node's output stays where people look for it."""
+_WHOLE: Final = {"wipe": "is empty", "swap": "is the other node's", "rollback": "is an older copy"}
+_FILES_NAMED_MAX: Final = 3
+
+
+def damage_files(faults: Faults, fault: Running) -> Operation:
+    """The procedure of a fault of files."""
+    operations = faults.operations
+    if fault.verb.word == "swap" and len(fault.nodes) != 2:
+        raise UsageError("file swap needs two nodes, as in: raftdeck file swap n1,n2")
+    operations.damaged.update(fault.nodes)
+    failure: Exception | None = None
+    try:
+        yield from _strike(operations, fault)
+        fault.last_from(time.monotonic_ns())
+        yield from fault.hold()
+    except Exception as error:  # it is raised again when the files are back
+        failure = error
+    for node in fault.nodes:
+        yield from in_thread(put_back, operations.spec.node_dir(node))
+    operations.damaged.difference_update(fault.nodes)
+    yield from faults.revive(fault, faults.lives(fault))
+    if failure is not None:
+        raise failure
+
+
+def _strike(operations: Operations, fault: Running) -> Operation:
+    kind = fault.verb.word
+    directories = [operations.spec.node_dir(node) for node in fault.nodes]
+    own = set()
+    for node, directory in zip(fault.nodes, directories, strict=True):
+        if aims_at_own_files(directory, fault.given):
+            own.add(node)
+            pattern = str(fault.given.get("files", "*"))
+            yield from in_thread(matching, directory / FILES, pattern, fault.names(node))
+        elif not read_end(directory):
+            raise OperationFailedError(
+                f"{fault.names(node)} has stored nothing yet; try again later"
+            )
+    is_emptied = kind == "wipe" and "files" not in fault.given
+    yield from operations.on_each("stop", fault.nodes)
+    sources = directories[::-1] if kind == "swap" else directories
+    for directory, source in zip(directories, sources, strict=True):
+        if is_emptied:
+            _beside(directory, ".copy").mkdir(mode=0o700, parents=True)
+        else:
+            yield from in_thread(_copy, source, _beside(directory, ".copy"))
+    if kind == "rollback":
+        yield from operations.on_each("start", fault.nodes)
+        yield from fault.pause(ROLLBACK_S)
+        yield from operations.on_each("stop", fault.nodes)
+    for node, directory in zip(fault.nodes, directories, strict=True):
+        copy, draws = _beside(directory, ".copy"), Stream(fault.seed, directory.name)
+        if node in own and ("files" in fault.given or kind not in _WHOLE):
+            what = yield from in_thread(_damage_own_files, fault, node, copy / FILES, draws)
+        else:
+            what = _damage(kind, copy, read_end(directory), draws)
+        _install_copy(directory)
+        fault.struck()
+        fault.notes.append(f"{fault.names(node)}: {what}")
+    yield from together([_try_start(operations, fault, node) for node in fault.nodes])
+    fault.is_repairable = len(own) == len(fault.nodes)
+
+
+def wipe(operations: Operations, node: int, *names: str) -> Operation:
+    """Replace the directory of a stopped node for good, by a copy without `names`. Raises OSError."""
+    directory = operations.spec.node_dir(node)
+    operations.damaged.add(node)
+    try:
+        yield from in_thread(_copy, directory, _beside(directory, ".copy"), *names)
+        _install_copy(directory)
+        yield from in_thread(_retire_intact, directory)
+    finally:
+        put_back(directory)  # after an error
+        operations.damaged.discard(node)
+
+
+def _install_copy(directory: Path) -> None:
+    _move_output(directory, copy := _beside(directory, ".copy"))
+    _rename(directory, _beside(directory))
+    _rename(copy, directory)
+
+
+def _retire_intact(directory: Path) -> None:
+    shutil.rmtree(_beside(directory, ".old"), ignore_errors=True)
+    _rename(_beside(directory), _beside(directory, ".old"))
+
+
+def flip_own_files(fault: Running, node: int, root: Path) -> str:
+    """Flip one bit in each chosen file of a running node (`disk flip`). Say what was done."""
+    if "segment" in fault.given:
+        raise UsageError("--segment is for raftdeck's own log; choose the file with --files")
+    name, draws, texts = fault.names(node), Stream(fault.seed, "flip"), list[str]()
+    sizes = chosen(root, fault.given, name)
+    check_unshared(root.parent, sizes, name)
+    for file, size in sizes.items():
+        offset = int(fault.given.get("offset", draws.below(size)))
+        bit = int(fault.given.get("bit", draws.below(8)))
+        try:
+            flip = flip_bit(OsFilesystem(), str(root / file), offset, bit)
+        except (OSError, ValueError) as error:
+            done = f"; before that, {_listed(texts)}" if texts else ""
+            raise OperationFailedError(f"disk flip: {name}: {error}{done}") from None
+        texts.append(f"byte {offset:,} of {file} was {flip.before:02x} and is {flip.after:02x}")
+    return f"{name}: {_listed(texts)}"
+
+
+def _try_start(operations: Operations, fault: Running, node: int) -> Operation:
+    try:
+        yield from operations.start(node)
+    except CommandError as error:
+        reason, *output = str(error).splitlines()
+        advice = f"; see: raftdeck logs {fault.names(node)}" if output else ""
+        fault.notes.append(f"refused: {reason}{advice}")
+        yield from operations.on_each("kill", [node])  # it may hang instead of ending
+        return
+    _retire_intact(operations.spec.node_dir(node))
+    fault.unnoticed = True
+    fault.notes.append(f"{fault.names(node)} STARTED from these files, and keeps them")
+
+
+def put_back(directory: Path) -> None:
+    """Give a stopped node its intact directory, if that was set aside. Raises OSError."""
+    shutil.rmtree(_beside(directory, ".copy"), ignore_errors=True)
+    intact = _beside(directory)
+    if intact.exists():
+        _move_output(directory, intact)
+        shutil.rmtree(directory, ignore_errors=True)
+        _rename(intact, directory)
+    with contextlib.suppress(OSError):  # it is not there, or another node needs it
+        intact.parent.rmdir()
+
+
+def _beside(directory: Path, suffix: str = "") -> Path:
+    return directory.parent / INTACT / f"{directory.name}{suffix}"
+
+
+def _rename(source: Path, target: Path) -> None:
+    source.rename(target)
+    for path in (target, source):
+        OsFilesystem().sync_dir(str(path.parent))
+
+
+def _move_output(source: Path, target: Path) -> None:
+    for path in source.glob(_OUTPUT):
+        path.replace(target / path.name)
+
+
+def _copy(source: Path, target: Path, *without: str) -> None:
+    """Copy a node's directory without its output, its journal, and sockets or pipes."""
+
+    def left_out(directory: str, names: list[str]) -> list[str]:
+        kept = (stat.S_IFREG, stat.S_IFDIR, stat.S_IFLNK)
+        found = [x for x in names if stat.S_IFMT(Path(directory, x).lstat().st_mode) not in kept]
+        if Path(directory) == source:
+            found += [JOURNAL, *without, *(path.name for path in source.glob(_OUTPUT))]
+        return found
+
+    shutil.copytree(source, target, symlinks=True, ignore=left_out)
+
+
+def _damage_own_files(fault: Running, node: int, root: Path, draws: Stream) -> str:
+    """Damage the chosen files of a copy. Say what was done."""
+    kind, name = fault.verb.word, fault.names(node)
+    if kind == "wipe":
+        files = matching(root, str(fault.given["files"]), name)
+        for file in files:
+            (root / file).unlink()
+        return _listed([f"{file} is removed" for file in files])
+    sizes = chosen(root, fault.given, name)
+    return _listed([_damage_file(kind, root / x, x, size, draws) for x, size in sizes.items()])
+
+
+def _listed(texts: list[str]) -> str:
+    more = len(texts) - _FILES_NAMED_MAX
+    return ", ".join(texts[:_FILES_NAMED_MAX] + ([f"and {more:,} more"] if more > 0 else []))
+
+
+def _damage(kind: str, directory: Path, end: int, draws: Stream) -> str:
+    """Damage a copy whose log ends at the position `end`. Say what was done."""
+    if kind in _WHOLE:
+        return f"its directory {_WHOLE[kind]}"
+    path, size = directory / "wal" / segment_name(number_of_position(end)), offset_of_position(end)
+    if kind == "snapshot":
+        snapshots = sorted((directory / SNAPSHOT_DIRECTORY).glob("*.snap"))
+        if not snapshots:
+            raise OperationFailedError(f"{directory.stem} has no snapshot yet; write more data")
+        path, size = snapshots[-1], snapshots[-1].stat().st_size
+    return _damage_file(kind, path, path.name, size, draws)
+
+
+def _damage_file(kind: str, path: Path, name: str, size: int, draws: Stream) -> str:
+    """Damage the second quarter of the first `size` bytes. Say what was done."""
+    path.chmod(path.stat().st_mode | stat.S_IWUSR)
+    offset, length = draws.between(size // 4, size // 2), min(_SECTOR, size // 4 or 1)
+    if kind in ("flip", "snapshot"):
+        flip_bit(OsFilesystem(), str(path), offset, draws.below(8))
+        return f"one bit of byte {offset:,} of {name} is flipped"
+    if kind == "truncate":
+        os.truncate(path, offset)
+        return f"{name} ends at byte {offset:,} of {size:,}"
+    with path.open("r+b") as file:
+        content = file.read(length) if kind == "misdirect" else bytes(length)
+        while os.pread(file.fileno(), length, offset) == content and offset > 0:
+            offset = max(0, offset - length)  # a value may consist of zeros
+        if os.pread(file.fileno(), length, offset) == content:
+            raise OperationFailedError(f"file {kind} would not change {name}; use file flip")
+        os.pwrite(file.fileno(), content, offset)
+    return f"{length} bytes at byte {offset:,} of {name} are overwritten"
+
+
+def in_thread(work: Callable[..., Any], *arguments: object) -> Operation:
+    """Do work on large files without blocking the supervisor. Return its result."""
+    with ThreadPoolExecutor(1) as pool:
+        future = pool.submit(work, *arguments)
+        while not future.done():
+            yield
+        return future.result()

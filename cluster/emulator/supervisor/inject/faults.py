@@ -1,0 +1,411 @@
+"""The faults of a cluster: begins them, collects their proofs, and ends them in time.
+
+Theory of operation. The supervisor owns every fault, so a fault ends even if the program that asked for it
+is dead. If the supervisor dies, the nodes die with it, and so do their faults.
+
+A fault has a *procedure*: a generator that strikes, waits until the fault is over, and repairs. The procedures are
+in `procedures`, `damage` and `client_faults`. The request for a fault is answered as soon as the fault stands.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import math
+import random
+import time
+import traceback
+from collections import deque
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from pathlib import Path
+from typing import TYPE_CHECKING, ClassVar, Final
+
+from cluster.common.exits import CommandError, OperationFailedError, UnfitEnvironmentError
+from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
+from cluster.emulator.faults.fault import DATA_OUTSIDE, ActiveFault
+from cluster.emulator.kind.declared import DECLARED
+from cluster.emulator.kind.names import load_code
+from cluster.emulator.status.faults import HOLD, FaultTruth
+from cluster.emulator.supervisor.members import Members
+from cluster.emulator.supervisor.operations import ActionRequest, Operation, Operations, together
+from cluster.external.proxy.client_rules import ClientRule, Tally
+from node.faults.rules import COUNTED_MAX, Rule, write_rules
+from node.raft.types import FOREVER, NodeId
+from node.system import cluster_time
+from node.system.lane_paths import lane_endpoint
+
+if TYPE_CHECKING:
+    from cluster.client.connections import Endpoints
+
+STANDING_MAX: Final = COUNTED_MAX // 2
+ENDED_MAX: Final = 500
+"""Ended faults that can still be asked for; about 400 bytes each."""
+HEAL_TIMEOUT_S: Final = 110.0
+"""Longer than one change of members, and shorter than a caller waits for the answer."""
+_BEFORE_START_S: Final = 20.0
+"""With the longest start, a heal then takes 200 s, and a caller waits 210 s."""
+LAST_END_S: Final = 20.0
+"""When the cluster goes down, the ends of declared faults get this long."""
+_LAST_BEGIN_S: Final = 3.0
+"""Of that time, a command that begins or proves such a fault may use this much."""
+
+
+@dataclass(slots=True)
+class Running(ActiveFault):
+    """A fault, and how far its procedure is."""
+
+    stands: bool = False
+    """Whether the request can be answered."""
+    rests: bool = False
+    """Whether the procedure only waits for the end."""
+    error: CommandError | None = None
+    client_rule: ClientRule | None = field(default=None, kw_only=True)
+    tally: Tally | None = field(default=None, kw_only=True)
+    """Where the ports count the strikes of `client_rule`."""
+    step: str = field(default="", kw_only=True)
+    """The scenario's step that asked for the fault. It also accounts for what the fault does later."""
+    cut_off_s: float = field(default=math.inf, kw_only=True)
+    """When the cluster goes down: the time (monotonic) from which a declared fault only runs its end."""
+
+    def read_tally(self) -> None:
+        """Take the strikes that the ports have counted."""
+        if self.tally is not None:
+            with contextlib.suppress(FileNotFoundError):  # the run directory was removed
+                self.strikes["ports"] = self.tally.read()
+
+    def hold(self, done: Callable[[], bool] = lambda: False) -> Operation:
+        """Answer the request, and wait until the fault is over, or `done`."""
+        self.stands = self.rests = True
+        while not self.is_over and not done():
+            yield
+        self.rests = False
+
+
+Procedure = Callable[["Faults", Running], Operation]
+
+
+class Injector:
+    """How faults reach one kind of node. The defaults fit a node that has the admin verb `rules`. Main thread."""
+
+    procedures: ClassVar[Mapping[str, Procedure]] = {}
+    """The kind's own procedures, by verb or by group. They come before those that all kinds share."""
+
+    def __init__(self, operations: Operations) -> None:
+        self._operations = operations
+
+    def step(self) -> None:
+        """Do the work of one turn of the supervisor's loop."""
+
+    def counts(self, verb: Action) -> str:
+        """Return what the proof of a fault counts."""
+        return verb.counts
+
+    def amend(self, fault: Running) -> None:
+        """Add to a fault's proof before it is shown."""
+
+    def rules_changed(self) -> Operation:
+        """Wait until whatever stands between the nodes applies the rules, which are in the run directory."""
+        yield from ()
+
+    def losing_power(self, node: int, ending: Operation) -> Operation:
+        """Run `ending`, which ends the processes of a node in a power cut, and return its result."""
+        return (yield from ending)
+
+    def tell_rules(self, node: int, rules: Sequence[Rule] = ()) -> Operation:
+        """Wait until a running node applies the rules of links and clocks, which are in the run directory."""
+        yield from self._operations.tell(node, "rules", {})
+
+    def share_client_rules(self, rules: Sequence[ClientRule]) -> None:
+        """Send the rules of all faults of clients to those who apply them."""
+        self._operations.ports.share(list(rules))
+
+    def settle_client_rules(self) -> Operation:
+        """Wait until these rules are applied. Return a note for each who is late."""
+        return (yield from self._operations.ports.settle())
+
+
+class Faults:
+    """All faults of one supervisor. Main thread."""
+
+    def __init__(
+        self,
+        operations: Operations,
+        members: Members,
+        run_dir: Path,
+        procedures: Mapping[str, Procedure],
+    ) -> None:
+        """`procedures` has the procedure of each verb, by its name or by its group. The kind may have others."""
+        self.operations = operations
+        self.members = members
+        self.run_dir = run_dir
+        self.cutting: set[int] = set()
+        """The nodes whose own files are losing their power just now."""
+        self.lasting: set[tuple[int, str]] = set()
+        """The declared faults without an end that were proved, as node and name."""
+        self._procedures = procedures
+        self._running: dict[int, tuple[Running, Operation]] = {}
+        self._ended: deque[FaultTruth] = deque(maxlen=ENDED_MAX)
+        self._number = 0
+        self._with_outside_data: set[int] = set()
+        self._rules: list[Rule] = []
+        self._injector: Injector = load_code(operations.spec.kind.code.injector)(operations)
+        operations.faults = self.carry_out
+        operations.observer.faults = self.standing
+        if operations.spec.hold:  # its first step writes the rules, before any node starts
+            hold = ACTIONS_BY_NAME[HOLD]
+            self._begin(hold, tuple(operations.processes), ActionRequest(hold.name, "all"))
+
+    def standing(self) -> tuple[FaultTruth, ...]:
+        """Return the faults that have not ended."""
+        return tuple(self._truth(fault) for fault, _ in self._running.values() if fault.stands)
+
+    def known(self, since: int) -> list[FaultTruth]:
+        """Return the standing faults, and those that ended at or after `since` (Unix ms)."""
+        ended = [fault for fault in self._ended if (fault.ended_unix_ms or 0) >= since]
+        found = (*ended, *self.standing())
+        return sorted(found, key=lambda fault: fault.number)
+
+    def begun(self, since: int) -> list[FaultTruth]:
+        """As `known`, and also the faults that have reached only some of their nodes."""
+        starting = (self._truth(fault) for fault, _ in self._running.values() if not fault.stands)
+        return [*self.known(since), *starting]
+
+    @property
+    def next_ns(self) -> int:
+        """When a procedure needs its next step (monotonic); 0 if one is at work."""
+        faults = (fault for fault, _ in self._running.values())
+        return min((fault.until_ns if fault.rests else 0 for fault in faults), default=FOREVER)
+
+    def carry_out(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
+        """Begin a fault and wait until it stands, or heal. Return lines for the user, and its number."""
+        if verb.ends_faults:
+            return (yield from self._heal(verb, nodes)), 0
+        if len(self._running) >= STANDING_MAX:
+            raise OperationFailedError(
+                f"{STANDING_MAX} faults are already active; end them: raftdeck node heal all",
+            )
+        fault = self._begin(verb, nodes, request)
+        while not fault.stands and fault.ended_unix_ms is None:
+            yield
+        if fault.error is not None:
+            raise fault.error
+        if verb.group == "client" and fault.ended_unix_ms is not None:
+            return [self._truth(fault).proof], fault.number
+        return list(fault.notes), fault.number
+
+    def _begin(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Running:
+        self._number += 1
+        seed = random.SystemRandom().randrange(1 << 32) if request.seed is None else request.seed
+        now = time.monotonic_ns()
+        names = self.operations.spec.names
+        verb = replace(verb, counts=self._injector.counts(verb))
+        fault = Running(
+            self._number, verb, nodes, request.options, seed, now, cluster_time.unix_ms(), names=names,
+            step=request.step,
+        )  # fmt: skip
+        tables = self._injector.procedures, self._procedures
+        procedure = next(x[key] for key in (verb.name, verb.group) for x in tables if key in x)
+        self._running[fault.number] = fault, procedure(self, fault)
+        self._step(fault.number)
+        return fault
+
+    def step(self) -> None:
+        """Run one step of every procedure."""
+        self._injector.step()
+        self._tell_of_outside_data()
+        for number in list(self._running):
+            self._step(number)
+
+    def _tell_of_outside_data(self) -> None:
+        for snapshot in self.operations.observer.snapshots():
+            node, path = snapshot.node, snapshot.disk and snapshot.disk.outside
+            if path and node not in self._with_outside_data:
+                self._with_outside_data.add(node)
+                text = f"{self.operations.spec.names(node)} keeps data in {path}, outside its directory"
+                self.operations.events.add(
+                    DATA_OUTSIDE, text, cause="system", node=node, effect="power cuts miss it"
+                )
+
+    def close(self) -> None:
+        """Give up all procedures, because the cluster goes down."""
+        for _, procedure in self._running.values():
+            procedure.close()
+        self._running.clear()
+
+    def give_up(self) -> None:
+        """As `close`, but let declared faults end: what their commands did outlasts the processes."""
+        for number, (fault, procedure) in list(self._running.items()):
+            fault.healed, fault.cut_off_s = True, time.monotonic() + _LAST_BEGIN_S
+            if fault.verb.name != DECLARED:
+                procedure.close()
+                del self._running[number]
+
+    def end_and_then(self, operation: Operation) -> Operation:
+        """After `give_up`, wait a while for the faults that are left, and then run an operation."""
+        deadline = time.monotonic() + LAST_END_S
+        while self._running and time.monotonic() < deadline:
+            yield
+        self.close()
+        return (yield from operation)
+
+    def _step(self, number: int) -> None:
+        fault, procedure = self._running[number]
+        try:
+            with self.operations.events.credited(fault.nodes, "" if fault.healed else fault.step):
+                next(procedure)
+            self.count(fault)
+            return
+        except CommandError as error:
+            fault.error = error
+        except StopIteration:
+            self.count(fault)
+        except Exception as error:  # one fault must not end the whole cluster
+            traceback.print_exc()
+            fault.error = UnfitEnvironmentError(f"{fault.verb.name}: {error}")
+        del self._running[number]
+        fault.ended_unix_ms = cluster_time.unix_ms()
+        said = tuple(filter(None, (fault.doubt, *fault.notes)))
+        if fault.error and not str(fault.error).endswith(said):
+            fault.notes.append(str(fault.error))
+        if fault.stands or fault.strikes:
+            self._ended.append(self._truth(fault))
+
+    def _heal(self, verb: Action, nodes: tuple[int, ...]) -> Operation:
+        """End the faults that name one of the nodes. `node heal` ends those of every group."""
+        is_all = set(nodes) == set(self.operations.processes)
+        ending = [
+            fault
+            for fault, _ in self._running.values()
+            if verb.group in ("node", fault.verb.group)
+            and (verb.word == "heal" or fault.verb.undone_by == verb.name)
+            and (is_all or set(fault.nodes) & set(nodes))
+        ]
+        return (yield from self._end(ending)) or [f"nothing to {verb.word}"]
+
+    def end(self, number: int | None) -> Operation:
+        """End one fault, and leave all others. Return a line with its proof."""
+        if number is None or number not in self._running:
+            raise OperationFailedError(f"fault {number} is not active; see: raftdeck faults --all")
+        (proof,) = yield from self._end([self._running[number][0]])
+        return {"proof": proof}
+
+    def _end(self, ending: list[Running]) -> Operation:
+        for fault in ending:
+            fault.healed = True
+        timeout_s = heal_timeout_s(self.operations.spec.start_timeout_ms)
+        deadline = time.monotonic() + timeout_s
+        while late := [fault for fault in ending if fault.ended_unix_ms is None]:
+            if time.monotonic() > deadline:
+                for fault in (one for one in late if one.verb.name == DECLARED):
+                    fault.doubt = fault.doubt or f"its end has taken more than {timeout_s:.0f} s"
+                raise OperationFailedError(
+                    f"{late[0].verb.command} has not ended after {timeout_s:.0f} s, because it"
+                    " waits for the nodes; see: raftdeck status"
+                )
+            yield
+        return [str(self._truth(fault)) for fault in ending]
+
+    def _truth(self, fault: Running) -> FaultTruth:
+        fault.read_tally()
+        self._injector.amend(fault)
+        return fault.truth(tuple(self.operations.processes), time.monotonic_ns())
+
+    # --- for the procedures ----------------------------------------------------------------
+
+    def before(self, fault: Running) -> list[Running]:
+        """Return the faults that were asked for earlier, and have not ended."""
+        return [one for one, _ in self._running.values() if one.number < fault.number]
+
+    def count(self, fault: Running) -> None:
+        """Take the strikes that the nodes have reported. Each life of a node counts from 0."""
+        for snapshot in self.operations.observer.snapshots():
+            for number, strikes in snapshot.strikes:
+                if number == fault.number:
+                    fault.strikes[snapshot.node, snapshot.pid, snapshot.incarnation] = strikes
+
+    def announced(self, fault: Running, procedure: Operation) -> Operation:
+        """Run a procedure between two events: one names the fault, the other its proof."""
+        events, text = self.operations.events, self._truth(fault).text
+        events.add("fault", text, cause="user", node=fault.nodes[0])
+        try:
+            yield from procedure
+        finally:
+            self.count(fault)
+            proof = self._truth(fault).proof
+            events.add("healed", f"over: {text}", cause="system", effect=proof)
+
+    def publish_rules(self, changed: Running) -> Operation:
+        """Write the rules of all standing faults, and wait until the running nodes have read them."""
+        members = tuple(self.operations.processes)
+        faults = [fault for fault, _ in self._running.values() if not fault.is_over]
+        rules = [rule for fault in faults for rule in fault.rules(members)]
+        if changed.is_over:
+            ends = {node for link in self._truth(changed).links for node in link}
+            ended_ns = min(time.monotonic_ns(), changed.until_ns)
+            self.operations.observer.returns.healed({*changed.nodes, *ends}, ended_ns)
+        if rules != self._rules:
+            write_rules(self.run_dir, rules)
+            self._rules = rules
+        yield from self._injector.rules_changed()
+        # A node that is down or starting needs the rules too.
+        for process in self.operations.processes.values():
+            process.home.share_rules(rules)
+        answering = {snapshot.node for snapshot in self.operations.observer.snapshots()}
+        has_expired = changed.is_over and not changed.healed  # a starting node sees that by itself
+        for nodes in (answering, () if has_expired else set(members) - answering):
+            yield from together([self._tell_rules(node) for node in nodes])
+            changed.stands = True  # the request does not wait for nodes that are still starting
+
+    def _tell_rules(self, node: int) -> Operation:
+        """Tell a node as soon as its own host has the rules. A silent host must not delay the others."""
+        process = self.operations.processes.get(node)
+        while process is not None and not process.home.share_rules(self._rules):
+            yield
+        yield from self._injector.tell_rules(node, self._rules)
+
+    def losing_power(self, node: int, ending: Operation) -> Operation:
+        """See `Injector.losing_power`."""
+        return self._injector.losing_power(node, ending)
+
+    def share_client_rules(self) -> None:
+        """Send the ports the rules of all faults of clients."""
+        rules = [fault.client_rule for fault, _ in self._running.values() if fault.client_rule]
+        self._injector.share_client_rules(rules)
+
+    def publish_client_rules(self) -> Operation:
+        """Send the rules, and wait until the running ports apply them. Return those that are late."""
+        self.share_client_rules()
+        return (yield from self._injector.settle_client_rules())
+
+    def endpoints(self) -> Endpoints:
+        """Return what a client of this cluster needs."""
+        from cluster.client.connections import Endpoints
+
+        spec, run_dir = self.operations.spec, self.run_dir
+        nodes = {NodeId(n): lane_endpoint(run_dir, n, "client") for n in self.members.wanted}
+        return Endpoints(
+            bytes.fromhex(spec.cluster_id), nodes, spec.groups, run_dir, slow=spec.slow
+        )
+
+    def lives(self, fault: Running) -> dict[int, int]:
+        """Return how often each node of a fault was started, for `revive`."""
+        processes = self.operations.processes
+        return {node: processes[node].starts for node in fault.nodes if node in processes}
+
+    def revive(self, fault: Running, lives: Mapping[int, int]) -> Operation:
+        """Start the nodes that are down, unless something else has taken them over meanwhile."""
+        operations = self.operations
+        while any(node in self.cutting for node in lives):
+            yield
+        down = [
+            node
+            for node, _ in lives.items() & self.lives(fault).items()
+            if not operations.processes[node].alive and node not in operations.damaged
+        ]
+        with contextlib.suppress(CommandError):  # the node's own event says why it does not start
+            yield from together([operations.start(node) for node in sorted(down)])
+
+
+def heal_timeout_s(start_timeout_ms: int) -> float:
+    """Return how long a heal waits. The end of a fault may start a server, which has its own limit."""
+    return max(HEAL_TIMEOUT_S, start_timeout_ms / 1000 + _BEFORE_START_S)

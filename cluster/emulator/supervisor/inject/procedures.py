@@ -1,0 +1,411 @@
+"""The procedure of each kind of fault: strike, wait, repair. `cluster.emulator.supervisor.inject.faults` runs them.
+
+A node applies the faults of its disk, links and clock itself, and counts their strikes. It also cuts its own
+power, so that it can report which data was lost. If it cannot do that (it is frozen or too busy), the
+supervisor sends SIGKILL, which has the same effect. The own files of a server or program lose their
+unsynced changes afterwards, on a thread (`cluster.external.tracer.host_disk`).
+"""
+
+from __future__ import annotations
+
+import json
+import resource
+import time
+from collections.abc import Mapping
+from typing import Any, Final
+
+from cluster.common.exits import (
+    CommandError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UnsupportedFaultError,
+    UsageError,
+)
+from cluster.emulator.faults.guests import check_watchable
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.faults import CutTruth
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.children.processes import NodeProcess
+from cluster.emulator.supervisor.inject.by_hand import pass_on, step
+from cluster.emulator.supervisor.inject.client_faults import at_the_ports
+from cluster.emulator.supervisor.inject.damage import damage_files, flip_own_files, in_thread
+from cluster.emulator.supervisor.inject.faults import Faults, Procedure, Running
+from cluster.emulator.supervisor.inject.own_files import (
+    DoubtfulCutError,
+    aims_at_own_files,
+    cut_own_files,
+    has_unwatched_files,
+    has_used_wal,
+)
+from cluster.emulator.supervisor.operations import Operation, Operations, together
+from cluster.external.tracer.calls import static_refusal
+from node.faults.disk import POWER_CUT
+from node.faults.fields import FIELDS, FILES, FROM_START, JOURNAL
+from wal.faults.draws import Stream
+
+CUT_TIMEOUT_S: Final = 5.0
+"""The node waits up to `node.faults.disk.STRIKE_S` for a write. Then it writes the random sectors that
+survive, one by one.
+"""
+END_TIMEOUT_S: Final = 10.0
+LAST_LINES: Final = 40
+THROTTLE_S: Final = 0.1
+"""A throttled process runs and stops once in this time, as under a CPU limit of Linux."""
+_SHORTAGES: Final = ("MemoryError", "allocate memory", "OUT OF MEMORY", "open files", "descriptors")
+"""A node's output has one of these words if a limit has struck."""
+
+
+def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
+    """Return the processes of a fault, without those that have left or whose files are damaged."""
+    operations = faults.operations
+    nodes = [node for node in faults.lives(fault) if node not in operations.damaged]
+    return [operations.processes[node] for node in nodes]
+
+
+# --- processes --------------------------------------------------------------------------
+
+
+def _once(faults: Faults, fault: Running) -> Operation:
+    """Run a verb that needs no repair."""
+    told = yield from faults.operations.on_each(fault.verb.name, fault.nodes)
+    fault.notes += filter(None, told)
+    fault.struck(len(fault.nodes))
+
+
+def _down(faults: Faults, fault: Running) -> Operation:
+    """End processes, and start them when the fault is over."""
+    lives = faults.lives(fault)
+    if fault.verb.group == "disk":
+        args = _disk_request(faults, fault)
+        living = {n: life for n, life in lives.items() if faults.operations.processes[n].alive}
+        fault.notes += yield from together([_cut(faults, fault, n, args) for n in lives])
+        fault.struck(len(lives))
+        lives = living or lives  # `all --for` must not end the kill of another fault
+    else:
+        yield from _once(faults, fault)
+    fault.last_from(time.monotonic_ns())
+    yield from fault.hold(lambda: not lives.items() & faults.lives(fault).items())
+    yield from faults.revive(fault, lives)
+
+
+def _pause(faults: Faults, fault: Running) -> Operation:
+    frozen = _processes(faults, fault)
+
+    def none_is_frozen() -> bool:
+        frozen[:] = [each for each in frozen if each.state is ProcessState.FROZEN]
+        return not frozen
+
+    try:
+        yield from _once(faults, fault)
+    except CommandError:
+        if none_is_frozen():  # otherwise one has ended meanwhile, and the others must be thawed
+            for each in _processes(faults, fault):
+                each.thaw()  # the signal may still be pending
+            raise
+    yield from fault.hold(none_is_frozen)
+    if not none_is_frozen():
+        yield from faults.operations.on_each("resume", [each.node for each in frozen])
+
+
+def _throttle(faults: Faults, fault: Running) -> Operation:
+    fault.stands = True
+    running_s = THROTTLE_S * fault.option("share") / 100
+    while not fault.is_over:
+        held = [process for process in _processes(faults, fault) if process.hold_back()]
+        fault.struck(len(held))
+        yield from fault.pause(THROTTLE_S - running_s)
+        for process in held:
+            process.let_run()
+        yield from fault.pause(running_s)
+
+
+def _crashloop(faults: Faults, fault: Running) -> Operation:
+    draws = Stream(fault.seed, "crashloop")
+    while not fault.is_over:
+        lives = {each.node: each.starts for each in _processes(faults, fault) if each.alive}
+        yield from faults.operations.on_each("kill", list(lives))
+        fault.struck(len(lives))
+        fault.stands = True
+        yield from faults.revive(fault, lives)
+        yield from fault.pause(draws.below(2 * fault.option("every_ms")) / 1000)
+
+
+def _shortage(faults: Faults, fault: Running) -> Operation:
+    """Let the kernel refuse all further descriptors, or all further memory."""
+    kind = resource.RLIMIT_NOFILE if fault.verb.name == "descriptors" else resource.RLIMIT_AS
+    lives, processes = faults.lives(fault), _processes(faults, fault)
+    said = {each: each.log.last_lines(LAST_LINES) for each in processes}
+    for each in processes:
+        each.limit(
+            kind, fault.number, 16
+        )  # `poll` needs a limit above the number that it waits for
+    for _ in fault.hold(lambda: not lives.items() & faults.lives(fault).items()):
+        yield
+        for each in [each for each in said if each.starts == lives[each.node]]:
+            lines = [line for line in each.log.last_lines(LAST_LINES) if line not in said[each]]
+            found = [line for line in lines if any(word in line for word in _SHORTAGES)]
+            if found or each.state is ProcessState.CRASHED:
+                del said[each]
+                fault.struck()
+                fault.notes.append(
+                    f"{fault.names(each.node)}: {found[-1] if found else each.exited}"
+                )
+    for each in processes:
+        if each.lives(lives[each.node]):
+            each.limit(kind, fault.number, None)
+    yield from _revive_crashed(faults, fault, lives)
+
+
+def _revive_crashed(faults: Faults, fault: Running, lives: Mapping[int, int]) -> Operation:
+    crashed = [p.node for p in _processes(faults, fault) if p.state is ProcessState.CRASHED]
+    yield from faults.revive(fault, {node: lives[node] for node in crashed})
+
+
+# --- links and clocks -------------------------------------------------------------------
+
+
+def _rules(faults: Faults, fault: Running) -> Operation:
+    members = list(faults.operations.processes)
+    if not any(rule.links or rule.clocks for rule in fault.rules(members)):
+        raise UsageError(
+            f"{fault.verb.command}: with these nodes it affects no link; see: raftdeck"
+            f" {fault.verb.command} --help",
+        )
+    yield from faults.announced(fault, _keep_rules(faults, fault))
+
+
+def _keep_rules(faults: Faults, fault: Running) -> Operation:
+    processes = faults.operations.processes
+    members: list[int] = []
+    while not fault.is_over:
+        members[:] = processes  # a new node must not be a way around a partition
+        yield from faults.publish_rules(fault)
+        yield from fault.hold(lambda: list(processes) != members)
+    yield from faults.publish_rules(fault)
+    yield from faults.operations.fresh_frame()
+
+
+# --- disks ------------------------------------------------------------------------------
+
+
+def _disk_request(faults: Faults, fault: Running) -> dict[str, Any]:
+    """Return the arguments of the admin verb `fault`."""
+    kind, spec = fault.verb.word, faults.operations.spec
+    cuts_power = fault.given.get("effect") == "powercut"
+    if (cuts_power or fault.verb.name in spec.kind.needs_power_loss) and not spec.power_loss:
+        check_watchable(fault.verb.command, spec.kind)
+        if spec.kind.needs_watcher:
+            raise UnsupportedFaultError(
+                f"disk {kind} needs power-loss mode, in which raftdeck watches a server's files; use up --power-loss"
+                " (in Python: power_loss=True), or run: raftdeck tune --power-loss on --restart"
+            )
+        raise OperationFailedError(
+            f"disk {kind}: first run `raftdeck tune --power-loss on --restart`. Cluster {spec.name!r} is not in"
+            " power-loss mode (up --power-loss), so a killed node loses nothing",
+        )
+    known = {**fault.given, "seed": fault.seed % (1 << 63), "number": fault.number}
+    if cuts_power:  # the node only ends itself, and `_disk` then undoes its unsynced changes
+        known["effect"] = "kill"
+    return {"kind": kind} | {name: known[name] for name in FIELDS[kind] if name in known}
+
+
+def _flip(faults: Faults, fault: Running) -> Operation:
+    operations, args = faults.operations, _disk_request(faults, fault)
+
+    def flip(node: int) -> Operation:
+        directory = operations.spec.node_dir(node)
+        if not aims_at_own_files(directory, fault.given):
+            return (yield from operations.on_disk(node, args))
+        fault.is_repairable = True
+        text = yield from in_thread(flip_own_files, fault, node, directory / FILES)
+        operations.events.add("fault", f"disk flip: {text}", cause="user", node=node)
+        return text
+
+    told = yield from together([flip(node) for node in fault.nodes])
+    fault.notes += [f"{text} (--seed {args['seed']})" for text in told]
+    fault.struck(len(told))
+
+
+def _disk(faults: Faults, fault: Running) -> Operation:
+    """Set a disk fault. With `--for`, a node that it has ended is started when it is over."""
+    operations, args = faults.operations, _disk_request(faults, fault)
+    if is_set := bool(fault.given.get("restart")):
+        yield from together([_restart_with(faults, node, args) for node in fault.nodes])
+    lives, living = faults.lives(fault), _processes(faults, fault)
+    uncut: list[int] = []
+
+    def is_gone() -> bool:
+        # A node that the fault has ended could not report that, but its output says it.
+        # The end of another fault may already have started it again.
+        for each in [each for each in living if not each.lives(lives[each.node])]:
+            living.remove(each)
+            lines = each.log.last_lines(LAST_LINES)
+            if any(line.endswith(f"(fault {fault.number})") for line in lines):
+                fault.struck(not any(fault.strikes.values()))
+                how = f" with {each.exited}" if each.exited else ""
+                fault.notes.append(f"{fault.names(each.node)} ended{how}")
+                if fault.given.get("effect") == "powercut" and each.alive:
+                    fault.notes.append("it was started again before its power could be cut")
+                elif fault.given.get("effect") == "powercut":
+                    uncut.append(each.node)
+        awaits_restart = "for_ms" in fault.given and lives.items() & faults.lives(fault).items()
+        return not living and not awaits_restart
+
+    def inject(process: NodeProcess) -> Operation:
+        try:
+            text = yield from operations.on_disk(process.node, args)
+            fault.notes.append(text)
+            if has_unwatched_files(operations.spec.node_dir(process.node)):
+                fault.notes.append(
+                    f"{fault.names(process.node)}: {_why_unwatched(operations.spec)}"
+                )
+        except CommandError:
+            # Otherwise the fault may have been faster than the answer.
+            if process.lives(lives[process.node]):
+                raise
+
+    def heal() -> Operation:
+        request = {"kind": "heal", "number": fault.number}
+        return together([operations.tell(each.node, "fault", request) for each in living])
+
+    def cut_power() -> Operation:
+        while uncut:
+            cut = {"kind": "powercut", "seed": fault.seed}
+            fault.notes.append((yield from _cut(faults, fault, uncut.pop(), cut)))
+
+    try:
+        yield from together([inject(each) for each in living if not is_set])
+    except CommandError:
+        yield from heal()  # a refused fault must not stand on the nodes that took it
+        raise
+    fault.last_from(time.monotonic_ns())
+    fault.stands = True
+    while not (fault.is_over or is_gone()):
+        yield from fault.hold(lambda: is_gone() or bool(uncut))
+        yield from cut_power()
+    yield from heal()
+    yield from operations.fresh_frame()
+    is_gone()
+    yield from cut_power()
+    if "for_ms" in fault.given:
+        yield from _revive_crashed(faults, fault, lives)
+
+
+def _restart_with(faults: Faults, node: int, args: Mapping[str, Any]) -> Operation:
+    """Restart a node, which sets a disk fault before its first operation."""
+    operations, path = faults.operations, faults.run_dir / FROM_START.format(node)
+    if operations.spec.on:
+        raise UnsupportedFaultError("disk at --restart needs nodes on this machine")
+    yield from operations.kill(node)
+    path.write_text(json.dumps(args))
+    try:
+        yield from operations.start(node)
+    except CommandError:
+        if operations.processes[node].alive:  # otherwise the fault was faster than its first answer
+            raise
+    finally:
+        path.unlink()
+
+
+def _cut(faults: Faults, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
+    """Cut the power of a node, and wait until it has ended. Return which data was lost."""
+    operations, name = faults.operations, fault.names(node)
+    is_alive = operations.processes[node].alive
+    has_started = not is_alive or any(x.node == node for x in operations.observer.snapshots())
+    own_files = {node} if operations.spec.kind.has_own_files else set()
+    operations.damaged |= own_files  # no other fault may start it before its files are cut
+    faults.cutting |= own_files
+    effects = []
+    try:
+        effects.append((yield from faults.losing_power(node, _end_at_work(operations, node, args))))
+        if own_files and (has_started or (operations.spec.node_dir(node) / JOURNAL).is_dir()):
+            effects += yield from _cut_files(operations.spec, fault, node, args)
+    except DoubtfulCutError as doubt:
+        fault.doubt = fault.doubt or f"{name}: {doubt}"
+        effects.append(f"own files: in doubt: {doubt}")
+    finally:
+        operations.damaged -= own_files
+        faults.cutting -= own_files
+    effect = "; ".join(effects)
+    operations.events.add(
+        "power cut", f"{name} lost its power", cause="user", node=node, effect=effect
+    )
+    return f"{name}: {effect} (--seed {args['seed']})"
+
+
+def _cut_files(spec: ClusterSpec, fault: Running, node: int, args: Mapping[str, Any]) -> Operation:
+    """Cut the own files of a node that has ended. Return texts for the proof. Raises `DoubtfulCutError`."""
+    directory = spec.node_dir(node)
+    if has_unwatched_files(directory):
+        raise DoubtfulCutError(_why_unwatched(spec))
+    if not (directory / JOURNAL).is_dir():
+        if not spec.on:  # the directory is on another host
+            fault.own_files.append(CutTruth(node=node, is_unused=not has_used_wal(directory)))
+        return []
+    seed = Stream(args["seed"], "files", node).bits() if args["kind"] == "torn" else None
+    truth, text = yield from in_thread(cut_own_files, node, directory, seed)
+    fault.own_files.append(truth)
+    return [f"own files: {text}"]
+
+
+def _end_at_work(operations: Operations, node: int, args: Mapping[str, Any]) -> Operation:
+    """Let a node end itself in a write or sync, or else kill it. Return what it said about that."""
+    process, began = operations.processes[node], time.monotonic()
+    if not process.alive:
+        return "already down"
+    life, is_killed = process.starts, False
+    process.expect_end()
+    # To wait for a write of a starting node would move the cut past its recovery.
+    is_urgent = operations.is_starting(node) and args["kind"] == "powercut"
+    if process.state is ProcessState.RUNNING and not is_urgent:
+        operations.observer.tell(node, "fault", args)
+    while process.lives(life):
+        late = time.monotonic() - began
+        if late > END_TIMEOUT_S:
+            raise UnfitEnvironmentError(
+                f"{operations.spec.names(node)} did not exit within {END_TIMEOUT_S:.0f} s"
+            )
+        if is_urgent or late > CUT_TIMEOUT_S or process.state is ProcessState.FROZEN:
+            process.kill()
+            is_killed = True
+        yield
+    words = [line for line in process.log.last_lines(LAST_LINES) if POWER_CUT in line]
+    return words[-1].partition(POWER_CUT)[2] if words and not is_killed else "killed from outside"
+
+
+def _why_unwatched(spec: ClusterSpec) -> str:
+    why = "start the cluster with --power-loss (in Python: power_loss=True)"
+    if spec.power_loss:  # a trial would hold up the supervisor's loop
+        why = "this system cannot watch them; see: raftdeck doctor"
+    why = static_refusal() or why
+    return f"its own files are not watched, so disk faults miss them; {why}"
+
+
+def announced(procedure: Procedure) -> Procedure:
+    """Return a procedure that runs between two events: one names the fault, the other its proof."""
+    return lambda faults, fault: faults.announced(fault, procedure(faults, fault))
+
+
+PROCEDURES: Final[Mapping[str, Procedure]] = {
+    "node": _once,
+    "kill": _down,
+    "stop": _down,
+    "pause": _pause,
+    "throttle": announced(_throttle),
+    "crashloop": announced(_crashloop),
+    "descriptors": announced(_shortage),
+    "memory": announced(_shortage),
+    "net-deliver": pass_on,
+    "net-drop": pass_on,
+    "net-copy": pass_on,
+    "net-step": step,
+    "net": _rules,
+    "clock": _rules,
+    "disk": _disk,
+    "disk-flip": _flip,
+    "disk-torn": _down,
+    "disk-powercut": _down,
+    "file": announced(damage_files),
+    "client": at_the_ports,
+}
+"""By the name of a verb, or by its group if the name is not here. A kind adds its own in its `Injector`."""

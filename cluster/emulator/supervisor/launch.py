@@ -1,0 +1,176 @@
+"""Starts a supervisor for `LocalCluster.launch`, and waits for its report."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import subprocess
+import sys
+from dataclasses import replace
+from pathlib import Path
+from typing import TYPE_CHECKING, Final
+
+from cluster.common.arguments import check_has, check_type
+from cluster.common.exits import (
+    CommandError,
+    UnfitEnvironmentError,
+    UsageError,
+)
+from cluster.common.files.paths import (
+    check_socket_paths,
+    make_private,
+    run_dir_of,
+)
+from cluster.common.files.set_aside import undo_interrupted_recovery
+from cluster.emulator.kind.engines import require_engine
+from cluster.emulator.kind.names import DEFAULT_KIND, load_code
+from cluster.emulator.knobs.hardware import fitted_spec
+from cluster.emulator.spec import ClusterSpec, load_spec, require_extra
+from cluster.emulator.supervisor.children.child import cause_in
+from cluster.emulator.supervisor.children.environment import module_environment
+from node.config import user_ids
+from node.system.machine import raise_descriptor_limit
+from node.system.waiting import readable
+from wal.common.extras import NO_INSTALL
+
+if TYPE_CHECKING:
+    from cluster.emulator.supervisor.children.processes import NodeProgram
+
+LAUNCH_TIMEOUT_S: Final = 20.0
+ERROR_BYTES_MAX: Final = 64 << 10
+
+
+def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgram | None) -> Path:
+    """Start a supervisor and wait for its report; return the run directory.
+
+    A data directory that holds a cluster keeps its id, so that clients find the same cluster.
+    """
+    check_type("spec", spec, ClusterSpec, "a ClusterSpec")
+    if program is not None:
+        check_has("program", program, "is_guest", "a NodeProgram (see NodeProgram.of_guest)")
+    spec, program = _fitted(spec, program)
+    for name, number in user_ids(spec.open_to).items():
+        if number is None:
+            raise UsageError(
+                f"--open-to: this machine has no user {name!r}; give existing users, or only `all` or `owner`"
+            )
+    require_extras(spec)
+    if program is not None and spec.on:
+        raise UsageError("on: a custom node program runs only on this machine")
+    undo_interrupted_recovery(spec.data_dir)
+    if (found := load_spec(spec.data_dir)) is not None:
+        spec = replace(spec, cluster_id=found.cluster_id)
+    spec = fitted_spec(spec, found)
+    if spec.kind.needs_watcher and spec.hardware.has_disks:
+        from cluster.emulator.faults.guests import check_watchable
+
+        check_watchable("an emulated disk", spec.kind)
+    run_dir = run_dir_of(spec.name)
+    make_private(run_dir.parent)
+    check_socket_paths(run_dir, spec.nodes)
+    raise_descriptor_limit()  # for the launcher's own clients
+    report_read, report_write = os.pipe()
+    passed = [report_write] + ([] if lifeline is None else [lifeline])
+    command = [sys.executable, "-P", "-m", "cluster.emulator.supervisor.main", "--spec", "-"]
+    command += ["--data-dir", str(spec.data_dir), "--run-dir", str(run_dir)]
+    command += ["--report-fd", str(report_write)]
+    command += [] if lifeline is None else ["--lifeline-fd", str(lifeline)]
+    command += [] if program is None else ["--node-program", program.encode()]
+    try:
+        process = subprocess.Popen(
+            command,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            cwd="/",
+            env=module_environment() | {NO_INSTALL: "1"},
+            pass_fds=passed,
+            start_new_session=True,
+        )
+    finally:
+        os.close(report_write)
+    with contextlib.closing(os.fdopen(report_read, "rb")) as report:
+        _await_report(process, spec, report.fileno())
+    _forget_child(process)
+    return run_dir
+
+
+def _fitted(
+    spec: ClusterSpec, program: NodeProgram | None
+) -> tuple[ClusterSpec, NodeProgram | None]:
+    """Let a spec and a program agree on the kind of node. Raises `UsageError`."""
+    if program is None and spec.kind_name and not spec.kind.flag:
+        from cluster.emulator.supervisor.children.processes import NodeProgram
+
+        program = NodeProgram(spec.kind.code.module, kind_name=spec.kind_name)
+    kind = DEFAULT_KIND if program is None else program.kind
+    if kind.code.fit_spec:
+        spec = load_code(kind.code.fit_spec)(spec, program)
+        if program is not None and spec.kind.code.fit_spec == kind.code.fit_spec:
+            program = replace(program, kind_name=spec.kind_name)  # a stored cluster has its network
+            kind = program.kind
+    if spec.kind is not kind:
+        remedy = f"{spec.kind.start_advice}, or start another cluster with --name"
+        raise UsageError(f"cluster {spec.name!r} runs {spec.kind.title}; {remedy}")
+    return spec, program
+
+
+def require_extras(spec: ClusterSpec) -> None:
+    """Check or install what the processes of this cluster import. They install nothing themselves."""
+    if spec.on:
+        require_extra("ray", "ray")
+    if spec.etcd and spec.kind.needs_ports:
+        require_extra("etcd", "aetcd")
+    if spec.kafka:
+        require_extra("kafka", "kafka")
+    if spec.metrics:
+        require_extra("metrics", "prometheus_client")
+    if spec.registry:
+        require_extra("schemas", "avro")
+    if spec.flight:
+        require_extra("flight", "grpc")
+    if spec.has_archiver or spec.flight:
+        require_extra("analytics", "datafusion")
+    require_engine(spec.engine)
+    if spec.compression != "none":
+        require_extra("compression", "lz4" if spec.compression == "lz4" else "zstandard")
+
+
+def _await_report(process: subprocess.Popen[bytes], spec: ClusterSpec, report: int) -> None:
+    """Send the specification, and wait until the supervisor reports its start."""
+    assert process.stdin is not None
+    assert process.stderr is not None
+    with contextlib.suppress(BrokenPipeError), process.stdin:
+        process.stdin.write(spec.to_json().encode())
+    try:
+        ready = readable([report], LAUNCH_TIMEOUT_S * (3 if spec.on else 1))
+    except KeyboardInterrupt:
+        process.terminate()
+        process.wait()
+        raise
+    line = os.read(report, ERROR_BYTES_MAX) if ready else b""
+    if line:
+        document = json.loads(line)
+        if document["ok"]:
+            return
+        process.wait()
+        process.stderr.close()
+        raise CommandError.decode(document)
+    process.kill()
+    cause = cause_in(process.stderr.read(ERROR_BYTES_MAX))
+    process.stderr.close()
+    process.wait()
+    raise start_failure(cause or "it printed no error")
+
+
+def start_failure(cause: str) -> UnfitEnvironmentError:
+    """Return the error for a supervisor that has crashed during its start."""
+    return UnfitEnvironmentError(f"the supervisor did not start: {cause}; see: raftdeck doctor")
+
+
+def _forget_child(process: subprocess.Popen[bytes]) -> None:
+    """Disconnect from a running supervisor. From now on its run directory names it."""
+    assert process.stderr is not None
+    process.stderr.close()
+    process.returncode = 0  # otherwise Popen complains when it is deleted

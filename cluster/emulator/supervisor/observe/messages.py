@@ -1,0 +1,202 @@
+"""Collects the nodes' notes about their messages, and answers the control verb `messages`. Main thread.
+
+Appends, heartbeats and syncs are noted only during a lease, which a reader renews with each request. The
+supervisor passes the lease on to every node once a second, so it also reaches nodes that have restarted.
+
+Statuses go before notes. Joining notes is the supervisor's most expensive work, so reports wait in a queue, and each
+turn gives them a slice of time. If they wait too long, only their rare notes are kept, and a gap tells of the others.
+Even reading them costs time, so the nodes then pause their frequent notes.
+"""
+
+from __future__ import annotations
+
+import time
+from collections import deque
+from collections.abc import Callable, Generator, Mapping
+from math import inf
+from typing import Any, Final
+
+import msgspec
+
+from cluster.common.exits import UsageError
+from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.message_log import REPORT_TIMEOUT_US, Describe, MessageLog
+from cluster.emulator.status.raft_messages import describe as describe_raft
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.arguments import integer
+from cluster.emulator.supervisor.children.processes import NodeProcess
+from node.system import cluster_time
+from node.tracing.messages import Report, thinned
+from wal.common.quantities import MS, SECOND
+
+RENEW_NS: Final = SECOND
+STEP_NS: Final = 20 * MS
+EXPIRE_NS: Final = 200 * MS
+FRESH_NS: Final = 2 * SECOND
+"""How long a fresh answer waits for a running node's report."""
+LEASE_MS_MAX: Final = 3_600_000
+FAULTS_NAMED_MAX: Final = 256
+SLICE_NS: Final = 20 * MS
+WAIT_NS_MAX: Final = SECOND
+"""Half of `REPORT_TIMEOUT_US`. It also bounds the queue: a node sends 2,500 notes a second, or 1 MB."""
+PAUSE_NS: Final = 3 * SECOND
+REST_FACTOR: Final = 9
+"""During a pause and as long after it, a slice is followed by a rest that is so many times longer. Matching, serving and recording
+cost several times as much as the slice itself."""
+BACKLOG_NOTES_MIN: Final = 1_024
+"""A shorter queue is never thinned, so a slow or held cluster loses no note."""
+
+
+class MessageCollector:
+    """The record of a supervisor's cluster."""
+
+    def __init__(
+        self,
+        processes: Mapping[int, NodeProcess],
+        tell: Callable[[int, str, Mapping[str, Any]], bool],
+        faults: Callable[[int], list[FaultTruth]],
+        describe: Describe = describe_raft,
+    ) -> None:
+        """`tell` sends a request to a node, if it can. `faults` returns those since a time."""
+        self.log = MessageLog(self._fault_text, describe)
+        self._processes = processes
+        self._tell = tell
+        self._faults = faults
+        self._fault_texts: dict[int, str] = {}
+        self._lease_ns = 0
+        self._told: dict[int, tuple[int | None, int]] = {}
+        """For each node: the process that was last told of the lease, and when."""
+        self._offset_ns = cluster_time.unix_ns() - time.monotonic_ns()
+        self._step_ns = self._expire_ns = self._rested_ns = self._paused_until_ns = 0
+        self._reports: deque[tuple[int, int, int, Report]] = deque()
+        """When each arrived, its node, and the offset of that node's clock."""
+        self.backlog = 0
+        """The notes that wait for `step`."""
+
+    @property
+    def is_watched(self) -> bool:
+        """Whether a reader's lease runs."""
+        return time.monotonic_ns() < self._lease_ns
+
+    @property
+    def has_work(self) -> bool:
+        """Whether the next `step` should come at once."""
+        return bool(self._reports) and time.monotonic_ns() >= self._rested_ns
+
+    def take(self, node: int, payload: object) -> None:
+        """Queue a node's report."""
+        try:
+            report = msgspec.convert(payload, Report)
+        except msgspec.ValidationError as error:
+            self.log.gap(node, self._now_us(), f"sent notes that cannot be read: {error}")
+            return
+        offset_ns = self._offset_ns - self._processes[node].home.clock_ahead_ns
+        self._reports.append((time.monotonic_ns(), node, offset_ns, report))
+        self.backlog += len(report.notes)
+
+    def _join(self, until_ns: float) -> None:
+        """Pass reports to the log until a time. Those that have waited too long are thinned, and pass in any case."""
+        while self._reports:
+            now, (arrived_ns, node, offset_ns, report) = time.monotonic_ns(), self._reports[0]
+            is_late = now - arrived_ns > WAIT_NS_MAX and self.backlog > BACKLOG_NOTES_MIN
+            if now > until_ns and not is_late:
+                return
+            self._reports.popleft()
+            if is_late:
+                self._pause(now)
+            self.backlog -= len(report.notes)
+            self.log.take(node, thinned(report) if is_late else report, offset_ns)
+
+    def _pause(self, now: int) -> None:
+        if now < self._paused_until_ns:
+            return
+        self._paused_until_ns = now + PAUSE_NS
+        self._told.clear()
+        for process in filter(_runs, self._processes.values()):
+            words = f"notes only rare messages for {PAUSE_NS // SECOND} s: the supervisor is busy"
+            self.log.gap(process.node, self._now_us(), words)
+
+    def ended(self, process: NodeProcess, names: NodeNames = NUMBERED) -> None:
+        """Note that a process has ended. Only a clean stop reports the last notes."""
+        self._join(inf)
+        node, state = process.node, process.state
+        how = "crashed" if state is ProcessState.CRASHED else f"was {state.value}"
+        self.log.ended(node, self._now_us(), f"{names(node)} {how}")
+        if state is not ProcessState.STOPPED:
+            self.log.gap(node, self._now_us(), f"{how}; its last notes may be missing")
+
+    def step(self) -> None:
+        """Renew the nodes' leases, and settle the fates that are known by now."""
+        now = time.monotonic_ns()
+        is_rested = now >= self._rested_ns
+        self._join(now + SLICE_NS if is_rested else -inf)
+        has_paused_lately = self._paused_until_ns > max(0, now - PAUSE_NS)
+        if is_rested and has_paused_lately:
+            self._rested_ns = now + min(
+                WAIT_NS_MAX, (1 + REST_FACTOR) * (time.monotonic_ns() - now)
+            )
+        if now < self._step_ns:
+            return
+        self._step_ns = now + STEP_NS
+        if abs((offset_ns := cluster_time.unix_ns() - now) - self._offset_ns) > SECOND:
+            self._offset_ns = offset_ns  # the machine has slept
+        for node, process in self._processes.items():
+            if process.alive:
+                self.log.started(node, self._now_us())
+            pid, told_ns = self._told.get(node, (None, 0))
+            is_due = pid != process.pid or now >= told_ns + RENEW_NS
+            args = {"watch_ns": 0 if now < self._paused_until_ns else max(0, self._lease_ns - now)}
+            if is_due and _runs(process) and self._tell(node, "messages", args):
+                self._told[node] = process.pid, now
+        self.log.match(self._now_us())
+        if now >= self._expire_ns:
+            self._expire_ns = now + EXPIRE_NS
+            self.log.expire(self._now_us())
+
+    def close(self) -> None:
+        """Settle the last fates for the recording. No further report will come."""
+        self._join(inf)
+        later_us = self._now_us() + REPORT_TIMEOUT_US
+        self.log.match(later_us + 1)
+        self.log.expire(later_us)
+
+    def serve(self, args: Mapping[str, Any]) -> Generator[None, None, dict[str, Any]]:
+        """Return the records that changed after the version `since`, and extend the lease to `watch_ms`.
+
+        With `fresh`, every running node reports first, and has then heard of the lease.
+        """
+        since, watch_ms = integer(args, "since", 0) or 0, integer(args, "watch_ms", 0) or 0
+        if not 0 <= watch_ms <= LEASE_MS_MAX:
+            raise UsageError(f"messages can be watched for 0 to {LEASE_MS_MAX // 1000} s at a time")
+        now, asked_us, is_fresh = time.monotonic_ns(), self._now_us(), bool(args.get("fresh"))
+        if is_fresh or (watch_ms and self._lease_ns < now + RENEW_NS):
+            self._told.clear()
+            self._step_ns = 0
+        self._lease_ns = max(self._lease_ns, now + watch_ms * MS)
+        self.step()
+        while is_fresh and time.monotonic_ns() < now + FRESH_NS and self._awaits(asked_us):
+            yield
+        self.log.match(self._now_us())
+        records, version = self.log.since(since)
+        more = version < self.log.version
+        return {"records": msgspec.to_builtins(records), "version": version, "more": more}
+
+    def _awaits(self, since_us: int) -> bool:
+        reported = self.log.reported_us
+        return any(_runs(p) and reported.get(n, 0) < since_us for n, p in self._processes.items())
+
+    def _now_us(self) -> int:
+        return (time.monotonic_ns() + self._offset_ns) // 1000
+
+    def _fault_text(self, number: int) -> str:
+        if number not in self._fault_texts:
+            if len(self._fault_texts) > FAULTS_NAMED_MAX:
+                self._fault_texts.clear()
+            self._fault_texts[number] = f"fault {number}" if number else ""
+            self._fault_texts |= {fault.number: fault.text for fault in self._faults(0)}
+        return self._fault_texts[number]
+
+
+def _runs(process: NodeProcess) -> bool:
+    return process.state is ProcessState.RUNNING

@@ -1,0 +1,670 @@
+"""Carries out requests to stop, start or break nodes, without blocking the supervisor.
+
+An operation is a generator. It starts an action, then yields until the action has taken effect or
+its deadline has passed. Its return value is the reply. The supervisor's loop runs one step of every
+operation per turn, so a slow stop does not delay the others. An operation on a node waits until the
+previous operation on that node has ended.
+
+A verb that is a fault is passed on to `cluster.emulator.supervisor.inject.faults`, which also ends it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from typing import Any, Final
+
+from cluster.common.exits import (
+    CommandError,
+    OperationFailedError,
+    UnfitEnvironmentError,
+    UsageError,
+)
+from cluster.common.features import require
+from cluster.common.files.early_acks import end_early_acks
+from cluster.common.files.paths import DATA_LOCK_FILE, FileLock
+from cluster.common.files.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
+from cluster.common.names import NUMBERED
+from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
+from cluster.emulator.faults.fault import with_peers
+from cluster.emulator.faults.guests import check_fits, states_for
+from cluster.emulator.faults.options import SELECTING, Options
+from cluster.emulator.kind.declared import DECLARED, declared_named, is_declared_for
+from cluster.emulator.kind.names import load_code
+from cluster.emulator.spec import KEEPERS_S, ClusterSpec
+from cluster.emulator.status.elections import TRANSFERS
+from cluster.emulator.status.events import EXITED, Cause
+from cluster.emulator.status.selectors import (
+    NoPartitionLeaderError,
+    Selection,
+    refuse_coordinators,
+    select,
+)
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.supervisor.children.gateways import Ports
+from cluster.emulator.supervisor.children.processes import NO_PLAN, NodeProcess, NodeProgram, Plan
+from cluster.emulator.supervisor.events import EventLog
+from cluster.emulator.supervisor.lead import lead
+from cluster.emulator.supervisor.observe.observer import Observer
+from cluster.emulator.supervisor.observe.replay import until_replayed
+from cluster.emulator.supervisor.supervision import Supervision
+from node.exits import NodeExit
+from node.faults.disk import RELEASE_SIGNAL
+from node.limits import EMULATED_DRAIN_NS_MAX
+from node.system.features import FEATURES
+
+Operation = Generator[None, None, Any]
+"""A generator that yields while it waits, and returns the reply. Raises `CommandError` to refuse."""
+
+FRESH_TIMEOUT_S: Final = 0.25
+"""A healthy node answers in about 1 ms. If a node is late, the frame has its last status and its age."""
+REPLICATE_S: Final = 3.0
+"""A clean stop waits so long for the write quorum of records that were acknowledged with `acks=1`."""
+KILL_TIMEOUT_S: Final = 10.0
+FREEZE_TIMEOUT_S: Final = 5.0
+START_TIMEOUT_S: Final = 30.0
+"""Recovery of four full segments of 64 MiB takes less than 5 s on the slowest disk that was measured.
+
+More data gets more time, by `load_allowance_s`."""
+BUSY_TIMEOUT_S: Final = 60.0
+RELEASE_S: Final = 0.2
+"""Time between two signals to a node that may wait in a stalled disk operation."""
+ANSWER_TIMEOUT_S: Final = 5.0
+"""A node answers in about 1 ms; one that recovers from a stall may take a second."""
+SUCCESSOR_S: Final = 1.0
+"""How long a rolling restart waits to learn who took over from a stopped leader. That takes one round trip."""
+
+
+@dataclass(frozen=True, slots=True)
+class ActionRequest:
+    """A verb, a selector of nodes, and options. `step` is the scenario's step that asked for it."""
+
+    action: str
+    selector: str
+    seed: int | None = None
+    step: str = ""
+    options: Mapping[str, Any] = field(default_factory=dict)
+    caller: int = field(default=0, kw_only=True)
+    """The pid of the process that asked. It may follow and stop its rolling restart."""
+    turn: str = field(default="", kw_only=True)
+    """The place of this restart in a rolling restart: "2 of 5"."""
+
+
+@dataclass(slots=True)
+class Operations:
+    """The operations of one supervisor on its nodes."""
+
+    spec: ClusterSpec
+    """With the knobs in force, and the members that the cluster had at its start."""
+    processes: Mapping[int, NodeProcess]
+    observer: Observer
+    events: EventLog
+    ports: Ports
+    further: dict[str, Callable[[int], Operation]] = field(default_factory=dict)
+    """Verbs for one node that are carried out elsewhere (`cluster.emulator.supervisor.members`)."""
+    checks: dict[str, Callable[[tuple[int, ...], Options], None]] = field(default_factory=dict)
+    """For some verbs, a check of all selected nodes together, before anything is done."""
+    faults: Callable[[Action, tuple[int, ...], ActionRequest], Operation] = field(init=False)
+    """Begins or heals a fault (`cluster.emulator.supervisor.inject.faults`)."""
+    roll: Callable[[tuple[int, ...], ActionRequest], Operation] = field(init=False)
+    """Restarts nodes one by one (`cluster.emulator.supervisor.rolling`)."""
+    damaged: set[int] = field(default_factory=set)
+    """Nodes whose files a fault has damaged, or is cutting. Only that fault may start or stop them."""
+    program: NodeProgram | None = field(default=None, kw_only=True)
+    """What the nodes run."""
+    supervision: Supervision = field(init=False)
+    """The part that depends on the kind of node."""
+    _busy: set[int] = field(default_factory=set)
+    _leaving: set[int] = field(default_factory=set)
+    """Nodes that wait for their removal. That may need their vote, so other verbs still work on them."""
+    _plans: dict[int, Plan] = field(default_factory=dict)
+    """The nodes that a command stops or restarts at this moment."""
+    _held_ends: dict[int, bool] = field(default_factory=dict)
+    """Leaders whose stop `_hand_over` reports, and whether each has stopped."""
+
+    def __post_init__(self) -> None:
+        supervision = load_code(self.spec.kind.code.supervision)
+        self.supervision = supervision(self.spec, self.ports.run_dir, self.processes, self.events)
+        self.checks[DECLARED] = self._check_declared
+
+    # --- looking ----------------------------------------------------------------------
+
+    def fresh_frame(self) -> Operation:
+        """Ask every running node, and return a frame when all have answered, or after 250 ms."""
+        asked_at = time.monotonic()
+        self.observer.poll()
+        waiting = {
+            node
+            for node, process in self.processes.items()
+            if process.state is ProcessState.RUNNING
+        }
+        while waiting and time.monotonic() < asked_at + FRESH_TIMEOUT_S:
+            yield
+            self.observer.poll(asked_at)  # also asks nodes again that it could not reach before
+            waiting &= self.processes.keys()  # a node may have left the cluster
+            waiting -= {n for n in waiting if self.observer.answered_since(n, asked_at)}
+            waiting -= {n for n in waiting if not self.processes[n].alive}
+        return self.observer.newest_frame(os.getpid())
+
+    def is_starting(self, node: int) -> bool:
+        """Tell whether a node runs and has not answered yet, or its server has not been ready."""
+        status = next((one for one in self.observer.snapshots() if one.node == node), None)
+        is_new = status is None or (status.server is not None and not status.server.ready_ns)
+        return is_new and self.processes[node].alive
+
+    def replayed(self) -> Operation:
+        """See `until_replayed`."""
+        if self.spec.kind.runs_raft:
+            yield from until_replayed(self.fresh_frame, self.observer.groups_of)
+
+    # --- acting on a selection --------------------------------------------------------
+
+    def _select(self, request: ActionRequest, verb: Action) -> Operation:
+        """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
+        deadline = time.monotonic() + self.supervision.select_s
+        # Names need no status, and a fault must not wait for the end of the start that it is aimed at.
+        named = request.selector.split(",") if request.options.keys().isdisjoint(SELECTING) else []
+        starting = {self.spec.names(node) for node in self.processes if self.is_starting(node)}
+        while True:
+            if named and starting.issuperset(named):
+                frame = self.observer.newest_frame(os.getpid())
+            else:
+                frame = yield from self.fresh_frame()
+            able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
+            if verb.name == DECLARED:
+                able = tuple(node for node in able if self._may_draw(request, node))
+            try:
+                return frame, select(request.selector, frame, candidates=able, seed=request.seed)
+            except NoPartitionLeaderError:
+                if time.monotonic() > deadline:
+                    raise
+            yield
+
+    def _may_draw(self, request: ActionRequest, node: int) -> bool:
+        """Tell whether chance may choose a node for a declared fault. A hidden fault needs `PART:random`."""
+        if "random" in map(str.strip, request.selector.lower().split(",")):
+            return is_declared_for(self.spec.declared, request.options["name"], node)
+        return self._has_fault(request.options, node)
+
+    def _has_fault(self, options: Options, node: int) -> bool:
+        """Tell whether the recipe of a node has a fault, even one that `Server.declared` hides."""
+        server = self.program.server if self.program else None
+        return server is not None and options["name"] in server.of_node(node).recipe.faults
+
+    def _check_declared(self, nodes: tuple[int, ...], options: Options) -> None:
+        if lacking := [x for x in nodes if not self._has_fault(options, x)]:
+            having = (
+                x for y in declared_named(self.spec.declared, str(options["name"])) for x in y.nodes
+            )
+            names = self.spec.names.join
+            raise UsageError(
+                f"the fault {options['name']} is declared for {names(having)}, but not for {names(lacking)}"
+            )
+
+    def act(self, request: ActionRequest) -> Operation:
+        """Run a verb on all selected nodes at the same time, or with `rolling` one by one."""
+        action, (verb, options) = request.action, _checked(self.spec, request)
+        if options.get("rolling"):
+            return (yield from self._roll(verb, request))
+        if action in self.checks:
+            yield from self.replayed()
+        frame, selection = yield from self._select(request, verb)
+        request = replace(request, options=with_peers(options, frame, request.seed))
+        needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"
+        busy = self._leaving if action in self.further else self._busy if needs_process else set()
+        yield from _until(
+            lambda: busy.isdisjoint(selection.nodes),
+            BUSY_TIMEOUT_S,
+            "another operation is in progress",
+        )
+        states_of_intact = states_for(verb, self.spec.kind)
+        chosen = [
+            n
+            for n in selection.nodes
+            if n in self.processes
+            and self.processes[n].state
+            in (verb.applies_to if n in self.damaged else states_of_intact)
+        ]
+        skipped = [n for n in selection.nodes if n not in chosen]
+        if action == "lead" and len(chosen) > 1:
+            raise UsageError(f"lead: {request.selector!r} names several nodes")
+        if not chosen:
+            states = ", ".join(f"{self.spec.names(n)} is {self._state(n)}" for n in skipped)
+            raise OperationFailedError(f"{action}: {states}; nothing to do")
+        if busy is self._busy and (damaged := self.damaged.intersection(chosen)):
+            name = self.spec.names(min(damaged))
+            text = f"{action}: {name} has damaged files; first: raftdeck file heal {name}"
+            raise OperationFailedError(text)
+        if action in self.checks:
+            self.checks[action](tuple(chosen), options)
+        busy.update(chosen)
+        try:
+            with self.events.credited(chosen, request.step), self._planned(verb, chosen, request):
+                told, fault = yield from self._run(verb, tuple(chosen), request)
+        except CommandError as error:
+            if len(chosen) == 1 or verb.group == "net" or isinstance(error, UsageError):
+                raise
+            states = ", ".join(f"{self.spec.names(n)} is {self._state(n)}" for n in chosen)
+            raise CommandError(error.exit_code, f"{action}: {states}; {error}") from None
+        finally:
+            busy.difference_update(chosen)
+        outcome = self._outcome(action, selection, chosen, skipped)
+        if self.spec.apis:
+            self.ports.see(self.observer.newest_frame(os.getpid()))
+            told = [*told, *(yield from self.ports.settle())]
+        told = [*told, self.spec.kind.caveats.get(action, "")]
+        outcome["notes"] += [text for text in told if text]
+        return outcome | {"fault": fault}
+
+    @contextlib.contextmanager
+    def _planned(self, verb: Action, nodes: list[int], request: ActionRequest) -> Iterator[None]:
+        """While the block runs, a stop or restart of the nodes is planned work. A fault ends their plans."""
+        plan = _plan_of(request)
+        plans = {} if plan is NO_PLAN else dict.fromkeys(nodes, plan)
+        if verb.counts and not plans:
+            for process in (self.processes[node] for node in nodes):
+                if process.alive or verb.group == "file":
+                    process.plan = NO_PLAN
+        self._plans |= plans
+        try:
+            yield
+        finally:
+            for node in plans:
+                self._plans.pop(node, None)
+
+    def _roll(self, verb: Action, request: ActionRequest) -> Operation:
+        """Each restart is a request of its own, so other verbs work on the nodes meanwhile."""
+        _, selection = yield from self._select(request, verb)
+        notes = yield from self.roll(selection.nodes, request)
+        outcome = self._outcome(verb.name, selection, list(selection.nodes), [])
+        return outcome | {"notes": [*outcome["notes"], *notes], "fault": 0}
+
+    def _run(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
+        """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
+        if verb.group == "disk" and not verb.counts and "disk-show" in self.spec.kind.verbs:
+            up = [node for node in nodes if self.processes[node].state is ProcessState.RUNNING]
+            told = yield from together([self.on_disk(node, {"kind": verb.word}) for node in up])
+            if verb.word == "heal":
+                yield from self.faults(verb, nodes, request)
+            return told, 0
+        if verb.counts or verb.ends_faults:
+            return (yield from self.faults(verb, nodes, request))
+        return (yield from self.on_each(verb.name, nodes)), 0
+
+    def on_each(self, verb: str, nodes: Iterable[int]) -> Operation:
+        """Run a verb for one node on several at the same time, without those that have left."""
+        runs = {
+            "kill": self.kill,
+            "stop": self.stop,
+            "start": self.start,
+            "restart": self.restart,
+            "pause": self.pause,
+            "resume": self.resume,
+            "lead": self.lead,
+            **self.further,
+        }
+        chosen = [node for node in nodes if node in self.processes]
+        if verb in ("stop", "restart") and self.spec.broker_session_ms:
+            yield from together([self._prepare_stop(node) for node in chosen])
+        look = partial(self.observer.newest_frame, os.getpid())
+        while verb == "stop" and chosen[1:] and (last := self.supervision.stops_last(chosen, look)):
+            yield from together([self.stop(x) for x in chosen if x not in last])
+            chosen = last
+        return (yield from together([runs[verb](x) for x in chosen if x in self.processes]))
+
+    def _prepare_stop(self, node: int) -> Operation:
+        """Let a Kafka port store its records of `acks=1`, before any node stops."""
+        process, deadline = self.processes[node], time.monotonic() + REPLICATE_S
+        with contextlib.suppress(OSError):  # it stops all the same
+            while process.state is ProcessState.RUNNING and time.monotonic() < deadline:
+                if end_early_acks(self.ports.run_dir, node):
+                    return
+                yield
+
+    def _outcome(
+        self, action: str, selection: Selection, chosen: list[int], skipped: list[int]
+    ) -> dict[str, Any]:
+        notes = list(selection.notes)
+        notes += [f"{self.spec.names(node)} skipped: {self._state(node)}" for node in skipped]
+        states = {NUMBERED(node): self._state(node) for node in chosen}
+        return {"action": action, "nodes": chosen, "states": states, "notes": notes}
+
+    def _state(self, node: int) -> str:
+        process = self.processes.get(node)
+        return "removed" if process is None else process.state.value
+
+    # --- one node ---------------------------------------------------------------------
+
+    def kill(self, node: int) -> Operation:
+        """Send SIGKILL, and wait until the process has ended."""
+        process = self.processes[node]
+        life = process.starts
+        process.kill()
+        yield from _until(
+            lambda: not process.lives(life), KILL_TIMEOUT_S, f"{self.spec.names(node)} did not exit"
+        )
+
+    def stop(self, node: int, plan: Plan = NO_PLAN) -> Operation:
+        """Stop a node cleanly, or with SIGKILL after the stop timeout of the spec."""
+        process = self.processes[node]
+        life = process.starts
+        if self.events.is_shutting_down:
+            plan = Plan("stops with the cluster")
+        process.plan = self._plans.get(node, plan)
+        process.ask_to_stop()
+        timeout_ms = self.spec.stop_timeout_ms + writing_allowance_ms(self.spec.hardware.disk(node))
+        # If the whole cluster ends, no node waits for a handover.
+        if self.spec.hardware and self.spec.kind.runs_raft and not self.events.is_shutting_down:
+            timeout_ms += EMULATED_DRAIN_NS_MAX // 1_000_000
+        deadline = time.monotonic() + timeout_ms / 1000
+        while process.lives(life) and time.monotonic() < deadline:
+            yield
+        if process.lives(life):
+            text = f"{self.spec.names(node)} did not stop within {timeout_ms} ms: SIGKILL"
+            self.events.add("forced", text, cause="system", node=node)
+            yield from self.kill(node)
+
+    def start(self, node: int) -> Operation:
+        """Start a node and wait for its first answer. If it ends before, report its own error."""
+        process = self.processes.get(node)
+        if process is None:
+            raise OperationFailedError(f"{self.spec.names(node)} has left the cluster")
+        started_at = time.monotonic()
+        timeout_s = START_TIMEOUT_S + (KEEPERS_S if self.spec.on else 0)
+        if not process.alive:  # the end of a fault may have been faster
+            self.spawn(node)
+        is_extended = False
+        while process.alive and not self.observer.answered_since(node, started_at):
+            is_late = time.monotonic() > started_at + timeout_s
+            if is_late and not is_extended:  # not sooner: measuring holds up the supervisor's loop
+                timeout_s += load_allowance_s(self.spec.data_dir)
+                timeout_s += reading_allowance_s(
+                    self.spec.node_dir(node), self.spec.hardware.disk(node)
+                )
+                is_extended = True
+            elif is_late:
+                raise UnfitEnvironmentError(
+                    f"{self.spec.names(node)} runs but does not answer after {timeout_s:.0f} s; see"
+                    f" {process.log.path}",
+                )
+            yield
+            self.observer.poll(started_at)
+        return (yield from self.supervision.await_start(node, self.observer))
+
+    def spawn(self, node: int, cause: Cause = "user") -> None:
+        """Start the process of a node. The caller has checked that the node is not running."""
+        process, data_dir = self.processes[node], self.spec.data_dir
+        if not FileLock.is_held(data_dir / DATA_LOCK_FILE):  # this supervisor holds it if it exists
+            raise UnfitEnvironmentError(
+                f"{self.spec.names(node)} cannot be started: {data_dir}: the cluster's data was removed or replaced"
+                " while it was running; stop the cluster (raftdeck down), and restore the data as the"
+                " nodes left it, if you can",
+            )
+        try:
+            process.spawn()
+        except OSError as error:
+            raise UnfitEnvironmentError(
+                f"{self.spec.names(node)} cannot be started: {error.filename}: {error.strerror}; check the disk, its"
+                " free space, and the owner and mode of this path",
+            ) from None
+        process.plan = self._plans.get(node, process.plan)
+        self.observer.forget(node)
+        again = f", start {process.starts}" if process.starts > 1 else ""
+        where = f"on {process.home.host}" if process.home.host else f"pid {process.pid}"
+        text = f"{self.spec.names(node)} started ({where}{again})"
+        self.events.add("started", text, cause=cause, node=node)
+
+    def begin(self, node: int, cause: Cause = "user") -> None:
+        """Start a node without waiting. If that fails, the node counts as crashed, with the reason."""
+        try:
+            self.spawn(node, cause)
+        except CommandError as error:
+            self.processes[node].fail_to_start(str(error))
+            self.events.add("crashed", str(error), cause="system", node=node)
+
+    def report_end(self, process: NodeProcess, *, remark: str = "") -> None:
+        """Record how the process of a node has just ended, and forget its status."""
+        exited = process.exited
+        assert exited is not None
+        lost = self.observer.lost(process.node)
+        self.observer.forget(process.node)
+        if exited.code == NodeExit.HOST_LOST:  # if only Ray is lost there, the node still runs
+            self.observer.tell(process.node, "stop", {})
+        state, cause = process.state, process.cause
+        text = f"{self.spec.names(process.node)} {state.value} ({exited})"
+        if state is ProcessState.CRASHED:
+            last = process.truth().last_log[-1:]
+            text += f": {last[0]}" if last else ""
+        text += f"; {remark}" if remark else ""
+        process.log.note(f"raftdeck: {text}")
+        effect = f"exit {exited.number}" + (f" · {lost}" if lost else "")
+        if not process.plan.is_rolling:
+            self.events.add(state.value, text, cause=cause, node=process.node, effect=effect)
+        elif process.node in self._held_ends:
+            self._held_ends[process.node] = True
+        else:
+            self._report_turn(process, process.plan)
+
+    def _report_turn(
+        self, process: NodeProcess, plan: Plan, successors: Iterable[int] = ()
+    ) -> None:
+        """Record the clean stop of a node in a rolling restart."""
+        names = self.spec.names
+        heirs = names.join(sorted(successors), ", ")
+        handover = f"hands over to {heirs}, and " if heirs else ""
+        text = f"{names(process.node)} {handover}{plan.down}"
+        effect = f"exit {process.exited.number}" if process.exited else ""
+        self.events.add(process.state.value, text, cause="user", node=process.node, effect=effect)
+
+    def revive(self, process: NodeProcess) -> None:
+        """Record that a server has just exited on purpose, and start its node again."""
+        text = f"{self.spec.names(process.node)} exited on purpose, and is restarted"
+        process.log.note(f"raftdeck: {text}")
+        effect = self.observer.lost(process.node)
+        self.observer.forget(process.node)
+        self.events.add(EXITED, text, cause="system", node=process.node, effect=effect)
+        self.begin(process.node, "system")
+
+    def restart(self, node: int) -> Operation:
+        """Stop the node if it runs, then start it."""
+        if self._plans.get(node, NO_PLAN).is_rolling and (groups := self._groups_to_pass_on(node)):
+            yield from self._hand_over(node, groups)
+        elif self.processes[node].alive:
+            yield from self.stop(node)
+        return (yield from self.start(node))
+
+    def _groups_to_pass_on(self, node: int) -> set[int]:
+        """Return the groups that a node leads, and hands over when it stops."""
+        rows = self.observer.groups_of(node) if self.spec.kind.runs_raft else ()
+        return {x.group for x in rows if x.role == "leader" and len(x.voters) > 1}
+
+    def _hand_over(self, node: int, groups: set[int]) -> Operation:
+        """Stop a leader, and report that when its successors are known. They may win only after its exit."""
+        process, plan, successors = self.processes[node], self._plans[node], set[int]()
+        self._held_ends[node] = False
+        try:
+            yield from self.stop(node)
+            deadline = time.monotonic() + SUCCESSOR_S
+            while self._held_ends[node] and groups and time.monotonic() < deadline:
+                yield
+                self.observer.poll(deadline - SUCCESSOR_S)
+                for other in self.processes:
+                    for row in self.observer.groups_of(other):
+                        if row.role == "leader" and row.group in groups:
+                            groups.remove(row.group)
+                            if row.lost_reason in TRANSFERS:
+                                successors.add(other)
+        finally:
+            if self._held_ends.pop(node):
+                self._report_turn(process, plan, successors)
+
+    def pause(self, node: int) -> Operation:
+        """Send SIGSTOP, and wait until the kernel shows the process as stopped."""
+        self.processes[node].freeze()
+        yield from self._until_state(node, ProcessState.FROZEN)
+
+    def resume(self, node: int) -> Operation:
+        """Send SIGCONT, and wait until the kernel shows the process as running."""
+        self.processes[node].thaw()
+        yield from self._until_state(node, ProcessState.RUNNING)
+
+    def lead(self, node: int) -> Operation:
+        """Let every leader hand over to a node, and wait until that node leads all groups."""
+        return (yield from lead(self.spec, node, self.fresh_frame, self.asked))
+
+    def _until_state(self, node: int, state: ProcessState) -> Operation:
+        process = self.processes[node]
+
+        def reached() -> bool:
+            self.observer.look()
+            return process.state is state or not process.alive
+
+        yield from _until(
+            reached, FREEZE_TIMEOUT_S, f"{self.spec.names(node)} does not become {state.value}"
+        )
+        if not process.alive:
+            raise OperationFailedError(
+                f"{self.spec.names(node)} ended before it reached that state: {process.exited}"
+            )
+
+    # --- requests to one node ---------------------------------------------------------
+
+    def on_disk(self, node: int, args: Mapping[str, Any]) -> Operation:
+        """Tell a node to apply a fault. Return its answer."""
+        kind = args["kind"]
+        payload = yield from self.asked(node, "fault", args)
+        lines = [str(line) for line in payload["lines"]]
+        if kind != "show":
+            text = f"{self.spec.names(node)} disk {kind}: {'; '.join(lines)}"
+            self.events.add("fault", text, cause="user", node=node)
+        return "\n".join(f"{self.spec.names(node)}: {line}" for line in lines)
+
+    def tell(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
+        """Send a request, and wait for its answer while the node runs. A frozen node reads it later."""
+        process = self.processes.get(node)
+        if process is None:
+            return
+        with contextlib.suppress(CommandError):  # it has ended, or it still reads its log
+            for _ in self._exchange(node, verb, args):
+                if process.state is ProcessState.FROZEN:
+                    return
+                yield
+
+    def asked(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
+        """Send a request, and return its answer. Raises `CommandError`; the node does not begin it after that."""
+        ahead_ns = self.processes[node].home.clock_ahead_ns if node in self.processes else 0
+        until_ns = time.monotonic_ns() + ahead_ns + round(ANSWER_TIMEOUT_S * 1e9)
+        return (yield from self._exchange(node, verb, {**args, "until_ns": until_ns}))
+
+    def _exchange(self, node: int, verb: str, args: Mapping[str, Any]) -> Operation:
+        observer, process = self.observer, self.processes.get(node)
+        if process is None:
+            raise OperationFailedError(f"{self.spec.names(node)} has left the cluster")
+        deadline, life = time.monotonic() + ANSWER_TIMEOUT_S, process.starts
+        number: int | None = None
+        # With the inline driver, the thread that reads requests may itself wait in a stalled sync.
+        may_wait = self.spec.wal.driver == "inline" and args.get("kind") == "heal"
+        release_at = time.monotonic() + RELEASE_S
+        try:
+            while time.monotonic() < deadline:
+                if not process.lives(life):
+                    text = f"{self.spec.names(node)} ended before it answered: {process.exited}"
+                    raise OperationFailedError(text)
+                if number is None:
+                    number = observer.ask(node, verb, args)
+                elif (reply := observer.answer(number)) is not None:
+                    if not reply.ok:
+                        raise OperationFailedError(f"{self.spec.names(node)}: {reply.payload}")
+                    return reply.payload
+                elif may_wait and time.monotonic() > release_at:
+                    release_at = time.monotonic() + RELEASE_S
+                    process.home.signal(RELEASE_SIGNAL)
+                yield
+        finally:
+            if number is not None:
+                observer.give_up(number)
+        raise UnfitEnvironmentError(
+            f"{self.spec.names(node)} does not answer ({ANSWER_TIMEOUT_S:.0f} s)"
+        )
+
+    # --- the whole cluster ------------------------------------------------------------
+
+    def stop_all(self) -> Operation:
+        """Stop every running node: cleanly if possible, else with SIGKILL. This never fails."""
+        alive = [node for node, process in self.processes.items() if process.alive]
+        yield from self.on_each("stop", alive)
+        return {"stopped": alive}
+
+
+def _plan_of(request: ActionRequest) -> Plan:
+    """Return the planned work that a request is; `NO_PLAN` for all other verbs."""
+    if request.action == "stop":
+        return Plan("stopped by a script" if request.step else "stopped by you", "starts again")
+    if request.action == "restart":
+        words = f"restarts ({request.turn})" if request.turn else "restarts"
+        return Plan(words, words, is_rolling=bool(request.turn))
+    return NO_PLAN
+
+
+def _checked(spec: ClusterSpec, request: ActionRequest) -> tuple[Action, Options]:
+    """Return the verb and its options, if this cluster has them. Raises `CommandError`."""
+    action = request.action
+    verb = ACTIONS_BY_NAME.get(action)
+    if verb is None:
+        raise UsageError(f"unknown action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
+    if verb.group == "file" and verb.word != "heal" and spec.on:
+        spec.require_local(verb.command)
+    if verb.command in FEATURES:
+        require(verb.command)
+    options = verb.checked(request.options)
+    check_fits(verb, options, spec.kind)
+    if action == DECLARED:
+        declared_named(spec.declared, str(options["name"]))
+    if not spec.kafka:
+        for selector in (request.selector, *(options.get(name, "") for name in SELECTING)):
+            refuse_coordinators(str(selector))
+    return verb, options
+
+
+def _until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:
+    """Wait for a condition. `UnfitEnvironmentError` after the timeout."""
+    deadline = time.monotonic() + timeout_s
+    while not condition():
+        if time.monotonic() > deadline:
+            raise UnfitEnvironmentError(f"{complaint} ({timeout_s:.0f} s)")
+        yield
+
+
+def sleep(seconds: float) -> Operation:
+    """Let an operation wait."""
+    until = time.monotonic() + seconds
+    while time.monotonic() < until:
+        yield
+
+
+def together(operations: list[Operation]) -> Operation:
+    """Run operations at the same time until all have ended. Return their results in the given order.
+
+    If operations failed, raise the first error.
+    """
+    errors: list[CommandError] = []
+    returned: list[Any] = []
+    while operations:
+        for operation in list(operations):
+            try:
+                next(operation)
+            except StopIteration as end:
+                operations.remove(operation)
+                returned.append(end.value)
+            except CommandError as error:
+                operations.remove(operation)
+                errors.append(error)
+        if operations:
+            yield
+    if errors:
+        raise errors[0]
+    return returned

@@ -1,0 +1,157 @@
+"""The supervisor's side of the cluster's own load (`cluster.emulator.load.live`): its process, its totals and its audits."""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from pathlib import Path
+from typing import Any, Final
+
+import msgspec
+
+from cluster.common.exits import UsageError
+from cluster.emulator.knobs.records import Layout, layout_of
+from cluster.emulator.status.knobs import AUDITED, Audit, Knobs, LoadFigures
+from cluster.emulator.supervisor.children.sidecars import Companion, launch_of
+from cluster.emulator.supervisor.children.starter import Starter
+from cluster.emulator.supervisor.operations import Operations
+
+MODULE: Final = "cluster.emulator.load_process"
+SILENT_S: Final = 2.0
+"""Rates that are older than this are not shown."""
+
+
+@dataclass(frozen=True, slots=True)
+class _Report:
+    figures: LoadFigures
+    audits: tuple[Audit, ...]
+    stop: str
+    layout: Layout | None = None
+    """The log that the load has made."""
+    read_mode: str = ""
+    """The mode of the reads in `figures`."""
+
+
+class OwnLoad:
+    """Main thread. The process stays after the load is switched off, because a later power cut may lose its writes."""
+
+    def __init__(self, operations: Operations, run_dir: Path, starter: Starter) -> None:
+        self._operations = operations
+        self._companion = Companion(
+            "the load", launch_of(MODULE, run_dir), operations.events, starter
+        )
+        self._is_used = self._shall_run = False
+        self.stop_reason = ""
+        self._layout: Layout | None = None
+        self.epoch = 0
+        """Rises whenever acknowledged writes could have disappeared: a process or a term has changed."""
+        self._audited = 0
+        self._terms: dict[int, int] = {}
+        self._lives = (0, 0)
+        """How many processes of nodes have restarted, and how many have ended. A new node loses nothing."""
+        self._was_at_risk = False
+        self._may_have_lost = False
+        """Whether a node has ended with unsynced writes. Otherwise a key that vanished was deleted."""
+        self._owes_verdict = False
+        self._recent, self._reported_s = LoadFigures(), 0.0
+        self._acked = self._lost = self._unchecked = self._audits = 0
+        self._reads = self._stale = 0
+
+    def forget_reads(self) -> None:
+        """Count reads from 0, so that a new mode is not blamed for the stale answers of the old one."""
+        self._reads = self._stale = 0
+
+    def start(self) -> None:
+        """Let the next `step` start the process, unless it runs."""
+        self._is_used = self._shall_run = True
+        self.stop_reason = self._companion.failure = ""
+
+    def step(self) -> str:
+        """Restart a process that was killed. Return the cause, once, if it has failed by itself."""
+        if not self._shall_run:
+            return ""
+        self._companion.step()
+        self._shall_run = not self._companion.failure
+        return self._companion.failure
+
+    def close(self) -> None:
+        """Kill the process."""
+        self._shall_run = False
+        self._companion.close()
+
+    def has_layout(self, knobs: Knobs) -> bool:
+        """Tell whether the load's log is as the knobs say. A load that is off makes no log, but removes one."""
+        wanted = layout_of(knobs)
+        return not self._shall_run or self._layout == wanted or not (knobs.load or self._layout)
+
+    def figures(self, knobs: Knobs) -> LoadFigures | None:
+        """Return the figures for a frame."""
+        if not self._is_used:
+            return None
+        self._advance_epoch(knobs)
+        recent = self._recent if time.monotonic() < self._reported_s + SILENT_S else LoadFigures()
+        return replace(
+            recent, acked=self._acked, lost=self._lost, unchecked=self._unchecked, audits=self._audits,
+            reads=self._reads, stale=self._stale,
+            is_auditing=self._acked > 0 and self._audited != self.epoch, problem=self.stop_reason or recent.problem,
+        )  # fmt: skip
+
+    def take(self, args: Mapping[str, Any], knobs: Knobs) -> str:
+        """Take a report of the process. Return why the load must stop, if it must."""
+        try:
+            report = msgspec.convert(args, _Report)
+        except msgspec.ValidationError as error:
+            raise UsageError(f"load: {error}") from None
+        self._recent, self._reported_s = report.figures, time.monotonic()
+        self._layout = report.layout
+        self._acked += report.figures.acked
+        if report.read_mode == knobs.read_mode:
+            self._reads += report.figures.reads
+            self._stale += report.figures.stale
+        self._advance_epoch(knobs)
+        actions = {fault.action for fault in self._operations.observer.faults()}
+        self._was_at_risk = "disk-lie" in actions or not knobs.is_durable
+        if (
+            self._operations.spec.kind.has_own_files
+        ):  # raftdeck does not know whether they are synced
+            self._may_have_lost |= not actions.isdisjoint(("disk-powercut", "disk-torn"))
+        for audit in report.audits:
+            self._take_audit(audit)
+        return report.stop
+
+    def _advance_epoch(self, knobs: Knobs) -> None:
+        processes, before = self._operations.processes, (self._lives, dict(self._terms))
+        started = sum(process.starts for process in processes.values())
+        ended = started - sum(process.alive for process in processes.values())
+        if ended > self._lives[1] and self._acked:
+            self._may_have_lost |= self._was_at_risk or not knobs.is_durable
+            self._owes_verdict = True
+        self._lives = started - len(processes), ended
+        for node in processes:
+            for row in self._operations.observer.groups_of(node):
+                if row.role == "leader" and row.group < self._operations.spec.groups:
+                    self._terms[row.group] = max(row.term, self._terms.get(row.group, 0))
+        self.epoch += before != (self._lives, self._terms)
+
+    def _take_audit(self, audit: Audit) -> None:
+        events, is_current = self._operations.events, audit.epoch == self.epoch
+        lost = audit.lost + (audit.vanished if self._may_have_lost else 0)
+        self._audited, self._audits, self._lost = audit.epoch, self._audits + 1, self._lost + lost
+        self._unchecked += audit.lost + audit.vanished - lost
+        if lost:
+            writes = (
+                "1 acknowledged write was" if lost == 1 else f"{lost:,} acknowledged writes were"
+            )
+            effect = f"{self._lost:,} of {self._acked:,} in all"
+            events.add(AUDITED, f"{writes} LOST", cause="system", effect=effect)
+        elif audit.vanished:
+            text = f"keys of the load were removed or lost, with {audit.vanished:,} writes"
+            events.add(AUDITED, text, cause="system")
+        elif is_current and self._owes_verdict:
+            text = f"no {'further ' * bool(self._lost)}acknowledged write of the load was lost"
+            events.add(AUDITED, text, cause="system", effect=f"{self._acked:,} in all")
+        if lost or is_current:
+            self._owes_verdict = False
+        if is_current and all(process.alive for process in self._operations.processes.values()):
+            self._may_have_lost = False

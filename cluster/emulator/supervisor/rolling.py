@@ -1,0 +1,239 @@
+"""The steps of a rolling restart: when one is needed, when it may begin, and which node may stop."""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Collection, Mapping
+from dataclasses import dataclass
+from typing import Any, Final
+
+from cluster.common.exits import (
+    CommandError,
+    OperationFailedError,
+    UnavailableError,
+    UsageError,
+)
+from cluster.emulator.knobs.table import (
+    KNOBS,
+)
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.emulator.status.readiness import lag_text
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.status.symbols import has_roles
+from cluster.emulator.supervisor.operations import ActionRequest, Operation, Operations, sleep
+from node.status.metrics import LagSnapshot
+from wal.policy import fixed_changes
+
+HEALTHY_TIMEOUT_S: Final = 30.0
+"""How long a rolling restart waits until all nodes are healthy: before it begins, and after each node."""
+_GAIN: Final = 0.8
+_CATCH_UP_S_MAX: Final = 120.0
+"""The wait begins anew whenever the lag has fallen to `_GAIN` of what it was, up to this time."""
+_NEW_NS: Final = 15_000_000_000
+"""Later the lag decides alone, because a node that trails steadily never ends its return."""
+LOOK_S: Final = 0.05
+
+
+@dataclass(slots=True)
+class Roll:
+    """The progress of a command that may restart nodes one by one. The control verb `roll` returns it."""
+
+    step: str = ""
+    share: float = 0.0
+    """The share of the nodes that have restarted and caught up."""
+    shall_stop: bool = False
+
+
+def restart_again(operations: Operations, nodes: Collection[int], by: str) -> Operation:
+    """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
+    processes = operations.processes
+    healthy = (yield from operations.fresh_frame()).healthy()
+    left = sorted(processes.keys() & nodes, key=lambda x: (processes[x].alive, x in healthy, x))
+    while left and (yield from _may_restart(operations, left[0])):
+        with contextlib.suppress(CommandError):  # the node's own event has the cause
+            yield from restart(operations, left.pop(0), by)
+    return sorted(left)
+
+
+def _may_restart(operations: Operations, node: int) -> Operation:
+    """Tell whether a node is down, or all others are healthy. Wait for those that run."""
+    processes = operations.processes
+    if node not in processes or not processes[node].alive:
+        return True
+    others = processes.keys() - {node}
+    if any(processes[other].state is not ProcessState.RUNNING for other in others):
+        return False
+    try:
+        yield from until_healthy(operations, but=node)
+    except CommandError:
+        return False
+    return True
+
+
+def restart(operations: Operations, node: int, by: str, turn: str = "") -> Operation:
+    """Restart one node for the step `by`."""
+    name = operations.spec.names(node)
+    yield from operations.act(ActionRequest("restart", name, step=by, turn=turn))
+
+
+def roll(
+    operations: Operations,
+    nodes: Collection[int],
+    by: str,
+    before: Callable[[int], object] = lambda _: None,
+    progress: Roll | None = None,
+) -> Operation:
+    """Restart nodes one by one: those that are down first, and the leader last. Return lines for the user.
+
+    `before` is told of each node before it stops. Raises `CommandError`. After `progress.shall_stop`,
+    no further node stops, and the error names the rest.
+    """
+    left, done, progress = set(nodes), list[int](), progress or Roll()
+    names, processes = operations.spec.names, operations.processes
+    spared = set((yield from operations.fresh_frame()).learners()) - left
+    try:
+        while (left := left & processes.keys()) and not progress.shall_stop:
+            leaders = (yield from operations.fresh_frame()).leaders()
+            down = {
+                x for x in left if x in processes and processes[x].state is not ProcessState.RUNNING
+            }
+            node = min(left, key=lambda x: (x not in down, x in leaders, x))
+            total = len(done) + len(left)
+            turn = f"{len(done) + 1} of {total}"
+            if node not in down:
+                progress.step = f"{names(node)} is next ({turn}), when the others have caught up"
+                for _ in until_healthy(operations, but=node, spared=spared):
+                    if progress.shall_stop:
+                        break
+                    yield
+            if progress.shall_stop:
+                break
+            progress.step, progress.share = f"{names(node)} restarts ({turn})", len(done) / total
+            before(node)
+            yield from restart(operations, node, by, turn)
+            left.remove(node)
+            done.append(node)
+        if not left:
+            progress.step = "waiting until all nodes have caught up"
+            yield from until_healthy(operations, spared=spared)
+    except CommandError as error:
+        rest = f"; not restarted: {names.join(sorted(left), ', ')}" if left else ""
+        raise CommandError(error.exit_code, f"{error}{rest}") from None
+    if left:
+        when = f"after {', '.join(map(names, done))}" if done else "before the first node"
+        raise OperationFailedError(
+            f"the rolling restart has stopped {when}; to complete it: raftdeck node restart"
+            f" {names.join(sorted(left))} --rolling -c {operations.spec.name}"
+        )
+    return [f"restarted one by one: {', '.join(map(names, done))}"]
+
+
+def until_healthy(operations: Operations, but: int = 0, spared: Collection[int] = ()) -> Operation:
+    """Wait until all other nodes are healthy and have caught up in every group. Raises `UnavailableError`."""
+    began = gained_at = time.monotonic()
+    trailing: set[tuple[int, int]] | None = None
+    """Group and node. Under load they are never all level at the same moment, so once is enough for each."""
+    worst_ms = 0
+    while True:
+        frame, now = (yield from operations.fresh_frame()), time.monotonic()
+        lags = {
+            key: lag
+            for key, lag in _lags(operations, frame).items()
+            if lag.node not in (but, *spared)
+        }
+        names = _unhealthy(frame, but, *spared) or frame.names.join(frame.late_brokers(), ", ")
+        # A node that has just started may not know its lag yet.
+        names = names or frame.names.join(
+            [x.node for x in frame.nodes if x.node not in (but, *spared) and _is_new(x)], ", "
+        )
+        trailing = {
+            key
+            for key, lag in lags.items()
+            if names or trailing is None or key in trailing or not lag.can_lead
+        }
+        if not (names or trailing):
+            return
+        lag_ms = max((lag.ms for lag in lags.values()), default=0)
+        if lag_ms < _GAIN * worst_ms:
+            gained_at, worst_ms = now, lag_ms
+        worst_ms = max(worst_ms, lag_ms)
+        if now > min(gained_at + HEALTHY_TIMEOUT_S, began + _CATCH_UP_S_MAX):
+            names = names or ", ".join(
+                sorted({f"{frame.names(x.node)} ({x})" for x in lags.values()})
+            )
+            raise UnavailableError(f"not healthy after {now - began:.0f} s: {names}")
+        yield from sleep(LOOK_S)
+
+
+def _is_new(part: NodeFrame) -> bool:
+    return bool(part.returning and part.snapshot and part.snapshot.uptime_ns < _NEW_NS)
+
+
+def _lags(operations: Operations, frame: ClusterFrame) -> dict[tuple[int, int], LagSnapshot]:
+    """Return who has not caught up, by group and node. A frame lacks the groups of logs."""
+    rows = (row for x in frame.nodes if x.fresh for row in operations.observer.groups_of(x.node))
+    return {(row.group, x.node): x for row in rows for x in row.lags or () if not x.is_caught_up}
+
+
+def check_roll(frame: ClusterFrame, nodes: Collection[int]) -> list[str]:
+    """Raise `UnavailableError` if a node is down that the restart would not start. Return warnings."""
+    down = [x.node for x in frame.nodes if x.process.state is not ProcessState.RUNNING]
+    if names := frame.names.join(
+        [node for node in down if node not in (*nodes, *frame.learners())], ", "
+    ):
+        raise UnavailableError(
+            f"a rolling restart needs all nodes healthy; first start or heal {names}"
+        )
+    if (
+        frame.kind.runs_raft
+        and len(voters := frame.voters()) == frame.quorum()
+        and {*voters} & {*nodes}
+    ):
+        return ["writes waited during each restart, because the quorum needs every voter"]
+    return []
+
+
+def restart_reasons(old: ClusterSpec, new: ClusterSpec) -> list[str]:
+    """Name the differences that a running node cannot take over."""
+    fixed = fixed_changes(old.wal, new.wal) + ["engine"] * (old.engine != new.engine)
+    return fixed + [KNOBS["power_loss"].label] * (old.power_loss != new.power_loss)
+
+
+def check_restart(frame: ClusterFrame, fixed: list[str], args: Mapping[str, Any]) -> None:
+    """Raise `CommandError` unless a rolling restart is confirmed and possible."""
+    if args.get("restart") is not True and fixed != ["engine"]:
+        raise UsageError(
+            f"a running log cannot change {', '.join(fixed)}; to restart the nodes one by one, add --restart"
+            " (in Python: restart=True)"
+        )
+    absent = [
+        x.node for x in frame.nodes if x.node in frame.learners() and not x.process.state.alive
+    ]
+    spared = [] if "engine" in fixed else absent
+    running = [x.node for x in frame.nodes if x.process.state is ProcessState.RUNNING]
+    # If the leader has just died, the others need only time.
+    if names := _unhealthy(frame, *spared, *running) or _unhealthy(frame, *spared):
+        raise UnavailableError(
+            f"a rolling restart needs all nodes healthy; first start or heal {names}"
+        )
+
+
+def _needs_repair(frame: ClusterFrame) -> bool:
+    """Tell whether a node is down or frozen, or a link is cut."""
+    is_down = any(part.process.state is not ProcessState.RUNNING for part in frame.nodes)
+    return is_down or any(fault.sign == "CUT" for fault in frame.faults)
+
+
+def _unhealthy(frame: ClusterFrame, *but: int) -> str:
+    is_judged = has_roles(frame) or frame.kind.is_polled
+    healthy = frame.healthy() if is_judged else [x.node for x in frame.nodes if x.fresh]
+    lags = {x.node: lag_text(frame, x.node) for x in frame.nodes if x.node not in (*healthy, *but)}
+    return ", ".join(frame.names(node) + (f" ({lag})" if lag else "") for node, lag in lags.items())
+
+
+def is_recovering(frame: ClusterFrame) -> bool:
+    """Tell whether some nodes are unhealthy, and need only time."""
+    return bool(_unhealthy(frame)) and not _needs_repair(frame)

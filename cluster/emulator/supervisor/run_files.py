@@ -1,0 +1,71 @@
+"""Keeps a supervisor and its run directory together, although a logout or a cleaner may remove the directory."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import shlex
+from collections.abc import Iterable
+from itertools import pairwise
+from pathlib import Path
+from typing import Final
+
+import psutil
+
+from cluster.common.exits import UnfitEnvironmentError
+from cluster.common.files.paths import control_path, frames_path
+from cluster.common.names import NUMBERED
+from node.system import cluster_time
+from node.system.processes import Process, sees_another
+from node.transport.admission import has_socket
+
+MODULE: Final = "cluster.emulator.supervisor.main"
+PREDECESSOR_S: Final = 15.0
+
+
+class RunFiles:
+    """The files without which no command or client finds the cluster. The supervisor holds the directory open."""
+
+    def __init__(self, run_dir: Path, apis: Iterable[str]) -> None:
+        self._run_dir, self._identity = run_dir, run_dir.stat()
+        self._gateways = [run_dir / f"{api}.json" for api in apis]
+        self._seen: set[Path] = set()
+
+    def loss(self, nodes: Iterable[int]) -> str:
+        """Say what was removed; empty if nothing was. `nodes` are the members. The clock's file is restored."""
+        run_dir = self._run_dir
+        try:
+            is_ours = os.path.samestat(self._identity, run_dir.stat())
+        except FileNotFoundError, NotADirectoryError:
+            is_ours = False
+        if not is_ours:
+            return f"its run directory {run_dir} was removed"
+        if not (run_dir / cluster_time.ORIGIN_FILE).exists():
+            with contextlib.suppress(OSError):  # the next look tries again
+                cluster_time.publish(run_dir)
+        lost = [x for x in (control_path(run_dir), frames_path(run_dir)) if not has_socket(x)]
+        wanted = {*self._gateways, *(run_dir / f"{NUMBERED(node)}.json" for node in nodes)}
+        before, self._seen = self._seen, {path for path in wanted if path.exists()}
+        lost += (before & wanted) - self._seen
+        return f"{lost[0]} was removed" if lost else ""
+
+
+def await_predecessor(run_dir: Path) -> None:
+    """Wait for a supervisor that had a directory at this path, because its last step removes the files there.
+
+    Its lock went with its directory, so only its command line tells. Raises `UnfitEnvironmentError`.
+    """
+    for pid in psutil.pids():
+        with contextlib.suppress(psutil.Error, ProcessLookupError):
+            words = (other := psutil.Process(pid)).cmdline()
+            options = dict(pairwise(words))
+            if options.get("-m") != MODULE or options.get("--run-dir") != str(run_dir):
+                continue
+            if sees_another(pid, run_dir):
+                continue  # it runs in a container
+            is_related = os.getpid() in (pid, other.ppid()) or pid == os.getppid()
+            if not is_related and not Process(pid).wait(PREDECESSOR_S):
+                raise UnfitEnvironmentError(
+                    f"an earlier cluster {run_dir.name!r} (supervisor pid {pid}) has lost its run directory; end it"
+                    f" with: raftdeck down --cluster {shlex.quote(options.get('--data-dir', ''))}, or use another --name"
+                )

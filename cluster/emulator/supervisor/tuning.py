@@ -1,0 +1,679 @@
+"""Applies the knobs (`cluster.emulator.knobs.table`) to a running cluster.
+
+Theory of operation. A change is checked as a whole before any part of it is applied. The settings of the logs then
+go two ways: into the configuration with which each node starts next, and as a request to each living process. That
+request is repeated until the process answers or ends, so a frozen or starting node gets it too.
+
+The cluster is durable again only when every living process has synced, and a quorum has the earlier writes.
+Frames and the command `tune` both follow `Tuning._has_unsynced`, so they cannot disagree.
+
+Only the members, the engine and the hardware are stored. So a cluster never comes up without syncs because of an earlier experiment.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import time
+from collections.abc import Iterator, Mapping
+from dataclasses import asdict, replace
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.common.exits import (
+    CommandError,
+    OperationFailedError,
+    UnavailableError,
+    UnsupportedFaultError,
+    UsageError,
+)
+from cluster.common.files.own_client import client_in
+from cluster.emulator.faults.guests import check_watchable
+from cluster.emulator.kind.protocol import OF_HARDWARE
+from cluster.emulator.knobs.hardware import check_named_nodes, check_size, with_selected
+from cluster.emulator.knobs.leader import check_leader_region, leader_nodes
+from cluster.emulator.knobs.load import check_load_regions
+from cluster.emulator.knobs.nodes import (
+    changed,
+    check_vote_delay,
+    leavers,
+    policy_of,
+    with_policy,
+    with_texts,
+)
+from cluster.emulator.knobs.pace import PATIENT_S, final_tempo, publish
+from cluster.emulator.knobs.presets import preset_of
+from cluster.emulator.knobs.records import LOG, check_nodes
+from cluster.emulator.knobs.table import (
+    KNOBS,
+    NOT_DURABLE,
+    Changes,
+    describe_change,
+    read_changes,
+    with_watching,
+)
+from cluster.emulator.knobs.timers import timers_of, usual_timers
+from cluster.emulator.spec import ClusterSpec, require_extra
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.knobs import STRETCHED, TUNED, Knobs
+from cluster.emulator.status.selectors import select
+from cluster.emulator.status.states import ProcessState
+from cluster.emulator.status.stretching import stretch_of
+from cluster.emulator.supervisor.arguments import integer, options, step
+from cluster.emulator.supervisor.children.starter import Starter
+from cluster.emulator.supervisor.engine_change import LEDGER, EngineChange
+from cluster.emulator.supervisor.members import Members
+from cluster.emulator.supervisor.observe.machine import MachineMeter
+from cluster.emulator.supervisor.operations import ActionRequest, Operation, Operations, sleep
+from cluster.emulator.supervisor.own_load import OwnLoad
+from cluster.emulator.supervisor.rolling import (
+    HEALTHY_TIMEOUT_S,
+    LOOK_S,
+    Roll,
+    check_restart,
+    check_roll,
+    is_recovering,
+    restart_again,
+    restart_reasons,
+    roll,
+)
+from cluster.emulator.supervisor.sweeper import Sweeper
+from cluster.emulator.supervisor.unmetered import unmetered
+from cluster.emulator.supervisor.write_times import WriteTimes
+from node.hardware.notation import texts_of
+from node.raft.quorum import quorum_size
+from node.raft.types import HOLD_BYTES_MAX
+
+DELIVERY_TIMEOUT_S: Final = 10.0
+LOAD_NOTICE_S: Final = 0.2
+"""The load hears of a slower policy this long before the nodes, so it leaves no long queue at the leader."""
+SLOW_RATE: Final = 0.5
+"""The first rate of the load in a cluster whose messages people follow."""
+_QUORUM_LOOK_S: Final = 0.25
+_SETTINGS: Final = ("wal", "compression", "power_loss", "engine")
+"""The fields of `NodeSettings` that knobs change."""
+
+
+class Tuning:
+    """The knobs of one cluster. Main thread."""
+
+    def __init__(
+        self, operations: Operations, members: Members, run_dir: Path, starter: Starter
+    ) -> None:
+        self._operations, self._members, self._run_dir = operations, members, run_dir
+        self._first = spec = operations.spec
+        self._timers = self._first_timers = spec.timers_at(slow=False)
+        """What the nodes are told. During a change, these are the timers that bridge it."""
+        first = Knobs(
+            compression=spec.compression, power_loss=spec.power_loss, rate=SLOW_RATE * spec.slow,
+            **self._timers._asdict(), **texts_of(spec), hardware=preset_of(texts_of(spec)),
+        )  # fmt: skip
+        self._knobs = replace(with_policy(first, spec.wal), slow=spec.slow, engine=spec.engine)
+        self._engines, self._times = EngineChange(operations, members), WriteTimes(operations)
+        self._run_dir = run_dir
+        self._tempo = ""
+        """See `NodeConfig.tempo`."""
+        self._leader_nodes: tuple[int, ...] = ()
+        self._pacing: Operation | None = None
+        self._load = OwnLoad(operations, run_dir, starter)
+        self._deliveries: dict[int, Operation] = {}
+        self._refusals: dict[int, str] = {}
+        """Why a node has refused the last request of its delivery."""
+        self._syncing: set[int] = set()
+        """The nodes that have answered their delivery, but have not synced yet."""
+        self._is_restarting = self._are_limits_lifted = False
+        self._has_unsynced = not self._knobs.is_durable
+        """Whether a power cut may take acknowledged writes."""
+        self._lives: dict[int, int] = {}
+        """The processes when syncs were switched off. Later nodes count from their first start."""
+        self._securing: Operation | None = None
+        self._machine = MachineMeter()
+        self._changes_under_way = 0
+        self._rolls: dict[int, Roll] = {}
+        """By the pid of the caller, while its request lasts. So nobody stops another's rolling restart."""
+        self._stretch_told_ms = 0
+        self.sweeper = Sweeper(operations, self)
+        self._unmetered = ""
+        self._tell_unmetered()
+        operations.observer.with_knobs = self._with_knobs
+        operations.roll = self._roll
+
+    @property
+    def knobs(self) -> Knobs:
+        """The values in force. `node add` and `node remove` change the number of nodes and their places too."""
+        members = self._members
+        return replace(self._knobs, nodes=len(members.wanted), regions=members.spec.regions)
+
+    @property
+    def settings(self) -> dict[str, Any]:
+        """What a node's configuration must have, in place of what the cluster began with."""
+        shared = {name: getattr(self._operations.spec, name) for name in _SETTINGS}
+        # Leases depend on the first pace and timers, so these never change.
+        shared |= {"slow": self._first.slow, **timers_of(self._first)._asdict()}
+        return shared | self._live_settings
+
+    @property
+    def _live_settings(self) -> dict[str, Any]:
+        """The fields of `NodeConfig` that only knobs set."""
+        knobs = self._knobs
+        return {
+            "sync_delay_us": round(knobs.sync_ms * 1000),
+            "tempo": self._tempo,
+            "tuned_timers": [] if self._timers == self._first_timers else [*self._timers],
+            "exact_timeouts": not knobs.stretch,
+            "kept_bytes": 0 if knobs.kept_bytes == HOLD_BYTES_MAX else knobs.kept_bytes,
+            "leader_nodes": [*self._leader_nodes],
+            **texts_of(self._members.spec),
+            **({"disk": "", "nic": ""} if self._are_limits_lifted else {}),
+        }
+
+    def without_limits(self, operation: Operation) -> Operation:
+        """See `Tuner`. The stored hardware stays, so a cluster that goes down meanwhile keeps it."""
+        text = "disks and NICs have no limits while the sweep adds nodes"
+        self._operations.events.add("doubt", text, cause="system")
+        try:
+            self._are_limits_lifted = True
+            self._send_settings()
+            yield from operation
+        finally:
+            self._are_limits_lifted = False
+            self._send_settings()
+        yield from self._tell_nodes(0)
+
+    def _send_settings(self) -> None:
+        self._adopt(self.knobs, self.knobs, "")
+        self._deliveries = {node: self._deliver(node, 0) for node in self._operations.processes}
+
+    def step(self) -> None:
+        """Keep the load's process running, and go on with the requests to nodes. Called once per turn."""
+        if (failure := self._load.step()) and self._knobs.load:
+            self._stop_load(failure)
+        has_moved = self._leader_nodes != leader_nodes(self._knobs, self._members.wanted)
+        if has_moved or self._knobs.regions != self._members.spec.regions:
+            self._send_settings()
+        self.sweeper.step()
+        self._times.step()
+        self._engines.step(is_restarting=self._is_restarting)
+        for node, delivery in list(self._deliveries.items()):
+            if next(delivery, True):
+                del self._deliveries[node]
+        if self._pacing is not None and next(self._pacing, True):
+            self._pacing = None
+        if self._deliveries or self._is_restarting or not self._knobs.is_durable:
+            self._securing = None
+        elif self._has_unsynced:
+            self._securing = self._securing or self._until_quorum_has_writes()
+            if next(self._securing, True):
+                self._has_unsynced, self._securing = False, None
+
+    def close(self) -> None:
+        """End the load for good."""
+        self.sweeper.close()
+        self._knobs = replace(self._knobs, load=False)
+        self._load.close()
+
+    def serve_load(self, report: Mapping[str, Any]) -> dict[str, Any]:
+        """Take a report of the load's process, and tell it what to do."""
+        if (reason := self._load.take(report, self._knobs)) and self._knobs.load:
+            self._stop_load(reason)
+        sampled = self._times.serve_load(report.get("times", ()))
+        return {"sampled": sampled, "knobs": asdict(self.knobs), "epoch": self._load.epoch}
+
+    def tune(self, args: Mapping[str, Any]) -> Operation:
+        """Carry out `LocalCluster.tune`."""
+        self.sweeper.give_way(read_changes(options(args), self._first.kind))
+        is_change = bool(options(args))
+        self._changes_under_way += is_change
+        try:
+            with self._followed(integer(args, "caller", 0) or 0) as progress:
+                return (yield from self.apply(args, progress))
+        finally:
+            self._changes_under_way -= is_change
+
+    def check(self, changes: Changes, args: Mapping[str, Any]) -> None:
+        """Raise `CommandError` if a sweep could not make this change now."""
+        if self._changes_under_way:
+            raise OperationFailedError("a change of knobs is in progress; try again after it")
+        after = self._checked(self._read(changes), args)
+        if self._knobs.engine == LEDGER != after.engine:
+            raise UsageError(
+                "a sweep of the engine would end this cluster's ledger for good; sweep a cluster with another engine"
+            )
+        frame = self._operations.observer.newest_frame(os.getpid())
+        if fixed := restart_reasons(self._operations.spec, self._spec_of(after)):
+            check_restart(frame, fixed, args)
+        if after.nodes != self.knobs.nodes:
+            self._checked_resize(frame, after.nodes)
+
+    def _checked(self, changes: Changes, args: Mapping[str, Any]) -> Knobs:
+        """Return the knobs after a change. Raises `CommandError` if they cannot work, or are not confirmed."""
+        after = self._changed(changes)
+        self._spec_of(after)
+        stored = self._members.spec
+        if after.regions != stored.regions and "=" not in after.regions:
+            check_size(after.regions, after.nodes)
+        check_named_nodes(texts_of(after), max(stored.last_node, *stored.node_ids))
+        if any(KNOBS[name].part in ("records", "members") for name in changes):
+            check_nodes(after)
+        if changes.get("load_regions"):
+            check_load_regions(after)
+        if changes.get("leader_region"):
+            check_leader_region(after, self._members.wanted)
+        if after.writes_records and not self._first.dlog_groups:
+            raise UsageError("load type: this cluster has no groups for logs (up --dlog-groups)")
+        if self._knobs.is_durable and not after.is_durable and args.get("unsafe") is not True:
+            raise UsageError(f"{NOT_DURABLE}; confirm it with --unsafe (in Python: unsafe=True)")
+        return after
+
+    def _changed(self, changes: Changes) -> Knobs:
+        first = self._first
+        if not first.kind.runs_raft and not OF_HARDWARE.isdisjoint(changes):
+            changes = {**timers_of(self._knobs)._asdict(), **changes}
+        knobs = self.knobs
+        usual = usual_timers(first, slow=bool(changes.get("slow", knobs.slow)))
+        if timers_of(knobs) == usual_timers(first, slow=knobs.slow):
+            knobs = replace(knobs, **usual._asdict())
+        return changed(knobs, changes, first.wal, usual)
+
+    def _select(self, selector: str) -> tuple[int, ...]:
+        return select(selector, self._operations.observer.newest_frame(os.getpid())).nodes
+
+    def _read(self, given: Mapping[str, Any]) -> Changes:
+        kind = self._first.kind
+        changes = with_selected(read_changes(given, kind), self._select)
+        changes = with_watching(changes, self._knobs, kind)
+        if changes.get("power_loss"):
+            check_watchable("power-loss mode", kind)
+        is_of_load = any(KNOBS[name].part == "load" for name in changes)
+        if is_of_load and self._first.server and not (self._first.apis or client_in(self._run_dir)):
+            server = self._first.server
+            raise UnsupportedFaultError(
+                f"load: it speaks only etcd's and Kafka's APIs; use a client of {server}, with up --client FILE"
+            )
+        size = self._knobs.value_bytes
+        if changes.get("value_bytes", size) != size and client_in(self._run_dir):
+            raise UnsupportedFaultError("value size: your client decides what a write stores")
+        return changes
+
+    def apply(self, args: Mapping[str, Any], progress: Roll | None = None) -> Operation:
+        """Make a change for a user or for a sweep."""
+        changes, progress = self._read(options(args)), progress or Roll()
+        if "nodes" in changes:
+            yield from self._operations.replayed()
+        if is_new_engine := self._engines.needs_restart(changes.get("engine")):
+            args = {**args, "restart": True}
+            progress.step = "the nodes write snapshots for the new engine"
+            yield from self._prepare_engine(changes, args)
+        if args.get("restart") is True and self._needs_restart(changes):
+            progress.step = "waiting until all nodes are healthy"
+            yield from self._let_nodes_recover()
+        if self._is_restarting and any(KNOBS[name].part != "load" for name in changes):
+            raise OperationFailedError("a rolling restart is in progress; try again after it")
+        before, by = self.knobs, step(args)
+        after = self._checked(changes, args)
+        spec = self._spec_of(after)
+        frame = self._operations.observer.newest_frame(os.getpid())
+        if fixed := ["engine"] if is_new_engine else restart_reasons(self._operations.spec, spec):
+            check_restart(frame, fixed, args)
+        told = self.settings
+        if after.nodes != before.nodes:
+            self._members.change(*self._checked_resize(frame, after.nodes), by)
+        kept = self._members.spec if after.regions == before.regions else after
+        self._members.store_hardware({**texts_of(after), "regions": kept.regions})
+        after = replace(after, regions=self._members.spec.regions)
+        is_repeated = bool(self._deliveries) and any(
+            KNOBS[x].part in ("log", "timers", "hardware") for x in changes
+        )
+        self._engines.begin(after.engine)
+        self._adopt(before, after, by)
+        if fixed:
+            yield from self._restart_or_undo(before, by, progress)
+        elif self.settings != told or _changes_pace(before, after) or is_repeated:
+            is_limited = before.load and spec.wal.writes_per_sync > 0
+            yield from self._tell_nodes(LOAD_NOTICE_S * is_limited)
+        if "engine" in changes:
+            yield from self._engines.until_stored()
+        if after.is_durable and not changes.keys().isdisjoint(("sync", "wal")):
+            yield from self._until_durable()
+        if any(KNOBS[name].part in ("pace", "timers", "hardware") for name in changes):
+            yield from self._until_paced()
+        if not OF_HARDWARE.isdisjoint(changes):
+            self._operations.ports.see(self._operations.observer.newest_frame(os.getpid()))
+            yield from self._operations.ports.settle()
+        if "nodes" in changes:
+            yield from self._members.until_settled(f"the cluster changes to {after.nodes} nodes")
+        if any(KNOBS[name].part == "records" for name in changes):
+            yield from self._until_log_is_made()
+        return asdict(self.knobs)
+
+    def _until_log_is_made(self) -> Operation:
+        deadline = time.monotonic() + HEALTHY_TIMEOUT_S
+        while not self._load.has_layout(self._knobs):
+            if time.monotonic() > deadline:
+                raise UnavailableError(
+                    f"the load has not changed its log {LOG} yet; the change continues: see raftdeck status"
+                )
+            yield
+
+    def _tell_stretch(self, frame: ClusterFrame) -> None:
+        """Add an event when a short timeout that the user has chosen is stretched, and again when that doubles."""
+        knobs = self._knobs
+        if self._pacing is not None or not knobs.stretch:
+            self._stretch_told_ms = 0
+        elif (
+            (found := stretch_of(frame))
+            and found.overrules_user
+            and found.set_ms == knobs.election_ms_min
+            and found.used_ms >= 2 * self._stretch_told_ms
+        ):
+            self._stretch_told_ms = found.used_ms
+            self._operations.events.add(
+                STRETCHED, f"{frame.names(found.node)} {found}", cause="system", node=found.node,
+                effect="its main loop is late; see tune --stretch off",
+            )  # fmt: skip
+
+    def _with_knobs(self, frame: ClusterFrame) -> ClusterFrame:
+        self._tell_stretch(frame)
+        knobs = replace(self.knobs, sync="off") if self._has_unsynced else self.knobs
+        has_writes = knobs.load or any(x.rates and x.rates.writes_per_s for x in frame.nodes)
+        return replace(
+            frame, knobs=knobs, load=self._load.figures(knobs), sweep=self.sweeper.shown, write_time=self._times.of(frame),
+            machine=self._machine.load() if has_writes else None,
+        )  # fmt: skip
+
+    def _spec_of(self, knobs: Knobs) -> ClusterSpec:
+        """Raises `CommandError` if nodes could not run with these knobs."""
+        first = self._first
+        timers = timers_of(first)
+        if timers_of(knobs) != self._first_timers:
+            # The supervisor's waits must cover a promise of the first length too.
+            timers = self._first_timers.bridge_to(timers_of(knobs))
+        if first.kind.runs_raft:
+            check_vote_delay(knobs, knobs.election_ms_min)
+        if knobs.slow and first.kafka:
+            raise UsageError("slow motion: Kafka's requests would time out; use: up --no-kafka")
+        if knobs.engine != self._knobs.engine:
+            self._engines.check(knobs.engine)
+        if knobs.compression != "none":
+            require_extra("compression", "lz4" if knobs.compression == "lz4" else "zstandard")
+        return replace(
+            first, wal=policy_of(knobs, first.wal), compression=knobs.compression,
+            engine=knobs.engine, power_loss=knobs.power_loss, slow=first.slow or knobs.slow, **timers._asdict(),
+            **texts_of(knobs),
+        )  # fmt: skip
+
+    def _adopt(self, before: Knobs, after: Knobs, by: str) -> None:
+        """Make knobs the ones with which nodes start, and which frames show."""
+        self._knobs, self._operations.spec = after, self._spec_of(after)
+        self._leader_nodes = leader_nodes(after, self._members.wanted)
+        if after.read_mode != before.read_mode:
+            self._load.forget_reads()
+        if _changes_pace(before, after):
+            self._timers = self._timers.bridge_to(timers_of(after))
+            self._tempo, self._pacing = "patient", self._finish_pacing()
+            publish(self._run_dir, after)
+        for process in self._operations.processes.values():
+            process.home.configure(self.settings)
+        if not (after.is_durable or self._has_unsynced):
+            self._has_unsynced = True
+            self._lives = {node: x.starts for node, x in self._operations.processes.items()}
+        if after.load:
+            self._load.start()
+        if text := describe_change(before, after):
+            self.sweeper.hide()
+            effect = "" if after.is_durable else "NOT DURABLE"
+            self._operations.events.add(TUNED, text, cause="user", effect=effect, step=by)
+        self._tell_unmetered()
+
+    def _tell_unmetered(self) -> None:
+        before, self._unmetered = self._unmetered, unmetered(self._operations.spec, self._first)
+        if self._unmetered not in ("", before):
+            self._operations.events.add("doubt", self._unmetered, cause="system")
+
+    def _stop_load(self, reason: str) -> None:
+        before, self._knobs = self._knobs, replace(self._knobs, load=False)
+        self._load.stop_reason = reason
+        text = describe_change(before, self._knobs)
+        self._operations.events.add(TUNED, text, cause="system", effect=reason)
+
+    def _checked_resize(self, frame: ClusterFrame, nodes: int) -> tuple[int, tuple[int, ...]]:
+        """Return how many nodes join, and which leave. Raises `CommandError` if they cannot."""
+        members = self._members
+        count, leaving = max(0, nodes - len(members.wanted)), leavers(frame, members.wanted, nodes)
+        members.check(count, leaving, {})
+        return count, leaving
+
+    # --- running nodes ----------------------------------------------------------------
+
+    def _tell_nodes(self, after_s: float) -> Operation:
+        """Send the settings to all processes, and wait for those that are not frozen."""
+        processes, deadline = self._operations.processes, time.monotonic() + DELIVERY_TIMEOUT_S
+        self._operations.observer.look()  # a node may have thawed since the last look
+        self._deliveries = {node: self._deliver(node, after_s) for node in processes}
+        self._refusals.clear()
+        self._syncing.clear()
+        while late := [
+            node for node, process in processes.items()
+            if node in self._deliveries and process.state is not ProcessState.FROZEN
+        ]:  # fmt: skip
+            if time.monotonic() > deadline:
+                if refusals := [self._refusals[node] for node in late if node in self._refusals]:
+                    advice = "undo the change, or restart that node"
+                    raise OperationFailedError(f"{refusals[0]}; {advice}")
+                if syncing := self._syncing.intersection(late):
+                    names = self._first.names.join(sorted(syncing), ", ")
+                    raise _not_durable(
+                        f"earlier writes are not synced on {names}; see: raftdeck status"
+                    )
+                names = self._first.names.join(late, ", ")
+                raise UnavailableError(
+                    f"no answer from {names}; the change takes effect there later"
+                )
+            yield
+
+    def _deliver(self, node: int, after_s: float) -> Operation:
+        yield from sleep(after_s)
+        if (process := self._operations.processes.get(node)) is None:
+            return
+        life, spec = process.starts, self._operations.spec
+        request = {"wal": asdict(spec.wal), "compression": spec.compression, **self._live_settings}
+        while process.lives(life):
+            if process.state is not ProcessState.FROZEN:
+                try:
+                    if (yield from self._operations.asked(node, "tune", request)):
+                        return
+                    self._refusals.pop(node, None)
+                    self._syncing.add(node)
+                except OperationFailedError as error:
+                    self._refusals[node] = str(error)
+                except CommandError:  # it still reads its log
+                    self._refusals.pop(node, None)
+            yield from sleep(LOOK_S)
+
+    # --- changing the pace (`node.runtime.timers`) ----------------------------------------------
+
+    def _finish_pacing(self) -> Operation:
+        """Make the second step when all nodes that run have made the first. It goes on without the command."""
+        while self._is_restarting or self._deliveries.keys() - self._nodes_in(ProcessState.FROZEN):
+            yield
+        yield from sleep(PATIENT_S)
+        self._tempo, processes = final_tempo(self._knobs), self._operations.processes
+        self._timers = timers_of(self._knobs)
+        for process in processes.values():
+            process.home.configure(self.settings)
+        self._deliveries = {node: self._deliver(node, 0) for node in processes}
+        while self._deliveries.keys() - self._nodes_in(ProcessState.FROZEN):
+            yield
+
+    def _until_paced(self) -> Operation:
+        deadline = time.monotonic() + 2 * DELIVERY_TIMEOUT_S
+        while self._pacing is not None:
+            if time.monotonic() > deadline:
+                raise UnavailableError("a node does not answer; the pace changes when it does")
+            yield
+
+    # --- switching syncs on -----------------------------------------------------------
+
+    def _until_durable(self) -> Operation:
+        """Wait until frames say that the cluster is durable. Raises `CommandError`."""
+        deadline = time.monotonic() + DELIVERY_TIMEOUT_S
+        while self._has_unsynced:
+            if not self._knobs.is_durable:
+                raise OperationFailedError("another command has switched syncs off again")
+            if frozen := self._nodes_in(ProcessState.FROZEN) & self._deliveries.keys():
+                names = self._first.names.join(sorted(frozen), ", ")
+                raise _not_durable(f"a frozen node cannot sync; resume {names}")
+            if time.monotonic() > deadline:
+                raise _not_durable(
+                    "no quorum has synced the earlier writes; start or heal the nodes that raftdeck status names"
+                )
+            yield
+
+    def _until_quorum_has_writes(self) -> Operation:
+        """All living nodes have synced. But one that has ended may have left a write without its quorum."""
+        operations = self._operations
+        if not operations.spec.kind.runs_raft or not self._may_lack_copies():
+            return
+        commits: dict[int, int] = {}
+        while not self._is_all_on_disk():
+            frame = yield from operations.fresh_frame()
+            for group in range(frame.groups):
+                leader = frame.leader(group)
+                if leader in frame.caught_up(group) and (row := frame.node(leader).group(group)):
+                    commits.setdefault(group, row.commit)
+            if len(commits) == frame.groups and all(
+                _has_quorum(frame, *x) for x in commits.items()
+            ):
+                return
+            yield from sleep(_QUORUM_LOOK_S)
+
+    def _may_lack_copies(self) -> bool:
+        lives = ((x.starts, self._lives.get(n, 1)) for n, x in self._operations.processes.items())
+        has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
+        return bool(has_died) or any(now != then for now, then in lives)
+
+    def _is_all_on_disk(self) -> bool:
+        """Tell whether no node lives, and none has left unsynced data in the page cache."""
+        if any(x.alive for x in self._operations.processes.values()):
+            return False
+        has_died = self._nodes_in(ProcessState.KILLED, ProcessState.CRASHED)
+        return self._knobs.power_loss or not has_died
+
+    def _nodes_in(self, *states: ProcessState) -> set[int]:
+        return {node for node, x in self._operations.processes.items() if x.state in states}
+
+    # --- rolling restart --------------------------------------------------------------
+
+    def serve_roll(self, args: Mapping[str, Any]) -> dict[str, Any]:
+        """Return the progress of a caller's rolling restart. With `stop`, it ends after the present node."""
+        progress = self._rolls.get(integer(args, "caller", 0) or 0) or Roll()
+        progress.shall_stop |= args.get("stop") is True
+        return asdict(progress)
+
+    @contextlib.contextmanager
+    def _followed(self, caller: int) -> Iterator[Roll]:
+        """Yield the progress that `serve_roll` gives to a caller. 0: nobody will ask."""
+        progress = Roll()
+        if caller:
+            self._rolls.setdefault(caller, progress)
+        try:
+            yield progress
+        finally:
+            if self._rolls.get(caller) is progress:
+                del self._rolls[caller]
+
+    def _roll(self, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
+        """Carry out `node restart --rolling`. Two at once would stop two nodes."""
+        if self._is_restarting:
+            raise OperationFailedError("a rolling restart is in progress; try again after it")
+        self._is_restarting = True
+        try:
+            with self._followed(request.caller) as progress:
+                yield from self._members.until_settled("the membership is changing")
+                warnings = check_roll((yield from self._operations.fresh_frame()), nodes)
+                lines = yield from roll(self._operations, nodes, request.step, progress=progress)
+            return lines + warnings
+        finally:
+            self._is_restarting = False
+
+    def _needs_restart(self, changes: Mapping[str, Any]) -> bool:
+        after = self._spec_of(self._changed(changes))
+        return bool(restart_reasons(self._operations.spec, after))
+
+    def _prepare_engine(self, changes: Changes, args: Mapping[str, Any]) -> Operation:
+        """Refuse what cannot work before any node writes a snapshot. A rolling restart refuses the change later."""
+        self._checked(changes, args)
+        yield from self._let_nodes_recover()
+        if not self._is_restarting:
+            frame = yield from self._operations.fresh_frame()
+            check_restart(frame, ["engine"], args)
+            yield from self._engines.prepare(frame)
+
+    def _let_nodes_recover(self) -> Operation:
+        """Wait for nodes that are unhealthy only for a moment, as after an election or a start."""
+        deadline = time.monotonic() + HEALTHY_TIMEOUT_S
+        while not self._is_restarting and time.monotonic() < deadline:
+            frame = yield from self._operations.fresh_frame()
+            if not is_recovering(frame):
+                return
+            yield from sleep(LOOK_S)
+
+    def _restart_or_undo(self, before: Knobs, by: str, progress: Roll) -> Operation:
+        """Restart the nodes one by one, the leader last. If that fails, return to the earlier settings."""
+        operations = self._operations
+        lives = {node: process.starts for node, process in operations.processes.items()}
+        self._is_restarting = True
+        try:
+            yield from self._members.until_settled("the membership is changing")
+            learners = (
+                x for x in self._members.spec.wanted_learners if operations.processes[x].alive
+            )
+            nodes = (*learners, *self._members.wanted)
+            # A node needs the undo even if it only stops.
+            yield from roll(operations, nodes, by, lambda node: lives.pop(node, 0), progress)
+        except CommandError as error:
+            progress.step, progress.share = "a node has failed; restoring the earlier settings", 0.0
+            old: dict[str, Any] = {
+                name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
+            }
+            old["engine"] = self._engines.stored
+            # Without its watcher, a server has no emulated disk.
+            texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
+            self._members.store_hardware(texts)
+            self._adopt(self._knobs, with_texts(replace(self._knobs, **old), texts), by)
+            new = [node for node, x in operations.processes.items() if x.starts != lives.get(node)]
+            text = f"the rolling restart failed and was undone: {error}"
+            if old["engine"] != before.engine:
+                text += (
+                    f"; but the engine is now {old['engine']}. When all nodes are healthy, run:"
+                    f" raftdeck tune --engine {old['engine']}"
+                )
+            if left := (yield from restart_again(operations, new, by)):
+                # While a delivery lasts, frames do not count the node as durable.
+                self._deliveries |= {node: self._deliver(node, 0) for node in left}
+                text += (
+                    f"; the new settings stay on {self._first.names.join(left, ', ')}, because"
+                    " another restart could break the quorum. When all nodes are healthy, restart"
+                    " these one by one"
+                )
+            raise CommandError(error.exit_code, text) from None
+        finally:
+            self._is_restarting = False
+
+
+def _has_quorum(frame: ClusterFrame, group: int, index: int) -> bool:
+    """Tell whether a quorum of running nodes has stored a committed entry."""
+    voters = frame.voters(group)
+    rows = (x.group(group) for x in frame.nodes if x.fresh and x.node in voters)
+    holders = sum(min(row.commit, row.durable) >= index for row in rows if row)
+    return holders >= quorum_size(len(voters))
+
+
+def _not_durable(why: str) -> UnavailableError:
+    return UnavailableError(
+        f"NOT DURABLE yet: {why}. The change continues; repeat the command to wait for it"
+    )
+
+
+def _changes_pace(before: Knobs, after: Knobs) -> bool:
+    return before.slow != after.slow or timers_of(before) != timers_of(after)

@@ -1,0 +1,28 @@
+"""Names the work that an emulated disk cannot see (docs/reference/hardware.md)."""
+
+from __future__ import annotations
+
+import sys
+
+from cluster.emulator.spec import ClusterSpec
+from node.config import DISK_ENGINES
+
+
+def unmetered(spec: ClusterSpec, first: ClusterSpec) -> str:
+    """Return a warning for a cluster that has begun with the settings `first`; "" if there is none."""
+    what = _unseen(spec, first) if spec.hardware.has_disks else ""
+    return what and f"the emulated disk does not slow down {what}"
+
+
+def _unseen(spec: ClusterSpec, first: ClusterSpec) -> str:
+    if not spec.kind.has_own_files:
+        if spec.engine in ("lmdb", "badger") and sys.platform != "linux":
+            return f"the engine {spec.engine}, whose writes this system does not count"
+        return f"the reads of the engine {spec.engine}" if spec.engine in DISK_ENGINES else ""
+    from cluster.external.tracer.support import refusal
+
+    if reason := refusal():
+        return f"the program's own files, which cannot be watched: {reason}"
+    if not (spec.power_loss or first.hardware.has_disks):
+        return "the own files of a program that has started without it; restart the nodes"
+    return "the program's reads, its stores into mapped files, or files outside its directory"

@@ -1,0 +1,104 @@
+"""A fault between clients and ports, as the supervisor sends it to the ports, and the count of its strikes.
+
+Theory of operation. Each port is a process, but "the next request" means one request on all ports together. So
+a fault has one *tally*: a file to which a port appends a byte for each strike. The kernel orders the appends,
+and the offset tells the port whether its strike is still within the limit. Nobody holds a lock, so a frozen
+port delays no other. The size of the file is the proof of the fault, even after the port was killed.
+"""
+
+from __future__ import annotations
+
+import os
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Final
+
+import msgspec
+
+_RULES_FILE: Final = "client-rules.json"
+MARKER_KEY: Final = b"\0raftdeck/compact"
+"""Written and deleted before a compaction, because a watch must miss a revision to be compacted."""
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class ClientRule:
+    """What a fault of the group `client` does at the ports of its nodes. Each effect uses only some fields."""
+
+    fault: int
+    effect: str
+    """The verb, as on the command line: "hang", "lose-reply"."""
+    nodes: tuple[int, ...]
+    api: str = ""
+    """Empty: the ports of all APIs."""
+    requests: tuple[str, ...] = ()
+    """The kinds of requests that it affects."""
+    error: str = ""
+    """A name in `cluster.emulator.faults.apis`."""
+    odds: int = 100
+    times: int = 0
+    """Strikes at most, on all ports together; 0: no limit."""
+    delay_ms: int = 0
+    rate: int = 0
+    """Bytes per second, for each connection and direction."""
+    key: str = ""
+    """It affects only what concerns the keys with this prefix."""
+    topic: str = ""
+    """It affects only the requests that name this topic."""
+    revision: int = 0
+    """Where the history was compacted; 0: not yet."""
+    seed: int = 0
+    only: str = ""
+    """The direction that it affects, "requests" or "replies"; empty: both."""
+
+
+def write_client_rules(run_dir: Path, rules: list[ClientRule]) -> None:
+    """Replace the rules for the proxies of real servers. Raises OSError."""
+    temporary = run_dir / f"{_RULES_FILE}.new"
+    temporary.write_bytes(msgspec.json.encode(rules))
+    temporary.replace(run_dir / _RULES_FILE)
+
+
+def read_client_rules(run_dir: Path) -> list[ClientRule]:
+    """Return what `write_client_rules` wrote last. Raises OSError."""
+    try:
+        return msgspec.json.decode((run_dir / _RULES_FILE).read_bytes(), type=list[ClientRule])
+    except FileNotFoundError:
+        return []
+
+
+class Tally:
+    """The strikes of one fault. The supervisor creates and removes it, and the ports add to it."""
+
+    def __init__(self, run_dir: Path, fault: int, limit: int = 0) -> None:
+        """A `limit` of 0 is none."""
+        self._path = run_dir / f"fault-{fault}.tally"
+        self._limit = limit
+
+    def create(self) -> None:
+        """Begin at 0. Raises OSError."""
+        self._path.write_bytes(b"")
+
+    def add(self) -> bool:
+        """Count a strike. Return False if it must not happen: the limit is reached, or the fault is over.
+
+        A strike that cannot be counted must not happen either, such as under `node descriptors`.
+        """
+        try:
+            with os.fdopen(os.open(self._path, os.O_WRONLY | os.O_APPEND), "wb", 0) as file:
+                file.write(b".")
+                return not self._limit or file.tell() <= self._limit
+        except OSError:
+            return False
+
+    def read(self) -> int:
+        """Return the strikes so far. Raises OSError."""
+        size = self._path.stat().st_size
+        return min(size, self._limit or size)
+
+    def is_used_up(self) -> bool:
+        """Tell whether the limit is reached. Raises OSError."""
+        return 0 < self._limit == self.read()
+
+    def remove(self) -> None:
+        """End the count. No port can strike after that, even if it still has the rule."""
+        self._path.unlink(missing_ok=True)

@@ -1,0 +1,81 @@
+"""The faults between one port and its clients: what stands now, and what happens to each request.
+
+The door applies the faults of connections. The server of an API asks `request` about each request, and puts
+what it can do to its streams into `verbs`. The supervisor begins and ends every fault.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from pathlib import Path
+
+from cluster.common.files.endpoints import FirstClient
+from cluster.common.files.nics import Way
+from cluster.external.proxy.client_rules import ClientRule, Tally
+from wal.faults.draws import Stream
+
+
+class PortFaults:
+    """The faults of one port. For one event loop."""
+
+    def __init__(self, run_dir: Path, node: int, api: str = "etcd") -> None:
+        """Begin without faults."""
+        self.rules: tuple[ClientRule, ...] = ()
+        self.ways: tuple[Way | None, Way | None] = None, None
+        """The emulated hardware for requests and for replies. A change takes effect at `replace`."""
+        self.listeners: list[Callable[[], None]] = []
+        """Called when the rules have changed."""
+        self.verbs: dict[str, Callable[[ClientRule], None]] = {}
+        """By effect: called once for a new or changed rule. Each calls `strike` for whatever it hits."""
+        self.first_client = FirstClient(run_dir)
+        self._run_dir, self._node, self._api = run_dir, node, api
+        self._draws: dict[int, Stream] = {}
+
+    def replace(self, rules: Iterable[ClientRule]) -> None:
+        """Take the rules of the whole cluster instead of the earlier ones."""
+        known = self.rules
+        self.rules = tuple(
+            rule for rule in rules if self._node in rule.nodes and rule.api in ("", self._api)
+        )
+        self._draws = {
+            rule.fault: self._draws.get(rule.fault) or Stream(rule.seed, "client", self._node)
+            for rule in self.rules
+        }
+        for rule in self.rules:
+            if rule not in known and rule.effect in self.verbs:
+                self.verbs[rule.effect](rule)
+        for listener in self.listeners:
+            listener()
+
+    def standing(self, effect: str) -> list[ClientRule]:
+        """Return the rules with this effect."""
+        return [rule for rule in self.rules if rule.effect == effect]
+
+    def strike(self, rule: ClientRule) -> bool:
+        """Count a strike. Return False if it must not happen, because the fault is used up or over."""
+        return Tally(self._run_dir, rule.fault, rule.times).add()
+
+    def request(
+        self,
+        kind: str,
+        *,
+        has_reply: bool = True,
+        concerns: Callable[[ClientRule], bool] = lambda _: True,
+    ) -> ClientRule | None:
+        """Return the fault that hits this request. The oldest wins. `concerns` compares its key or topic.
+
+        A "fail" is counted. For the others, the caller calls `strike` when it has a successful reply.
+        """
+        for rule in self.rules:
+            fails = rule.effect == "fail"
+            fits = kind in rule.requests and (has_reply or fails) and concerns(rule)
+            is_drawn = fits and self._draws[rule.fault].below(100) < rule.odds
+            if is_drawn and not self._is_spent(rule) and (not fails or self.strike(rule)):
+                return rule
+        return None
+
+    def _is_spent(self, rule: ClientRule) -> bool:
+        try:
+            return Tally(self._run_dir, rule.fault, rule.times).is_used_up()
+        except FileNotFoundError:  # the fault is over
+            return True

@@ -1,0 +1,104 @@
+"""Whether this system lets the switch make its namespaces, and what to do if not.
+
+Only a trial tells. On Ubuntu, for example, `unshare` succeeds, and AppArmor refuses the steps after it. The settings
+of the system are read only to explain a trial that has failed.
+"""
+
+from __future__ import annotations
+
+import errno
+import json
+import subprocess
+import sys
+from functools import cache
+from typing import Final, NamedTuple
+
+from node.system.restrictions import Restrictions
+from wal.common.installation import ROOT
+
+_TRIAL: Final = """
+import json, sys
+sys.path.append(sys.argv[1])
+from cluster.external.switch import wires
+from node.system.namespaces import leave_the_machine
+try:
+    leave_the_machine()
+    wires.Wire(1)
+except OSError as error:
+    step = error.filename or (error.strerror.partition(":")[0] if ":" in error.strerror else "ioctl")
+    print(json.dumps([str(step), error.errno]))
+"""
+_TUN: Final = "/dev/net/tun"
+_DOCKER: Final = f"docker run --security-opt seccomp=unconfined --device {_TUN}"
+_APPARMOR: Final = "kernel.apparmor_restrict_unprivileged_userns"
+_DEBIAN: Final = "kernel.unprivileged_userns_clone"
+_LIMITS: Final = ("user.max_user_namespaces", "user.max_net_namespaces")
+_MANUAL: Final = "docs/reference/servers.md"
+_ELSEWHERE: Final = "use a Linux that allows user namespaces, outside a chroot or sandbox"
+
+
+class Obstacle(NamedTuple):
+    """Why `network = "packets"` cannot work here, and what the user can do."""
+
+    reason: str
+    remedy: str
+
+
+def refusal() -> str:
+    """Return why `network = "packets"` cannot work here, with the remedy; "" if it can."""
+    return "; ".join(obstacle() or ())
+
+
+@cache
+def obstacle() -> Obstacle | None:
+    """Make a namespace and its interface in a child. Return None if that works."""
+    if sys.platform != "linux":
+        return Obstacle("only Linux has network namespaces", f"use a virtual machine, or {_DOCKER}")
+    command = [sys.executable, "-I", "-c", _TRIAL, str(ROOT)]
+    trial = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
+    )
+    if trial.returncode:  # a filter may kill instead of refusing
+        said = trial.stderr.strip().rpartition("\n")[2] or f"exit code {trial.returncode}"
+        return Obstacle(f"a trial of network namespaces has crashed ({said})", _ELSEWHERE)
+    if not trial.stdout:
+        return None
+    step, number = json.loads(trial.stdout)
+    return explain(step, number, Restrictions())
+
+
+def explain(step: str, number: int, system: Restrictions) -> Obstacle:
+    """Explain the error `number` of a step: "unshare", "ioctl", or the path of a file."""
+    seen = f"({step}: {errno.errorcode.get(number, number)})"
+    if step == _TUN:
+        return _of_device(number)
+    if number == errno.ENOSPC:
+        name = next((x for x in _LIMITS if system.sysctl(x) == "0"), "")
+        reason = f"{name} is 0" if name else "this user has reached the limit of namespaces"
+        return Obstacle(f"{reason} {seen}", f"run: sudo sysctl -w {name or _LIMITS[0]}=15000")
+    if number not in (errno.EPERM, errno.EACCES):
+        return Obstacle(f"this kernel cannot make network namespaces {seen}", _ELSEWHERE)
+    if step == "unshare" and system.sysctl(_DEBIAN) == "0":
+        return Obstacle(f"{_DEBIAN} is 0 {seen}", f"run: sudo sysctl -w {_DEBIAN}=1")
+    # A container shows the AppArmor setting of its host, but its own filter strikes first.
+    if step == "unshare" and system.has_seccomp_filter():
+        reason = f"a seccomp filter forbids namespaces, as Docker's default does {seen}"
+        return Obstacle(reason, f"start the container with: {_DOCKER}")
+    if system.sysctl(_APPARMOR) == "1":
+        reason = f"AppArmor restricts user namespaces, as on Ubuntu 24.04 {seen}"
+        remedy = f"give Python the profile in {_MANUAL}, or lift the restriction for all programs"
+        return Obstacle(reason, f"{remedy}: sudo sysctl -w {_APPARMOR}=0")
+    if step == "ioctl":
+        reason = f"this process may make a namespace, but not its interface {seen}"
+        return Obstacle(reason, f"as root in a container, add --cap-add NET_ADMIN; or {_ELSEWHERE}")
+    return Obstacle(f"this system forbids user namespaces {seen}", _ELSEWHERE)
+
+
+def _of_device(number: int) -> Obstacle:
+    elsewhere = {
+        errno.EACCES: f"run: sudo chmod 666 {_TUN}, which is its usual mode",
+        errno.EPERM: "ask its administrator",
+    }.get(number, "run: sudo modprobe tun")
+    problem = "may not be opened" if number in (errno.EACCES, errno.EPERM) else "is missing"
+    remedy = f"start a container with --device {_TUN}; on any other machine, {elsewhere}"
+    return Obstacle(f"{_TUN} {problem}", remedy)

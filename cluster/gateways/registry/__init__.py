@@ -1,1 +1,0 @@
-"""Confluent's REST API for `cluster.dlog.schemas` (docs/reference/services.md). `server` speaks HTTP for `api`."""

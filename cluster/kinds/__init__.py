@@ -1,1 +1,0 @@
-"""The kinds of node. Each folder is one kind, and `cluster.system.kinds` has their interface."""

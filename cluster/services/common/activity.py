@@ -1,0 +1,51 @@
+"""Tells a test when a gateway has requests, so that it knows which faults they met (`cluster.common.files.arrivals`)."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Final
+
+from cluster.common.files.arrivals import SMALL_TALK, open_arrivals
+
+_RENEW_S: Final = 0.1
+_AHEAD_NS: Final = 300_000_000
+"""An open request is announced for so long, because a port that is killed or frozen cannot tell that it had one."""
+
+
+class Activity:
+    """The open requests and streams of one port. For one event loop."""
+
+    def __init__(self, run_dir: Path, node: int) -> None:
+        """Raises OSError."""
+        self._arrivals, self._node = open_arrivals(run_dir), node
+        self._open = 0
+        self._is_renewing = False
+
+    @contextlib.contextmanager
+    def request(self) -> Iterator[None]:
+        """Count a request or a stream as open."""
+        self._open += 1
+        self._arrivals[self._node] = time.monotonic_ns() + _AHEAD_NS
+        if not self._is_renewing:
+            self._renew()
+        try:
+            yield
+        finally:
+            self._open -= 1
+            if not self._open:
+                self._arrivals[self._node] = time.monotonic_ns()
+
+    def small_talk(self) -> contextlib.AbstractContextManager[None]:
+        """As `request`, for one that a client library also sends while its program is idle."""
+        self._arrivals[SMALL_TALK] = time.monotonic_ns()
+        return contextlib.nullcontext()
+
+    def _renew(self) -> None:
+        self._is_renewing = bool(self._open)
+        if self._open:
+            self._arrivals[self._node] = time.monotonic_ns() + _AHEAD_NS
+            asyncio.get_running_loop().call_later(_RENEW_S, self._renew)

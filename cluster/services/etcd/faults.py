@@ -1,0 +1,189 @@
+"""The faults of etcd's requests and watches, for gRPC and the JSON gateway alike.
+
+On a stream, each renewal and each new watch is a request. TCP loses no single message, so a stream that has
+lost a reply stays silent. `lose-reply` and `fail-after` strike only when the reply exists, so their proof counts no
+request that failed or was never applied.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import copy
+from collections import deque
+from collections.abc import AsyncIterator, Awaitable, Iterator
+from dataclasses import replace
+from functools import partial
+from typing import Any, Final
+
+from aetcd.rpc import rpc_pb2 as pb
+from google.protobuf.message import Message
+from grpc import StatusCode
+
+from cluster.client.store import with_prefix
+from cluster.emulator.faults.apis import ETCD_ERRORS, IN_THE_REPLY
+from cluster.external.proxy.client_rules import ClientRule
+from cluster.external.proxy.faults import PortFaults
+from cluster.services.etcd.calls import Answer, Call, Calls
+from cluster.services.etcd.loopback import OWN_WATCH_ID
+from cluster.services.etcd.member import Member
+from cluster.services.etcd.messages import CallError
+from cluster.services.etcd.protos import ELECTION, HEALTH, LOCK
+from cluster.services.etcd.watches import EMPTY_WATCH, Watches
+from node.kv.model import upper_bound
+
+CANCEL_REASON: Final = "raftdeck: ended by client end-watch"
+_SUBSTITUTES: Final = {
+    "Watch": EMPTY_WATCH,
+    "LeaseKeepAlive": pb.LeaseKeepAliveRequest(ID=0),
+    "LeaseTimeToLive": pb.LeaseTimeToLiveRequest(ID=0),
+}
+"""For an error `IN_THE_REPLY`, the service gets this request, which has no effect and keeps the replies in order."""
+_WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
+"""These services give every error of etcd as UNKNOWN."""
+
+
+def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Member) -> None:
+    """Let the faults of a port hit its calls and its watches."""
+
+    def around(call: Call, answer: Answer) -> Awaitable[Any]:
+        is_health = call.method.service == HEALTH.full_name  # it has a method Watch, too
+        if is_health or not (faults.rules or call.method.takes_stream):
+            return answer(call)
+        return _FaultyCall(faults, call, watches).run(answer)
+
+    calls.around = around
+    of_watches = _WatchFaults(faults, watches, member)
+    faults.verbs |= {"end-watch": of_watches.end, "compact": of_watches.compact}
+    faults.listeners.append(of_watches.release)
+
+
+class _FaultyCall:
+    def __init__(self, faults: PortFaults, call: Call, watches: Watches) -> None:
+        self._faults, self._call, self._watches = faults, call, watches
+        self._kind = call.method.name
+        self._is_silent = False
+        self._owed: deque[tuple[Any, ClientRule | None]] = deque()
+        """The requests that await their replies, each with the fault that has chosen it."""
+
+    async def run(self, answer: Answer) -> Any:
+        call = replace(self._call, send=self._send)
+        request = self._requests() if call.method.takes_stream else self._ask(call.request)
+        try:
+            response = await answer(replace(call, request=request))
+            if response is not None:
+                self._hit(response)
+            if not self._is_silent:
+                return response
+        except CallError:
+            if not self._is_silent:
+                raise
+        return await asyncio.Future()  # cancelled when the client gives up
+
+    async def _requests(self) -> AsyncIterator[Any]:
+        async for request in self._call.request:
+            is_request = self._kind != "Watch" or request.HasField("create_request")
+            yield self._ask(request) if is_request else request
+
+    def _ask(self, request: Any) -> Any:
+        """Return the request that the service shall get. Raises `CallError`."""
+        if self._is_silent:
+            return request
+        rule = self._faults.request(self._kind, concerns=partial(_concerns, request))
+        self._owed.append((request, rule))
+        if rule is None or rule.effect != "fail":
+            return request
+        if rule.error not in IN_THE_REPLY.get(self._kind, ()):
+            raise self._error(rule)
+        if rule.error != "ErrCompacted":
+            return _SUBSTITUTES[self._kind]
+        # Such a watch is created first. Until it is cancelled, it must get no event.
+        quiet = copy.deepcopy(request)
+        quiet.create_request.start_revision = 1 << 62
+        self._owed[-1] = quiet.create_request, rule
+        return quiet
+
+    async def _send(self, response: Any) -> None:
+        if self._kind != "Watch" or response.created:
+            self._hit(response)
+        if not self._is_silent and self._call.send is not None:
+            await self._call.send(response)
+
+    def _hit(self, reply: Any) -> None:
+        """Apply the fault that has chosen the request of this reply. Raises `CallError`."""
+        request, rule = self._owed.popleft() if self._owed else (None, None)
+        if rule is None or self._is_silent:
+            return
+        if rule.effect == "fail":
+            self._put_error(rule, request, reply)
+        elif self._faults.strike(rule):
+            if rule.effect == "fail-after":
+                raise self._error(rule)
+            self._is_silent = True
+
+    def _put_error(self, rule: ClientRule, request: Any, reply: Any) -> None:
+        """Turn the reply to a substitute into the reply with the rule's error."""
+        if self._kind != "Watch":
+            reply.ID = request.ID
+        elif rule.error == "ErrCompacted":
+            for watch in self._watches.open():
+                if watch.request is request:
+                    watch.stream.cancel(watch, 0, reply.header.revision)
+        else:
+            reply.cancel_reason = self._error(rule).cancel_reason
+
+    def _error(self, rule: ClientRule) -> CallError:
+        status, text = ETCD_ERRORS[rule.error]
+        if self._call.method.service in _WITHOUT_CODES and status != rule.error:
+            status = "UNKNOWN"
+        return CallError(StatusCode[status], text, prefix="")
+
+
+def _concerns(request: Any, rule: ClientRule) -> bool:
+    if not rule.key:
+        return True
+    first, end = with_prefix(rule.key.encode())
+    return any(key < upper_bound(first, end) and first < bound for key, bound in _ranges(request))
+
+
+def _ranges(message: Any) -> Iterator[tuple[bytes, bytes]]:
+    """Yield the first key and the bound of each range in a request, however deep it lies."""
+    if hasattr(message, "key"):
+        yield message.key, upper_bound(message.key, getattr(message, "range_end", b""))
+    elif hasattr(message, "name"):  # of a lock or an election
+        yield with_prefix(message.name + b"/")
+    for field, value in message.ListFields():
+        if field.message_type is not None:
+            for part in [value] if isinstance(value, Message) else value:
+                yield from _ranges(part)
+
+
+class _WatchFaults:
+    def __init__(self, faults: PortFaults, watches: Watches, member: Member) -> None:
+        self._faults, self._watches, self._member = faults, watches, member
+
+    def _of_clients(self) -> list[Any]:
+        return [watch for watch in self._watches.open() if watch.id != OWN_WATCH_ID]
+
+    def end(self, rule: ClientRule) -> None:
+        """Cancel the watches whose range has a key with the rule's prefix."""
+        key, end = with_prefix(rule.key.encode())
+        for watch in self._of_clients():
+            is_chosen = watch.key < upper_bound(key, end) and key < watch.bound
+            if is_chosen and self._faults.strike(rule):
+                watch.stream.cancel(watch, self._member.revision, reason=CANCEL_REASON)
+
+    def compact(self, rule: ClientRule) -> None:
+        """Hold the open watches back. When the rule has a revision, cancel those that have missed it."""
+        for watch in self._of_clients():
+            if not rule.revision:
+                watch.held_by, watch.is_synced = watch.held_by or rule.fault, False
+            elif watch.held_by and watch.revision < rule.revision and self._faults.strike(rule):
+                watch.stream.cancel(watch, 0, rule.revision)
+
+    def release(self) -> None:
+        """Let the watches continue that a fault has held, and not compacted."""
+        standing = {0, *(rule.fault for rule in self._faults.rules)}
+        for watch in self._watches.open():
+            if watch.held_by not in standing:
+                watch.held_by = 0
+                self._watches.hurry()

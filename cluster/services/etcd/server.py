@@ -1,0 +1,89 @@
+"""The server behind one etcd port: gRPC and HTTP/1.1, behind one door (ADR 30)."""
+
+from __future__ import annotations
+
+import asyncio
+import os
+from pathlib import Path
+from typing import Any, Final
+from urllib.parse import quote
+
+import grpc
+
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.external.proxy.faults import PortFaults
+from cluster.external.proxy.guard import Guard
+from cluster.external.proxy.listener import Door
+from cluster.services.common.activity import Activity
+from cluster.services.etcd.auth.guard import add_auth
+from cluster.services.etcd.concurrency import Contests
+from cluster.services.etcd.faults import apply_faults
+from cluster.services.etcd.health import GrpcHealth
+from cluster.services.etcd.loopback import Loopback
+from cluster.services.etcd.member import Member
+from cluster.services.etcd.protos import ELECTION, HEALTH, LOCK
+from cluster.services.etcd.services import Services
+from cluster.services.etcd.site import Site
+from cluster.services.etcd.splice import Switch
+from node.limits import VALUE_BYTES_MAX
+
+SERVER_OPTIONS: Final = (
+    ("grpc.max_receive_message_length", 2 * VALUE_BYTES_MAX),
+    ("grpc.server.max_pending_requests", 1 << 14),  # by default, gRPC cancels the 1,001st call
+    ("grpc.server.max_pending_requests_hard_limit", 1 << 14),
+    ("grpc.keepalive_permit_without_calls", 0),
+    ("grpc.http2.min_ping_interval_without_data_ms", 5_000),  # --grpc-keepalive-min-time
+    ("grpc.http2.max_ping_strikes", 2),
+)
+"""As in etcd, the third ping that comes too early, or without an open call, gets GOAWAY with "too_many_pings"."""
+
+
+class EtcdServer:
+    """See `cluster.services.common.gateway_process.Server`."""
+
+    def __init__(
+        self,
+        member: Member,
+        run_dir: Path,
+        faults: PortFaults,
+        spec: ClusterSpec,
+        *,
+        down_since_ns: int = 0,
+    ) -> None:
+        self._member = member
+        self._services = Services(member, run_dir, strict=spec.strict)
+        calls, own = self._services.calls, Loopback(self._services, member)
+        calls.count = Activity(run_dir, member.node).request
+        calls.add(HEALTH, GrpcHealth())
+        add_auth(calls, member, run_dir, faults, down_since_ns=down_since_ns)
+        contests = Contests(Loopback(self._services, member, calls.guard))
+        calls.add(LOCK, contests)
+        calls.add(ELECTION, contests)
+        apply_faults(faults, calls, self._services.watches, member)
+        site = Site(calls, own, member.node, run_dir)
+        self._grpc_path = str(run_dir / f"n{member.node}.grpc")  # gRPC replaces a stale socket
+        self._grpc: Any = None
+        # A node starts with an old or empty state. Like etcd, its port is silent until it has caught up.
+        self._ready = asyncio.create_task(member.catch_up())
+        self._door = Door(
+            faults,
+            Guard(run_dir, spec.open_to),
+            lambda: Switch(self._grpc_path, site.protocol, self._ready),
+        )
+        self._watching = asyncio.create_task(self._services.watches.run())
+
+    def see(self, frame: ClusterFrame) -> None:
+        """Take the newest frame."""
+        for task in (self._ready, self._watching):
+            if task.done():
+                task.result()  # a bug must end the port, and not leave it or its watches silent
+        self._member.see(frame)
+
+    async def start(self, port: int) -> None:
+        """Listen. Raises OSError."""
+        self._grpc = grpc.aio.server(options=SERVER_OPTIONS)
+        self._services.calls.add_to(self._grpc)
+        self._grpc.add_insecure_port(f"unix:{quote(os.fsencode(self._grpc_path))}")
+        await self._grpc.start()
+        await self._door.open(port)

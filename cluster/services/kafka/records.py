@@ -1,0 +1,379 @@
+"""Produce.
+
+A batch of Kafka becomes one batch of the log, with the same producer id, epoch and sequence. So the
+sequencer recognises a retry, also if it comes through another broker. A broker refuses a batch unless it
+leads the partition.
+
+That works only while the producer keeps its epoch. After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka takes a new
+epoch and sends all unacknowledged records of all partitions again, including those that are stored. A broker of
+Kafka fails the batches in flight for one reason, such as a lost leadership. Here a failure may strike a single
+batch, so the next one may arrive without its predecessor. Such a batch gets the error of its predecessor.
+
+While the batches of a partition succeed, the next one is sent *ahead*, before the last one has its quorum. After
+a failure they go one at a time, until one succeeds. Batches without a producer id have no sequence that keeps
+their order, so they always go one at a time, as in Kafka. With `acks=1` or `acks=0` they do not wait for their
+quorum: see `backlog`.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Sequence
+from concurrent.futures import Future
+from functools import partial
+from typing import Any, Final, NamedTuple
+
+from kafka import errors
+from kafka.record.default_records import DefaultRecordBase as Format
+from msgspec.structs import replace
+
+from cluster.client.dlog.admin import Admin
+from cluster.client.dlog.transactions import Holder, producer_of
+from cluster.client.types import ClientError
+from cluster.services.kafka import configs
+from cluster.services.kafka.backlog import Backlogs
+from cluster.services.kafka.batches import Header, decode_batch
+from cluster.services.kafka.encoding import encoded_size
+from cluster.services.kafka.leaders import Leaders
+from cluster.services.kafka.redirects import redirect
+from cluster.services.kafka.topics import Topics
+from cluster.services.kafka.wire import CodeError, Fields, code_of
+from node.dlog.catalog import LogSpec
+from node.dlog.loop import Later
+from node.dlog.messages import Append, Done, Failed, Locate, Place, Reply
+from node.dlog.records import PAYLOAD_BYTES_MAX, SEQUENCES, Origin, Record, pack
+from node.dlog.refusals import Problem
+from wal.checksum import crc32c
+from wal.common.quantities import MS, SECOND
+
+OLDEST_VERSION, NEWEST_VERSION = 3, 11
+WAIT_MS_MIN, WAIT_MS_MAX = 1_000, 10_000
+_STORAGE_ERROR_SINCE, _ZSTD_SINCE = 4, 7
+_LEADER_SINCE, _ABORTABLE_SINCE = 10, 11
+"""Versions of Produce."""
+EARLY: Final = "early"
+"""Not a field of Kafka: a list of `Taken`, which the server takes out of a response."""
+_NOT_LEADER: Final = errors.NotLeaderForPartitionError
+_REFUSALS: Final = {
+    Problem.NOT_SEQUENCER: _NOT_LEADER,
+    Problem.OUT_OF_ORDER: errors.OutOfOrderSequenceNumberError,
+    Problem.UNKNOWN_PRODUCER: errors.UnknownProducerIdError,
+    Problem.FENCED: errors.InvalidProducerEpochError,
+    Problem.NO_QUORUM: errors.NotEnoughReplicasError,
+    Problem.DISK_FULL: errors.KafkaStorageError,
+    Problem.REMOVED: errors.UnknownTopicOrPartitionError,
+    Problem.CLOSED: errors.InvalidRecordError,
+    Problem.BAD_REQUEST: errors.InvalidRecordError,
+}
+_GAPS: Final = (Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER)
+_LANES_MAX: Final = 4_096
+"""For each connection. A cluster has fewer partitions, but a client may name any."""
+
+
+class _Failure(NamedTuple):
+    """A batch has failed, and its producer will retry it."""
+
+    successor: Origin
+    """That of the next batch, which may be in flight already."""
+    code: int
+
+
+class _Batch(NamedTuple):
+    """A decoded batch."""
+
+    topic: str
+    number: int
+    work: Append | Fields
+    """What to store, or the refusal."""
+    successor: Origin | None = None
+    """None without a producer id."""
+    is_transactional: bool = False
+    log: LogSpec | None = None
+    records: int = 0
+    stamp_ms: int = -1
+    """See `_stamp`."""
+
+
+class _Attempt(NamedTuple):
+    """An append, and the question for the start of the log that goes with it."""
+
+    appended: Later[Reply]
+    place: Later[Reply]
+
+
+class _Lane:
+    """The batches of one connection for one partition."""
+
+    def __init__(self) -> None:
+        self.sent, self.ended = Later[None](), Later[None]()
+        """Of the newest batch."""
+        self.sent.set(None)
+        self.ended.set(None)
+        self.is_smooth = False
+        """Whether a batch may go ahead."""
+        self.ahead: list[_Attempt] = []
+        """The attempts that went ahead, until their batches have ended."""
+        self.failure: _Failure | None = None
+        """Of the batch that has ended last."""
+
+
+class _RecordsError(CodeError):
+    """Some records of a batch are invalid. `places` are their positions in it."""
+
+    def __init__(self, text: str, places: Sequence[int]) -> None:
+        super().__init__(errors.InvalidRecordError, text)
+        self.places = places
+
+
+class Records:
+    """For one connection."""
+
+    def __init__(self, admin: Admin, topics: Topics, backlogs: Backlogs) -> None:
+        self._admin, self._topics, self._backlogs = admin, topics, backlogs
+        self._leaders = Leaders(admin.session, topics)
+        self._lanes: dict[tuple[str, int], _Lane] = {}
+        """By topic and partition. They belong to the thread of the session."""
+
+    def begin(self, request: Any, error_code: int = 0) -> Future[Fields]:
+        """Decode a request, and store it after the earlier ones. With an `error_code`, fail it instead."""
+        batches = [
+            self._decode(request, topic.name, part, error_code)
+            for topic in request.topic_data
+            for part in topic.partition_data
+        ]
+        return self._admin.session.submit(partial(self._store, request, batches))
+
+    def _decode(self, request: Any, name: str, part: Any, error_code: int) -> _Batch:
+        successor = None
+        try:
+            header, records = decode_batch(part.records)
+            origin = header.origin()
+            if origin.producer:
+                successor = replace(origin, sequence=(origin.sequence + len(records)) % SEQUENCES)
+            if error_code:
+                return _Batch(name, part.index, {"error_code": error_code}, successor)
+            log = self._topics.log(name, part.index)
+            self._topics.check_writable(log)
+            _check_request(request, header)
+            self._check_size(log, len(part.records))
+            _check_keys(log, records)
+            if (stamp_ms := _stamp(log, records)) >= 0:
+                records = [replace(each, time_ms=stamp_ms) for each in records]
+            if len(payload := pack(records)) > PAYLOAD_BYTES_MAX:
+                raise CodeError(errors.MessageSizeTooLargeError)
+            if header.is_transactional and origin.producer != producer_of(request.transactional_id):
+                raise CodeError(errors.InvalidProducerIdMappingError)
+            if (codec := configs.codec(log, header.codec)) != header.codec:
+                self._check_size(log, encoded_size(records, codec))
+            # A single replica of Kafka shows a record at once, and keeps it when its process is killed.
+            is_early = request.acks != -1 and not origin.producer and log.replication.n > 1
+            append = Append(log.partitions[part.index].id, origin, crc32c(payload), payload)
+            codec |= Format.TIMESTAMP_TYPE_MASK if stamp_ms >= 0 else 0
+            append = replace(append, codec=codec, is_early=is_early)
+            return _Batch(
+                name, part.index, append, successor, header.is_transactional, log, len(records), stamp_ms
+            )  # fmt: skip
+        except ClientError as error:
+            return _Batch(name, part.index, _refusal(error), successor)
+
+    def _check_size(self, log: LogSpec, size: int) -> None:
+        """`size` is that on the wire."""
+        if self._topics.spec.strict and size > (most := configs.number(log, "max.message.bytes")):
+            text = f"the batch has {size} bytes, and max.message.bytes of {log.name} is {most}"
+            raise CodeError(errors.MessageSizeTooLargeError, text)
+
+    async def _store(self, request: Any, batches: list[_Batch]) -> Fields:
+        loop = self._admin.session.router.loop
+        timeout = min(max(request.timeout_ms, WAIT_MS_MIN), WAIT_MS_MAX) * MS
+        finish = partial(self._finish, timeout=timeout, acks=request.acks)
+        found = await loop.gather(map(finish, batches))
+        topics: dict[str, list[Fields]] = {}
+        early, misled = [fields.pop(EARLY) for fields in found if EARLY in fields], []
+        for batch, fields in zip(batches, found, strict=True):
+            part = {"index": batch.number, "base_offset": -1, "record_errors": []} | fields
+            topics.setdefault(batch.topic, []).append(part)
+            if "error_code" not in fields:
+                part["log_append_time_ms"] = batch.stamp_ms
+            elif isinstance(batch.work, Append):
+                part["error_code"] = _code_for(request, fields["error_code"])
+                if part["error_code"] == _NOT_LEADER.errno and request.version >= _LEADER_SINCE:
+                    misled.append((batch.work.partition, part))
+        response = (
+            await redirect(loop, self._leaders, self._topics.brokers, misled) if misled else {}
+        )
+        response["responses"] = [{"name": x, "partition_responses": y} for x, y in topics.items()]
+        return response | {EARLY: early}
+
+    def _lane(self, batch: _Batch) -> _Lane:
+        key, lanes = (batch.topic, batch.number), self._lanes
+        lane = lanes.pop(key, None) or _Lane()
+        while len(lanes) >= _LANES_MAX and lanes[oldest := next(iter(lanes))].ended.done:
+            del lanes[oldest]
+        lanes[key] = lane
+        return lane
+
+    async def _finish(self, batch: _Batch, *, timeout: int, acks: int) -> Fields:
+        lane, work, ahead = self._lane(batch), batch.work, None
+        last_sent, last_ended = lane.sent, lane.ended
+        sent, ended = lane.sent, lane.ended = Later[None](), Later[None]()
+        await last_sent
+        if isinstance(work, Append):
+            try:
+                if batch.is_transactional:
+                    work = await self._in_transaction(work)
+                await self._admit(batch, work, timeout, acks)
+                # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
+                if acks and work.origin.producer and lane.is_smooth:
+                    wait = timeout * (1 + len(lane.ahead))
+                    lane.ahead.append(ahead := self._attempt(work, batch.records, wait))
+                    sent.set(None)
+                await last_ended
+                partition = work.partition
+                if work.is_early:
+                    work = await self._append_early(work, batch.records, timeout)
+                else:
+                    work = await self._append(lane, work, batch.records, timeout, ahead)
+                if acks == -1 and batch.log is not None:
+                    await self._leaders.replicated(batch.log, partition, timeout)
+            except ClientError as error:
+                work = _refusal(error)
+        await last_ended
+        code, lane.failure = work.get("error_code"), None
+        if code and batch.successor and issubclass(errors.for_code(code), errors.RetriableError):
+            lane.failure = _Failure(batch.successor, code)
+        if ahead is not None:
+            lane.ahead.remove(ahead)
+        # A new batch must not overtake those that went ahead in vain, and wait for their next attempt.
+        lane.is_smooth = not code and (lane.is_smooth or not lane.ahead)
+        sent.set(None)
+        ended.set(None)
+        return work
+
+    async def _admit(self, batch: _Batch, request: Append, timeout: int, acks: int) -> None:
+        assert batch.log is not None
+        await self._leaders.require_disk(request.partition)
+        if acks == -1:
+            self._leaders.require_in_sync(batch.log, request.partition)
+        await self._leaders.hold_watermark(request.partition)
+        if not request.is_early:
+            await self._make_way(request.partition, timeout)
+
+    async def _make_way(self, partition: int, timeout: int) -> None:
+        if not await self._backlogs.make_way(partition, timeout):
+            raise CodeError(errors.RequestTimedOutError, "earlier batches are not replicated")
+
+    async def _append_early(self, request: Append, records: int, timeout: int) -> Fields:
+        place = self._leaders.ask(Locate(request.partition, is_producer=True), SECOND)
+        taken = await self._backlogs.add(request, records, timeout)
+        if isinstance(taken, Failed):
+            raise CodeError(_REFUSALS.get(taken.problem, errors.RequestTimedOutError), str(taken))
+        start = place.value.start if place.done and isinstance(place.value, Place) else -1
+        return {"base_offset": taken.offset, "log_start_offset": start, EARLY: taken}
+
+    async def _in_transaction(self, request: Append) -> Append:
+        roles = self._topics.roles(request.partition)
+        if roles and roles.leader != self._topics.brokers.node:
+            raise CodeError(_NOT_LEADER)
+        holder = Holder(request.origin.producer, request.origin.epoch)
+        if not (number := await self._admin.transactions.open_in(holder, request.partition)):
+            raise CodeError(errors.InvalidTxnStateError, "the partition is not in the transaction")
+        return replace(request, origin=replace(request.origin, transaction=number))
+
+    def _attempt(self, request: Append, records: int, timeout: int) -> _Attempt:
+        # Without a producer id, only the client may decide to try again.
+        appended = self._leaders.ask(request, SECOND if request.origin.producer else timeout)
+        self._backlogs.track(request, records, appended)
+        return _Attempt(
+            appended, self._leaders.ask(Locate(request.partition, is_producer=True), SECOND)
+        )
+
+    async def _append(
+        self, lane: _Lane, request: Append, records: int, timeout: int, ahead: _Attempt | None
+    ) -> Fields:
+        """Store the oldest batch of a lane. `ahead` is its first attempt, if that is under way."""
+        router, has_id = self._admin.session.router, bool(request.origin.producer)
+        loop, partition, in_doubt, pause = router.loop, request.partition, False, MS
+        # A batch that comes a second time without its predecessor is a real gap.
+        missing = lane.failure
+        if missing and missing.successor != replace(request.origin, transaction=0):
+            missing = None
+        request, deadline = replace(request, is_next=not missing), loop.now + timeout
+        attempt = ahead or self._attempt(request, records, timeout)
+        while isinstance(reply := await attempt.appended, Failed):
+            lane.is_smooth = False
+            if not (in_doubt or reply.problem.is_definite):
+                in_doubt = True
+                request = replace(request, tried_from=router.reached.get(partition, 0))
+            is_gap = reply.problem in _GAPS
+            is_final = reply.problem in _REFUSALS or loop.now >= deadline
+            if is_gap and attempt is ahead:  # its predecessor may have been stored since
+                is_final = False
+            if is_final or (in_doubt and not has_id):
+                kind = _REFUSALS.get(reply.problem, _NOT_LEADER)
+                if is_gap and missing:
+                    kind = errors.for_code(missing.code)
+                # Clients take most codes as proof that the batch is not in the log.
+                raise CodeError(errors.RequestTimedOutError if in_doubt else kind, str(reply))
+            await loop.sleep(pause)
+            pause = min(2 * pause, 100 * MS)
+            await self._make_way(partition, deadline - loop.now)
+            attempt = self._attempt(request, records, max(SECOND, deadline - loop.now))
+        assert isinstance(reply, Done)
+        router.reached[partition], place = reply.offset, await attempt.place
+        start = place.start if isinstance(place, Place) else -1
+        return {"base_offset": reply.offset, "log_start_offset": start}
+
+
+def _code_for(request: Any, code: int) -> int:
+    """Return the code that Kafka gives for the version and the `acks` of a request."""
+    if code == errors.KafkaStorageError.errno and request.version < _STORAGE_ERROR_SINCE:
+        return int(_NOT_LEADER.errno)
+    if code == errors.NotEnoughReplicasError.errno and request.acks != -1:
+        return int(errors.RequestTimedOutError.errno)
+    if code == errors.InvalidTxnStateError.errno and request.version >= _ABORTABLE_SINCE:
+        return int(errors.TransactionAbortableError.errno)
+    return code
+
+
+def _check_request(request: Any, header: Header) -> None:
+    """Raise `CodeError` for what Kafka refuses in any topic."""
+    if request.acks not in (-1, 0, 1):
+        raise CodeError(errors.InvalidRequiredAcksError, "acks must be -1, 0 or 1")
+    if header.is_transactional and request.transactional_id is None:
+        text = "a batch of a transaction needs the transactional id in its request"
+        raise CodeError(errors.TransactionalIdAuthorizationFailedError, text)
+    if header.codec == Format.CODEC_ZSTD and request.version < _ZSTD_SINCE:
+        raise CodeError(errors.UnsupportedCompressionTypeError, "zstd needs Produce 7 or later")
+    if header.records and (header.base_offset or header.last_offset_delta != header.records - 1):
+        raise CodeError(
+            errors.InvalidRecordError, "a batch must number its records consecutively from 0"
+        )
+
+
+def _check_keys(log: LogSpec, records: list[Record]) -> None:
+    if log.compact and (places := [n for n, x in enumerate(records) if x.key is None]):
+        raise _RecordsError(f"a record needs a key, because {log.name} is compacted", places)
+
+
+def _stamp(log: LogSpec, records: list[Record]) -> int:
+    """Return the time for LogAppendTime, or -1. Raises `CodeError` if a time that stays is too far from now."""
+    values, now_ms = configs.defaults(log) | configs.own(log), time.time_ns() // MS
+    if values["message.timestamp.type"] == "LogAppendTime":
+        return now_ms
+    times = [x.time_ms for x in records if x.time_ms] or [now_ms]
+    for side, distance in ("before", now_ms - min(times)), ("after", max(times) - now_ms):
+        if distance > int(values[name := f"message.timestamp.{side}.max.ms"]):
+            text = f"a timestamp is {distance} ms {side} now, and {name} of {log.name} is {values[name]}"
+            raise CodeError(errors.InvalidTimestampError, text)
+    return -1
+
+
+def _refusal(error: ClientError) -> Fields:
+    places = error.places if isinstance(error, _RecordsError) else ()
+    return {
+        "error_code": code_of(error, wrong=errors.InvalidRequestError, later=_NOT_LEADER),
+        "error_message": str(error),
+        "record_errors": [
+            {"batch_index": place, "batch_index_error_message": str(error)} for place in places
+        ],
+    }

@@ -1,0 +1,251 @@
+"""The server behind one Kafka port.
+
+As in Kafka, a connection has one request in work at a time. A thread does that work, so it may wait.
+Only Produce is read ahead, so that a producer does not wait for each sync in turn.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import fcntl
+import struct
+import termios
+import time
+import traceback
+from collections import deque
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import lru_cache, partial
+from typing import Any, Final
+
+from kafka.protocol import metadata as m
+from kafka.protocol import producer as p
+
+from cluster.client.api import set_timeout
+from cluster.client.connections import hardware_margin_s
+from cluster.client.dlog.admin import Admin
+from cluster.common.files.early_acks import EarlyAcks
+from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.external.proxy.guard import Guard
+from cluster.external.proxy.listener import Door, has_hung_up
+from cluster.services.common.activity import Activity
+from cluster.services.common.gateway_process import Port
+from cluster.services.kafka.audit import check_answer, codes_in
+from cluster.services.kafka.backlog import Backlogs
+from cluster.services.kafka.leaders import Leaders
+from cluster.services.kafka.records import EARLY, NEWEST_VERSION, OLDEST_VERSION, Records
+from cluster.services.kafka.requests import Broker, Connection
+from cluster.services.kafka.wire import Fields, framed
+from node.console import say
+from node.limits import MIB
+from node.process.memory import keep_freed_memory
+
+REQUEST_BYTES_MAX: Final = 100 * MIB
+"""As in Kafka. A batch that is too large gets its error code, and does not end the connection."""
+CONNECTIONS_MAX: Final = 1_024
+"""On one port. Each may have a thread."""
+AHEAD_MAX: Final = 3
+"""Produce requests that may be in work when a connection begins another one."""
+TIMEOUT_S: Final = 3.0
+"""For a request to the cluster. After that, the client gets an error, and tries again."""
+
+_PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
+_SMALL_TALK: Final = tuple(
+    struct.pack(">h", x.API_KEY) for x in (m.ApiVersionsRequest, m.MetadataRequest)
+)
+_say_once: Final = lru_cache(64)(say)
+"""A client may repeat its mistake twenty times a second."""
+
+
+class _Reader(asyncio.StreamReader):
+    """Counts the bytes that have arrived and that `readexactly` has not returned yet."""
+
+    unread = 0
+
+    def feed_data(self, data: Any) -> None:
+        self.unread += len(data)
+        super().feed_data(data)
+
+    async def readexactly(self, n: int) -> bytes:
+        data = await super().readexactly(n)
+        self.unread -= n
+        return data
+
+
+def _is_quiet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
+    """Tell whether no further request has arrived."""
+    assert isinstance(reader, _Reader)
+    if writer.is_closing() or reader.unread:
+        return False
+    return not any(fcntl.ioctl(writer.get_extra_info("socket"), termios.FIONREAD, bytes(4)))
+
+
+class _Produced:
+    """The Produce requests of one connection, and the responses that it still owes, in their order."""
+
+    def __init__(self, records: Records, writer: asyncio.StreamWriter) -> None:
+        self._records, self._writer = records, writer
+        self._tasks: deque[asyncio.Task[None]] = deque()
+
+    def begin(self, frame: bytes, error_code: int) -> tuple[Any, Future[Fields]]:
+        """Decode a request and start its work. It may block, and raises for a malformed request."""
+        if not OLDEST_VERSION <= (version := int.from_bytes(frame[2:4])) <= NEWEST_VERSION:
+            raise ValueError(f"version {version} of Produce is not supported")
+        request = p.ProduceRequest.decode(frame, version=version, header=True)
+        outcome = self._records.begin(request, error_code)
+        if not error_code:
+            outcome.add_done_callback(lambda done: check_answer("Produce", done.result()))
+        return request, outcome
+
+    def add(self, request: Any, outcome: Future[Fields]) -> None:
+        earlier = list(self._tasks)
+        self._tasks.append(asyncio.create_task(self._respond(request, outcome, earlier)))
+
+    async def wait(self, left: int = 0) -> None:
+        """Wait until at most so many are owed."""
+        while len(self._tasks) > left:
+            await self._tasks.popleft()
+
+    async def _respond(
+        self, request: Any, outcome: Future[Fields], earlier: list[asyncio.Task[None]]
+    ) -> None:
+        try:
+            fields = await asyncio.wrap_future(outcome)
+            for task in earlier:
+                await task
+            for taken in fields.pop(EARLY):
+                # With acks=0, a producer takes silence for success.
+                if not (request.expect_response() and self._writer.is_closing()):
+                    taken.slot.acknowledge(taken.total)
+            if request.expect_response():
+                number = request.header.correlation_id
+                self._writer.write(framed(p.ProduceResponse, request.version, number, fields))
+            elif any(codes_in(fields)):
+                self._writer.close()  # with acks=0, Kafka reports an error by hanging up
+        except Exception:
+            self._writer.close()  # `wait` raises it
+            raise
+
+
+class KafkaServer:
+    """See `cluster.services.common.gateway_process.Server`."""
+
+    def __init__(self, port: Port) -> None:
+        keep_freed_memory()
+        self._port = port
+        self._broker = Broker(Admin(port.endpoints, TIMEOUT_S), port.node, port.spec)
+        self._threads = ThreadPoolExecutor(CONNECTIONS_MAX, "kafka")
+        session, topics = self._broker.admin.session, self._broker.topics
+        leaders, acks = Leaders(session, topics), EarlyAcks(port.run_dir, port.node)
+        self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
+        self._connections = 0
+        self._activity = Activity(port.run_dir, port.node)
+        self._door = Door(
+            port.faults,
+            Guard(port.run_dir, port.spec.open_to),
+            lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve),
+        )
+        self._running_since = port.frame.node(port.node).process.since_unix_ms
+
+    def see(self, frame: ClusterFrame) -> None:
+        """Take the newest frame."""
+        admin = self._broker.admin
+        admin.timeout = TIMEOUT_S + hardware_margin_s(admin.endpoints, MIB)
+        set_timeout(admin.map, admin.timeout)
+        self._broker.brokers.see(frame, self._port.numbers)
+        since = frame.node(self._port.node).process.since_unix_ms
+        # After a freeze, other brokers have coordinated our groups.
+        self._broker.give_up(everything=since != self._running_since)
+        self._running_since = since
+
+    async def start(self, port: int) -> None:
+        """Listen. Raises OSError."""
+        await self._door.open(port)
+
+    async def _answer(
+        self,
+        connection: Connection,
+        frame: bytes,
+        stream: tuple[asyncio.StreamReader, asyncio.StreamWriter],
+        produced: _Produced,
+    ) -> bool:
+        """Answer one request, unless a fault hits it. Return False if its response is lost.
+
+        Only a response without an error is lost or replaced, so the proof of the fault counts no refused request.
+        """
+        in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
+        faults, rule = self._port.faults, None
+        if faults.rules:
+            kind, has_reply = connection.kind(frame)
+            topics = {""}
+            if any(x.topic and kind in x.requests for x in faults.rules):
+                topics |= await in_thread(connection.topics, frame)
+            rule = faults.request(kind, has_reply=has_reply, concerns=lambda x: x.topic in topics)
+        code = KAFKA_ERRORS[rule.error] if rule and rule.effect == "fail" else 0
+        after = None if code else rule
+
+        def is_hit(fields: Fields) -> bool:
+            return after is not None and not any(codes_in(fields)) and faults.strike(after)
+
+        if frame.startswith(_PRODUCE):
+            request, outcome = await in_thread(produced.begin, frame, code)
+            if not (was_hit := after is not None and is_hit(await asyncio.wrap_future(outcome))):
+                produced.add(request, outcome)
+                return True
+            await produced.wait()
+            response = b""  # the fault replaces it
+        else:
+            fields, response = await in_thread(connection.answer, frame, code)
+            was_hit = is_hit(fields)
+        if after is not None and was_hit:
+            if after.effect == "lose-reply":
+                return False
+            _, response = await in_thread(connection.answer, frame, KAFKA_ERRORS[after.error])
+        now = time.monotonic()
+        if _is_quiet(*stream):
+            connection.quiet_at = now
+        stream[1].write(response)
+        return True
+
+    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        records = Records(self._broker.admin, self._broker.topics, self._backlogs)
+        connection, produced = Connection(self._broker, self._backlogs), _Produced(records, writer)
+        try:
+            while True:
+                size = int.from_bytes(await reader.readexactly(4))
+                if size > REQUEST_BYTES_MAX:
+                    raise ValueError(
+                        f"the request has {size:,} bytes; the limit is {REQUEST_BYTES_MAX:,}"
+                    )
+                frame = await reader.readexactly(size)
+                is_produce = frame.startswith(_PRODUCE)
+                await produced.wait(AHEAD_MAX if is_produce else 0)
+                # Such a client repeats its requests elsewhere. Only with acks=0 does it rely on old ones.
+                if writer.is_closing() or (has_hung_up(writer) and not is_produce):
+                    return
+                is_talk = frame.startswith(_SMALL_TALK)
+                with self._activity.small_talk() if is_talk else self._activity.request():
+                    if not await self._answer(connection, frame, (reader, writer), produced):
+                        break
+                await writer.drain()
+            while await reader.read(MIB):  # responses keep their order, so no later one can follow
+                pass
+        finally:
+            await produced.wait()
+
+    async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self._connections += 1
+        try:
+            if self._connections > CONNECTIONS_MAX:
+                raise ValueError(f"the limit of {CONNECTIONS_MAX} connections is reached")
+            with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
+                await self._converse(reader, writer)
+        except (
+            Exception
+        ) as error:  # the decoder raises errors of many kinds; one client must not end all
+            place = traceback.extract_tb(error.__traceback__)[-1]
+            _say_once(f"kafka gateway: a connection is closed: {error!r} in {place.name}")
+        finally:
+            self._connections -= 1
+            writer.close()

@@ -1,0 +1,118 @@
+"""Reads the fields of JSON records and chooses their types, for tables, views and files alike."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import re
+import sys
+from collections import Counter, defaultdict
+from collections.abc import Iterable
+from typing import Any, Final
+
+import msgspec
+
+from cluster.services.sql.catalog import Columns, Kind
+
+EXACT_MAX: Final = 1 << 53
+"""A float holds every integer up to this one."""
+_KINDS: Final[dict[type, Kind]] = {int: "int", float: "float", str: "text", bool: "bool"}
+_FIELDS: Final = msgspec.json.Decoder(dict[str, Any])
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+
+
+def text_of(value: str | bytes) -> str:
+    """Return a record without its byte order mark. Bytes of an unknown encoding become surrogates."""
+    content = value.encode() if isinstance(value, str) else value
+    encoding = json.detect_encoding(content)
+    return content.decode(encoding, "surrogateescape" if "utf-8" in encoding else "replace")
+
+
+def object_of(value: str | bytes) -> dict[str, Any] | None:
+    """Return the fields of a JSON object, or None for any other value.
+
+    A NaN or a string in an unknown encoding does not hide the other fields.
+    """
+    with contextlib.suppress(ValueError, RecursionError):
+        return _FIELDS.decode(value)
+    text = text_of(value).strip()
+    if text.startswith("{"):
+        with contextlib.suppress(ValueError, RecursionError):
+            return dict(json.loads(text, strict=False))
+    return None
+
+
+def is_unicode(text: str) -> bool:
+    """Tell whether a string can be encoded as UTF-8."""
+    return text.isascii() or not _SURROGATE.search(text)
+
+
+def is_storable(value: object) -> bool:
+    """Tell whether strict JSON can hold a value from `object_of`."""
+    try:
+        json.dumps(value, allow_nan=False, ensure_ascii=False).encode()
+    except ValueError, RecursionError:
+        return False
+    return True
+
+
+def kinds_in(objects: Iterable[dict[str, Any]]) -> Columns:
+    """Choose a type for each field that has numbers, strings or booleans.
+
+    A number becomes a float, because a later one may have a fraction. Only an id that is too long for a float
+    becomes an int. A field has the type of its first value, unless numbers are at least as frequent.
+    """
+    seen, long = defaultdict[str, Counter[Kind]](Counter), set[str]()
+    for fields in objects:
+        for name, value in fields.items():
+            if kind := _KINDS.get(type(value)):
+                seen[name]["float" if kind == "int" else kind] += 1
+                if kind == "int" and abs(value) > EXACT_MAX and -(1 << 63) <= value < 1 << 63:
+                    long.add(name)
+    columns: Columns = {}
+    for name, counts in seen.items():
+        first = next(iter(counts))
+        is_numeric = counts["float"] >= counts[first]
+        columns[name] = ("int" if name in long else "float") if is_numeric else first
+    return columns
+
+
+def typed(kind: Kind, value: Any) -> tuple[Any, str]:
+    """Return a value as its column holds it, and the problem with it, if any. Text holds every value.
+
+    Segments store these sentences, and `misfits` reads them.
+    """
+    own = _KINDS.get(type(value))
+    if value is None:
+        return None, ""
+    if kind == "text" != own:
+        return _escaped(
+            json.dumps(value, ensure_ascii=False)
+        ), "is not a string, and is read as text"
+    if kind == "text" and not is_unicode(value):
+        return _escaped(value), "is not UTF-8, and is read with escapes"
+    if own == "float" and not math.isfinite(value):
+        return None, "is NaN or infinite, and is read as NULL"
+    if own == kind != "int":
+        return value, ""
+    if kind in ("int", "float") and own in ("int", "float"):
+        return _number(kind, value)
+    return (
+        None,
+        f"is not {'true or false' if kind == 'bool' else f'of type {kind}'}, and is read as NULL",
+    )
+
+
+def _escaped(text: str) -> str:
+    return text.encode(errors="backslashreplace").decode()
+
+
+def _number(kind: Kind, value: float) -> tuple[float | None, str]:
+    if kind == "float" and abs(value) <= sys.float_info.max:
+        return float(value), "" if float(
+            value
+        ) == value else "is too long for a float, and is rounded"
+    if kind == "int" and -(1 << 63) <= value < 1 << 63 and value == int(value):
+        return int(value), ""
+    return None, f"does not fit the type {kind}, and is read as NULL"

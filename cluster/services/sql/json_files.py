@@ -1,0 +1,345 @@
+"""Copies JSON lines and arrays into one file of lines, in which each field has one type."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import math
+import re
+from collections import Counter, defaultdict
+from collections.abc import Iterator
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any, BinaryIO, Final, NamedTuple
+
+import msgspec
+
+from cluster.common.text.plain import (
+    DEPTH_MAX,
+    LINE_CHARACTERS_MAX,
+    PIECE_BYTES,
+    TextError,
+    check_depth,
+    lines_of,
+)
+from cluster.services.sql.catalog import Columns, Kind
+from cluster.services.sql.dates import LOCAL_DATE, conversion
+from cluster.services.sql.fields import (
+    EXACT_MAX,
+    is_storable,
+    is_unicode,
+    kinds_in,
+    object_of,
+    typed,
+)
+from cluster.services.sql.listing import Listing, check_keys
+from cluster.services.sql.misfits import REFUSAL
+from cluster.services.sql.unpack import unpacked_text
+
+_DATE: Final = re.compile(LOCAL_DATE)
+_DATE_SAMPLE: Final = 1_000
+"""So many texts of each field are examined."""
+_NEXT: Final = re.compile(r"\S|\Z")
+_DECODER: Final = json.JSONDecoder(strict=False)
+_TOKEN_MAX: Final = 16
+"""A word, a number or an escape that is cut off gives an error within so many characters of the cut."""
+
+
+class Converted(NamedTuple):
+    """What a reader must know about a copy."""
+
+    warnings: list[str]
+    numbers: set[str]
+    """The fields that have numbers. NaN and the infinities are strings in the copy."""
+    unfit: list[str]
+    """Those of them that also have other values. Such a cell is NULL, and a field named by `REFUSAL` says why."""
+
+
+def convert_json(paths: Listing, target: Path) -> Converted:
+    """Give each top-level field one type. Raises `TextError`, OSError."""
+    types = _Types()
+    for path in paths:
+        types.add(path)
+    check_keys(paths, types.names)
+    while True:  # a field that turns out to need text starts the copy again
+        kinds = dict(types.kinds)
+        with target.open("wb") as file:
+            warnings = [x for path, keys in paths.items() for x in _append(path, keys, types, file)]
+        if kinds == types.kinds:
+            return Converted(warnings, set(types.numbers()), sorted(types.unfit))
+
+
+def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> list[str]:
+    kinds, mixed, disputed = (
+        types.kinds,
+        types.nested.mixed() | types.nested.rounded(),
+        types.disputed(),
+    )
+    counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
+    start, dates, numbers = file.tell(), _Dates(), types.numbers()
+    for number, line, fields in _objects(path):
+        dates.add({x: y for x, y in fields.items() if x not in numbers}, number)
+        if repeated := _repeated(line):
+            reason = f'"{repeated[0]}" is repeated in one object; rename or remove one'
+            raise TextError(path, reason, line=number)
+        refusals = {}
+        for name, value in fields.items():
+            problem = ""
+            if name in numbers:
+                fields[name], reason = _number(numbers[name], value)
+                if reason:
+                    types.unfit.add(name)
+                    refusals[REFUSAL(name)] = (
+                        f'{path}: line {number}: "{name}" {reason}. Leave out the column or the row,'
+                        " replace the value with null, or quote each value of the field and use TRY_CAST"
+                    )
+            elif name in kinds and name not in disputed:
+                fields[name], problem = typed(kinds[name], value)
+                if problem and kinds[name] != "text":
+                    kinds[name] = "text"
+            elif not is_storable(value):
+                fields[name], problem = typed("text", value)
+                kinds[name] = "text"
+            elif (name in mixed or name in disputed) and not isinstance(value, str | None):
+                fields[name] = msgspec.json.encode(value).decode()
+                problem = (
+                    "has another type in another file, and is read as text"
+                    if name in disputed
+                    else "holds values of different types, and is read as JSON text"
+                )
+            if problem:
+                counts[name, problem] += 1
+                first.setdefault((name, problem), number)
+        file.write(msgspec.json.encode(fields | keys | refusals) + b"\n")
+    if file.tell() == start:
+        raise TextError(path, "it is empty")
+    return [
+        f'{path}: the field "{name}" {problem} (lines: {count:,}, first: {first[name, problem]})'
+        for (name, problem), count in counts.items()
+    ] + [f"{path}: {warning}" for warning in dates.warnings()]
+
+
+def _number(kind: Kind, value: Any) -> tuple[Any, str]:
+    """Return a value as a column of numbers holds it, and the reason if it cannot."""
+    if kind == "float" and type(value) is float and not math.isfinite(value):
+        return str(value), ""
+    if type(value) is int and abs(value) <= EXACT_MAX:
+        return value, ""
+    cell, problem = typed(kind, value)
+    if not problem:
+        return cell, ""
+    if type(value) in (int, float):
+        return None, f"has no exact value in a column of the type {kind}"
+    return None, "is not a number, but other values of the field are"
+
+
+class _Dates:
+    """Finds the fields in which at least a third of the texts are dates in a local form."""
+
+    def __init__(self) -> None:
+        self._texts, self._dates = Counter[str](), Counter[str]()
+        self._first: dict[str, tuple[str, int]] = {}
+
+    def add(self, fields: dict[str, Any], line: int) -> None:
+        for name, value in fields.items():
+            if type(value) is str and value and self._texts[name] < _DATE_SAMPLE:
+                self._texts[name] += 1
+                if _DATE.fullmatch(value):
+                    self._dates[name] += 1
+                    self._first.setdefault(name, (value, line))
+
+    def warnings(self) -> list[str]:
+        return [
+            f'the field "{name}" is read as text, so dates such as {value[:40]!r} in line {line} also'
+            f" sort as text; use {conversion(value)}"
+            for name, (value, line) in self._first.items()
+            if 3 * self._dates[name] >= self._texts[name]
+        ]
+
+
+class _Types:
+    """The types of the fields in all files of a table."""
+
+    def __init__(self) -> None:
+        self.names: dict[str, Path] = {}
+        """Each field, with the first file that has it."""
+        self.kinds: Columns = {}
+        self.nested = _NestedTypes()
+        self._seen = defaultdict[str, set[str]](set)
+        """The type that each file by itself gives to a field."""
+        self._numeric, self._long = set[str](), set[str]()
+        self.unfit = set[str]()
+        """See `Converted`."""
+
+    def add(self, path: Path) -> None:
+        """Read a file."""
+        containers = set[str]()
+
+        def objects() -> Iterator[dict[str, Any]]:
+            for _, _, fields in _objects(path):
+                for name, value in fields.items():
+                    self.names.setdefault(name, path)
+                    if type(value) in (dict, list):
+                        containers.add(name)
+                    elif type(value) in (int, float):
+                        self._numeric.add(name)
+                        if (
+                            type(value) is int
+                            and abs(value) > EXACT_MAX
+                            and -(1 << 63) <= value < 1 << 63
+                        ):
+                            self._long.add(name)
+                yield self.nested.add(fields)
+
+        own = kinds_in(objects())
+        for name in containers - own.keys():
+            self._seen[name].add("nested")
+        for name, kind in own.items():
+            self._seen[name].add(kind)
+            self.kinds[name] = kind
+
+    def numbers(self) -> Columns:
+        """Return the fields that have any number. As text, they would compare 9 above 100."""
+        return {name: "int" if name in self._long else "float" for name in self._numeric}
+
+    def disputed(self) -> set[str]:
+        """Return the fields for which the files have no common type."""
+        return {name for name, x in self._seen.items() if len(x) > 1}
+
+
+def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:
+    pieces, begin = unpacked_text(path), ""
+    while not begin.strip() and (piece := next(pieces, None)) is not None:
+        begin += piece
+    split = _items_of if begin.lstrip().startswith("[") else lines_of
+    for number, line in split(chain((begin,), pieces), path):
+        if (fields := object_of(line)) is None or not all(map(is_unicode, fields)):
+            reason = "it is not a JSON object; write one object on each line (JSON Lines), or one array of objects"
+            raise TextError(path, reason, line=number)
+        if line.count("{") + line.count("[") > DEPTH_MAX:
+            check_depth(fields, path, line=number)
+        yield number, line, fields
+
+
+def _items_of(pieces: Iterator[str], path: Path) -> Iterator[tuple[int, str]]:
+    """Yield the first line and the text of each item of an array."""
+    rest = _Rest(pieces, path)
+    rest.take("[")
+    while not rest.take("]"):
+        yield rest.line, rest.value()
+        if rest.next_character() != "]" and not rest.take(","):
+            raise rest.mistake("Expecting ',' or ']'")
+    if rest.next_character():
+        raise rest.mistake("Text follows the array")
+
+
+class _Rest:
+    """The unread part of a JSON array. Only its beginning is in memory."""
+
+    def __init__(self, pieces: Iterator[str], path: Path) -> None:
+        self._pieces, self._path = pieces, path
+        self._text, self._at = "", 0
+        self.line = self._column = 1
+
+    def next_character(self) -> str:
+        """Skip white space, and return the character after it; "" at the end."""
+        while True:
+            found = next(_NEXT.finditer(self._text, self._at))
+            self._advance(found.start())
+            if found[0] or not self._extend():
+                return found[0]
+
+    def take(self, character: str) -> bool:
+        """Skip a character if it comes next."""
+        if is_next := self.next_character() == character:
+            self._advance(self._at + 1)
+        return is_next
+
+    def value(self) -> str:
+        """Take the text of one value."""
+        while True:
+            try:
+                end = _DECODER.raw_decode(self._text, self._at)[1]
+            except json.JSONDecodeError as error:
+                is_cut = "Unterminated" in error.msg or len(self._text) - error.pos < _TOKEN_MAX
+                if is_cut and self._extend():
+                    continue
+                self._advance(error.pos)
+                raise self.mistake(error.msg) from None
+            except ValueError, RecursionError:
+                reason = "an item is nested too deeply, or has a huge number"
+                raise TextError(self._path, reason, line=self.line) from None
+            value = self._text[self._at : end]
+            self._advance(end)
+            return value
+
+    def mistake(self, what: str) -> TextError:
+        """Return the error for the current place."""
+        reason = f"it is not a JSON array: {what} (column {self._column})"
+        return TextError(self._path, reason, line=self.line)
+
+    def _advance(self, to: int) -> None:
+        if lines := self._text.count("\n", self._at, to):
+            self.line, self._column = self.line + lines, to - self._text.rindex("\n", self._at, to)
+        else:
+            self._column += to - self._at
+        self._at = to
+
+    def _extend(self) -> bool:
+        """Double the unread text, so that parsing it again takes linear time in all."""
+        size = len(self._text) - self._at
+        if size > LINE_CHARACTERS_MAX:
+            reason = f"an item is longer than the limit of {LINE_CHARACTERS_MAX:,} characters"
+            raise TextError(self._path, reason, line=self.line)
+        if more := list(islice(self._pieces, 1 + size // PIECE_BYTES)):
+            self._text, self._at = "".join((self._text[self._at :], *more)), 0
+        return bool(more)
+
+
+def _repeated(line: str) -> list[str]:
+    """Return each name that has different values in one object of the line."""
+    names: list[str] = []
+
+    def look(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
+        if len(last := dict(pairs)) < len(pairs):
+            names.extend(name for name, value in pairs if value != last[name])
+        return last
+
+    with contextlib.suppress(ValueError, RecursionError):  # `object_of` decides what is readable
+        json.loads(line, strict=False, object_pairs_hook=look)
+    return names
+
+
+class _NestedTypes:
+    """The types at each place inside lists and objects. The engine needs one type for each place."""
+
+    def __init__(self) -> None:
+        self._types = defaultdict[tuple[str, ...], set[type]](set)
+        self._long = set[tuple[str, ...]]()
+
+    def add(self, fields: dict[str, Any]) -> dict[str, Any]:
+        """Look at the fields of a line, and return them."""
+        rest: list[tuple[tuple[str, ...], Any]] = [
+            ((name,), x) for name, x in fields.items() if type(x) in (dict, list) and is_storable(x)
+        ]
+        while rest:
+            place, value = rest.pop()
+            if value is not None:
+                self._types[place].add(type(value))
+            if type(value) is dict:
+                rest += (((*place, name), x) for name, x in value.items())
+            elif type(value) is list:
+                rest += (((*place, "[]"), x) for x in value)
+            elif type(value) is int and abs(value) > EXACT_MAX:
+                self._long.add(place)
+                if not -(1 << 63) <= value < 1 << 63:
+                    self._types[place].add(float)
+        return fields
+
+    def mixed(self) -> set[str]:
+        """Return the top-level fields that have no common type."""
+        return {at[0] for at, x in self._types.items() if len(x) > 1 and x != {int, float}}
+
+    def rounded(self) -> set[str]:
+        """Return the top-level fields in which long integers would become floats."""
+        return {place[0] for place in self._long if float in self._types[place]}

@@ -1,0 +1,252 @@
+"""Plans a query over files: opens those that it names, and gives the keys of their directories a type."""
+
+from __future__ import annotations
+
+import contextlib
+import re
+from collections import defaultdict
+from collections.abc import Container, Iterator
+from dataclasses import dataclass, field
+from itertools import chain, combinations, islice
+from pathlib import Path
+from typing import Final
+
+import datafusion
+import psutil
+import pyarrow as pa
+from sqlglot import exp
+
+from cluster.client.dlog.errors import QueryError
+from cluster.services.sql import overflow
+from cluster.services.sql.files import Files
+from cluster.services.sql.listing import (
+    beside_parquet,
+    check_plain,
+    directory_warnings,
+    is_directory,
+    parquet_files,
+    skipped_warnings,
+    text_files,
+)
+from cluster.services.sql.parquet_files import widened_table, with_every_nan
+from cluster.services.sql.partitions import Keys, comparisons_of
+from cluster.services.sql.rewrites import without_shared_columns
+from cluster.services.sql.s3 import is_address, s3_table
+from cluster.services.sql.stack import with_stack_for
+from cluster.services.sql.syntax import quoted
+from cluster.services.sql.tree import ORDERINGS, Wrap, tree_of, wrapped
+from node.system.machine import usable_cpus
+
+NOT_FOUND: Final = re.compile(r"table '(?:datafusion\.)?(?:public\.)?(.*)' not found", re.S)
+_TEXT_TYPES: Final = (pa.string(), pa.large_string(), pa.string_view())
+_TEXT_CHOICES_MAX: Final = 64
+"""These are all sets of six keys. A wrong query is planned once for each."""
+_OPERANDS_MAX: Final = 100
+"""The engine is asked for the types of at most so many uses of keys."""
+_COUNTS_DAYS: Final = (
+    "the query uses a key such as 20260203 as a number and as a date, so the date would count days"
+    " since 1970; where it is a date, write CAST(key AS DATE)"
+)
+
+
+def plain_engine(threads: int | None, *, spills: bool = True) -> datafusion.SessionContext:
+    """Return an engine that opens no files by itself, except those to which it `spills`."""
+    config = datafusion.SessionConfig().with_target_partitions(threads or usable_cpus())
+    config = config.set("datafusion.execution.parquet.schema_force_view_types", "false")
+    # That check refuses right queries if the optimizer has learnt that a CASE is never NULL.
+    config = config.set("datafusion.execution.skip_physical_aggregate_schema_check", "true")
+    runtime = datafusion.RuntimeEnvBuilder()
+    runtime = runtime.with_disk_manager_os() if spills else runtime.with_disk_manager_disabled()
+    runtime = runtime.with_fair_spill_pool(psutil.virtual_memory().total // 4)
+    return datafusion.SessionContext(config, runtime)
+
+
+@dataclass
+class Planner:
+    """Opens the files of one query, and chooses the types of their directories' keys."""
+
+    context: datafusion.SessionContext
+    files: Files
+    warnings: list[str]
+    only: Container[str] | None
+    tables: dict[str, tuple[datafusion.DataFrame, Keys]] = field(default_factory=dict)
+
+    def plans(self, query: str) -> Iterator[tuple[str, datafusion.DataFrame]]:
+        """Yield the query with each plan that has valid types, first that with the fewest keys as text."""
+        while True:
+            count, errors, is_planned = len(self.tables), [], False
+            for text, as_text, counts_days in self._choices(query):
+                try:
+                    frame = self._planned(text, dict.fromkeys(as_text, pa.string()))
+                    if any(keys.types for _, keys in self.tables.values()):
+                        with_stack_for(text, frame.optimized_logical_plan)  # it checks the types
+                except Exception as error:  # DataFusion raises plain exceptions
+                    errors.append(error)
+                    if self._opens_missing_table(str(error)):
+                        break
+                else:
+                    if counts_days:
+                        raise QueryError(_COUNTS_DAYS)
+                    known, is_planned = len(self.warnings), True
+                    for name, (_, keys) in self.tables.items():
+                        self.warnings += keys.warnings(name, as_text)
+                    yield text, frame
+                    del self.warnings[known:]
+            if is_planned:
+                return
+            if count < len(self.tables):
+                continue
+            try:
+                plain = without_shared_columns(query, self.context)
+            except QueryError as error:
+                if self._opens_missing_table(str(error.__cause__)):
+                    continue
+                plain = query
+            if plain == query:
+                raise errors[0]
+            query = plain
+
+    def _opens_missing_table(self, error: str) -> bool:
+        found, keys = NOT_FOUND.search(error), Keys()
+        if (
+            not found
+            or found[1] in self.tables
+            or (self.only is not None and found[1] not in self.only)
+        ):
+            return False
+        self.tables[found[1]] = (
+            _file_table(found[1], self.context, self.files, self.warnings, keys),
+            keys,
+        )
+        return True
+
+    def _planned(self, query: str, types: dict[str, pa.DataType]) -> datafusion.DataFrame:
+        for name, (rows, keys) in self.tables.items():
+            self.context.deregister_table(quoted(name))
+            self.context.register_view(quoted(name), keys.typed(rows, query, types))
+        return self.context.sql_with_options(query, overflow.READING)
+
+    def _choices(self, query: str) -> Iterator[tuple[str, frozenset[str], bool]]:
+        """Yield the query, the keys that are text, and whether a number is taken for a date.
+
+        A key that is also a number gets casts.
+        """
+        typed = [(x, keys) for _, keys in self.tables.values() for x in keys.types]
+        if not typed:
+            yield query, frozenset(), False
+            return
+        tree = tree_of(query)
+        named = {x.name.lower() for x in (tree or exp.Null()).find_all(exp.Identifier)}
+        names = sorted({x for x, _ in typed if x.lower() in named or not tree})
+        days = {x for x, keys in typed if x in keys.days}
+        subsets = chain.from_iterable(combinations(names, n) for n in range(len(names) + 1))
+        choices = [*map(frozenset, islice(subsets, _TEXT_CHOICES_MAX)), frozenset(dict(typed))]
+        needed, plain, cast = self._uses(query, tree, typed) if tree else (days, query, query)
+        for as_text in dict.fromkeys(x | needed for x in choices):
+            if not self._date_error(plain, as_text, days - as_text):
+                yield plain, as_text, False
+        for as_text in choices if needed or days else []:
+            error = self._date_error(cast, as_text, days - as_text)
+            adds_days = "arithmetic" in error or "temporal operation" in error
+            yield cast, as_text, bool(error) and not adds_days
+
+    def _uses(
+        self, query: str, tree: exp.Expr, typed: list[tuple[str, Keys]]
+    ) -> tuple[set[str], str, str]:
+        """Return the keys that a query uses as text, the query for them as text, and that for typed keys.
+
+        The tree finds the uses by name. The engine's types tell which of them are other columns.
+        """
+        self._planned("SELECT 1", {})
+        schemas = [
+            self.context.table(quoted(x)).schema() for x in self.context.catalog().schema().names()
+        ]
+        texts = {x.name.lower() for schema in schemas for x in schema if x.type in _TEXT_TYPES}
+        uses = [(key, x) for key, keys in typed for x in keys.text_uses(key, tree, texts)]
+        periods = {x for x, keys in typed if x in keys.periods or x in keys.days}
+        pairs = [
+            x for key in sorted(periods) for x in comparisons_of(key, tree) if not x[1].is_number
+        ]
+        asked = [x for _, x in uses if x.key in ("column", "bracket", "dot")]
+        asked += [
+            x for pair in pairs if not pair[1].is_string for x in pair if x.arg_key != "query"
+        ]
+        types = defaultdict[int, str](str)
+        with contextlib.suppress(Exception), overflow.panics_as_errors():  # then the names decide
+            if 0 < len(asked) <= _OPERANDS_MAX:
+                types |= overflow.types_of(
+                    query, [*{id(x): x for x in asked}.values()], self.context
+                )
+        own = {x: str(keys.types[x]) for x, keys in typed}  # "timestamp[us]" is "Timestamp(µs)"
+        uses = [
+            (key, x)
+            for key, x in uses
+            if own[key].startswith(types[id(x)].lower().partition("(")[0])
+        ]
+        prefixes = [  # as in dt < to_char(now(), '%Y%m')
+            x
+            for x, other in pairs
+            if x.parent
+            and x.parent.key in ORDERINGS
+            and types[id(x)] == "Int64"
+            and "Utf8" in types[id(other)]
+        ]
+        mixed = [
+            x
+            for x, other in pairs
+            if types[id(x)] in ("", "Int64") and "Int" not in types[id(other)]
+        ]
+        mixed += [x for _, x in uses]
+        return set(dict(uses)), _as_text(query, prefixes), _as_text(query, mixed)
+
+    def _date_error(self, query: str, as_text: frozenset[str], days: set[str]) -> str:
+        """The engine takes a key such as 20260203 for days since 1970, but refuses a float. Return that error."""
+        try:
+            if days:
+                types = dict.fromkeys(days, pa.float64()) | dict.fromkeys(as_text, pa.string())
+                with_stack_for(query, self._planned(query, types).execution_plan)
+        except Exception as error:  # DataFusion raises plain exceptions
+            return str(error) if "Float64" in str(error) and "Date" in str(error) else ""
+        return ""
+
+
+def _as_text(query: str, nodes: list[exp.Expr]) -> str:
+    casts = {id(x): Wrap(x, "CAST(", " AS VARCHAR)") for x in nodes if "span" in x.meta}
+    return wrapped(query, casts.values())
+
+
+def _file_table(
+    name: str, context: datafusion.SessionContext, files: Files, warnings: list[str], keys: Keys
+) -> datafusion.DataFrame:
+    if is_address(name):
+        return with_every_nan(s3_table(name, context, warnings, keys))
+    try:
+        check_plain(name)
+        warnings += directory_warnings(name)
+        if paths := text_files(name, warnings):
+            return files.table(context, name, paths, warnings, keys)
+        paths, others = parquet_files(name), beside_parquet(name)
+        if paths:
+            warnings += skipped_warnings(name, others)
+            return with_every_nan(widened_table(context, name, paths, warnings, keys))
+    except OSError as error:
+        raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
+    filled = [x for x in others if x.is_file() and x.stat().st_size and x.name[0] not in "._"]
+    if not filled and (empty := [x for x in others if x.is_file() and x.suffix == ".parquet"]):
+        raise QueryError(f"{name} has no rows and no columns: {empty[-1]} is empty")
+    if not filled and is_directory(name) and "/" in name and any(map(Path.is_dir, others)):
+        raise QueryError(
+            f"{name}: of its subdirectories, only KEY=VALUE ones are read; for all of them, use a"
+            f" pattern such as '{name.rstrip('/')}/**/*.parquet'"
+        )
+    # The engine has more formats, such as Arrow. It also reports a name that stands for nothing.
+    plain = plain_engine(1).enable_url_table()
+    frame = plain.sql(f"SELECT * FROM {quoted(name)}")  # noqa: S608 - the name is quoted
+    if columns := [datafusion.col(quoted(x.name)) for x in frame.schema() if _is_key(x, others)]:
+        keys.add(frame.select(*columns).distinct().to_pylist())
+    return frame
+
+
+def _is_key(column: pa.Field, paths: list[Path]) -> bool:
+    """Tell whether the engine has made a column from the names of directories."""
+    return pa.types.is_dictionary(column.type) and any(f"/{column.name}=" in f"/{x}" for x in paths)

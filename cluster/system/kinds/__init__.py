@@ -1,1 +1,0 @@
-"""The interface of a kind of node, and the loader of kinds. The kinds themselves are in `cluster.kinds`."""

@@ -1,0 +1,234 @@
+"""A client of etcd's HTTP gateway. The members of PySyncObj answer the same requests."""
+
+from __future__ import annotations
+
+import contextlib
+import http.client
+import json
+import threading
+from base64 import b64decode, b64encode
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field, replace
+from typing import Any, Final
+
+from cluster.client.types import (
+    ClientError,
+    DefiniteError,
+    GetResult,
+    IndefiniteError,
+    Range,
+    RangeResult,
+    prefix_end,
+)
+from cluster.common.files.endpoints import HOST
+from node.kv.commands import Opcode, Operation, OutcomeCode
+from node.kv.model import KeyValue
+from node.kv.outcomes import Outcome
+from node.system.waiting import readable
+from wal.common.system import clock
+
+TIMEOUT_S: Final = 1.0
+"""After this time a client gives up, and asks another member next."""
+KEPT_S: Final = 1.0
+"""How long a connection is used. Some faults only strike a new one."""
+_OPERATIONS_MAX: Final = 128
+"""etcd's default limit for the comparisons of a transaction, and for its writes."""
+_BALLAST: Final = b"raftdeck-ballast/"
+_BALLAST_KEYS: Final = 2 * _OPERATIONS_MAX
+"""So an expensive transaction makes every member read up to 128 * 256 = 32,768 keys."""
+
+
+def post(
+    connection: http.client.HTTPConnection, path: str, body: dict[str, Any]
+) -> dict[str, Any] | None:
+    """Send a request; None if it failed or took too long."""
+    try:
+        connection.request("POST", path, json.dumps(body))
+        response = connection.getresponse()
+        content = response.read()
+    except OSError, http.client.HTTPException:
+        return None
+    if response.status != 200:
+        return None
+    document: dict[str, Any] = json.loads(content)
+    return document
+
+
+class Connections:
+    """Keeps connections between requests. Under a fault, each new one makes a proxy list the machine's sockets."""
+
+    def __init__(self, kept_s: float = 0) -> None:
+        self._kept_s = kept_s
+        self._idle: dict[int, list[tuple[float, http.client.HTTPConnection]]] = {}
+        """By port, with the time until which each may be used."""
+
+    def post(
+        self, port: int, path: str, body: dict[str, Any], timeout_s: float
+    ) -> dict[str, Any] | None:
+        """As the function `post`, from any thread. Raises OSError if nothing was sent."""
+        until_s, link = self._take(port, timeout_s)
+        with contextlib.ExitStack() as closing:
+            closing.callback(link.close)
+            answer = post(link, path, body)
+            if answer is not None and link.sock and clock.monotonic() < until_s:
+                self._idle[port].append((until_s, link))
+                closing.pop_all()
+        return answer
+
+    def _take(self, port: int, timeout_s: float) -> tuple[float, http.client.HTTPConnection]:
+        idle = self._idle.setdefault(port, [])
+        with contextlib.suppress(IndexError):
+            while True:
+                until_s, link = idle.pop()
+                if clock.monotonic() < until_s and not readable([link.sock], 0):  # not closed
+                    link.sock.settimeout(timeout_s)
+                    return until_s, link
+                link.close()
+        link = http.client.HTTPConnection(HOST, port, timeout_s)
+        link.connect()
+        return clock.monotonic() + self._kept_s, link
+
+    def close(self) -> None:
+        """Close the idle connections."""
+        for idle in self._idle.values():
+            while idle:
+                idle.pop()[1].close()
+
+
+@dataclass(slots=True)
+class _Expense:
+    """What the clients of one cluster share about expensive writes."""
+
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    cheap_until_s: float = 0
+    has_ballast: bool = False
+
+
+@dataclass(slots=True)
+class Gateway:
+    """A `Store` of the members at `ports`. It never repeats a write, because they have no sessions."""
+
+    ports: Sequence[int]
+    _target: int = 0
+    takes_turns: bool = field(default=False, kw_only=True)
+    """Whether each request goes to the next member. Otherwise only a failure changes the member."""
+    timeout_s: float = field(default=TIMEOUT_S, kw_only=True)
+    expensive_percent: int = field(default=0, kw_only=True)
+    """For at most this share of the time, one write is under way with true comparisons that are slow to apply."""
+    connections: Connections = field(default_factory=Connections, kw_only=True)
+    _expense: _Expense = field(default_factory=_Expense, kw_only=True)
+
+    def member(self) -> Gateway:
+        """Return a client of only the member that is asked next."""
+        return self.only(self._target)
+
+    def only(self, place: int) -> Gateway:
+        """Return a client of one of the members."""
+        return replace(self, ports=[self.ports[place % len(self.ports)]], _target=0)
+
+    def ask(self, path: str, **fields: bytes) -> dict[str, Any]:
+        """Send a request. Raises `ClientError`."""
+        return self.send(path, encoded(**fields))
+
+    def send(self, path: str, body: dict[str, Any]) -> dict[str, Any]:
+        """Send a request whose fields are encoded already. Raises `ClientError`."""
+        target = self._target
+        if self.takes_turns:
+            self._target = (target + 1) % len(self.ports)
+        try:
+            answer = self.connections.post(self.ports[target], f"/v3/{path}", body, self.timeout_s)
+        except OSError as error:
+            self._target = (target + 1) % len(self.ports)
+            raise DefiniteError(f"not connected: {error}") from None
+        if answer is None:
+            self._target = (target + 1) % len(self.ports)
+            raise IndefiniteError("no answer")
+        return answer
+
+    def put(self, key: bytes, value: bytes) -> Outcome:
+        """Set a key."""
+        with self._padding() as padding:
+            if padding:
+                return self._commit(padding, [{"request_put": encoded(key=key, value=value)}])
+        return Outcome(
+            OutcomeCode.OK, int(self.ask("kv/put", key=key, value=value)["header"]["revision"])
+        )
+
+    def get(self, key: bytes) -> GetResult:
+        """Read a key."""
+        found = self.range(Range(key, key + b"\0"))
+        return GetResult(found.revisions[0], next(iter(found.items), None))
+
+    def range(self, query: Range) -> RangeResult:
+        """Read several keys."""
+        answer = self.ask("kv/range", key=query.start, range_end=query.end)
+        items = tuple(
+            KeyValue(
+                b64decode(item["key"]), b64decode(item.get("value", "")), 0, 0, int(item["version"])
+            )
+            for item in answer.get("kvs", ())
+        )
+        return RangeResult((int(answer["header"]["revision"]),), items, more=False)
+
+    def batch(self, operations: Sequence[Operation]) -> Outcome:
+        """Compare and set several keys in one transaction."""
+        compares, puts = [], []
+        for operation in operations:
+            if operation.opcode != Opcode.CAS:
+                raise DefiniteError("this client's transactions can only compare and set")
+            key, expected, value = operation.body
+            if operation.flags:  # the key must be absent
+                compares.append({"target": "VERSION", "version": 0, **encoded(key=key)})
+            else:
+                compares.append({"target": "VALUE", **encoded(key=key, value=expected)})
+            puts.append({"request_put": encoded(key=key, value=value)})
+        return self.transact(compares, puts)
+
+    def transact(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
+        """Send a transaction whose parts are encoded already."""
+        with self._padding() as padding:
+            return self._commit([*padding[len(compares) :], *compares], steps)
+
+    @contextlib.contextmanager
+    def _padding(self) -> Iterator[list[object]]:
+        """Yield the comparisons that make a write expensive; none if it is an ordinary one.
+
+        etcd also applies a write whose client has given up. Without the pauses, its backlog would grow without end.
+        """
+        began_s, percent, shared = clock.monotonic(), self.expensive_percent, self._expense
+        if not (
+            percent and began_s >= shared.cheap_until_s and shared.lock.acquire(blocking=False)
+        ):
+            yield []
+            return
+        try:
+            yield self._slow_comparisons()
+        finally:
+            shared.cheap_until_s = began_s + (clock.monotonic() - began_s) * 100 / percent
+            shared.lock.release()
+
+    def _slow_comparisons(self) -> list[object]:
+        if not self._expense.has_ballast:
+            puts = [
+                {"request_put": encoded(key=b"%s%d" % (_BALLAST, n))} for n in range(_BALLAST_KEYS)
+            ]
+            try:
+                for first in range(0, _BALLAST_KEYS, _OPERATIONS_MAX):
+                    self._commit([], puts[first : first + _OPERATIONS_MAX])
+            except ClientError as error:
+                raise DefiniteError(f"not sent, because the ballast is missing: {error}") from None
+            self._expense.has_ballast = True
+        span = encoded(key=_BALLAST, range_end=prefix_end(_BALLAST))
+        return [
+            {"target": "VERSION", "result": "LESS", "version": 1 << 50, **span}
+        ] * _OPERATIONS_MAX
+
+    def _commit(self, compares: Sequence[object], steps: Sequence[object]) -> Outcome:
+        answer = self.send("kv/txn", {"compare": compares, "success": steps})
+        code = OutcomeCode.OK if answer.get("succeeded") else OutcomeCode.BATCH_ABORTED
+        return Outcome(code, int(answer["header"]["revision"]))
+
+
+def encoded(**fields: bytes) -> dict[str, str]:
+    """Return fields of bytes as the gateway expects them."""
+    return {name: b64encode(value).decode() for name, value in fields.items()}

@@ -1,0 +1,280 @@
+"""Plays a story of scripts/chaos/: the steps of a scenario, with Python between them, for an audience.
+
+Example:
+    with Stage.open(__doc__, nodes=3) as stage:
+        stage.say("The leader dies.")
+        stage.step(do="node kill leader", expect="writes")
+        stage.show(stage.cluster.faults()[-1])
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import re
+import secrets
+import shlex
+import sys
+import tempfile
+import textwrap
+import time
+from collections.abc import Generator, Iterator
+from pathlib import Path
+from typing import Final, Self
+
+from cluster.client.api import Client
+from cluster.client.types import ClientError
+from cluster.common.arguments import check_type
+from cluster.common.exits import (
+    CommandError,
+    Exit,
+    OperationFailedError,
+    UsageError,
+    WaitTimeoutError,
+)
+from cluster.common.text import widths
+from cluster.common.text.plain import printable
+from cluster.emulator.faults.options import SELECTING, Options
+from cluster.emulator.faults.outcome import outcome
+from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.knobs.joining import is_add
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
+from cluster.emulator.status import elections
+from cluster.emulator.status.catch_up import outcome_text
+from cluster.emulator.status.expected_catch_up import RETURN_OF
+from cluster.emulator.status.tables import headline, lost_quorum
+from cluster.testing.chaos.evidence.record import Evidence, PlayedStep
+from cluster.testing.chaos.play.player import Player
+from cluster.testing.chaos.scenario.checks import check_step
+from cluster.testing.chaos.scenario.commands import Command, is_fault, parse_command
+from cluster.testing.chaos.scenario.script import LEADER_NOT, Scenario, Step
+from node.system import cluster_time
+from wal.common.system.clock import monotonic
+
+TIMEOUT_S: Final = 30.0
+FAULT_S: Final = 600
+"""Time to explain a fault. It ends after this time even if the script is killed."""
+_NODES_MIN: Final = 3
+"""A smaller cluster survives no failure."""
+_POLL_S: Final = 0.05
+_WIDTH: Final = 78
+"""80 columns, less the indentation."""
+
+
+class Stage(Player):
+    """A cluster and an audience. It remembers its acknowledged writes, and reads them back at the end."""
+
+    def __init__(
+        self, cluster: LocalCluster, client: Client, *, waits: bool, fault_s: int | None = FAULT_S
+    ) -> None:
+        """A fault without `--for` ends after `fault_s`; with None, it lasts until a step ends it."""
+        super().__init__(cluster, Evidence(Scenario("story"), secrets.randbits(32)), monotonic)
+        self.cluster = cluster
+        self.client = client
+        self.result = ActionResult("", "", (), {})
+        """The nodes and notes of the latest command."""
+        self._waits = waits
+        self._fault_s = fault_s
+        self._steps = 0
+        self._shown_step = 0
+        self._acked: list[bytes] = []
+
+    @classmethod
+    @contextlib.contextmanager
+    def open(cls, story: str | None, *, nodes: int = 5, power_loss: bool = False) -> Iterator[Self]:
+        """Read the script's arguments, and yield its `Stage`. An error ends the process with a message.
+
+        This stage prints the command of each step as a person would type it, and the nodes that it affected.
+        A new cluster has `nodes` nodes. With the script's option `--nodes` or `--cluster` it can have another
+        number, but not fewer than three, unless `nodes` is that small too.
+        """
+        check_type("nodes", nodes, int, "an int")
+        parser = argparse.ArgumentParser(
+            description=story, epilog="example: %(prog)s --cluster deck"
+        )
+        which = parser.add_mutually_exclusive_group()
+        which.add_argument("-c", "--cluster", help="a running cluster [a new one]")
+        which.add_argument("-n", "--nodes", type=int, help=f"nodes of the new cluster [{nodes}]")
+        parser.add_argument("--auto", action="store_true", help="do not wait for the Enter key")
+        options = parser.parse_args()
+        size = nodes if options.nodes is None else options.nodes
+        try:
+            with (
+                _cluster(
+                    options.cluster, size, min(nodes, _NODES_MIN), power_loss=power_loss
+                ) as cluster,
+                cluster.client() as client,
+            ):
+                stage = cls(cluster, client, waits=sys.stdin.isatty() and not options.auto)
+                stage.tell = stage.show
+                stage.show(
+                    f"{story}\nWatch it in another terminal: raftdeck dash -c {cluster.spec.name}\n"
+                    f"To type a command yourself, add: -c {cluster.spec.name}\n"
+                )
+                try:
+                    stage.write()
+                    yield stage
+                    sys.stdout.write("\nThe script ends all faults, and reads its writes back.\n")
+                    stage._show_command("node heal all")
+                finally:
+                    cluster.node.heal("all")
+                stage.read_back()
+        except (CommandError, ClientError) as error:
+            sys.stderr.write(f"Error: {error}\n")
+            sys.exit(int(getattr(error, "exit_code", Exit.FAILED)))
+        except KeyboardInterrupt, EOFError:
+            sys.exit(int(Exit.INTERRUPTED))
+
+    def step(self, *, do: str = "", name: str = "", expect: str = "") -> None:
+        """Run one step, with these keys of a scenario's `[[step]]`. Raises `CommandError`."""
+        for keyword, text in {"do": do, "name": name, "expect": expect}.items():
+            check_type(keyword, text or "", str, "a str")
+        step = Step(do=do, name=name, expect=expect)
+        check_step(step, self._names.keys() - {""})
+        self._steps += 1
+        playing, began_ms = self.play_step(step, self._steps), cluster_time.unix_ms()
+        try:
+            while True:
+                next(playing)
+                time.sleep(_POLL_S)
+        except StopIteration as end:
+            if end.value is not None:
+                error = WaitTimeoutError if "=" in expect else OperationFailedError
+                raise error(end.value[1]) from None
+        if "=" in expect or expect.startswith((RETURN_OF, LEADER_NOT)):
+            if "=" not in expect:
+                self._show_command("status")
+            frame = self.cluster.frame()
+            for way in filter(None, (part.way_back for part in frame.nodes)):
+                if way.is_over and way.began_unix_ms >= began_ms:
+                    self.show(f"{frame.names(way.node)} {outcome_text(way)}")
+            self.show(headline(frame))
+
+    def say(self, text: str) -> None:
+        """Announce the next step, wait for the presenter, and mark the step in the dashboard's events."""
+        check_type("text", text, str, "a str")
+        shown = "\n".join(widths.wrap(printable(text, keep="\n\t"), 80))
+        sys.stdout.write(f"\n{shown}\n")
+        if self._waits:
+            input("  [Enter] ")
+        self.cluster.mark(text)
+
+    def show(self, text: object) -> None:
+        """Print something that was seen, without long paths. A single line is wrapped, unless it is a command."""
+        shown = str(text)
+        if not shown.startswith("$ "):
+            shown = re.sub(r"(?<!\w)/\S+/(n\d+)", r".../\1", shown)
+            if "\n" not in shown and widths.cells(shown) > _WIDTH:
+                shown = "\n  ".join(widths.wrap(shown, _WIDTH - 2))
+        sys.stdout.write(textwrap.indent(shown, "  ") + "\n")
+        sys.stdout.flush()
+
+    def explain(self) -> None:
+        """Show why the leader was elected. Without a quorum, show which nodes are missing and what to do."""
+        frame = self.cluster.frame()
+        why = elections.explain(frame).why
+        self._show_command("leader why")
+        self.show(lost_quorum(frame) or (f"why: {why}" if why else headline(frame)))
+
+    def wait(self, condition: str) -> None:
+        """Wait for a condition of `status --wait`, and show the cluster."""
+        self.step(expect=condition)
+
+    def write(self, *, key: str = "", value: str = "hello", timeout_s: float = TIMEOUT_S) -> None:
+        """Write a key, by default a new one, and show how long that took."""
+        for keyword, text in {"key": key, "value": value}.items():
+            check_type(keyword, text, str, "a str")
+        key = key or f"story/{secrets.token_hex(4)}"
+        self._show_command(shlex.join(["kv", "put", key, value]))
+        began = monotonic()
+        self.client.put(key.encode(), value.encode(), timeout_s)
+        self._acked.append(key.encode())
+        self.show(f"a write was acknowledged after {(monotonic() - began) * 1000:.0f} ms")
+
+    @contextlib.contextmanager
+    def refused(self) -> Iterator[None]:
+        """Show the error that a block must end with."""
+        try:
+            yield
+        except (ClientError, CommandError) as error:
+            timed_out = isinstance(error, ClientError) and error.timed_out
+            self.show(f"{'timeout' if timed_out else 'refused'}: {error}")
+        else:
+            raise OperationFailedError("this should have been refused, but it succeeded")
+
+    def read_back(self) -> None:
+        """Check every acknowledged write."""
+        self.cluster.wait_for("healthy=all", TIMEOUT_S)
+        for key in self._acked:
+            if self.client.get(key, TIMEOUT_S).item is None:
+                raise OperationFailedError(f"the acknowledged write {key.decode()} is lost")
+        sys.stdout.write(f"\nThe end. All {len(self._acked)} acknowledged writes are there.\n")
+
+    def _show_command(self, line: str) -> None:
+        # Only `open` sets `tell`. A lesson draws its own screen, and must not get these lines.
+        self.tell(f"$ raftdeck {line}")
+
+    def _typed(self, step: Step) -> str:
+        """Return a command with the same effect in a shell, which does not know the names of steps."""
+        if not is_fault(step.do):
+            return step.do.removeprefix("raftdeck ")
+        verb, selector, options = parse_command(step.do)
+        if verb.options.get("for_ms") and "for_ms" not in options:  # its default would end sooner
+            options = {**options, **self._default_duration(step)}
+        peers = {name: self._named(str(options[name])) for name in SELECTING if name in options}
+        return verb.line(self._named(selector), {**options, **peers})
+
+    def _do(self, step: Step, number: int, played: PlayedStep) -> None:
+        if self._shown_step != number:  # a retry does not print the command again
+            self._show_command(self._typed(step))
+            self._shown_step = number
+        super()._do(step, number, played)
+        if is_add(step.do):
+            self.tell(f"added {self._names[step.name]}")
+
+    def _expect(self, what: str) -> Generator[None, None, str]:
+        if "=" in what and not what.startswith("logs "):
+            self._show_command(f"status --wait {shlex.quote(what)}")
+        return super()._expect(what)
+
+    def _announce(self, text: str) -> None:
+        """Print nothing, because `_do` has shown the command."""
+
+    def _default_duration(self, step: Step) -> Options:
+        return {} if self._fault_s is None else {"for_ms": self._fault_s * 1000}
+
+    def _give_up(self, step: Step, error: CommandError) -> None:
+        raise error
+
+    def _report(self, command: Command, result: ActionResult) -> None:
+        self.result = result
+        self.tell(outcome(result, self.evidence.names))
+
+    def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
+        yield
+        try:
+            self.write(timeout_s=seconds)
+        except ClientError as error:
+            self.show(f"the write was not acknowledged: {error}")
+            return False
+        return True
+
+
+@contextlib.contextmanager
+def _cluster(
+    name: str | None, nodes: int, nodes_min: int, *, power_loss: bool
+) -> Iterator[LocalCluster]:
+    too_few = f"this script needs a cluster of {nodes_min} or more nodes"
+    if nodes < nodes_min:
+        raise UsageError(f"--nodes {nodes}: {too_few}")
+    with contextlib.ExitStack() as stack:
+        if name is None:
+            data = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="raftdeck-story-")))
+            spec = ClusterSpec(f"story-{secrets.token_hex(2)}", data, nodes, power_loss=power_loss)
+            cluster = stack.enter_context(LocalCluster.launch(spec))
+        else:
+            cluster = stack.enter_context(LocalCluster.attach(name))
+        if len(cluster.wait_ready(TIMEOUT_S).nodes) < nodes_min:
+            raise UsageError(f"--cluster {name}: {too_few}")
+        yield cluster

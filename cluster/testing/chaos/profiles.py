@@ -1,0 +1,29 @@
+"""What a kind of node gives to the rooms of a test (`cluster.emulator.kind.protocol.Code.profile`)."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+
+from cluster.emulator.kind.names import load_profile
+from cluster.testing.chaos.judge.by_kind import Judge
+from cluster.testing.chaos.plan.by_kind import Planner, Setup
+from cluster.testing.chaos.play.inspector import Inspector
+from cluster.testing.chaos.report.by_kind import Reporter
+from cluster.testing.chaos.scenario.script import Scenario
+
+
+@dataclass(frozen=True, slots=True, kw_only=True)
+class Profile:
+    """Each room loads only its own part. A kind subclasses the parts whose defaults do not fit."""
+
+    planner: Planner = field(default_factory=Planner)
+    setup: Setup = field(default_factory=Setup)
+    inspector: type[Inspector]
+    judge: Judge = field(default_factory=Judge)
+    reporter: Reporter = field(default_factory=Reporter)
+
+
+def profile_of(scenario: Scenario) -> Profile:
+    """Return the profile for the nodes of a scenario."""
+    profile: Profile = load_profile(scenario.kind)
+    return profile

@@ -1,0 +1,13 @@
+"""The workload pn-counter."""
+
+from __future__ import annotations
+
+from cluster.testing.chaos.workloads.base import Client
+from cluster.testing.chaos.workloads.guest.g_counter import GCounter
+
+
+class PnCounter(GCounter):
+    """A counter that also shrinks."""
+
+    def _argument(self, client: Client) -> int:
+        return client.rng.randint(-5, 4)

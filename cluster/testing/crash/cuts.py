@@ -1,0 +1,295 @@
+"""Judges a program under power cuts.
+
+Whatever puts a failure in doubt makes the verdict `unknown`: a check that hangs or contradicts itself, or a check
+that has never passed on anything that the program wrote.
+
+It is also `unknown` if the program changes nothing, if it fails without a fault, if a change is beyond the reach
+of the cuts, or if the time ends before every kind of step was tried.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import closing
+from functools import partial
+from pathlib import Path
+from typing import Final
+
+from cluster.common.exits import UsageError
+from cluster.common.text.plain import printable
+from cluster.external.tracer.disk import Disk
+from cluster.external.tracer.outcomes import Outcome
+from cluster.external.tracer.tree import remove
+from cluster.external.tracer.untested import Gap, Untested
+from cluster.testing.chaos.command import judges
+from cluster.testing.chaos.command.orders import Ending
+from cluster.testing.chaos.command.transcript import OUTPUT
+from cluster.testing.chaos.evidence.crash import Kept
+from cluster.testing.check.finding import Finding, Verdict
+from cluster.testing.crash.cause import Cause, overview
+from cluster.testing.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
+from cluster.testing.crash.context import (
+    ACCEPT_END,
+    ACCEPT_START,
+    CAUSES_MAX,
+    CHECK,
+    CHECK_FACTOR,
+    CHECK_S_MIN,
+    ERRORS,
+    LEFT_CHILDREN,
+    PROGRAM,
+    Context,
+    Progress,
+    after_refusal,
+    hang_advice,
+    outside_notes,
+    quoted,
+)
+from cluster.testing.crash.recording import PRINTED_BYTES_MAX, TRACED_MAX, Cut, Recorder, Recording
+from cluster.testing.crash.scratch import last_lines, last_lines_of
+from cluster.testing.crash.search import Failure, Search
+from cluster.testing.crash.states import State
+from wal.common.system.clock import monotonic
+
+CUTS: Final = "power cuts"
+_SHRINKING_SHARE: Final = 0.25
+"""Of the time limit; it comes on top, and only after a failure."""
+
+
+class PowerCuts:
+    """Runs the program once in the directory that the setup has filled, and checks what each cut can leave."""
+
+    def __init__(self, context: Context, share_max: float = 1) -> None:
+        """The search ends at `share_max` of the time limit, if it has tried each kind of step by then."""
+        self._share_max = share_max
+        self._search_began, self._kinds = 0.0, 0
+        self._context, self._record = context, context.record
+        self._plan, self._seed, self._scratch = context.plan, context.seed, context.scratch
+        self._directory, self._show = context.directory, context.show
+        self._found, self._notes = context.found, context.notes
+        self._side = context.scratch.base / "side"
+
+    def run(self, checker: Checker) -> None:
+        """Add the findings to the context. Raises `UsageError`, `DoubtError` and `CopyError`."""
+        plan, scratch = self._plan, self._scratch
+        with closing(Disk(scratch.directory, self._side, mode="mapped")) as disk:
+            start = State(Cut(0, None, 0, disk.pending().freeze(scratch.base / "start")), Outcome())
+            self._check_start(checker, start)  # its error names the flaws of scripts
+            scratch.scripts.check(plan.command)
+            recorder = Recorder(plan, scratch, disk, self._seed)
+            recording = recorder.run(self._directory / ERRORS, self._show_program)
+        self._judge(recording, checker)
+
+    def _check_start(self, checker: Checker, start: State) -> None:
+        """Check a copy, because a check may change the directory."""
+        directory, aside = self._scratch.directory, self._scratch.base / "aside"
+        directory.rename(aside)
+        start.cut.pending.copy(start.outcome, directory)
+        checked = checker.run(b"", self._plan.limit_s)
+        remove(directory)
+        aside.rename(directory)
+        if checked.answer is not Answer.PASSED:
+            problem = f"the check {checked.ending} without any cut, before the program ran"
+            advice = checked.advice or ACCEPT_START
+            raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
+
+    def _show_program(self, operations: int) -> None:
+        self._show(
+            Progress(self._context.share, f"the program runs: {operations:,} disk operations")
+        )
+
+    def _judge(self, recording: Recording, checker: Checker) -> None:
+        record, printed = self._record, bytes(recording.printed)
+        (self._directory / OUTPUT).write_bytes(printed)
+        record.exit_code, record.operations = recording.exit_code, recording.operations
+        record.cuts_possible = recording.cuts_possible
+        ending = self._judge_program(recording)
+        self._found.append(ending)
+        self._notes += outside_notes(recording.outside)
+        if not recording.has_changes or _may_need_refused_call(recording):
+            return
+        search = Search(self._scratch, checker, printed, self._plan.limit_s)
+        end = State(recording.cuts[-1], Outcome())
+        self._search_began, self._kinds = monotonic(), recording.kinds
+        with self._context.watching_check(self._side):
+            checked = search.check(end).checked
+        if checked.answer is not Answer.PASSED:
+            problem = f"the check {checked.ending} without any cut, after the program ran"
+            if recording.exit_code == 0:
+                advice = checked.advice or ACCEPT_END
+                raise UsageError(explained(problem, checked.lines, f"{advice}\n{ELSEWHERE}"))
+            problem = f"it {checked.ending} on what the program left; let the program end well"
+            self._found.append(Finding(CHECK, Verdict.UNKNOWN, problem, quoted(checked.lines)))
+            return
+        search.limit_s = min(self._plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
+        is_done = search.explore(
+            recording.cuts, self._plan.model, self._seed, partial(self._goes_on, search)
+        )
+        self.count(search)
+        record.is_complete = is_done and record.cuts == record.cuts_possible
+        self._found += self.judge_failures(search, recording, end) or [
+            self._passed(recording, search, is_done)
+        ]
+        title = "Outcomes of the cut before each operation (several can leave the same state)"
+        record.timelines[title] = overview(recording, search.answers)
+        self._notes += self._coverage(recording, search, is_done)
+        self.leave_untested(recording)
+
+    def leave_untested(self, recording: Recording) -> None:
+        """Add the changes that no cut of a run could undo to the gaps."""
+        gaps = recording.figures.untested if recording.figures else ()
+        moved = self._context.moved_in(one.operation for one in recording.trace)
+        for gap in gaps:
+            if gap.why is not Untested.MOVED_IN or recording.operations > TRACED_MAX:
+                self._context.leave_open(CUTS, str(gap))
+            elif moved:
+                self._context.leave_open(CUTS, str(Gap(Untested.MOVED_IN, moved)))
+
+    def count(self, search: Search) -> None:
+        """Add what a search has checked to the record."""
+        record, outcomes = self._record, sum(search.answers.values(), Counter[Answer]())
+        record.cuts += len(search.answers)
+        record.states += len(search.checked)
+        record.failed_states += sum(
+            x.answer in (Answer.LOST, Answer.NO_START) for x in search.checked
+        )
+        record.outcomes += outcomes.total()
+        record.failed_outcomes += outcomes.total() - outcomes[Answer.PASSED]
+
+    def _judge_program(self, recording: Recording) -> Finding:
+        output = last_lines(bytes(recording.printed)) + last_lines_of(self._directory / ERRORS)
+        code, idle_s = recording.exit_code, recording.seconds - recording.last_operation_s
+        if code:
+            reason = f"it {judges.describe(Ending(0, code))}"
+            if call := _may_need_refused_call(recording):
+                reason += f" {after_refusal(call)}"
+                return Finding(PROGRAM, Verdict.UNKNOWN, reason, quoted(output[-4:]))
+            return Finding(PROGRAM, Verdict.UNKNOWN, reason, [*quoted(output[-4:]), ELSEWHERE])
+        if len(recording.printed) > PRINTED_BYTES_MAX:
+            reason = (
+                f"it was stopped after {PRINTED_BYTES_MAX >> 20} MiB of output; let it print less"
+            )
+        elif code is None and idle_s > recording.seconds / 2:
+            reason = (
+                f"it was stopped after {recording.seconds:.1f} s, and had not touched the directory"
+                f" for {idle_s:.1f} s; if it does not hang, raise --time-limit"
+            )
+        elif code is None and recording.has_changes and not _has_completed_anything(recording):
+            reason = (
+                f"it was stopped after {recording.seconds:.1f} s, before it had synced, renamed or"
+                " printed anything; raise --time-limit"
+            )
+        elif not recording.has_changes and recording.figures and recording.figures.untested:
+            reason = f"there was nothing to cut: {recording.figures.untested[0]}"
+        elif not recording.has_changes:
+            reason = "it changed nothing in its working directory, so there was nothing to cut"
+        else:
+            how = "ran until it was stopped" if code is None else "exited with 0"
+            return Finding(PROGRAM, Verdict.PASS, f"it {how}")
+        return Finding(PROGRAM, Verdict.UNKNOWN, reason, quoted(output[-4:]))
+
+    def _goes_on(self, search: Search, done: float) -> bool:
+        share = self._context.share
+        cuts = f"{len(search.answers):,} of {self._record.cuts_possible:,} cuts"
+        failed = ", with a failure" if search.failures else ""
+        text = f"checking: {cuts}, {len(search.checked):,} states{failed}"
+        self._show(Progress(max(share, done), text))
+        has_enough = search.has_lost_something and len(search.tried) == self._kinds
+        return share < (self._share_max if has_enough else 1)
+
+    def judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
+        """Shrink, confirm and keep one failure of each cause. `end` is a state that has passed."""
+        findings, causes = list[Finding](), dict[object, Checked]()
+        self._show(Progress(1, "looking for the smallest failure"))
+        for failure in search.smallest(monotonic() + _SHRINKING_SHARE * self._plan.limit_s):
+            cause, answer = Cause(failure, recording), failure.checked.answer
+            if cause.key in causes or any(failure.checked is one for one in causes.values()):
+                continue  # the same remedy, or an equal state
+            causes[cause.key] = failure.checked
+            if answer is not Answer.HANGS and (doubt := search.doubt(failure, end)):
+                self._record.timelines.clear()
+                return [Finding(CHECK, Verdict.UNKNOWN, f"it is not reliable: {doubt}")]
+            number, place = self._context.new_failure()
+            kept = self._keep(search, failure, place)
+            if answer is Answer.HANGS:
+                advice = hang_advice(search.limit_s)
+                reason = f"it {failure.checked.ending}, after a {cause.reason()}"
+                finding = Finding(CHECK, Verdict.UNKNOWN, reason, [advice])
+            else:
+                lines = [*cause.lines()]
+                finding = Finding(answer.value, Verdict.FAIL, cause.reason(), lines, cause.facts())
+            findings.append(kept.told_in(finding))
+            self._record.timelines[f"Failure {number}: {answer}"] = cause.timeline()
+            if len(causes) == CAUSES_MAX:
+                break
+        return findings
+
+    def _passed(self, recording: Recording, search: Search, is_done: bool) -> Finding:
+        if (tried := len(search.tried)) < recording.kinds:
+            state_s = (monotonic() - self._search_began) / max(1, len(search.checked))
+            return self._context.out_of_time(CUTS, tried, recording.kinds, 2 * state_s)
+        if not is_done and not search.has_lost_something:
+            reason = "the time was over before any cut lost something; raise --time-limit"
+            return Finding(CUTS, Verdict.UNKNOWN, reason)
+        return Finding(CUTS, Verdict.PASS, f"the check passed on {self._record.states:,} states")
+
+    def _keep(self, search: Search, failure: Failure, place: Path) -> Kept:
+        """Keep the state as it was before the check."""
+        (place / "printed").write_bytes(search.build(failure.state))
+        failure.state.cut.pending.copy(failure.state.outcome, place / "directory")
+        directory = printable(str(place / "directory"))
+        if not search.checker.save(script := place / "check.sh"):
+            return Kept(directory)
+        return Kept(directory, printable(shlex.quote(str(script))))
+
+    def _coverage(self, recording: Recording, search: Search, is_done: bool) -> Iterator[str]:
+        record = self._record
+        if recording.exit_code is None:
+            yield (
+                f"The program was stopped after {recording.seconds:.0f} s, half of --time-limit."
+                " What it does later was not tested."
+            )
+        if record.is_complete:
+            yield "covered: a cut before each disk operation, and one at the end"
+        elif is_done:
+            yield f"covered: a seeded sample of the cuts, with {_kinds(recording, search)}"
+        elif search.failures:
+            yield "covered: only a part, because the search ends early after failures"
+        else:
+            yield f"covered: a seeded sample until --time-limit, with {_kinds(recording, search)}"
+        if search.why_alone:
+            yield f"Checks ran one at a time, because {search.why_alone}."
+        elif search.lanes_used > 1:
+            yield f"Up to {search.lanes_used} checks ran at a time."
+        if recording.has_left_children:
+            yield LEFT_CHILDREN
+        if (
+            recording.printed.count(b"\n") > 1
+            and recording.trace
+            and not recording.trace[-1].printed
+            and not any(change.is_store for change in recording.cuts[-1].pending.changes)
+        ):
+            yield (
+                "All output came after the last disk operation. If a line acknowledges a write,"
+                " flush it at once."
+            )
+
+
+def _has_completed_anything(recording: Recording) -> bool:
+    """Tell a program that goes on for ever from one that is still preparing its first result."""
+    kinds = {one.operation.kind for one in recording.trace}
+    has_synced = bool(recording.figures and recording.figures.syncs)
+    return bool(recording.printed) or has_synced or "rename" in kinds
+
+
+def _may_need_refused_call(recording: Recording) -> str:
+    """Return the call that the watcher refused to a program which then ended with an error, or nothing."""
+    return recording.figures.refused_call if recording.exit_code and recording.figures else ""
+
+
+def _kinds(recording: Recording, search: Search) -> str:
+    if (tried := len(search.tried)) == recording.kinds:
+        return "every kind of step"
+    return f"{tried:,} of {recording.kinds:,} kinds of step"

@@ -1,0 +1,242 @@
+"""The doors of a node on loopback, and what a `connect` meets there: a refusal, silence, or the server.
+
+Until the server listens behind a door, the door must refuse. But a server may open a port and ask a peer to call
+there at once, sooner than the proxy can notice. So the gate lets the first call hang, and looks. If the server
+listens by then, the call gets through. Otherwise the gate refuses for a while, and the caller learns it from its
+next SYN, a second later. etcd and Kafka retry by themselves, so their doors always refuse at once.
+
+While a link of the node is cut, all its gates are shut, and let in only those whom the cut spares.
+On the packet switch only clients call here, so no gate is ever shut.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import time
+import traceback
+from collections.abc import Callable, Coroutine
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+from typing import Any, Final
+
+from cluster.common.files.arrivals import open_arrivals
+from cluster.common.files.nics import CLIENT, Cards
+from cluster.external.proxy.client_rules import ClientRule, read_client_rules
+from cluster.external.proxy.faults import PortFaults
+from cluster.external.proxy.guard import Guard
+from cluster.external.proxy.listener import Door, Passage
+from cluster.testing.kinds.server.host.links import Links
+from cluster.testing.kinds.server.host.listeners import host_for
+from cluster.testing.kinds.server.host.relay import Relay
+from cluster.testing.kinds.server.host.syn_filter import Gate, Waiting, can_shut
+from cluster.testing.kinds.server.layout import Layout
+from node.console import say
+from node.status.metrics import NodeSnapshot
+from node.status.server import ServerSnapshot
+from node.system.connections import Dialer, listening_ports
+
+_LOOK_S_UNDER_CUT: Final = 0.005
+"""A dropped SYN wakes nobody. So during a cut, a spared `connect` takes up to this much longer."""
+_LOOK_S: Final = 0.02
+_LOOK_S_MAX: Final = 0.25
+"""While the server does not listen, the pauses grow to this: a node need not use all of its ports."""
+_REFUSING_S: Final = 1.5
+"""Linux repeats a SYN after 1 s."""
+
+Ports = tuple[int, int]
+"""Of a connection: the caller's and the door's."""
+
+
+class Doors:
+    """For the event loop of the main thread."""
+
+    def __init__(
+        self, run_dir: Path, node: int, layout: Layout, api: str,
+        steer: Callable[[Passage], None] | None = None,
+    ) -> None:  # fmt: skip
+        """`api` is what the server speaks, if raftdeck knows it. Only the proxy has a `steer` (see `Door`)."""
+        self.links, self.cards = Links(run_dir, node), Cards(run_dir)
+        self.faults = PortFaults(run_dir, node, api)
+        self.faults.verbs["reset"] = self._reset
+        self.hear: Callable[[Passage], None] = lambda _: self.note_arrival(time.monotonic_ns())
+        """See `Relay`. The proxy replaces it, because not all of its callers are clients."""
+        self._arrivals = open_arrivals(run_dir)
+        self.wants_survey = asyncio.Event()
+        """The proxy then finds the callers of `strangers`, and calls `let_in`."""
+        self.failure: OSError | None = None
+        """Another program has taken a port, a door has crashed, or the switch has ended. The node must end."""
+        self.joining: dict[Ports, int | None] = {}
+        """The connections that are being let in, with their callers as far as they are known."""
+        self._run_dir, self._node, self._ports, self._steer = run_dir, node, layout[node], steer
+        self._awaits_first_call = steer is not None and not api and can_shut()
+        self._guards: dict[Gate, Guard] = {}
+        self._doors: dict[Gate, Door] = {}
+        self._closed: dict[Gate, int] = {}
+        """The gates without a server behind them, with the port on which it will listen."""
+        self._refuses_until: dict[Gate, float] = {}
+        self._changed = asyncio.Event()
+        self._tasks: set[asyncio.Task[None]] = set()
+
+    def bind(self, guard: Guard) -> None:
+        """Take the ports in the present namespace. Raises OSError."""
+        for pair in self._ports.values():
+            try:
+                gate = Gate(pair.outer)
+            except OSError as error:
+                raise port_taken(pair.outer, error) from None
+            self._closed[gate], self._guards[gate] = pair.inner, guard
+
+    def watch(self) -> None:
+        """From now on, open each door as soon as the server listens behind it."""
+        self._open_doors()
+        self.start(self._keep())
+
+    def report(self, snapshot: NodeSnapshot, now_ns: int, **fields: Any) -> NodeSnapshot:
+        """Add the card, any failure, and `fields` of `ServerSnapshot` to a status."""
+        self._open_doors()  # a server that is reported as ready must be reachable
+        server = replace(snapshot.server or ServerSnapshot(), **fields)
+        if self.failure is not None:
+            server = replace(server, ready=False, problem=str(self.failure))
+        return self.cards.report(replace(snapshot, server=server), now_ns)
+
+    def note_arrival(self, at_ns: int) -> None:
+        """Record that the server got bytes from a client."""
+        self._arrivals[self._node] = max(self._arrivals[self._node], at_ns)
+
+    def is_open(self, passage: Passage) -> bool:
+        """Tell whether a connection still exists."""
+        return any(passage in door.passages for door in self._doors.values())
+
+    async def _keep(self) -> None:
+        began = time.monotonic()
+        while True:
+            pause_s = min(_LOOK_S_MAX, max(_LOOK_S, (time.monotonic() - began) / 100))
+            self._changed.clear()
+            self._open_doors()
+            until = time.monotonic() + pause_s
+            while can_shut() and self.links.has_cuts and time.monotonic() < until:
+                await asyncio.sleep(_LOOK_S_UNDER_CUT)
+                self._look([gate for gate in self._doors if gate.has_news()])
+            if not (can_shut() and self.links.has_cuts):
+                with contextlib.suppress(TimeoutError):
+                    async with asyncio.timeout(pause_s if self._closed else None):
+                        await self._changed.wait()
+
+    def read_rules(self) -> None:
+        """Apply the hardware and the faults of clients. Shut the gates for a cut, or let in those whose cut has ended."""
+        self.cards.follow()
+        self.faults.ways = self.cards.way(CLIENT, self._node), self.cards.way(self._node, CLIENT)
+        self.faults.replace(read_client_rules(self._run_dir))  # this steers all connections
+        if can_shut():
+            for gate in (*self._doors, *self._closed):
+                self._adjust(gate)
+            self._changed.set()
+            self._look([x for x in self._doors if x.has_news() or x.waiting])
+
+    def _reset(self, rule: ClientRule) -> None:
+        for passage in [one for door in self._doors.values() for one in door.passages]:
+            passage.interrupt([rule])
+
+    def _open_doors(self) -> None:
+        """Open each door behind which the server listens. The kernel tells that, so the server notices nothing."""
+        if not self._closed:
+            return
+        # First the calls, then the listeners: a call that follows the server's `listen` is never refused.
+        called = [gate for gate in self._closed if gate.is_shut and gate.has_news()]
+        try:
+            listening = listening_ports()
+        except OSError:  # out of descriptors; the next look is soon
+            return
+        for gate, inner in list(self._closed.items()):
+            try:
+                if inner in listening:
+                    self._open_door(gate)
+                elif gate in called and gate.listens:
+                    self._refuses_until[gate] = time.monotonic() + _REFUSING_S
+                    gate.refuse()
+                elif self._awaits_first_call and not gate.listens and not self._refuses(gate):
+                    self._adjust(gate)
+                    gate.listen()
+            except OSError as error:
+                self.failure = port_taken(gate.port, error)
+
+    def strangers(self) -> dict[Ports, Waiting]:
+        """Return the waiting calls whose callers are not known."""
+        return {
+            (dialer.port, gate.port): one
+            for gate in self._doors
+            for dialer, one in gate.waiting.items()
+            if one.caller is None
+        }
+
+    def let_in(self) -> None:
+        """Complete each waiting call that no cut holds back."""
+        for gate in self._doors:
+            for dialer, one in list(gate.waiting.items()):
+                if one.caller is None and self.links.has_cuts:
+                    self.wants_survey.set()
+                elif not (cut := one.caller and self.links.cut_with(one.caller)):
+                    del gate.waiting[dialer]
+                    self.start(self._join(gate, dialer, one.caller))
+                elif cut is not one.counted:
+                    one.counted = cut
+                    cut.count()
+
+    def _refuses(self, gate: Gate) -> bool:
+        return time.monotonic() < self._refuses_until.get(gate, 0.0)
+
+    def _adjust(self, gate: Gate) -> None:
+        if can_shut():
+            awaits = self._awaits_first_call and gate in self._closed
+            gate.set_shut(is_shut=awaits or self.links.has_cuts)
+
+    def _open_door(self, gate: Gate) -> None:
+        port = self._closed[gate]
+        relay = partial(Relay, port, host_for(port, has_switch=self._steer is None), hear=self.hear)
+        self._doors[gate] = Door(self.faults, self._guards[gate], relay, steer=self._steer)
+        del self._closed[gate]
+        self._adjust(gate)
+        gate.listen()
+        self.start(self._doors[gate].serve(gate.socket))
+        if self._awaits_first_call:
+            self._look([gate])
+
+    def _look(self, gates: list[Gate]) -> None:
+        for gate in gates:
+            try:
+                gate.look()
+            except OSError as error:  # the callers repeat their SYN
+                say(f"raftdeck: the proxy cannot list sockets, and will try again: {error}")
+        self.let_in()
+
+    async def _join(self, gate: Gate, dialer: Dialer, caller: int | None) -> None:
+        if (ports := (dialer.port, gate.port)) in self.joining:
+            return
+        self.joining[ports] = caller
+        try:
+            if link := await gate.join(dialer):
+                try:
+                    await self._doors[gate].adopt(link)
+                except OSError:  # the caller has reset it; the door is sound
+                    link.close()
+        finally:
+            del self.joining[ports]
+
+    def start(self, work: Coroutine[None, None, None]) -> None:
+        """Run a task whose crash is a `failure`."""
+        task = asyncio.create_task(work)
+        self._tasks.add(task)
+        task.add_done_callback(self._finish)
+
+    def _finish(self, task: asyncio.Task[None]) -> None:
+        self._tasks.discard(task)
+        if not task.cancelled() and (error := task.exception()):
+            traceback.print_exception(error)
+            self.failure = OSError(f"the proxy has failed, not the server: {error!r}")
+
+
+def port_taken(port: int, error: OSError) -> OSError:
+    """Return the error for a port that cannot be used."""
+    return OSError(f"port {port}: {error.strerror}; end the program that uses it")

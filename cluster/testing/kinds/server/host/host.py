@@ -1,0 +1,319 @@
+"""The host: the process that the supervisor starts in place of a node, with a real server as its children.
+
+Towards the supervisor the host is a node like any other. One event loop serves the admin lane and the proxy, and a
+thread asks the server for its status, so a slow server delays neither. The host ends as soon as
+one command of the recipe ends.
+"""
+
+from __future__ import annotations
+
+import argparse
+import asyncio
+import contextlib
+import gc
+import json
+import os
+import signal
+import subprocess
+import threading
+import time
+from collections.abc import Mapping
+from dataclasses import replace
+from importlib import import_module
+from pathlib import Path
+from typing import Any, Final, Protocol
+
+import msgspec
+import zmq
+
+from cluster.common.exits import CommandError
+from cluster.common.names import NUMBERED
+from cluster.external.tracer.host_disk import HostDisk, wants_watching
+from cluster.testing.kinds.server.changes import steps_in_force, with_program
+from cluster.testing.kinds.server.host import probes
+from cluster.testing.kinds.server.host.client_listeners import port_taken
+from cluster.testing.kinds.server.host.health import Health
+from cluster.testing.kinds.server.host.programs import Programs, ServerError, describe_end
+from cluster.testing.kinds.server.host.proxy import Proxy
+from cluster.testing.kinds.server.host.starts import Starts
+from cluster.testing.kinds.server.host.steps import Steps
+from cluster.testing.kinds.server.host.uplink import Uplink
+from cluster.testing.kinds.server.layout import check_free, read_layout
+from cluster.testing.kinds.server.placeholders import Filler, Server, own_config
+from cluster.testing.kinds.server.starting import STARTED
+from node.config import NodeConfig
+from node.console import say
+from node.exits import NodeExit, StartError
+from node.status.metrics import NodeSnapshot, plain
+from node.status.wire import PEER_FIELDS
+from node.system.connections import listening_ports
+from node.system.machine import raise_descriptor_limit
+from node.system.orphans import die_with_parent
+from node.transport.admin import MESSAGE_BYTES_MAX, AdminLane
+from node.transport.sockets import bind_router, has_message
+from wal.common.quantities import SECOND
+
+LOOK_S: Final = 0.5
+PREDECESSOR_S: Final = 5.0
+LOOPBACK_CHECK_S_MAX: Final = 30.0
+"""The pause between two checks doubles up to this, because a server opens its ports early."""
+
+
+class Reader(Protocol):
+    """Asks a server for its status. The module for an API is named like it, and takes the config and the layout."""
+
+    interval_s: float
+
+    def read(self, base: NodeSnapshot) -> NodeSnapshot:
+        """Add what the server says to `base`. This blocks, and raises OSError or ValueError if it says nothing."""
+
+
+class Host:
+    """Everything that exists as long as the process. The kernel closes it all."""
+
+    def __init__(self, config: NodeConfig) -> None:
+        server = msgspec.convert(json.loads(str(config.entry_options["server"])), Server)
+        changes = steps_in_force(server, config.data_dir.parent, config.node)
+        server = with_program(server, changes)
+        self._config, self._recipe = config, server.recipe
+        self._layout = read_layout(config.data_dir.parent)
+        self._filler = Filler(server, config, self._layout)
+        self._programs = Programs(self._filler)
+        self._starts = Starts(config, self._filler, changes)
+        self._steps = Steps(config, self._filler, self._programs, self._starts)
+        self._disk = HostDisk(config)
+        front = Uplink if self._filler.has_switch else Proxy
+        self._proxy = front(config, self._layout, server.recipe.api or "")
+        self._started_ns = time.monotonic_ns()
+        self._blank = NodeSnapshot(config.node, int(config.entry_options["start"]), os.getpid(), 0)
+        self._health = Health(self._blank, self._started_ns)
+        self._failure: Exception | None = None
+        self._news = asyncio.Event()
+        self._timer: asyncio.TimerHandle | None = None
+        self._is_stopping = False
+        self._token = 0
+
+    async def run(self) -> None:
+        """Run the server until a stop is requested. Raises `ServerError` or OSError."""
+        try:
+            await self._run()
+        except ServerError:
+            self._disk.faults.name_strikes()
+            raise
+        finally:
+            self._is_stopping = True
+            self._programs.kill()
+
+    async def _run(self) -> None:
+        config, programs, loop = self._config, self._programs, asyncio.get_running_loop()
+        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
+            loop.add_signal_handler(number, self._signalled, number)
+        pid_file = config.run_dir / f"{NUMBERED(config.node)}.host.new"
+        pid_file.write_text(f"{os.getpid()}\n")
+        pid_file.replace(pid_file.with_suffix(""))
+        await self._open_ports()
+        if wants_watching(config):
+            self._disk.watch()
+        self._open_admin()
+        programs.write_files()
+        if await self._steps.prepare(
+            lambda: self._is_stopping, self._first_to_end, self._disk.start
+        ):
+            steps = self._starts.run_commands()
+            running = [programs.start(step, self._disk.start) for step in steps]
+            threading.Thread(target=self._read_for_ever, name="reader", daemon=True).start()
+            following = asyncio.create_task(self._follow_steps())
+            gc.freeze()
+            if ended := await self._first_to_end(running):
+                raise self._error_of(ended)
+            following.cancel()
+        self._starts.leave()
+        programs.terminate()
+        while programs.look():  # the proxy goes on, because a leader hands over before it ends
+            await self._await_news()
+        self._disk.close()
+
+    def _error_of(self, ended: subprocess.Popen[bytes]) -> ServerError:
+        text, cut_off = describe_end(ended), self._recipe.cut_off
+        is_declared = cut_off is not None and ended.returncode in cut_off.exit_codes
+        if not (ended.returncode or is_declared):
+            text += "; a server must stay in the foreground"
+        if excuse := self._disk.excuse():
+            return ServerError(f"{text}; {excuse}", exit_code=NodeExit.CALL_REFUSED)
+        if is_declared:
+            return ServerError(text, exit_code=NodeExit.DECLARED_EXIT)
+        return ServerError(text)
+
+    async def _open_ports(self) -> None:
+        """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
+        deadline = time.monotonic() + PREDECESSOR_S
+        ports = [port for pair in self._filler.ports.values() for port in pair]
+        while ports and not self._filler.has_switch:
+            try:
+                check_free(ports[-1])
+                ports.pop()
+            except OSError as error:
+                if time.monotonic() > deadline:
+                    raise port_taken(ports[-1], error) from None
+                await asyncio.sleep(0.02)
+        await self._proxy.open()
+        if self._filler.has_switch:
+            while listening_ports() and time.monotonic() < deadline:
+                await asyncio.sleep(0.02)
+                self._proxy.doors.watch()
+
+    async def _follow_steps(self) -> None:
+        def is_ready() -> bool:
+            now = time.monotonic_ns()
+            return _is_ready(self._proxy.report(self._health.status(now), now))
+
+        try:
+            await self._steps.follow(is_ready)
+        except Exception as error:  # `_first_to_end` raises it
+            self._failure = error
+
+    async def _first_to_end(
+        self, children: list[subprocess.Popen[bytes]]
+    ) -> subprocess.Popen[bytes] | None:
+        """Return the first of these that ends; None if a stop comes first."""
+        while not self._is_stopping:
+            self._programs.look()
+            if failure := self._failure or self._proxy.doors.failure:
+                raise failure
+            for child in children:
+                if child.returncode is not None:
+                    return child
+            await self._await_news()
+        return None
+
+    async def _await_news(self) -> None:
+        with contextlib.suppress(TimeoutError):
+            await asyncio.wait_for(self._news.wait(), LOOK_S)
+        self._news.clear()
+
+    def _signalled(self, number: int) -> None:
+        self._is_stopping |= number != signal.SIGCHLD
+        self._news.set()
+
+    # ---- the reader's thread -----------------------------------------------------------------
+
+    def _read_for_ever(self) -> None:
+        try:
+            reader, check_s, was_ready = self._new_reader(), 1.0, False
+            while not self._is_stopping:
+                began_ns, reading = time.monotonic_ns(), self._read(reader)
+                uptime_s = self._uptime_ns() / SECOND
+                is_new = not was_ready and _is_ready(reading)
+                if is_new:
+                    self._programs.check_owners()
+                if not self._filler.has_switch and (is_new or uptime_s >= check_s):
+                    self._programs.check_loopback()
+                    check_s = uptime_s + min(uptime_s, LOOPBACK_CHECK_S_MAX)
+                self._health.note(reading, began_ns, time.monotonic_ns())
+                was_ready |= is_new
+                # All hosts read at the same instants, so that their indexes can be compared.
+                time.sleep(reader.interval_s - (time.monotonic() + 0.03) % reader.interval_s)
+        except Exception as error:  # the loop raises it
+            self._failure = error
+
+    def _new_reader(self) -> Reader:
+        if self._recipe.api is None:
+            return probes.Reader(self._filler, self._programs.output)
+        module = import_module(f"{__package__}.{self._recipe.api}")
+        reader: Reader = module.Reader(self._config, self._filler.layout)
+        return reader
+
+    def _read(self, reader: Reader) -> NodeSnapshot | str:
+        """Return what the server says, or why it says nothing."""
+        try:
+            return reader.read(replace(self._blank, uptime_ns=self._uptime_ns()))
+        except (OSError, ValueError) as error:
+            return str(error)
+
+    def _uptime_ns(self) -> int:
+        return time.monotonic_ns() - self._started_ns
+
+    # ---- the admin lane ----------------------------------------------------------------------
+
+    def _open_admin(self) -> None:
+        self._socket = bind_router(
+            zmq.Context.instance(), self._config.endpoint("admin"), MESSAGE_BYTES_MAX
+        )
+        verbs = {"status": self._status, "fault": self._fault, "tune": self._tune}
+        self._admin = AdminLane(self._socket, {**verbs, **self._proxy.verbs})
+        asyncio.get_running_loop().add_reader(self._socket.fileno(), self._serve_admin)
+        self._serve_admin()
+
+    def _serve_admin(self) -> None:
+        now = time.monotonic_ns()
+        self._health.turn(now)
+        self._admin.push(now)
+        self._admin.handle_ready(now)
+        if self._timer is not None:
+            self._timer.cancel()
+        # Any use of a ZeroMQ socket may hide a waiting request from the selector (`node.transport.waiter`).
+        wait_s = 0 if has_message(self._socket) else min(LOOK_S, (self._admin.next_ns - now) / 1e9)
+        self._timer = asyncio.get_running_loop().call_later(wait_s, self._serve_admin)
+
+    def _tune(self, args: Mapping[str, Any], now: int) -> bool:
+        self._proxy.verbs["rules"]({}, now)  # it reads the cards and regions too
+        return self._disk.tune(args, now)
+
+    def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
+        return self._disk.apply(args)
+
+    def _status(self, _: Mapping[str, Any], now: int) -> dict[str, Any]:
+        """Answer in the layout of `node.status.wire`."""
+        reading = self._health.status(now)
+        assert reading.server is not None
+        server = replace(reading.server, has_roles=bool(self._recipe.api or self._recipe.role))
+        is_early = server.ready and not self._steps.is_start_noted
+        if problem := self._steps.problem or ("it is starting" if is_early else ""):
+            server = replace(server, ready=False, ready_ns=0, is_failing=False, problem=problem)
+        if self._is_stopping and not server.ready:  # nobody asks it any more
+            server = replace(server, is_failing=False, problem="it is stopping")
+        own = self._proxy.report(replace(reading, server=server), now)
+        own = self._disk.report(own, now)
+        rows = [
+            plain(replace(group, voters=group.voters or self._config.voters, settled=True))
+            | {"peers": [[getattr(peer, name) for name in PEER_FIELDS] for peer in group.peers]}
+            for group in own.groups
+        ]
+        self._token += 1
+        table = {"names": list(rows[0]) if rows else [], "rows": [[*x.values()] for x in rows]}
+        stamp = {"at_ns": now, "token": self._token, "since": 0}
+        return replace(own, groups=()).encode() | table | stamp
+
+
+def _is_ready(reading: NodeSnapshot | str) -> bool:
+    return not isinstance(reading, str) and reading.server is not None and reading.server.ready
+
+
+def _write(text: str) -> None:
+    with contextlib.suppress(OSError):  # the disk is full
+        os.write(2, text.encode())
+
+
+async def _host(config: NodeConfig) -> None:
+    await Host(own_config(config)).run()
+
+
+def main() -> int:
+    """Run a host until it stops, and return its exit code."""
+    parser = argparse.ArgumentParser(prog=f"python -P -m {__package__}")
+    parser.add_argument("--config", type=Path, required=True)
+    parser.add_argument("--parent-pid", type=int, required=True)
+    parser.add_argument("--lifeline-fd", type=int, help="not needed: the host is killed")
+    parsed = parser.parse_args()
+    if not die_with_parent(parsed.parent_pid):
+        return NodeExit.CLEAN
+    os.setsid()
+    raise_descriptor_limit()
+    _write(f"{STARTED}\n")
+    try:
+        asyncio.new_event_loop().run_until_complete(_host(NodeConfig.load(parsed.config)))
+    except (ServerError, StartError, CommandError, OSError) as error:
+        _write("\n")  # the server may have left a line unfinished
+        say(f"raftdeck: {error}")
+        return error.exit_code if isinstance(error, ServerError) else NodeExit.GUEST_FAILED
+    return NodeExit.CLEAN

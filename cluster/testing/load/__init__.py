@@ -1,0 +1,1 @@
+"""Loads whose writes are checked: the demo's, and the history of `raftdeck load`."""

@@ -1,0 +1,1 @@
+"""The faults that a node injects into its own disk, links and clock."""

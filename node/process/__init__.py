@@ -1,0 +1,1 @@
+"""One node as a process: its start, its main loop, and the admin commands."""

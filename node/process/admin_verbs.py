@@ -1,0 +1,217 @@
+"""The verbs with which the supervisor asks and steers a node. They run on the main thread, between turns.
+
+They include `status`, `stop`, `transfer`, `members`, `begin` (the first voters of new groups), `snapshot`,
+`hand` (for held messages), `fault` (for the disk) and `rules` (read `rules.json` again). `node.transport.admin` has the
+layout. The supervisor's control socket uses it too, and a request there may also name the `supervisor` that it is
+meant for.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from msgspec.structs import replace
+
+from node.config import (
+    NODES_MAX,
+    ConfigError,
+    check_members,
+)
+from node.faults.disk import DiskFaults, FaultError
+from node.faults.rules import rules_for
+from node.process.single_step import HandControl
+from node.process.tuning import Tuner
+from node.raft.cause import Reason
+from node.raft.transfer import TransferRefusal
+from node.raft.types import GroupId, NodeId, Role
+from node.runtime.group import GroupRuntime
+from node.runtime.multiraft import MultiRaft
+from node.status.emulated import with_disk_use
+from node.status.entries import NewestEntries
+from node.status.metrics import GroupSnapshot
+from node.status.status import StatusSource, group_row, row_key, snapshot
+from node.status.wire import RowTable, encode_status
+from node.storage.store import WalStore
+from node.transport.admin import AdminError, AdminLane
+from node.transport.forwarding import RelayingLane
+from node.transport.peers import PeerTransport
+from node.transport.sockets import Socket
+
+
+class NodeParts(NamedTuple):
+    """What the verbs act on."""
+
+    node: MultiRaft
+    store: WalStore
+    transport: PeerTransport
+    clients: RelayingLane
+    disk: DiskFaults
+    hand: HandControl
+    tuner: Tuner
+
+
+class AdminVerbs:
+    """The verbs of one node, and the `lane` that serves them."""
+
+    def __init__(
+        self,
+        socket: Socket,
+        parts: NodeParts,
+        source: StatusSource,
+        request_stop: Callable[[], None],
+    ) -> None:
+        """`source` describes the process at its start."""
+        self._node, self._store, self._disk = parts.node, parts.store, parts.disk
+        self._transport, self._clients, self._hand = parts.transport, parts.clients, parts.hand
+        self._source, self._request_stop = source, request_stop
+        self._clock = parts.transport.faulty.rules
+        self._entries = NewestEntries(parts.store)
+        self._status_rows = RowTable(row_key, self._group_row)
+        verbs = {
+            "status": self._status,
+            "stop": self._stop,
+            "fault": self._fault,
+            "rules": self._rules,
+            "hand": lambda args, _: parts.hand.serve(args),
+            "tune": lambda args, _: parts.tuner.tune(args),
+            "members": self._members,
+            "begin": self._begin,
+            "transfer": self._transfer,
+            "snapshot": self._snapshot,
+            "ledger": self._ledger,
+            "traces": self._traces,
+        }
+        self.lane = AdminLane(socket, verbs)
+
+    def _traces(self, args: Mapping[str, Any], now: int) -> object:
+        stride = args.get("stride")
+        if type(stride) is not int or stride < 0:
+            raise AdminError("traces: `stride` must be an integer from 0")
+        return self._node.meter.tracer.take(stride, now)
+
+    def _status(self, args: Mapping[str, Any], now: int) -> dict[str, Any]:
+        source = replace(
+            self._source,
+            uptime_ns=max(0, now - self._source.started_ns),
+            disk=self._disk.state(),
+            strikes=self._clock.strikes | self._disk.strikes(),
+            clock_offset_ns=self._clock.skew_ns,
+        )
+        lanes = (self._transport, self._clients, self.lane)
+        believed = now + self._clock.offset_ns
+        own = snapshot(source, self._node, self._store, lanes, now=believed)
+        if self._transport.card.is_used:
+            own = dataclasses.replace(own, hardware=self._transport.card.added_to(own.hardware))
+        self._status_rows.look(self._node.groups, believed)
+        own = with_disk_use(own, self._disk.emulated)
+        return encode_status(own, self._status_rows, args.get("since"), now)
+
+    def _group_row(self, group: GroupRuntime, now: int) -> GroupSnapshot:
+        contents = self._entries.words(group.core, now)
+        return group_row(group, now, self._source.started_ns + self._clock.offset_ns, contents)
+
+    def _rules(self, args: Mapping[str, Any], _now: int) -> bool:
+        """Read the faults of links and clocks again."""
+        try:
+            self._transport.faulty.replace(rules_for(args, self._source.config.run_dir))
+        except OSError as error:
+            raise AdminError(str(error)) from None
+        self._hand.follow()
+        return True
+
+    def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
+        try:
+            return self._disk.apply(args, self._store.log)
+        except FaultError as error:
+            raise AdminError(str(error)) from None
+
+    def _members(self, args: Mapping[str, Any], _: int) -> bool:
+        """Change the voters of all groups that this node leads. The supervisor repeats it until done."""
+        leaving = _numbers(args.get("leaving", []), "members: a list of node numbers")
+        voters = _voters(args, "members")
+        learners = _voters(args, "members", "learners") if args.get("learners") else ()
+        if not set(voters).isdisjoint(learners):
+            raise AdminError("members: a node cannot be both a voter and a learner")
+        if self._node.service is not None:
+            self._node.service.note_leaving(leaving[:NODES_MAX])
+        down = _numbers(args.get("down", []), "members: a list of node numbers")
+        self._node.change_voters(voters, self._clock.now_ns(), learners, down)
+        return True
+
+    def _begin(self, args: Mapping[str, Any], _: int) -> bool:
+        """Take the first `voters` of those `groups` that have no entry here yet."""
+        groups = map(GroupId, _numbers(args.get("groups"), "begin: a list of group numbers"))
+        self._node.begin_groups(groups, _voters(args, "begin"), self._clock.now_ns())
+        return True
+
+    def _transfer(self, args: Mapping[str, Any], _: int) -> str:
+        """Begin to hand the `groups` that we lead over to the node `to`. By default, those with keys.
+
+        The answer is "behind" if that node must first catch up. The caller then repeats the request.
+        """
+        target = args.get("to")
+        if type(target) is not int:
+            raise AdminError("transfer: `to` must be the number of a node")
+        chosen, answer = args.get("groups", range(self._node.key_groups)), "transferring"
+        for number, group in self._node.groups.items():
+            if group.core.role is Role.LEADER and number in chosen:
+                refusal = group.transfer(NodeId(target), Reason.REQUEST, self._clock.now_ns())
+                if refusal is TransferRefusal.BEHIND:
+                    answer = "behind"
+                elif refusal not in (None, TransferRefusal.LEADS_ALREADY):
+                    raise AdminError(f"transfer of group {number} to n{target}: {refusal.value}")
+        return answer
+
+    def _snapshot(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
+        """Take a snapshot of `group`, unless the latest one has all entries up to `index`.
+
+        The caller repeats this until `snapshot` is at least `index`. Without `index`, it only asks.
+        With `again`, it begins one even if nothing has changed.
+        """
+        group = self._node.groups.get(args.get("group", -1))
+        index = args.get("index", 0)
+        if group is None or type(index) is not int:
+            raise AdminError("snapshot: expected a group number and an index")
+        compactor = self._node.compactor
+        assert compactor is not None, "a process has snapshots"
+        number, again = group.core.config.group, bool(args.get("again"))
+        if again and group.snapshot_index == group.applied and not compactor.writes(number):
+            compactor.take_again(number)
+        if again or group.snapshot_index < index:
+            compactor.hurry(number)
+        return {
+            "applied": group.applied,
+            "snapshot": group.snapshot_index,
+            "writing": compactor.writing,
+            "failed": compactor.snapshots_failed,
+            "problem": compactor.problem,
+        }
+
+    def _ledger(self, args: Mapping[str, Any], _: int) -> tuple[int, int]:
+        """Let the ledgers of `group` begin anew. Return the term and index of that entry."""
+        group = self._node.groups.get(args.get("group", -1))
+        if group is None or group.core.role is not Role.LEADER or group.core.hands_over:
+            raise AdminError("ledger: this node does not lead that group")
+        group.start_ledger(self._clock.now_ns())
+        return group.core.term, group.core.log.last_index
+
+    def _stop(self, _: Mapping[str, Any], _now: int) -> str:
+        self._request_stop()
+        return "stopping"
+
+
+def _numbers(value: object, needed: str) -> tuple[int, ...]:
+    if not isinstance(value, list) or not all(type(number) is int for number in value):
+        raise AdminError(f"{needed} is needed")
+    return tuple(value)
+
+
+def _voters(args: Mapping[str, Any], verb: str, key: str = "voters") -> tuple[NodeId, ...]:
+    voters = _numbers(args.get(key), f"{verb}: a list of node numbers")
+    try:
+        check_members(voters)
+    except ConfigError as error:
+        raise AdminError(str(error)) from None
+    return tuple(map(NodeId, sorted(voters)))

@@ -1,0 +1,77 @@
+"""Hands all leaderships of a node over before it stops, so that no client waits for an election."""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Final
+
+from node.hardware.machines import Hardware, hardware_allowance_ns
+from node.limits import EMULATED_DRAIN_NS_MAX
+from node.policy import successor
+from node.raft.cause import Reason
+from node.raft.quorum import is_quorum
+from node.raft.transfer import TransferRefusal
+from node.raft.types import NEVER, NO_NODE, GroupId, NodeId, Role
+from node.runtime.group import GroupRuntime
+from node.runtime.multiraft import MultiRaft
+
+DRAIN_NS_MAX: Final = 1_000_000_000
+"""How long a node that must stop tries to hand its leaderships over without progress: three attempts of 300 ms.
+Distances and devices add to it.
+"""
+_ROUND_TRIPS: Final = 3
+"""The last entries, `TimeoutNow` with the new leader's first message, and the vote."""
+_TOTAL_NS_MAX: Final = 4 * DRAIN_NS_MAX
+"""Less than the supervisor's default time for a clean stop."""
+
+
+class Drain:
+    """The last moments of a node that was asked to stop. The main loop calls `is_over` in every turn."""
+
+    def __init__(self, node: MultiRaft, now: int, hardware: Hardware | None = None) -> None:
+        """Begin at `now` (ns)."""
+        self._node = node
+        trip_ns = max(
+            (node.pulse.round_trip(peer, now) or 0 for peer in node.pulse.peers), default=0
+        )
+        self._patience_ns = DRAIN_NS_MAX + _ROUND_TRIPS * trip_ns
+        self._moved_at, self._until = now, now + _TOTAL_NS_MAX
+        if hardware:
+            queued = sum(group.core.uncommitted_bytes for group in node.groups.values())
+            self._patience_ns += 2 * hardware_allowance_ns(hardware, len(node.pulse.peers), queued)
+            self._until += EMULATED_DRAIN_NS_MAX
+        self._led: dict[GroupId, GroupRuntime] = {}
+        """The groups that we have led since then."""
+
+    def is_over(self, now: int) -> bool:
+        """Tell whether the node may stop. Until then, begin the transfers that are needed.
+
+        It may stop when each group that it led has another leader, and the waiting clients were told
+        which one. A group without a quorum of other live nodes is not waited for: nobody can lead it. This
+        is the normal case if the whole cluster stops.
+        """
+        if now >= min(self._until, self._moved_at + self._patience_ns):
+            return True
+        alive = self._node.pulse.alive(now)
+        for number, group in self._node.groups.items():
+            if group.core.role is Role.LEADER:
+                self._led[number] = group
+                self._moved_at = max(self._moved_at, _hand_over(group, alive, now))
+        return not any(self._needs_leader(group, alive) for group in self._led.values())
+
+    def _needs_leader(self, group: GroupRuntime, alive: Collection[NodeId]) -> bool:
+        core = group.core
+        is_led = core.leader not in (NO_NODE, core.config.node)
+        return not is_led and is_quorum(core.membership, alive)
+
+
+def _hand_over(group: GroupRuntime, alive: Collection[NodeId], now: int) -> int:
+    """Begin a transfer, unless one to a live node is running. Return when the handover last made progress."""
+    core, leadership = group.core, group.core.leadership
+    assert leadership is not None, "a leader has a leadership"
+    if leadership.transfer is not None and leadership.transfer.target in alive:
+        return leadership.transfer.moved_at
+    voters = [node for node in core.membership.voters if node in alive]
+    heir = successor.best(group.policy, voters)
+    is_behind = heir != NO_NODE and group.transfer(heir, Reason.STOP, now) is TransferRefusal.BEHIND
+    return now if is_behind else NEVER  # we still serve meanwhile

@@ -1,0 +1,344 @@
+"""Starts one node process: `python -P -m node --config FILE`.
+
+It reads the configuration, checks the data directory, opens the log and runs the main loop.
+Whatever ends the process becomes one line on stderr and one exit code (docs/reference/exit-codes.md).
+"""
+
+from __future__ import annotations
+
+import argparse
+import contextlib
+import errno
+import gc
+import os
+import signal
+import sys
+import time
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Final, NoReturn
+
+from node.config import NodeConfig
+from node.console import say
+from node.exits import NodeExit, StartError
+from node.faults.disk import RELEASE_SIGNAL, DiskFaults
+from node.identity import Identity, claim_directory, recognise_directory, write_atomically
+from node.process.assertions import NO_ASSERTIONS
+from node.process.loop import NodeProcess, Start
+from node.process.memory import keep_freed_memory
+from node.status.return_meter import ReturnMeter
+from node.status.returns import STARTING, progress_path
+from node.storage.guard import LogGuard
+from node.system.orphans import die_with_parent
+from node.system.waiting import Wake
+from wal import (
+    CorruptLogError,
+    DiskFullError,
+    IdentityMismatchError,
+    LockedError,
+    Log,
+    LogIdentity,
+    LostLogError,
+    OpenOptions,
+    OsFilesystem,
+    OtherFormatError,
+    PoisonedLogError,
+    Recovered,
+    TornTailError,
+    WalError,
+)
+from wal.common.system.sync import sync
+from wal.compression import CODECS, require
+from wal.errors import what_to_check
+from wal.filesystem import TunableFilesystem
+
+INCARNATION_FILE: Final = "INCARNATION"
+INCARNATION_MAX: Final = 1 << 48
+"""More than any node can be started. The number fits every field that contains it."""
+SWITCH_S: Final = 1e-4
+"""How long the thread of the log waits for the interpreter. With the usual 5 ms, the disk would rest while
+the main thread applies batches."""
+BEGIN_LOOK_S: Final = 0.05
+"""How often a first start checks for a full disk while it waits for its first write."""
+
+_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
+_EXITS: Final[dict[type[WalError], NodeExit]] = {
+    CorruptLogError: NodeExit.CORRUPT_LOG,
+    TornTailError: NodeExit.CORRUPT_LOG,
+    IdentityMismatchError: NodeExit.FOREIGN_IDENTITY,
+    LockedError: NodeExit.IN_USE,
+    OtherFormatError: NodeExit.OTHER_FORMAT,
+    PoisonedLogError: NodeExit.POISONED_LOG,
+    DiskFullError: NodeExit.DATA_DIR_UNUSABLE,
+}
+
+
+def main(
+    arguments: Sequence[str] | None = None,
+    make_filesystem: Callable[[NodeConfig], TunableFilesystem] = lambda _: OsFilesystem(),
+) -> int:
+    """Run a node until it stops. Return its exit code.
+
+    `make_filesystem` lets another program give the log a special disk
+    (`cluster.emulator.supervisor.children.processes.NodeProgram`). raftdeck itself always uses the default.
+    """
+    try:
+        if NO_ASSERTIONS:
+            raise StartError(NodeExit.USAGE, NO_ASSERTIONS)
+        parsed = _parse(arguments)
+        if parsed.parent_pid is not None and not die_with_parent(parsed.parent_pid):
+            say(f"process {parsed.parent_pid} is not the parent process of this node: stopping")
+            return NodeExit.CLEAN
+        config = NodeConfig.load(parsed.config)
+        disk = DiskFaults(config, make_filesystem(config))
+        signal.signal(RELEASE_SIGNAL, lambda *_: disk.filesystem.board.release())
+        return run(config, parsed, disk)
+    except StartError as error:
+        return _fail(error.exit_code, str(error))
+    except WalError as error:
+        codes = [code for kind, code in _EXITS.items() if isinstance(error, kind)]
+        return _fail(codes[0] if codes else NodeExit.POISONED_LOG, str(error))
+    except OSError as error:
+        full = error.errno in (errno.ENOSPC, errno.EDQUOT)
+        code = NodeExit.DATA_DIR_UNUSABLE if full else NodeExit.POISONED_LOG
+        where = error.filename or "the log"
+        advice = f"check {what_to_check(error)}, then start the node again"
+        return _fail(code, f"{where}: {error.strerror}; {advice}")
+
+
+def run(config: NodeConfig, parsed: argparse.Namespace, disk: DiskFaults) -> int:
+    """Check the data directory, open the log, run the main loop, and stop cleanly."""
+    keep_freed_memory()
+    sys.setswitchinterval(SWITCH_S)
+    require(CODECS[config.compression])
+    wake, signals = Wake(), _StopSignals()
+    try:
+        while True:
+            with _starting(config):
+                guard = LogGuard(config.data_dir)
+            try:
+                code = _run_guarded(config, parsed, disk, guard, wake=wake, signals=signals)
+            except LostLogError as error:
+                raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {guard.remedy}") from None
+            except CorruptLogError as error:
+                remedy = f"if the other nodes are intact: raftdeck node replace n{config.node}"
+                raise StartError(NodeExit.CORRUPT_LOG, f"{error}; {remedy}") from None
+            if code is not None:
+                return code
+            assert signals.process is not None
+            config, signals.process = signals.process.tuner.config, None
+            gc.unfreeze()
+            gc.collect()
+    finally:
+        signals.ignore()
+
+
+class _StopSignals:
+    """Passes a signal on to the node. During a restart, it is kept until the node runs again."""
+
+    def __init__(self) -> None:
+        self.process: NodeProcess | None = None
+        self._received = False
+
+    def pass_to(self, process: NodeProcess) -> None:
+        self.process = process
+        for number in _STOP_SIGNALS:
+            signal.signal(number, self._receive)
+        if self._received:
+            process.request_stop()
+
+    def ignore(self) -> None:
+        """At its exit, Python removes the handlers. A further signal would then kill the process."""
+        for number in _STOP_SIGNALS if self.process is not None else ():
+            signal.signal(number, signal.SIG_IGN)
+
+    def _receive(self, *_: object) -> None:
+        self._received = True
+        if self.process is not None:
+            self.process.request_stop()
+
+
+def _run_guarded(
+    config: NodeConfig,
+    parsed: argparse.Namespace,
+    disk: DiskFaults,
+    guard: LogGuard,
+    *,
+    wake: Wake,
+    signals: _StopSignals,
+) -> int | None:
+    """Run the node once; None: it restarts. Raises LostLogError if the log is an old copy or was deleted."""
+    returns = ReturnMeter(time.monotonic_ns, progress_path(config.run_dir, config.node))
+    own = Identity(config.cluster_id, config.node)
+    if guard.known_end:
+        recognise_directory(config.data_dir, own)
+    else:
+        claim_directory(config.data_dir, own)
+    with _starting(config):
+        incarnation = _starts_before(config.data_dir) + 1
+        began_ns = time.monotonic_ns()
+        log, recovered = _open_log(config, disk.filesystem, guard.known_end, returns)
+        returns.enter(STARTING)
+        recovery_ns = time.monotonic_ns() - began_ns
+    try:
+        if not recovered.number:
+            _await_beginning(config, log)
+        with _starting(config):
+            _count_start(config.data_dir / INCARNATION_FILE, incarnation)
+        start = Start(
+            incarnation,
+            parsed.lifeline_fd,
+            parsed.parent_pid,
+            disk,
+            guard,
+            recovery_ns=recovery_ns,
+            returns=returns,
+        )
+        _report_recovery(recovered)
+        with _starting(config):
+            process = NodeProcess(config, start, (log, recovered), wake)
+        signals.pass_to(process)
+        gc.collect()
+        gc.freeze()
+        try:
+            code = process.run()
+        finally:
+            process.close()
+    except BaseException:
+        log.abort()
+        raise
+    sealed = log.seal_and_close()
+    disk.write_back()
+    guard.close(log.durable)
+    if not sealed:
+        failure = process.log_failure()
+        if isinstance(failure, PoisonedLogError):
+            raise failure
+        if not process.restarts:
+            say("could not record a clean stop: the disk is full; free space before the next start")
+    return None if process.restarts else code
+
+
+@contextlib.contextmanager
+def _starting(config: NodeConfig) -> Iterator[None]:
+    """Turn an OSError during the start into a StartError that names the directory."""
+    try:
+        yield
+    except OSError as error:
+        code = NodeExit.POISONED_LOG if error.errno == errno.EIO else NodeExit.DATA_DIR_UNUSABLE
+        where = error.filename or f"data directory {config.data_dir}"
+        text = f"{where}: {error.strerror}; check its owner, mode and free space"
+        raise StartError(code, text) from None
+
+
+class _Parser(argparse.ArgumentParser):
+    """Exits with the node's own code for wrong usage, and not with argparse's 2."""
+
+    def error(self, message: str) -> NoReturn:
+        raise StartError(NodeExit.USAGE, f"{message}; see: python -P -m node --help")
+
+
+def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
+    parser = _Parser(
+        prog="python -P -m node",
+        description="One node of a raftdeck cluster. Started by the supervisor; to run a cluster,"
+        " use `raftdeck up`.",
+        epilog="example: python -P -m node --config /path/to/n1/node.json",
+    )
+    parser.add_argument("--config", type=Path, required=True, help="JSON file (node.config)")
+    parser.add_argument("--parent-pid", type=int, help="exit when this process is not the parent")
+    parser.add_argument("--lifeline-fd", type=int, help="stop at end of file on this descriptor")
+    parsed = parser.parse_args(arguments)
+    if parsed.lifeline_fd is not None:
+        try:
+            os.fstat(parsed.lifeline_fd)
+        except OSError:
+            parser.error(f"--lifeline-fd {parsed.lifeline_fd}: not an open file descriptor")
+    return parsed
+
+
+def _open_log(
+    config: NodeConfig, filesystem: TunableFilesystem, known_end: int, returns: ReturnMeter
+) -> tuple[Log, Recovered]:
+    options = OpenOptions(
+        policy=config.wal,
+        clock=time.monotonic_ns,
+        recovery=config.recovery,
+        known_end=known_end,
+        on_progress=returns.read_wal,
+    )
+    identity = LogIdentity(config.cluster_id_bytes, config.node)
+    return Log.open(filesystem, str(config.wal_dir), identity, options)
+
+
+def _await_beginning(config: NodeConfig, log: Log) -> None:
+    """Wait until the first record of a new log is durable. Raises StartError if the disk is full.
+
+    A running node waits for free space and answers reads meanwhile. A new node has nothing to
+    answer.
+    """
+    beginning = log.flush()
+    while True:
+        try:
+            beginning.wait(BEGIN_LOOK_S)
+        except TimeoutError:
+            if log.disk_full:
+                raise StartError(
+                    NodeExit.DATA_DIR_UNUSABLE,
+                    f"{config.wal_dir}: no space for a new log; free some space, then start"
+                    " the node again",
+                ) from None
+        else:
+            return
+
+
+def _starts_before(data_dir: Path) -> int:
+    """Return how often the node was started before. Only its status depends on this count."""
+    path = data_dir / INCARNATION_FILE
+    try:
+        last = int(path.read_text(encoding="ascii"))
+    except FileNotFoundError:
+        last = 0
+    except ValueError:
+        last = -1
+    if not 0 <= last < INCARNATION_MAX:
+        raise StartError(
+            NodeExit.DATA_DIR_UNUSABLE,
+            f"{path}: expected the number of starts; write a number into the file, or delete it",
+        )
+    return last
+
+
+def _count_start(path: Path, incarnation: int) -> None:
+    """Write the number of starts durably.
+
+    The file always has the same length. So it is overwritten within one sector, because a full disk has
+    no space for a new file.
+    """
+    line = f"{incarnation:015d}\n"
+    if not path.exists() or path.stat().st_size != len(line):
+        write_atomically(path, line)
+        return
+    with path.open("r+", encoding="ascii") as file:
+        file.write(line)
+        file.flush()
+        sync(file.fileno())
+
+
+def _report_recovery(recovered: Recovered) -> None:
+    if recovered.torn is not None:
+        torn = recovered.torn
+        say(
+            f"torn tail: {torn.bytes} bytes cut at segment {torn.position >> 32:08d}, byte"
+            f" {torn.position & 4294967295} ({torn.reason}); it held no synced data"
+        )
+    if not recovered.number:
+        say(f"first start: began a new, empty log; pid {os.getpid()}")
+        return
+    stop = "a clean stop" if recovered.sealed else "an unclean stop"
+    say(f"recovered {recovered.frames} frames after {stop}; pid {os.getpid()}")
+
+
+def _fail(code: NodeExit, text: str) -> int:
+    say(f"error: {text}")
+    return code

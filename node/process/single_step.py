@@ -1,0 +1,113 @@
+"""Lets a person drive a node: stops its timers during `net hold`, and serves the verbs that replace them.
+
+A hold stops the timers, and not the clock. So a read lease, a voter's promise and the age of a read run out in
+true time, and reads stay correct however long the hold lasts and whichever messages are delivered.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import Any
+
+from node.raft.types import NEVER
+from node.runtime.group import GroupRuntime
+from node.runtime.multiraft import MultiRaft
+from node.transport.admin import AdminError
+from node.transport.faulty import FaultyLinks
+
+
+class HandControl:
+    """Main thread, between turns."""
+
+    def __init__(self, node: MultiRaft, links: FaultyLinks) -> None:
+        self._node = node
+        self._links = links
+        self.held_at: int | None = None
+        """Up to when the timers were postponed; None while they run."""
+
+    def follow(self) -> None:
+        """Postpone the timers by the time that they were held, and begin or end a hold."""
+        links = self._links
+        if self.held_at is None and not links.rules.holds:
+            return
+        links.follow_hold()
+        now, pulse = links.rules.now_ns(), self._node.pulse
+        passed = 0
+        if self.held_at is not None:
+            passed = now - self.held_at
+            for peer in pulse.alive(self.held_at):  # a hold is no silence of theirs
+                pulse.contacts[peer] = min(now, pulse.contacts[peer] + passed)
+        for number, group in self._node.groups.items():
+            core = group.core
+            if core.is_held:
+                core.postpone(passed)
+            elif links.is_holding:
+                core.wake(now)
+                group.attention[number] = group
+            core.is_held = links.is_holding
+        self.held_at = now if links.is_holding else None
+
+    def serve(self, args: Mapping[str, Any]) -> Any:
+        """Answer the admin verb `hand {verb, numbers}`.
+
+        `list` returns the held messages: the fields of a `Label`, and whether the receiver can be reached.
+        `deliver`, `drop` and `copy` return a refusal or "" for each number. `timeout` returns one word.
+        `timer` returns the ns until the first held timer expires. `advance {ns}` moves the held timers on by that
+        time, and returns what the node does then: "election", "heartbeat", "step down", or "" for nothing.
+        """
+        verb, numbers = args.get("verb"), args.get("numbers")
+        if verb == "list":
+            return [[*label, reachable] for label, reachable in self._links.held()]
+        if verb == "timeout":
+            return self._time_out()
+        if verb == "timer":
+            due = min((group.core.timer_at for group in self._held()), default=None)
+            return None if due is None else max(0, due - (self.held_at or 0))
+        if verb == "advance" and type(by_ns := args.get("ns")) is int:
+            return self._advance(by_ns)
+        if verb not in ("deliver", "drop", "copy"):
+            raise AdminError(
+                "hand: the verb must be list, deliver, drop, copy, timeout, timer or advance"
+            )
+        if not isinstance(numbers, list) or not all(type(number) is int for number in numbers):
+            raise AdminError("hand: expected a list of message numbers")
+        return [self._links.by_hand(verb, number) for number in numbers]
+
+    def _held(self) -> list[GroupRuntime]:
+        self.follow()
+        return [group for group in self._node.groups.values() if group.core.is_held]
+
+    def _advance(self, by_ns: int) -> str:
+        """Let time pass for the timers alone. A promise runs out in true time, and `tick` waits for it."""
+        groups, outcome = self._held(), ""
+        now = self.held_at or 0
+        for group in reversed(groups):
+            core = group.core
+            core.postpone(-by_ns)
+            if core.heard_at != NEVER:  # else a follower would keep to a leader that has died
+                core.heard_at -= by_ns
+            led, elections, is_due = core.leadership, core.elections_started, core.timer_at <= now
+            core.is_held = False
+            group.policy.tick(now)
+            core.is_held = True
+            group.attention[core.config.group] = group
+            if core.elections_started > elections:
+                outcome = "election"
+            elif led is not None and is_due:
+                outcome = "step down" if core.leadership is None else "heartbeat"
+        return outcome
+
+    def _time_out(self) -> str:
+        """Let the timer of every group of keys expire, or of none. Return what group 0 does."""
+        now, node = self._links.rules.now_ns(), self._node
+        groups = [group for number, group in node.groups.items() if number < node.key_groups]
+        if any(group.core.is_bound(now) for group in groups):
+            return "promised"
+        first = groups[0].core
+        if first.leadership is None and not first.memberships.may_campaign(first.config.node):
+            return "no voter"
+        outcome = "election" if first.leadership is None else "heartbeat"
+        for group in groups:
+            group.policy.time_out(now)
+            group.attention[group.core.config.group] = group
+        return outcome

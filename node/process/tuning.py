@@ -1,0 +1,153 @@
+"""The admin verb `tune`: changes the policy, the compression, the sync time, the timers and the kept log of a running node."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass, field, replace
+from functools import partial
+from operator import attrgetter
+from typing import Any, Protocol, cast
+
+from node.config import ConfigError, NodeConfig, Tempo, Timers, policy_from
+from node.dlog.service import Dlog
+from node.faults.disk import DiskFaults
+from node.hardware import notation
+from node.raft.types import HOLD_BYTES_MAX
+from node.runtime.compaction import CompactionPolicy
+from node.runtime.multiraft import MultiRaft
+from node.runtime.timers import Rules, latency_ns, set_tempo
+from node.transport.admin import AdminError
+from node.transport.nic import NetworkCard
+from wal import AppendHandle, Log, SyncPolicy, WalError
+from wal.compression import CODECS, require
+
+_TYPES = {
+    "wal": dict,
+    "compression": str,
+    "sync_delay_us": int,
+    "tempo": str,
+    "tuned_timers": list,
+    "exact_timeouts": bool,
+    "kept_bytes": int,
+    "leader_nodes": list,
+    **dict.fromkeys(notation.SETTINGS, str),
+}
+_of_cores = attrgetter("tempo", "tuned_timers", "exact_timeouts", "kept_bytes", "leader_nodes")
+
+
+class RecordLog(Protocol):
+    """The log of a node's records, which may open later (`node.dlog.directory`)."""
+
+    policy: SyncPolicy
+
+    @property
+    def log(self) -> Log | None:
+        """The log, if it is open."""
+
+
+@dataclass(slots=True)
+class Tuner:
+    """Keeps the configuration in force. Main thread."""
+
+    config: NodeConfig
+    node: MultiRaft
+    log: Log
+    dlog: RecordLog
+    disk: DiskFaults | None = None
+    """Delays the syncs. The simulator's disk does that itself."""
+    delay: Callable[[int], None] = field(default=lambda _: None, kw_only=True)
+    """Lets each message take so many ns."""
+    card: NetworkCard | None = field(default=None, kw_only=True)
+    _flushes: list[AppendHandle] = field(default_factory=list)
+    _usual_compaction: CompactionPolicy | None = None
+
+    def __post_init__(self) -> None:
+        self._follow_network()
+        self._expect_syncs()
+        if self.config.slow or any(_of_cores(self.config)):
+            self._configure_cores()
+        if self.config.kept_bytes:
+            self._limit_log()
+        if self.config.regions or self.config.disk or self.config.nic:
+            self._place_records()
+
+    def _place_records(self) -> None:
+        if isinstance(self.node.service, Dlog):
+            self.node.service.use_regions(self.config.hardware)
+
+    def _follow_network(self) -> None:
+        if self.card is not None:
+            self.card.follow(hardware := self.config.hardware)
+            distance_ns = partial(hardware.one_way_ns, self.config.node)
+            self.node.pulse.distance_ns = distance_ns if hardware.regions else None
+
+    def _configure_cores(self) -> None:
+        config = self.config
+        tempo = cast("Tempo", config.tempo or ("slow" if config.slow else "fast"))
+        fast, slow = config.timers_at(slow=False), config.timers_at(slow=True)
+        if config.tuned_timers:
+            fast = Timers(*config.tuned_timers)
+            slow = fast.slowed()
+        rules = Rules(
+            not config.exact_timeouts, config.kept_bytes or HOLD_BYTES_MAX, config.leader_nodes
+        )
+        set_tempo(self.node, tempo, fast, slow, elects_as_etcd=config.elects_as_etcd, rules=rules)
+        self.delay(latency_ns(tempo))
+
+    def _limit_log(self) -> None:
+        """Divide `kept_bytes` as the defaults do: three quarters between two snapshots, and one before each."""
+        if (compactor := self.node.compactor) is None:
+            return
+        policy = self._usual_compaction = self._usual_compaction or compactor.policy
+        if quarter := self.config.kept_bytes // 4:
+            policy = replace(
+                policy,
+                log_bytes_min=min(policy.log_bytes_min, 3 * quarter),
+                trailing_bytes=self.config.retain_bytes or min(policy.trailing_bytes, quarter),
+            )
+        compactor.policy = policy
+
+    def _expect_syncs(self) -> None:
+        config = self.config
+        disk = config.hardware.disk(config.node)
+        self.node.expect_syncs(config.wal, 1000 * config.sync_delay_us, disk=disk)
+
+    def tune(self, args: Mapping[str, Any]) -> bool:
+        """Apply the settings. Return False, and expect the request again, while acknowledged writes are unsynced."""
+        for name, value in args.items():
+            if type(value) is not _TYPES.get(name):
+                raise AdminError(f"tune: {name!r:.40} is unknown, or its value has the wrong type")
+        try:
+            policy = policy_from(args["wal"]) if "wal" in args else self.config.wal
+            config = replace(self.config, **{**args, "wal": policy})
+            require(CODECS[config.compression])
+            if policy != self.config.wal:
+                flushes = [x.change_policy(policy) for x in (self.log, self.dlog.log) if x]
+                if self.config.wal.commit == "buffered":
+                    self._flushes = flushes
+        except (ConfigError, ValueError, WalError) as error:
+            raise AdminError(f"tune: {error}") from None
+        before, self.config, self.dlog.policy = self.config, config, policy
+        if _of_cores(config) != _of_cores(before):
+            self._configure_cores()
+        if config.kept_bytes != before.kept_bytes:
+            self._limit_log()
+        if config.regions or config.hardware != before.hardware:
+            self._place_records()
+        self.node.limit_batches(policy.writes_per_sync)
+        self.node.compression.codec = CODECS[config.compression]
+        self._expect_syncs()
+        self._follow_network()
+        if self.disk is not None:
+            self.disk.filesystem.board.delay_syncs(config.sync_delay_us)
+            self.disk.filesystem.board.emulate(config.hardware.disk(config.node))
+        return policy.commit == "buffered" or self._has_synced()
+
+    def _has_synced(self) -> bool:
+        """A record may also need a new copy, because a node that had one has lost its power."""
+        service = self.node.service
+        sequencers = service.sequencers.values() if isinstance(service, Dlog) else ()
+        pending = [x for x in sequencers if not x.syncs.has(x.released)]
+        for sequencer in pending:
+            sequencer.syncs.request(sequencer.released)
+        return not pending and all(flush.durable for flush in self._flushes)

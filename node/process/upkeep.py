@@ -1,0 +1,112 @@
+"""A node's periodic checks: it replaces deleted snapshots, and logs stalls and failed snapshots."""
+
+from __future__ import annotations
+
+from itertools import cycle, filterfalse
+from pathlib import Path
+from typing import Final
+
+from node.config import (
+    NodeConfig,
+)
+from node.console import say
+from node.raft.types import GroupId
+from node.runtime.multiraft import MultiRaft
+from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
+from node.storage.transfer import reason_of
+from node.system.lane_paths import LANES, lane_path
+from node.transport.admission import has_socket
+from wal.filesystem import Filesystem
+
+_TELL_NS: Final = 1_000_000_000
+
+
+class Upkeep:
+    """Main thread, between turns."""
+
+    def __init__(
+        self, config: NodeConfig, node: MultiRaft, snapshots: SnapshotStore, filesystem: Filesystem
+    ) -> None:
+        self._config, self._node = config, node
+        self._snapshots, self._filesystem = snapshots, filesystem
+        self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
+        self._sockets_at = self._tell_at = self._stalls_told = self._failed_told = 0
+        self._fetch_told = self._damage_told = ""
+
+    def look(self, now: int) -> None:
+        """Run all checks. A busy node calls this ten times a second."""
+        self._look_at_snapshot()
+        self._tell_stalls(now)
+        self._tell_failed_snapshots()
+        self._tell_failed_fetch()
+
+    def lost_socket(self, now: int) -> Path | None:
+        """Return a socket whose file was removed. If the node's configuration is gone too, the supervisor ends it."""
+        if now < self._sockets_at:
+            return None
+        self._sockets_at, config = now + _TELL_NS, self._config
+        paths = (lane_path(config.run_dir, config.node, lane) for lane in LANES)
+        lost = next(filterfalse(has_socket, paths), None)
+        return lost if lost and (config.run_dir / f"n{config.node}.json").exists() else None
+
+    def _look_at_snapshot(self) -> None:
+        """Check that the snapshot of one group still exists. The next call checks the next group.
+
+        Without its snapshot a node cannot start again. The state is still in memory, so the
+        snapshot is written again.
+        """
+        directory = self._config.data_dir / SNAPSHOT_DIRECTORY
+        if not directory.exists():
+            if not self._config.data_dir.exists():
+                return  # the log is gone too, and the guard's next check ends the node
+            try:
+                self._filesystem.mkdirs(str(directory))
+            except OSError:
+                return  # the disk is full; the next call tries again
+        number = next(each for each in self._groups_in_turn if each in self._node.groups)
+        group = self._node.groups[number]
+        if not group.snapshot_index or self._snapshots.holds(number, group.snapshot_index):
+            return
+        assert self._node.compactor is not None, "a node with a snapshot has a compactor"
+        self._node.compactor.take_again(number)
+        say(
+            f"group {number}: its snapshot was deleted while the node was running; writing it again"
+        )
+
+    def _tell_stalls(self, now: int) -> None:
+        """Log late or long turns, at most once a second."""
+        stalls = self._node.pulse.stalls
+        if stalls.count == self._stalls_told or now < self._tell_at:
+            return
+        self._tell_at = now + _TELL_NS
+        timeout_ms = self._node.pulse.timeouts.low / 1e6
+        say(
+            f"stalled for {stalls.last_ns / 1e6:.0f} ms: the main loop was blocked (stall {stalls.count} since the"
+            f" start; the election timeout begins at {timeout_ms:.0f} ms)"
+        )
+        self._stalls_told = stalls.count
+
+    def _tell_failed_snapshots(self) -> None:
+        """Log a failed snapshot. The pause between two attempts limits the number of lines."""
+        compactor = self._node.compactor
+        if compactor is None or compactor.snapshots_failed == self._failed_told:
+            return
+        self._failed_told = compactor.snapshots_failed
+        failure = compactor.last_failure
+        assert failure is not None
+        say(
+            f"the snapshot of group {failure.group} failed: {str(failure.error) or type(failure.error).__name__};"
+            " no data is lost, but the log grows until a later attempt succeeds"
+        )
+
+    def _tell_failed_fetch(self) -> None:
+        """Log why a snapshot could not be sent or stored; the same reason only once."""
+        transfer = self._node.snapshot_transfer
+        if transfer is not None and transfer.last_damage != self._damage_told:
+            self._damage_told = transfer.last_damage
+            say(f"{transfer.last_damage}; writing it again")
+        if transfer is None or not transfer.refusal or transfer.last_failure is None:
+            return
+        if (reason := reason_of(transfer.last_failure.error)) != self._fetch_told:
+            self._fetch_told = reason
+            say(f"{transfer.refusal}; the node tries again, with growing pauses")

@@ -1,0 +1,526 @@
+"""Decides when to snapshot a group, how much log to release, and which batches to append again.
+
+Theory of operation
+-------------------
+A group is due when the log has grown by `CompactionPolicy.log_bytes`: three times a large state, eight times a
+small one. So these snapshots add at most a third to what is written, while the disk has room. A start reads at
+most four times a large state, and what the log got while the snapshot was written. The same limit holds for
+the sum of all groups, and many small writes cause snapshots sooner (`node.runtime.budget`).
+The machine is frozen at `applied`, which is a batch end. It must be durable here, because after a crash the log
+must reach the snapshot. While syncs are off, a quorum syncs it first (`node.runtime.quorum_sync`). The chunks are
+read out in slices between turns, and the file is written and synced in the background. Only then the
+log releases its prefix, and never beyond
+
+* what the leader says that some voter still needs (`Core.release_limit`, bounded by
+  `CoreConfig.hold_bytes_max`), nor
+* `trailing_bytes` before the snapshot, so that a voter that blinks finds its entries, nor
+* what was appended less than `retain_ns` ago, as long as all that is kept for its age alone takes at
+  most `retain_bytes_max`. Age is told by marks of our own clock, taken while the log grows: after a
+  start, what was recovered counts as new.
+
+These three limits hold for the node, and its groups share them (`node.sharing`).
+
+A segment is released when no group needs it and no group's policy keeps anything in it.
+
+What is kept for later, and the log between two snapshots, shrink with what the disk has free
+(`LogStore.share_bytes`), the latter down to the size of the state. `node.runtime.shortage` decides what else
+goes when space is short.
+
+All groups share one log. A group that writes little has a small tail in an old segment, which keeps
+every segment behind it from being used again. One that pins more than `pinned_segments_max` of them
+is snapshotted early if that gives up at least as many bytes of log as it writes. Otherwise its tail
+is appended again, in slices: one per turn, the next when that is durable. Two exceptions:
+
+* A tail of more than `pinned_segments_max` segments is held for a voter, or its group writes enough
+  to be snapshotted in its turn: it waits, and so does all that lies behind it.
+* If the tails of all groups together take more than half a segment, twice their size may be pinned.
+  Without that, copying them would itself push the first one out of bounds, for ever. With it, the
+  copies add at most as much as the groups write.
+
+One snapshot and one copy at a time. A snapshot that fails releases nothing, and its group is tried again
+after a pause, which doubles with each failure in a row. A large snapshot for which the disk has no space
+fails before it writes anything: otherwise it would take the last space from the logs.
+"""
+
+from __future__ import annotations
+
+import errno
+from collections import defaultdict, deque
+from collections.abc import Mapping
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from typing import Final
+
+import msgspec
+
+from node.limits import QUEUED_BYTES_MAX as LOG_QUEUED_BYTES_MAX
+from node.ports import Clock, FrozenState, LogStore, SnapshotDone, Snapshots, SnapshotSink
+from node.raft.types import GroupId, Index, LogStart
+from node.runtime.budget import ReplayBudget
+from node.runtime.group import GroupRuntime
+from node.runtime.quorum_sync import QuorumSync
+from node.runtime.shortage import Shortage
+from node.sharing import FairShares
+
+_ALWAYS_DUE: Final = 1 << 62
+"""More bytes than any state or log has."""
+CHUNK_BYTES: Final = 256 << 10
+"""About 250 entries of 1 KiB take 0.3 ms, which is much less than a slice."""
+QUEUED_BYTES_MAX: Final = 8 << 20
+"""Bytes that may wait for the snapshot's file. With more, the reading waits, so that memory stays small."""
+LOOK_NS: Final = 200_000_000
+"""How often groups are checked, in addition to each new segment."""
+GROUPS_PER_LOOK: Final = 128
+"""With more groups, the checks are rarer in proportion."""
+PINNED_SEGMENTS_MAX: Final = 4
+"""Segments that one group may keep from reuse: 256 MiB, about as much as a voter may lag behind."""
+RETAIN_BYTES_MAX: Final = 1 << 30
+"""Log that a node keeps for its age: a busy hour must not fill the disk."""
+AGE_MARKS_MAX: Final = 64
+"""Marks per group. The age of an entry is known to a 64th of `retain_ns`. 1,024 groups need 6 MB."""
+RETRY_NS_MIN: Final = 1_000_000_000
+RETRY_NS_MAX: Final = 8_000_000_000
+"""Pause of a group after a failed snapshot. It is short, because the log grows until the next attempt. For
+the most frequent cause, a full disk, an attempt costs one look at the free space."""
+SMALL_BYTES: Final = 8 << 20
+"""A state of this size is written even if the disk seems full. It may fit into the reserve for snapshots
+(`node.storage.reserve`)."""
+RELEASED_BATCHES_MAX: Final = 8_192
+"""Batches that a group releases in one turn. Each takes 0.5 µs, so all take 4 ms."""
+COPY_BYTES_MAX: Final = 1 << 20
+"""Bytes of a tail that are appended again in one slice: 1 ms to read, 1 ms to write."""
+COPY_BATCHES_MAX: Final = 256
+"""Batches in a slice. Reading one back takes 15 µs, so all take 4 ms."""
+
+
+@dataclass(frozen=True, slots=True)
+class CompactionPolicy:
+    """Bytes: `log_bytes_min` between two snapshots of a group, `trailing_bytes` kept before each."""
+
+    log_bytes_min: int = 64 << 20
+    trailing_bytes: int = 64 << 20
+    pinned_segments_max: int = PINNED_SEGMENTS_MAX
+    """0: a tail moves whenever a segment begins (the hardest case, for the simulator)."""
+    look_ns: int = LOOK_NS
+    retain_ns: int = 0
+    retain_bytes_max: int = RETAIN_BYTES_MAX
+    log_states: float = 1.5
+    log_states_small: float = 1.5
+    """A process uses LOG_STATES and LOG_STATES_SMALL. Simulated runs are short, and need snapshots sooner."""
+    work_min: int = 0
+    """See `node.runtime.budget`. 0: the node has no budget, as in schedules of earlier releases."""
+    shares_trailing: bool = False
+    """Whether a group keeps less than its part of `trailing_bytes` if it writes little (`ReplayBudget`)."""
+
+    def log_bytes(self, state_bytes: int) -> int:
+        """Return how much the log grows between two snapshots of a state."""
+        small = min(self.log_states_small * state_bytes, self.log_states * self.log_bytes_min)
+        return int(max(self.log_bytes_min, small, self.log_states * state_bytes))
+
+    def within(self, share_bytes: int) -> CompactionPolicy:
+        """Return this policy, with at most `share_bytes` for each purpose."""
+        if share_bytes >= max(self.log_bytes_min, self.trailing_bytes, self.retain_bytes_max):
+            return self
+        return replace(
+            self,
+            log_bytes_min=min(self.log_bytes_min, share_bytes),
+            trailing_bytes=min(self.trailing_bytes, share_bytes),
+            retain_bytes_max=min(self.retain_bytes_max, share_bytes),
+        )
+
+
+class CompactionPorts(msgspec.Struct, frozen=True):
+    """What compaction needs from its surroundings."""
+
+    store: LogStore
+    snapshots: Snapshots
+    clock: Clock
+
+
+@dataclass(slots=True)
+class _Active:
+    """The snapshot that is being written."""
+
+    group: GroupId
+    place: LogStart
+    frozen: FrozenState
+    writer: SnapshotSink
+    bytes_before: int
+    """The group's `bytes_at_snapshot` before. It is restored if this snapshot fails."""
+    read: bool = False
+
+
+class _Ages:
+    """Which index the log of one group had reached at which time: (time, last index), oldest first."""
+
+    __slots__ = ("_marks",)
+
+    def __init__(self) -> None:
+        self._marks: deque[tuple[int, int]] = deque()
+
+    def mark(self, now: int, last_index: int, span_ns: int) -> None:
+        """Note the end of the log, if the last mark is old enough."""
+        marks = self._marks
+        if not marks or now - marks[-1][0] >= -(-span_ns // AGE_MARKS_MAX):
+            marks.append((now, last_index))
+            while len(marks) > AGE_MARKS_MAX + 2:
+                marks.popleft()
+
+    def older_than(self, moment: int) -> int:
+        """Return the index that the log had reached at `moment`; 0 if unknown."""
+        index = 0
+        for at, last_index in self._marks:
+            if at > moment:
+                break
+            index = last_index
+        return index
+
+
+@dataclass(slots=True)
+class _Copy:
+    """A tail that is being appended again: from `following` up to `last`, which is fixed."""
+
+    group: GroupId
+    following: Index
+    last: Index
+
+
+class Compactor:
+    """Takes snapshots and shortens the logs of one node's groups.
+
+    Called once per turn, on the main thread.
+    """
+
+    def __init__(
+        self,
+        groups: Mapping[GroupId, GroupRuntime],
+        ports: CompactionPorts,
+        policy: CompactionPolicy,
+    ) -> None:
+        """Compact `groups`, with the store and the snapshots of `ports`."""
+        self.snapshots_taken = 0
+        self.snapshots_failed = 0
+        self.last_failure: SnapshotDone | None = None
+        self._retries: dict[GroupId, tuple[int, int]] = {}
+        """Per group whose last snapshot failed: the length of its pause, and when it ends (ns)."""
+        self._groups = groups
+        self._sharing = len(groups)
+        """The groups of partitions come later. They write little, so they get no share of the disk."""
+        self._store = ports.store
+        self._snapshots = ports.snapshots
+        self._clock = ports.clock
+        self._shortage = Shortage(groups, ports.store, ports.snapshots)
+        self._budget = ReplayBudget()
+        self.quorum_sync = QuorumSync(groups, ports.store)
+        self.policy = policy
+        """The knob `kept_bytes` replaces it (`node.process.tuning`)."""
+        self._limits = policy
+        """The policy, reduced to what the disk had room for at the last check."""
+        self._share_bytes = 0
+        self._logs = self._young = FairShares()
+        """The sizes of the groups' logs, and of their parts that are younger than `retain_ns`."""
+        self._active: _Active | None = None
+        self._copies: deque[_Copy] = deque()
+        """The first tail is being copied."""
+        self._look_at = self._head_looked_at = 0
+        self._releasing = False
+        """Whether the next turn releases more."""
+        self._ages: defaultdict[GroupId, _Ages] = defaultdict(_Ages)
+
+    @property
+    def busy(self) -> bool:
+        """Whether there is work for another slice now."""
+        if self.quorum_sync.outbox:
+            return True
+        if self._active is None and not self._copies:
+            return self._releasing
+        return self._can_read_out or self._can_copy or self._releasing
+
+    @property
+    def _can_copy(self) -> bool:
+        store = self._store
+        return (
+            bool(self._copies)
+            and not store.copying
+            and store.queued_bytes <= LOG_QUEUED_BYTES_MAX
+            and store.free_bytes >= 4 * COPY_BYTES_MAX
+        )
+
+    @property
+    def _can_read_out(self) -> bool:
+        active = self._active
+        return (
+            active is not None
+            and not active.read
+            and not self.quorum_sync.is_waiting
+            and active.writer.queued_bytes <= QUEUED_BYTES_MAX
+        )
+
+    @property
+    def writing(self) -> bool:
+        """Whether the snapshot of any group is being written now."""
+        return self._active is not None
+
+    @property
+    def problem(self) -> str:
+        """Why a snapshot failed, until every such group has written one; else `LogStore.problem`."""
+        if not self._retries or self.last_failure is None:
+            return self._store.problem
+        return f"cannot write a snapshot: {self.last_failure.error}"
+
+    def writes(self, group: GroupId) -> bool:
+        """Tell whether a snapshot of a group is being written now."""
+        return self._active is not None and self._active.group == group
+
+    def step(self, now: int, slice_ns: int) -> None:
+        """Do one slice of work, of about `slice_ns`."""
+        if self._active is not None:
+            self._take_completion(self._active)
+        head = self._store.head_number
+        if now >= self._look_at or head != self._head_looked_at or self._releasing:
+            pause_ns = self.policy.look_ns * max(1, len(self._groups) // GROUPS_PER_LOOK)
+            self._look_at, self._head_looked_at = now + pause_ns, head
+            self._look()
+        if self._active is None and self._budget.round:
+            self._continue_round()
+        if self._copies and self._can_copy:
+            self._copy_slice()
+        if self._active is not None and not self.quorum_sync.step(now):
+            self._give_up(self._active)
+        if self._active is not None and self._can_read_out:
+            self._read_out(self._clock.now_ns() + slice_ns)
+
+    def _take_completion(self, active: _Active) -> None:
+        done = active.writer.done
+        if done is None:
+            return
+        self._active = None
+        group = self._groups[done.group]
+        if done.error is not None:
+            group.bytes_at_snapshot = active.bytes_before
+            self._failed(done)
+            return
+        self._retries.pop(done.group, None)
+        if not self._budget.round:  # a look after each of its groups would take quadratic time
+            self._look_at = 0  # so that the log is released, and because another group may be due
+        if self._budget.ends_segment:
+            self._budget.ends_segment = False
+            self._store.end_segment()
+        group.core.log.snapshot = done.place
+        self.snapshots_taken += 1
+
+    def _give_up(self, active: _Active) -> None:
+        active.frozen.close()
+        active.writer.drop()
+        self._active = None
+        self._groups[active.group].bytes_at_snapshot = active.bytes_before
+        error = TimeoutError("syncs are off, and no quorum has synced its entries")
+        self._failed(SnapshotDone(active.group, active.place, error))
+
+    def _failed(self, done: SnapshotDone) -> None:
+        """Count a failure, and start a pause for the group."""
+        self.snapshots_failed += 1
+        self.last_failure = done
+        last_pause, _ = self._retries.get(done.group, (0, 0))
+        pause = min(max(RETRY_NS_MIN, 2 * last_pause), RETRY_NS_MAX)
+        # Nodes that share a full disk take turns: it may have space for only one of their snapshots.
+        node = self._groups[done.group].core.config.node
+        delay = last_pause * (node % 8) // 8 if self._store.disk_full else 0
+        self._retries[done.group] = pause, self._clock.now_ns() + pause + delay
+
+    def take_again(self, group: GroupId) -> None:
+        """Take a snapshot soon, because the last one was deleted or is damaged."""
+        runtime = self._groups[group]
+        runtime.core.log.snapshot = LogStart()  # until then nothing is released
+        runtime.bytes_at_snapshot = -_ALWAYS_DUE
+
+    def hurry(self, group: GroupId) -> None:
+        """Take the next snapshot of a group now, unless one is being written."""
+        if not self.writes(group):
+            self._groups[group].bytes_at_snapshot = -_ALWAYS_DUE
+            self._look_at = 0
+
+    def _look(self) -> None:
+        """Release what no node needs, start a due snapshot, and find tails that keep old segments."""
+        self._releasing = False
+        self._shortage.look(self._clock.now_ns())
+        self._share_bytes = self._store.share_bytes // self._sharing
+        self._limits = self.policy.within(self._store.share_bytes)
+        if self.policy.retain_ns:
+            now = self._clock.now_ns()
+            for number, group in self._groups.items():
+                self._ages[number].mark(now, group.core.log.last_index, self.policy.retain_ns)
+        if len(self._groups) > 1:
+            self._share_limits()
+        for group in self._groups.values():
+            self._release(group)
+        if self.policy.work_min and self._active is None and not self._budget.round:
+            groups = [x for x in self._groups.values() if not self._must_wait(x)]
+            self._budget.look(groups, self.policy.work_min, self._limits.log_bytes)
+        limit = self._pinned_max()
+        copied_max = max(1, self.policy.pinned_segments_max) * self._store.segment_bytes
+        pinning: list[tuple[int, GroupId]] = []
+        stuck = limit
+        for number, group in self._groups.items():
+            pinned = self._store.pinned_segments(number)
+            if self._due(group, pinning=pinned > limit):
+                _, retry_at = self._retries.get(number, (0, 0))
+                if self._active is None and self._clock.now_ns() >= retry_at:
+                    self._freeze(group)
+            elif pinned > limit:
+                if group.core.log.bytes > copied_max:
+                    stuck = max(stuck, pinned)
+                else:
+                    pinning.append((pinned, number))
+        busy = {copy.group for copy in self._copies}
+        if self._active is not None:
+            busy.add(self._active.group)
+        for pinned, number in pinning:
+            if pinned > stuck and number not in busy:
+                log = self._groups[number].core.log
+                self._copies.append(_Copy(number, Index(log.start.index + 1), log.last_index))
+
+    def _share_limits(self) -> None:
+        """Find each group's part of the log that the node may keep."""
+        groups = self._groups.values()
+        self._logs = FairShares(x.core.log.bytes for x in groups)
+        if self.policy.retain_ns:
+            self._young = FairShares(x.core.log.bytes_after(self._last_old(x)) for x in groups)
+        sizes = [x.core.log.bytes_after(x.core.release_limit) for x in groups]
+        held = FairShares(sizes)
+        for group, size in zip(groups, sizes, strict=True):
+            core = group.core
+            core.hold_share = held.of
+            if size and core.quiescent and core.can_release_more:
+                group.wake(self._clock.now_ns())
+
+    def _must_wait(self, group: GroupRuntime) -> bool:
+        """Tell whether a group's last snapshot has just failed, or is being fetched."""
+        _, retry_at = self._retries.get(group.core.config.group, (0, 0))
+        leadership = group.core.leadership
+        is_fetched = leadership is not None and leadership.is_snapshot_fetched
+        return is_fetched or (retry_at > 0 and self._clock.now_ns() < retry_at)
+
+    def _continue_round(self) -> None:
+        """Begin the next snapshot of the budget's round. A group that cannot be frozen now stays in it."""
+        waiting = self._budget.round
+        for _ in range(len(waiting)):
+            group = self._groups[number := waiting.popleft()]
+            if group.applied <= group.snapshot_index or self._must_wait(group):
+                continue
+            if not group.is_loading and group.core.durable_index >= group.applied:
+                self._freeze(group)
+                return
+            waiting.append(number)
+
+    def _trailing_bytes(self, group: GroupRuntime) -> int:
+        most, number = self._logs.of(self._limits.trailing_bytes), group.core.config.group
+        return self._budget.trailing_bytes(number, most) if self.policy.shares_trailing else most
+
+    def _pinned_max(self) -> int:
+        """Return how many segments a group may keep now. The module text explains it."""
+        live = sum(group.core.log.bytes for group in self._groups.values())
+        segment = self._store.segment_bytes
+        needed = 0 if 2 * live < segment else 2 * -(-live // segment)
+        return max(self.policy.pinned_segments_max, needed)
+
+    def _due(self, group: GroupRuntime, *, pinning: bool) -> bool:
+        """Tell whether it is time for a snapshot."""
+        core, policy = group.core, self._limits
+        if group.is_loading or not core.durable_index >= group.applied > group.snapshot_index:
+            return False
+        if policy.work_min and core.config.group in self._retries:
+            return True  # no other reason may be left for the snapshot of a round
+        grown = group.bytes_applied - group.bytes_at_snapshot
+        if pinning and core.release_limit > group.snapshot_index:
+            given_up = min(grown, core.log.bytes - self._trailing_bytes(group))
+            if given_up >= max(1, group.machine.state_bytes):
+                return True
+        state_bytes = group.machine.state_bytes
+        if self._shortage.wants_snapshot(group):
+            return True
+        log_bytes = policy.log_bytes(state_bytes)
+        if core.leadership is not None and core.leadership.keeps_snapshot:
+            log_bytes = max(log_bytes, core.config.hold_bytes_max)
+        return grown >= min(log_bytes, state_bytes + self._share_bytes)
+
+    def _copy_slice(self) -> None:
+        """Append the next slice of the first tail again."""
+        copy = self._copies[0]
+        log = self._groups[copy.group].core.log
+        # Meanwhile the log may have been released or truncated, and grown again with other batches.
+        batch = log.batch_of(max(copy.following, log.start.index + 1))
+        if batch is None or batch.base_index > copy.last:
+            self._copies.popleft()
+            return
+        batches = log.batches_from(batch.base_index, COPY_BYTES_MAX, COPY_BATCHES_MAX)
+        self._store.append_again(copy.group, [batch.base_index for batch in batches])
+        copy.following = Index(batches[-1].last_index + 1)
+
+    def _freeze(self, group: GroupRuntime) -> None:
+        term = group.core.log.term_at(group.applied)
+        assert term is not None
+        place = LogStart(Index(group.applied), term)
+        group_id = group.core.config.group
+        needed, free = group.machine.snapshot_bytes, max(0, self._store.free_bytes)
+        if needed > max(free, SMALL_BYTES):
+            error = OSError(
+                errno.ENOSPC, f"it needs {needed:,} bytes, and the disk has {free:,} free"
+            )
+            self._failed(SnapshotDone(group_id, place, error))
+            return
+        membership = group.core.memberships.committed(group.core.commit)
+        writer = self._snapshots.begin(group_id, place, membership)
+        with suppress(ValueError):
+            self._budget.round.remove(group_id)
+        frozen, before = group.machine.freeze(), group.bytes_at_snapshot
+        self._active = _Active(group_id, place, frozen, writer, before)
+        group.bytes_at_snapshot = group.bytes_applied
+        self._shortage.snapshot_begun(group)
+        self.quorum_sync.begin(group.core, place, self._clock.now_ns())
+
+    def _read_out(self, stop_at: int) -> None:
+        active = self._active
+        assert active is not None
+        while active.writer.queued_bytes <= QUEUED_BYTES_MAX:
+            chunk = None if active.writer.failed else active.frozen.next_chunk(CHUNK_BYTES)
+            if chunk is None:
+                active.frozen.close()
+                active.read = True
+                active.writer.finish()
+                return
+            active.writer.write(chunk)
+            if self._clock.now_ns() >= stop_at:
+                return
+
+    def _release(self, group: GroupRuntime) -> None:
+        """Release the log up to a batch end that neither we nor any known voter needs."""
+        core = group.core
+        limit = min(group.snapshot_index, core.release_limit)
+        if limit <= core.log.start.index:
+            return
+        index = core.log.end_with_bytes_behind(limit, self._trailing_bytes(group))
+        if self.policy.retain_ns:
+            index = min(index, self._old_enough(group, limit))
+        if index > core.log.start.index:
+            most = core.log.batch_at(min(len(core.log), RELEASED_BATCHES_MAX) - 1).last_index
+            if index > most:
+                index, self._releasing = most, True
+            term = core.log.term_at(index)
+            assert term is not None
+            core.compact(index)
+            self._store.release(core.config.group, index, term)
+
+    def _old_enough(self, group: GroupRuntime, limit: Index) -> Index:
+        """Return the batch end up to which the log is old enough, or too large to keep for its age."""
+        share = self._young.of(self._limits.retain_bytes_max)
+        return max(group.core.log.end_with_bytes_behind(limit, share), self._last_old(group))
+
+    def _last_old(self, group: GroupRuntime) -> Index:
+        """Return the batch end up to which the log is older than `retain_ns`."""
+        log, moment = group.core.log, self._clock.now_ns() - self.policy.retain_ns
+        index = self._ages[group.core.config.group].older_than(moment)
+        if index >= log.last_index:
+            return log.last_index
+        young = log.batch_of(index + 1)
+        return log.start.index if young is None else Index(young.base_index - 1)

@@ -1,0 +1,120 @@
+"""Reads of events that wait for news: the node parks them, so that no client polls (docs/contributing/adr/0020).
+
+Theory of operation. A read is parked when it could be answered, so it keeps the promise of its mode. After each
+batch, the parked reads are compared with the keys that the batch changed. A read that ends is answered like any
+other, but from the first revision that was not compared yet. So it never falls out of the history while it waits.
+
+A node does not learn that a client has gone. The read of such a client ends with its time, and the answer is dropped.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import deque
+from itertools import islice
+from typing import Final
+
+import msgspec
+from msgspec.structs import replace
+
+from node.kv.model import ReadEvents, pack, upper_bound, waiting_query
+from node.kv.reads import LOOKED_AT_MAX
+from node.kv.state import State
+from node.raft.types import FOREVER
+from node.wire.client import ReadRequest
+from wal.common.quantities import MS
+
+PARKED_MAX: Final = 4_096
+"""To compare so many reads with a batch takes about 1 ms, and their keys take at most 100 MiB."""
+_COMPARED_MAX: Final = 4 * LOOKED_AT_MAX
+"""After a batch with more events, all reads end. Then their clients look through the events in pages."""
+
+
+class TooManyWaitsError(Exception):
+    """`PARKED_MAX` reads are parked."""
+
+
+class _Parked(msgspec.Struct, frozen=True):
+    request: ReadRequest
+    query: ReadEvents
+    bound: bytes
+    until: int
+
+
+class Waits:
+    """The parked reads of one group. Times are in ns."""
+
+    def __init__(self) -> None:
+        self.parked: dict[tuple[bytes, int, int], _Parked] = {}
+        """By client, and by its reader or else the request."""
+        self.ended: deque[ReadRequest] = deque()
+        """Reads that the caller must answer now."""
+        self.next_deadline = FOREVER
+        self._now = 0
+        self._compared = 0
+        """No parked read has an event up to this revision."""
+
+    def park(self, request: ReadRequest, state: State) -> bool:
+        """Keep a read if it asks to wait and has no news. Raises `TooManyWaitsError`."""
+        match request.queries:
+            case [[3, packed]] if type(packed) is bytes and (query := waiting_query(packed)):
+                pass
+            case _:
+                return False
+        name = request.client, query.reader, 0 if query.reader else request.request_id
+        if name in self.parked:
+            self._end(name)
+        bound = upper_bound(query.key, query.end)
+        if _has_news(state, query, bound):
+            return False
+        if len(self.parked) + len(self.ended) >= PARKED_MAX:
+            raise TooManyWaitsError
+        assert not self.parked or self._compared == state.revision, "`notice` follows each batch"
+        self._compared, until = state.revision, self._now + query.wait_ms * MS
+        self.parked[name] = _Parked(request, query, bound, until)
+        self.next_deadline = min(self.next_deadline, until)
+        return True
+
+    def notice(self, state: State) -> None:
+        """End the reads that have news. While any is parked, call this after each batch and snapshot."""
+        first = self._compared + 1
+        if state.revision < first:
+            return
+        keys = sorted(x.item.key for x in islice(state.history.since(first), _COMPARED_MAX))
+        is_unknown = first < state.history.kept_from or len(keys) == _COMPARED_MAX
+        for name in [
+            name
+            for name, one in self.parked.items()
+            if one.query.revision <= state.revision
+            and (is_unknown or bisect_left(keys, one.query.key) < bisect_left(keys, one.bound))
+        ]:
+            self._end(name)
+        self._compared = state.revision
+
+    def tick(self, now: int) -> None:
+        """Take the time of a turn, and end the reads whose time is over."""
+        if now < self._now:  # a clock that was set back must not keep them
+            self._expire(FOREVER)
+        self._now = now
+        if now >= self.next_deadline:
+            self._expire(now)
+
+    def _expire(self, now: int) -> None:
+        for name in [name for name, one in self.parked.items() if one.until <= now]:
+            self._end(name)
+        self.next_deadline = min((one.until for one in self.parked.values()), default=FOREVER)
+
+    def _end(self, name: tuple[bytes, int, int]) -> None:
+        one = self.parked.pop(name)
+        query = replace(one.query, revision=max(one.query.revision, self._compared + 1))
+        self.ended.append(replace(one.request, queries=([3, pack(query)],)))
+
+
+def _has_news(state: State, query: ReadEvents, bound: bytes) -> bool:
+    """Tell whether the answer would be more than "nothing has happened"."""
+    if query.skip or query.revision < state.history.kept_from or state.revision < query.reached:
+        return True
+    return any(
+        count == LOOKED_AT_MAX or query.key <= event.item.key < bound
+        for count, event in enumerate(state.history.since(query.revision))
+    )

@@ -1,0 +1,103 @@
+"""While syncs are off, a quorum syncs a log's entries before a node takes a snapshot of them.
+
+A snapshot replaces the durable log before it. If the other nodes then lost some of its entries in a power cut, they
+would write other ones in their place. The node could never follow them again, because it cannot undo a snapshot.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import partial
+from typing import Final
+
+from node.ports import LogStore
+from node.raft.core import Core
+from node.raft.messages import Message
+from node.raft.quorum import is_quorum
+from node.raft.types import GroupId, LogStart, NodeId, Term
+from node.runtime.group import GroupRuntime
+from node.wire.messages import LogSync, LogSyncReply
+from wal.common.quantities import MS, SECOND
+
+REPEAT_NS: Final = 100 * MS
+"""A peer may get the entry only after the question."""
+GIVE_UP_NS: Final = 5 * SECOND
+"""Meanwhile no other group can take a snapshot. Long timers and slow disks add to this."""
+
+
+@dataclass(slots=True)
+class _Question:
+    core: Core
+    place: LogStart
+    holders: set[NodeId]
+    ask_at: int
+    deadline: int
+
+
+class QuorumSync:
+    """Asks the peers of one node, for one snapshot at a time, and answers theirs. Main thread."""
+
+    def __init__(self, groups: Mapping[GroupId, GroupRuntime], store: LogStore) -> None:
+        self.outbox: list[Message] = []
+        """The caller sends and removes these."""
+        self._groups, self._store = groups, store
+        self._question: _Question | None = None
+        self._flushing: set[NodeId] = set()
+        """The peers whose questions wait for our disk. Their repetitions are dropped."""
+
+    @property
+    def is_waiting(self) -> bool:
+        """Whether the snapshot must not be written yet."""
+        return self._question is not None
+
+    def begin(self, core: Core, place: LogStart, now: int) -> None:
+        """Ask for the entries up to `place`, unless syncs are on. The snapshot will be this node's own copy."""
+        own = {core.config.node}
+        if self._store.is_buffered and not is_quorum(core.membership, own):
+            wait_ns = max(GIVE_UP_NS, 4 * core.timeouts.high) + core.queue_ns
+            self._question = _Question(core, place, own, now, now + wait_ns)
+
+    def step(self, now: int) -> bool:
+        """Repeat the question when that is due. Return False if it has taken too long."""
+        if (question := self._question) is None:
+            return True
+        if now >= question.deadline:
+            self._question = None
+            return False
+        if now >= question.ask_at:
+            question.ask_at = now + REPEAT_NS
+            config, place = question.core.config, question.place
+            self.outbox += [
+                LogSync(config.group, config.node, peer, Term(0), place.index, place.term)
+                for peer in question.core.peers
+                if peer not in question.holders
+            ]
+        return True
+
+    def take(self, message: LogSync | LogSyncReply) -> None:
+        """Handle a question or an answer."""
+        if isinstance(message, LogSync):
+            if message.sender not in self._flushing and self._has(message):
+                self._flushing.add(message.sender)
+                self._store.sync(partial(self._answer, message))
+        elif (question := self._question) is not None:
+            asked = question.core.config.group, question.place.index, question.place.term
+            if (message.group, message.index, message.last_term) == asked:
+                question.holders.add(message.sender)
+                if is_quorum(question.core.membership, question.holders):
+                    self._question = None
+
+    def _has(self, asked: LogSync) -> bool:
+        """Tell whether the entry is written here, or released. Only its own term proves a released one."""
+        if (group := self._groups.get(asked.group)) is None:
+            return False
+        log = group.core.log
+        term = log.term_at(max(asked.index, log.start.index))
+        return term == asked.last_term and asked.index <= group.core.durable_index
+
+    def _answer(self, asked: LogSync) -> None:
+        self._flushing.discard(asked.sender)
+        if self._has(asked):
+            head = asked.group, asked.to, asked.sender, Term(0)
+            self.outbox.append(LogSyncReply(*head, asked.index, asked.last_term))

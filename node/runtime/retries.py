@@ -1,0 +1,65 @@
+"""Lets the retry of a large write wait for the batch that already has it. Pure.
+
+A client repeats a write after 250 ms. Its session makes a second entry harmless, but on a narrow link each copy
+would take as long as the first, and delay all later writes. The same holds for any write while a policy
+limits the batches (`node.runtime.backlog`), and while commits are slow: retries could then grow the log faster than a
+slow disk stores it.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from typing import Final
+
+from node.kv.commands import ENTRY_HEADER_BYTES, SESSION_NONCE, Opcode, unpack_header
+from node.limits import KIB
+from node.raft.types import Buffer
+from node.wire.client import WriteRequest
+
+LARGE_BYTES: Final = 4 * KIB
+"""A smaller write is simply appended again. It takes 33 ms at 125 kB/s."""
+SLOW_NS: Final = 200_000_000
+"""While a batch has waited so long for its commit, clients are about to repeat small writes too."""
+_RETRIES_MAX: Final = 16
+"""Of one write. Older attempts get no answer; the client needs only one."""
+
+WriteKey = tuple[int, int, int]
+"""Session, first sequence number and count. The opening of a session has its nonce in the middle."""
+
+
+def _key_of(request: WriteRequest, bytes_min: int = 0) -> WriteKey | None:
+    start = 4 * request.count
+    if len(request.body) - start < (bytes_min or ENTRY_HEADER_BYTES):
+        return None
+    opcode, _, _, _, session, seq, _ = unpack_header(request.body, start)
+    if opcode == Opcode.OPEN_SESSION and request.count == 1:
+        nonce = request.body[start + ENTRY_HEADER_BYTES :]
+        return (0, int.from_bytes(nonce), 1) if len(nonce) == SESSION_NONCE.size else None
+    return (session, seq, request.count) if session else None
+
+
+class Retries:
+    """The noted writes of one group that are accepted and not answered yet."""
+
+    def __init__(self) -> None:
+        self.pending: dict[WriteKey, tuple[Buffer, deque[tuple[bytes, int]]]] = {}
+
+    def expect(self, request: WriteRequest, *, bytes_min: int = LARGE_BYTES) -> WriteKey | None:
+        """Note an accepted write. If this returns a key, the caller must `take` it with the answer."""
+        key = _key_of(request, bytes_min)
+        if key is None or key in self.pending:
+            return None
+        self.pending[key] = request.body, deque(maxlen=_RETRIES_MAX)
+        return key
+
+    def join(self, request: WriteRequest) -> bool:
+        """Tell whether the same write is pending. Then this request gets its answer too."""
+        key = _key_of(request)
+        if key not in self.pending or bytes(self.pending[key][0]) != bytes(request.body):
+            return False
+        self.pending[key][1].append((request.client, request.request_id))
+        return True
+
+    def take(self, key: WriteKey) -> deque[tuple[bytes, int]]:
+        """Forget a write, and return client and request id of its retries."""
+        return self.pending.pop(key)[1]

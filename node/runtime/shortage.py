@@ -1,0 +1,128 @@
+"""Decides what a node gives up when its disk runs short. The compactor asks at each look.
+
+Three things take space without being data that a client has stored:
+
+* **Log that a lagging voter needs.** That voter can fetch a snapshot instead.
+* **Log and snapshots with deleted or overwritten values.** A new snapshot replaces both. All groups share the
+  segments, so quiet groups need one too.
+* **The history.** It has the values of deleted keys, and is part of every snapshot. It is replicated state, so
+  only an entry of the leader can shorten it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from contextlib import closing
+from typing import Final
+
+from node.ports import LogStore, Snapshots
+from node.raft.quorum import is_quorum
+from node.raft.types import GroupId, Index
+from node.runtime.group import GroupRuntime
+from wal.common.quantities import SECOND
+
+GAIN_BYTES_MIN: Final = 64 << 10
+"""Freeing less than this does not help a full disk."""
+HELD_SHARES: Final = 2
+"""Log for lagging voters takes at most a quarter of the room, so that they have room to store it too."""
+HISTORY_WAIT_NS: Final = 2 * SECOND
+"""The history goes last, because watches end with it. A snapshot or a handover may help within this time."""
+HISTORY_STEP_BYTES: Final = 8 << 20
+"""History that one entry drops: at most 32,768 pages, which takes less than an election timeout."""
+
+
+class Shortage:
+    """The rules of one node. Main thread."""
+
+    def __init__(
+        self, groups: Mapping[GroupId, GroupRuntime], store: LogStore, snapshots: Snapshots
+    ) -> None:
+        self._groups, self._store, self._snapshots = groups, store, snapshots
+        self._stored: dict[GroupId, tuple[Index, int]] = {}
+        """Index and size of each group's snapshot."""
+        self._needed: dict[GroupId, tuple[Index, int]] = {}
+        """The same for a snapshot at the applied index."""
+        self._refusing_since: int | None = None
+        self._was_full = False
+
+    def look(self, now: int) -> None:
+        """Set space aside for the next snapshot, and give up what the disk has no room for."""
+        store, first = self._store, next(iter(self._groups.values()))
+        store.working.snapshot_bytes = max(map(self._size, self._groups.values()))
+        store.working.nodes = len(first.core.membership.voters)
+        if self._was_full and not store.disk_full:
+            self._snapshots.refill_reserve()
+        self._was_full = store.disk_full
+        self._stop_holding()
+        if not self._refuses_puts(first):
+            self._refusing_since = None
+        elif self._refusing_since is None:
+            self._refusing_since = now
+        elif now - self._refusing_since >= HISTORY_WAIT_NS:
+            self._shorten_history(first, now)
+
+    def wants_snapshot(self, group: GroupRuntime) -> bool:
+        """Tell whether the disk is full, and a snapshot would free more than it takes."""
+        if not self._store.disk_full:
+            return False
+        replaced = self._stored_size(group) + group.bytes_applied - group.bytes_at_snapshot
+        return self._pins(group) or replaced >= self._size(group) * 9 // 8 + GAIN_BYTES_MIN
+
+    def snapshot_begun(self, group: GroupRuntime) -> None:
+        """Note its estimated size. If we compared an estimate with the file, it might always seem to gain."""
+        self._stored[group.core.config.group] = group.applied, self._size(group)
+
+    def _size(self, group: GroupRuntime) -> int:
+        number = group.core.config.group
+        known = self._needed.get(number)
+        if known is None or known[0] != group.applied:
+            known = self._needed[number] = group.applied, group.machine.snapshot_bytes
+        return known[1]
+
+    def _stored_size(self, group: GroupRuntime) -> int:
+        number, index = group.core.config.group, group.snapshot_index
+        if number not in self._stored or self._stored[number][0] != index:
+            file = self._snapshots.open_file(number, index) if index else None
+            if file is None:
+                return 0
+            with closing(file):
+                return file.size()
+        return self._stored[number][1]
+
+    def _pins(self, group: GroupRuntime) -> bool:
+        """Tell whether a group has entries in older segments, which are larger than its snapshot."""
+        store = self._store
+        pinned = store.pinned_segments(group.core.config.group)
+        return pinned > 0 and self._size(group) <= store.older_bytes
+
+    def _stop_holding(self) -> None:
+        """Allow the release of log that a voter needs, if room is short and a snapshot is cheaper."""
+        held = [
+            (group, group.core.log.bytes_between(group.core.release_limit, group.snapshot_index))
+            for group in self._groups.values()
+            if group.core.release_limit < group.snapshot_index
+        ]
+        if sum(size for _, size in held) <= HELD_SHARES * self._store.share_bytes:
+            return
+        for group, size in held:
+            if size >= self._size(group) or (self._store.disk_full and self._pins(group)):
+                group.core.release_limit = group.snapshot_index
+
+    def _refuses_puts(self, group: GroupRuntime) -> bool:
+        """Tell whether we lead, and have no room or no quorum with room."""
+        core = group.core
+        if core.leadership is None:
+            return False
+        roomy = [peer for peer, its in group.policy.tenure.peers.items() if not its.is_full]
+        has_quorum = is_quorum(core.membership, [core.config.node, *roomy])
+        return not self._store.share_bytes or not has_quorum
+
+    def _shorten_history(self, group: GroupRuntime, now: int) -> None:
+        """Drop a part of the history, if it is at least half of a snapshot. Only the first group has one."""
+        core, size = group.core, group.machine.state.history.size
+        if core.hands_over or group.applied < core.log.last_index:
+            return
+        if size > GAIN_BYTES_MIN and 2 * size >= self._size(group):
+            kept = max(GAIN_BYTES_MIN // 8, size - HISTORY_STEP_BYTES)
+            group.shorten_history(kept, now)
+            group.say(f"the disk is full: compacting the history from {size:,} to {kept:,} bytes")

@@ -1,0 +1,66 @@
+"""Estimates how long a write waits for the log, if the settings make syncs slow or frequent. Pure.
+
+With one sync per write, the votes and entries of all groups stand in one queue. With many groups, a vote then takes
+longer than an election timeout, although each sync is shorter. Each failed election would lengthen the queue, so
+the groups add this estimate to their timeouts (`node.raft.election.timeouts_behind_queue`).
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from typing import Final
+
+from node.raft.types import NEVER
+from node.runtime.backlog import SYNCS_AHEAD
+from wal.common.devices import Disk
+
+_WRITERS: Final = 3
+"""The log takes turns on its disk with the records of distributed logs, and with snapshots."""
+_WRITES_PER_GROUP: Final = 3
+"""An election adds a term, a vote and the new leader's first entry."""
+
+
+@dataclass(slots=True)
+class SyncQueue:
+    """The estimate of one node. It rises at once, and falls when the queue has been shorter for as long."""
+
+    records_max: int = 0
+    """The most records per sync; 0: no limit."""
+    delay_ns: int = 0
+    """What the settings add to each sync: the wait for a batch, the sync time, and an emulated disk."""
+    disk: Disk | None = field(default=None, kw_only=True)
+    queued_bytes: int = field(default=0, kw_only=True)
+    """What the log has yet to write to that emulated disk."""
+    wait_ns: int = 0
+    _longest_ns: int = 0
+    _since: int = NEVER
+
+    def may_form(self, groups: int) -> bool:
+        """Tell whether syncs are delayed, or an election of all groups needs several."""
+        return bool(self.delay_ns) or 0 < self.records_max < _WRITES_PER_GROUP * groups
+
+    def look(self, now: int, age_ns: int | None, groups: int, timeout_ns: int) -> bool:
+        """Take the age of the oldest pending write, if there is one. Tell whether `wait_ns` has changed.
+
+        A wait that the settings cannot explain is a stalled disk. It must not delay the handover to another
+        node, nor the elections after the stall.
+        """
+        before = self.wait_ns
+        if not self.may_form(groups):
+            self.wait_ns = self._longest_ns = 0
+        elif age_ns is not None:
+            # A working disk syncs in less than this. Smaller changes are not worth a pass over all groups.
+            step_ns = timeout_ns // 4
+            limit_ns = self._syncs_max(groups) * (self.delay_ns + step_ns)
+            if self.disk is not None:
+                limit_ns += _WRITERS * self.disk.busy_ns(self.queued_bytes)
+            age_ns = max(0, min(age_ns, limit_ns)) // step_ns * step_ns
+            self._longest_ns = max(self._longest_ns, age_ns)
+            self.wait_ns = max(before, age_ns)
+            if now - self._since > timeout_ns + self.wait_ns:
+                self.wait_ns, self._longest_ns, self._since = self._longest_ns, 0, now
+        return self.wait_ns != before
+
+    def _syncs_max(self, groups: int) -> int:
+        """Return for how many syncs a write may wait: those for clients, and those for elections."""
+        return SYNCS_AHEAD + (self.records_max and _WRITES_PER_GROUP * groups // self.records_max)

@@ -1,0 +1,70 @@
+"""Counts and times the writes that a node acknowledges to its clients. Main thread."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable
+from typing import Final
+
+import msgspec
+
+from node.kv.commands import ENTRY_HEADER_BYTES, Opcode
+from node.runtime.read_meter import ReadMeter
+from node.system.machine import written_to_files
+from node.tracing.writes import WriteTracer
+from node.wire.client import WriteRequest
+from wal.common.quantiles import RecentTimes
+
+_LENGTH_BYTES: Final = 4
+_NO_WRITES: Final = frozenset({Opcode.NOOP, Opcode.OPEN_SESSION, Opcode.CLOSE_SESSION})
+
+
+class Writes(msgspec.Struct, frozen=True):
+    """Writes that arrived together and are acknowledged together."""
+
+    number: int
+    user_bytes: int
+    arrived_ns: int
+
+
+def writes_of(requests: Iterable[WriteRequest], arrived_ns: int) -> Writes:
+    """Add up requests, without the headers of their entries and without those that only manage a session."""
+    number = size = 0
+    for request in requests:
+        if request.count == 1:
+            opcode = request.body[_LENGTH_BYTES : _LENGTH_BYTES + 1]
+            if not opcode or opcode[0] in _NO_WRITES:
+                continue
+        number += request.count
+        size += len(request.body)
+    return Writes(number, max(0, size - number * (_LENGTH_BYTES + ENTRY_HEADER_BYTES)), arrived_ns)
+
+
+class WriteMeter:
+    """All groups and logs of a node share one. Its cost is per batch, not per write."""
+
+    def __init__(self, clock: Callable[[], int] = lambda: 0) -> None:
+        """`clock` returns monotonic ns. It should be one that clock faults do not change."""
+        self.clock = clock
+        self.acked = 0
+        self.user_bytes = 0
+        self.requests = self.batches = 0
+        """The answered write requests of Raft groups, and the batches that had them."""
+        self.times = RecentTimes()
+        self.reads = ReadMeter()
+        self.tracer = WriteTracer()
+        """Idle until a process gives it to the log and the transport."""
+        self._file_bytes = -1
+
+    def file_bytes(self) -> int:
+        """Return what the process has written to files; -1 if unknown. As a counter, it never falls."""
+        if (written := written_to_files()) is not None:
+            self._file_bytes = max(0, self._file_bytes, written)
+        return self._file_bytes
+
+    def acknowledge(self, writes: Writes) -> None:
+        """Note that these writes get their replies now."""
+        if writes.number:
+            now = self.clock()
+            self.acked += writes.number
+            self.user_bytes += writes.user_bytes
+            self.times.add(now - writes.arrived_ns, now, writes.number)

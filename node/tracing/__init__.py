@@ -1,0 +1,1 @@
+"""The records of a node's messages, and of its sampled writes."""

@@ -1,0 +1,325 @@
+"""`MessageRing`: a node's bounded record of its messages, until the supervisor has taken them.
+
+Votes, rejections and transfers are rare, and always noted. Appends, heartbeats, syncs, commits and reads are noted
+only while somebody watches. A ring that fills up refuses the frequent notes first, and counts what it refused in a
+note of its own. A note holds no bytes of entries. `cluster.emulator.status.message_log` joins the notes of all nodes.
+
+Votes and rejections are reported in the same turn, so they survive a kill. A reader watches by renewing a lease of 3 s.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterable
+from itertools import islice
+from typing import Any, Final, Literal
+
+import msgspec
+
+from node.raft.messages import (
+    Append,
+    AppendReply,
+    Message,
+    PreVote,
+    PreVoteReply,
+    SnapshotOffer,
+    TimeoutNow,
+    Vote,
+    VoteReply,
+)
+from node.raft.trace import Explanation, Remarks
+from node.raft.types import FOREVER, Batch
+from node.wire.messages import NodeBeat, Parcel, SnapshotPart
+from wal.common.quantities import MS
+
+NOTES_MAX: Final = 4096
+"""About 2 MB."""
+FREQUENT_MAX: Final = 1024
+"""A ring with this many notes takes only rare ones."""
+BATCH_MAX: Final = 256
+NOTE_NS: Final = 400_000
+"""Pause after a report, for each of its notes. So a node reports at most 2,500 notes a second."""
+FREQUENT_NS: Final = 25 * MS
+"""Frequent notes wait this long for others. Rare ones are reported in their own turn."""
+EXCERPT_BYTES: Final = 300
+"""So much of a guest's message is noted."""
+NO_ROUTE: Final = "the receiver is down, or its queue is full"
+_RARE: Final = frozenset((PreVote, PreVoteReply, Vote, VoteReply, TimeoutNow, SnapshotOffer))
+_RARE_KINDS: Final = frozenset(kind.__name__ for kind in _RARE)
+_ROUTINE_DEEDS: Final = frozenset(("sync", "commit", "read", "answer"))
+
+State = Literal["left", "waiting", "delayed", "held", "dropped", "lost"]
+"""Where a sent message is. `waiting`, `delayed` and `held` messages get a later `update`."""
+
+
+class GuestMessage(Parcel, frozen=True):
+    """A message between two guests (`cluster.external.maelstrom`). Its only part is its line, and `kind` is its `type`."""
+
+    kind: str
+
+
+class Note(msgspec.Struct, frozen=True, array_like=True, gc=False):
+    """One observation of a node. `number` counts its sent messages; in a gap, the missing notes."""
+
+    what: Literal["sent", "update", "received", "did", "gap"]
+    at_ns: int
+    number: int = 0
+    kind: str = ""
+    peer: int = 0
+    group: int | None = None
+    fields: dict[str, Any] = {}
+    reason: str = ""
+    state: State = "left"
+    faults: tuple[int, ...] = ()
+    why: str = ""
+    duplicate: bool = False
+
+
+class Report(msgspec.Struct, frozen=True):
+    """Notes of the process `life`, oldest first. It has no others from before `until_ns`."""
+
+    life: int
+    until_ns: int
+    notes: list[Note]
+
+
+class MessageRing:
+    """The notes that were not reported yet. Main thread."""
+
+    def __init__(self, true_ns: Callable[[], int]) -> None:
+        """`true_ns` is the machine's monotonic clock, which no fault changes."""
+        self.remarks = Remarks()
+        self.watched = False
+        """Whether frequent messages are noted now."""
+        self.next_ns = FOREVER
+        """When `report` is due."""
+        self.frequent_ns = FREQUENT_NS
+        self._true_ns = true_ns
+        self._always = False
+        self._watched_until = 0
+        self._rested_ns = 0
+        self._notes: deque[Note] = deque()
+        self._reasons: dict[int, Explanation] = {}
+        """By the identity of the reply, which may wait for the disk before it is sent."""
+        self._number = 0
+
+    def watch(self, for_ns: int) -> None:
+        """Note everything for this time from now. A report is due, even without notes."""
+        self._watched_until = self._true_ns() + for_ns
+        self._look()
+        self.next_ns = self._rested_ns
+
+    def watch_always(self, *, always: bool) -> None:
+        """Note everything although nobody asks, or end that."""
+        self._always = always
+        self._look()
+
+    def _look(self) -> None:
+        self.watched = self.remarks.watched = self._always or self._true_ns() < self._watched_until
+
+    # ---- notes -----------------------------------------------------------------------------
+
+    def chosen(self, messages: Iterable[Message]) -> Iterable[Message]:
+        """Return the messages that are noted now. This is all that an unwatched append costs."""
+        if self.watched:
+            return messages
+        rare = []
+        for m in messages:
+            if type(m) in _RARE or (type(m) is AppendReply and not m.ok):
+                rare.append(m)
+        return rare
+
+    def sent(
+        self,
+        message: Message,
+        state: State = "left",
+        faults: Collection[int] = (),
+        *,
+        why: str = "",
+        duplicate: bool = False,
+    ) -> int:
+        """Note a message, or one copy of it, before it leaves. Return its number; 0 if it is not noted.
+
+        A held message always gets a number.
+        """
+        rare = state == "held" or _is_rare(message)
+        if not (rare or self.watched):
+            return 0
+        self.take_remarks()
+        if not self._has_room(rare=rare) and state != "held":
+            return 0
+        self._number += 1
+        if len(self._notes) < NOTES_MAX:
+            known = self._reasons.get(id(message))
+            note = Note(
+                "sent", self._true_ns(), self._number, kind_of(message), message.to,
+                _group_of(message), fields_of(message), known.reason if known else "",
+                state, tuple(sorted(faults)), why, duplicate,
+            )  # fmt: skip
+            self._notes.append(note)
+        return self._number
+
+    def update(
+        self, number: int, state: State, why: str = "", faults: Collection[int] = ()
+    ) -> None:
+        """Note what became of a sent message. Call it before the message leaves. Number 0 is ignored."""
+        if number and self._has_room(rare=True):
+            hit = tuple(sorted(faults))
+            self._notes.append(
+                Note("update", self._true_ns(), number, state=state, faults=hit, why=why)
+            )
+
+    def received(self, messages: Iterable[Message]) -> None:
+        """Note messages that have arrived."""
+        for message in self.chosen(messages):
+            if self._has_room(rare=_is_rare(message)):
+                head = kind_of(message), message.sender, _group_of(message)
+                self._notes.append(Note("received", self._true_ns(), 0, *head, fields_of(message)))
+
+    def passed(
+        self, what: Literal["sent", "received"], kind: str, peer: int, fields: dict[str, Any]
+    ) -> int:
+        """Note a guest's message that no fault has hit. Return its number if it is sent and noted, or else 0."""
+        if not self._has_room(rare=False):
+            return 0
+        number = 0
+        if what == "sent":
+            number = self._number = self._number + 1
+        self._notes.append(Note(what, self._true_ns(), number, kind, peer, None, fields))
+        return number
+
+    def did(
+        self,
+        kind: str,
+        group: int,
+        fields: dict[str, Any],
+        reason: str = "",
+        *,
+        routine: bool = False,
+    ) -> None:
+        """Note something that happened within the node."""
+        if self._has_room(rare=not routine and kind not in _ROUTINE_DEEDS):
+            self._notes.append(Note("did", self._true_ns(), 0, kind, 0, group, fields, reason))
+
+    def take_remarks(self) -> None:
+        """Note what the cores have remarked."""
+        remarks = self.remarks
+        if remarks.overflow:
+            self._note_gap(remarks.overflow)
+            remarks.overflow = 0
+        while remarks.waiting:
+            remark = remarks.waiting.popleft()
+            if isinstance(remark, Explanation):
+                self._reasons[id(remark.reply)] = remark
+                if len(self._reasons) > NOTES_MAX:
+                    del self._reasons[next(iter(self._reasons))]
+            else:
+                self.did(remark.kind, remark.group, remark.fields, remark.reason)
+
+    def _has_room(self, *, rare: bool) -> bool:
+        """Tell whether a note fits, and count it if it does not. Either is reported in time."""
+        if rare:
+            self.next_ns = min(self.next_ns, self._rested_ns)
+        elif self.next_ns == FOREVER:
+            self.next_ns = max(self._rested_ns, self._true_ns() + self.frequent_ns)
+        elif len(self._notes) == BATCH_MAX:
+            self.next_ns = min(self.next_ns, self._rested_ns)
+        if len(self._notes) < (NOTES_MAX if rare else FREQUENT_MAX):
+            return True
+        self._note_gap(1)
+        return False
+
+    def _note_gap(self, count: int) -> None:
+        if self._notes and self._notes[-1].what == "gap":
+            last = self._notes.pop()
+            self._notes.append(Note("gap", last.at_ns, last.number + count))
+        else:
+            self._notes.append(Note("gap", self._true_ns(), count))
+
+    # ---- reports ---------------------------------------------------------------------------
+
+    def report(self, life: int, send: Callable[[Report], bool]) -> bool:
+        """Offer the oldest notes to `send`. They stay in the ring unless it returns True, which this returns."""
+        self._look()
+        now, notes = self._true_ns(), self._notes
+        taken = list(islice(notes, BATCH_MAX))
+        until_ns = notes[len(taken)].at_ns if len(notes) > len(taken) else now
+        if is_sent := send(Report(life, until_ns, taken)):
+            for _ in taken:
+                notes.popleft()
+            self._rested_ns = now + len(taken) * NOTE_NS
+        else:
+            self._rested_ns = now + 4 * FREQUENT_NS
+        self.next_ns = self._rested_ns if notes or not is_sent else FOREVER
+        return is_sent
+
+    def take_all(self) -> list[Note]:
+        """Remove and return every note."""
+        notes = list(self._notes)
+        self._notes.clear()
+        return notes
+
+
+def thinned(report: Report) -> Report:
+    """Return a report with one gap in the place of its frequent notes."""
+    kept: list[Note] = []
+    missing = 0
+    for note in report.notes:
+        if note.what == "gap":
+            missing += note.number
+        elif _is_rare_note(note):
+            kept.append(note)
+        else:
+            missing += 1
+    gap = [Note("gap", report.notes[0].at_ns, missing)] if missing else []
+    return Report(report.life, report.until_ns, gap + kept)
+
+
+def _is_rare_note(note: Note) -> bool:
+    if note.what == "did":
+        return note.kind not in _ROUTINE_DEEDS
+    is_refusal = note.kind == AppendReply.__name__ and not note.fields.get("ok", True)
+    return note.what == "update" or note.state == "held" or note.kind in _RARE_KINDS or is_refusal
+
+
+def _is_rare(message: Message) -> bool:
+    return type(message) in _RARE or (type(message) is AppendReply and not message.ok)
+
+
+def kind_of(message: Message) -> str:
+    """Return the name under which a message is shown, and by which faults select it."""
+    return message.kind if isinstance(message, GuestMessage) else type(message).__name__
+
+
+def excerpt(text: bytes) -> str:
+    """Return the beginning of a guest's JSON."""
+    return text[:EXCERPT_BYTES].decode(errors="ignore") + "…" * (len(text) > EXCERPT_BYTES)
+
+
+def _group_of(message: Message) -> int | None:
+    return None if isinstance(message, (NodeBeat, Parcel)) else message.group
+
+
+def fields_of(message: Message) -> dict[str, Any]:
+    """Return a message's fields without its addresses. Of its payload, only indexes and the size remain."""
+    if isinstance(message, GuestMessage):
+        before, _, rest = bytes(message.parts[0]).partition(b',"dest":')
+        body, _, number = rest.partition(b',"body":')[2].rpartition(b',"id":')
+        src = excerpt(before.removeprefix(b'{"src":').strip(b'"'))
+        return {"src": src, "json": excerpt(body), "id": int(number[:-1])}
+    fields = msgspec.structs.asdict(message)
+    del fields["group"], fields["sender"], fields["to"]
+    if isinstance(message, Append):
+        metas = [b.meta if isinstance(b, Batch) else b for b in fields.pop("batches")]
+        fields["entries"] = sum(meta.count for meta in metas)
+        fields["last_term"] = metas[-1].term if metas else message.prev_term
+        fields["bytes"] = sum(meta.size for meta in metas)
+    elif isinstance(message, SnapshotPart):
+        fields["bytes"] = len(fields.pop("content"))
+    elif isinstance(message, Parcel):
+        return {"bytes": sum(map(len, message.parts))}
+    elif isinstance(message, NodeBeat):
+        del fields["term"], fields["pace"]
+    elif isinstance(message, TimeoutNow):
+        fields["reason"] = int(message.reason)
+    return fields

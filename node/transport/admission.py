@@ -1,0 +1,156 @@
+"""Refuses new connections while too many descriptors are in use: without a free one ZeroMQ aborts.
+
+Theory of operation. When `accept` finds no free descriptor, libzmq (4.3) ends the process, and it has
+no bound of its own. So it must never get that far. A thread hears of every connection that a listening
+socket takes, by the socket's monitor, and counts the descriptors of the process. Once a socket's share
+is used up, the thread renames the socket's file. New clients then find no socket and try again, as
+ZeroMQ's clients do. When enough connections have ended, the file gets its name back. Existing connections
+stay, and the other descriptors are left for segments, snapshots and peers.
+
+How far libzmq can run ahead of the thread: 1,002 connections a socket. Then it waits until the thread
+reads the monitor (its high water mark of 1,000 events, and ours of 1). With the limit that is asked for,
+four sockets that are flooded at once stay below it: 4,096 + 4 × 1,002 = 8,104. Where a machine allows
+only 1,024, the thread has to be quick: a flood as fast as two processes can make it got 470 connections
+ahead, while the main thread was computing, and 768 are left for that.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import threading
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any, Final
+
+import zmq
+
+from node.system.descriptors import NODE_SPARE
+from node.system.machine import descriptors_in_use, raise_descriptor_limit
+from node.system.waiting import Wake
+from node.transport.sockets import Socket
+
+CLIENTS_SHARE: Final = 1 / 4
+"""New clients are accepted while less than this part of the descriptors is in use: up to 2,048. Under a low
+limit, they get this part of `NODE_SPARE` beyond what the process needs for itself."""
+PEERS_SHARE: Final = 1 / 2
+"""The same for peers and the supervisor. So a flood of clients does not lock them out."""
+LOOK_AGAIN_MS: Final = 50
+"""How often the thread checks for free descriptors while a socket is closed for new connections."""
+EVENTS_PER_LOOK: Final = 1_000
+
+
+def shut_path(path: Path) -> Path:
+    """Return the name of a socket's file while the socket accepts no new connections."""
+    return path.with_name(f"{path.name}.shut")
+
+
+def has_socket(path: Path) -> bool:
+    """Tell whether a guarded socket still has its file. It may be renamed between two looks, so there are three."""
+    return path.exists() or shut_path(path).exists() or path.exists()
+
+
+@dataclass(slots=True)
+class _Door:
+    """A listening socket: its file, its monitor, and its share of the descriptors."""
+
+    socket: Socket
+    monitor: Socket
+    path: Path
+    share: float
+    shut: bool = False
+
+
+class Admission:
+    """Limits the connections of the listening sockets of a process, from its creation until `close`."""
+
+    def __init__(
+        self,
+        context: zmq.Context[Any],
+        sockets: Sequence[tuple[Socket, Path, float]],
+        tell: Callable[[str], None],
+        own: Callable[[], int] = lambda: 0,
+    ) -> None:
+        """Raise the limit of descriptors, and guard sockets, each with its file and its share.
+
+        `tell` gets a line whenever a socket closes or opens for new clients. It is called on the guard's
+        thread, and so is `own`, which returns the descriptors that the process needs without clients.
+        """
+        self._tell, self._own = tell, own
+        self._limit = raise_descriptor_limit()
+        self._doors = [
+            _Door(socket, _monitor_of(context, socket, path), path, share)
+            for socket, path, share in sockets
+        ]
+        self._end = Wake()
+        self._thread = threading.Thread(target=self._run, name="admission", daemon=True)
+        self._thread.start()
+
+    def close(self) -> None:
+        """End the thread. Call this on the thread that owns the sockets, before it closes them."""
+        for door in self._doors:
+            door.socket.disable_monitor()  # while the thread still reads, because libzmq may be waiting for it
+        self._end()
+        self._thread.join()
+        for door in self._doors:
+            door.monitor.close()
+            if door.shut:
+                self._turn(door)
+        self._end.close()
+
+    # --- the thread -------------------------------------------------------------------
+
+    def _run(self) -> None:
+        poller = zmq.Poller()
+        poller.register(self._end.fd, zmq.POLLIN)
+        for door in self._doors:
+            poller.register(door.monitor, zmq.POLLIN)
+        while True:
+            shut = any(door.shut for door in self._doors)
+            ready = dict(poller.poll(LOOK_AGAIN_MS if shut else None))
+            if self._end.fd in ready:
+                return
+            self._look()
+            for door in self._doors:
+                if door.monitor in ready:
+                    _drain(door.monitor)
+
+    def _look(self) -> None:
+        """Close or open each socket, depending on the descriptors in use."""
+        used = descriptors_in_use(self._limit)
+        for door in self._doors:
+            most, spare = int(self._limit * door.share), int(NODE_SPARE * door.share)
+            # There is a gap between both limits, so that a socket does not close and open all the time.
+            least = most * 7 // 8
+            if (own := min(self._own(), self._limit - NODE_SPARE)) > 0 and own + spare > most:
+                most, least = own + spare, own + spare * 7 // 8
+            if used >= most if not door.shut else used < least:
+                self._turn(door)
+                change = "accepts no new connections" if door.shut else "accepts connections again"
+                self._tell(f"{door.path.name} {change}: {used} of {self._limit} descriptors in use")
+
+    def _turn(self, door: _Door) -> None:
+        names = door.path, shut_path(door.path)
+        before, after = reversed(names) if door.shut else names
+        door.shut = not door.shut
+        with contextlib.suppress(FileNotFoundError):  # the run directory was emptied
+            before.rename(after)
+
+
+def _monitor_of(context: zmq.Context[Any], socket: Socket, path: Path) -> Socket:
+    """Return the monitor that reports each accepted connection."""
+    # An earlier process was killed while its socket was closed.
+    shut_path(path).unlink(missing_ok=True)
+    address = f"inproc://admission-{path.name}"
+    socket.monitor(address, zmq.EVENT_ACCEPTED)
+    monitor: Socket = context.socket(zmq.PAIR)
+    monitor.setsockopt(zmq.LINGER, 0)
+    monitor.setsockopt(zmq.RCVHWM, 1)
+    monitor.connect(address)
+    return monitor
+
+
+def _drain(monitor: Socket) -> None:
+    with contextlib.suppress(zmq.Again):
+        for _ in range(EVENTS_PER_LOOK):
+            monitor.recv_multipart(zmq.NOBLOCK)

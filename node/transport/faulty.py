@@ -1,0 +1,246 @@
+"""Sends frames over links that are slow or have a fault. It drops, damages, delays or holds them.
+
+A frame passes up to three stages: a hold, the other faults of its link, and a queue in which it waits for its
+time. So a message that is delivered by hand does not cross a cut. All stages are in the sender's process, and
+their frames are lost when it ends.
+"""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Collection, Iterable, Sequence
+from itertools import count
+from typing import Final, NamedTuple
+
+from node.faults.rules import FaultRules, Rule, Transit
+from node.raft.messages import Message
+from node.raft.types import FOREVER, Buffer
+from node.tracing.messages import NO_ROUTE, MessageRing, State, kind_of
+from node.transport.held import HELD_BYTES_MAX, HeldMessages, Label
+from node.wire.messages import Relay
+
+_OVERHEAD_BYTES: Final = 512
+"""The Python objects of one waiting frame."""
+_TOO_MANY: Final = "too many messages wait in the sender"
+
+
+class _Frame(NamedTuple):
+    message: Message
+    parts: Sequence[Buffer]
+    number: int = 0
+    """Its number in the ring; 0 if it has none."""
+    is_delivered: bool = False
+    """Whether a person has delivered it. If a fault then delays it, the hold does not catch it again."""
+
+    @property
+    def size(self) -> int:
+        return sum(map(len, self.parts)) + _OVERHEAD_BYTES
+
+
+class _Queued(NamedTuple):
+    at_ns: int
+    order: int
+    frame: _Frame
+    faults: set[int]
+    transit: Transit
+    latency_ns: int
+
+
+class FaultyLinks:
+    """Carries out what `FaultRules` decides. Main thread."""
+
+    def __init__(
+        self,
+        rules: FaultRules,
+        send: Callable[[Message, Sequence[Buffer]], bool | None],
+        *,
+        can_send: Callable[[Message], bool] = lambda _: True,
+        is_paced: Callable[[Message], bool] = lambda _: False,
+    ) -> None:
+        """`send` puts the frame of a message on the wire, or returns False. `can_send` predicts that.
+
+        For a message that `is_paced`, `send` applies the limits of the bandwidth.
+        """
+        self.rules = rules
+        self.ring = MessageRing(rules.true_ns)
+        self.latency_ns = 0
+        """How long every message takes, without any fault."""
+        self.is_holding = False
+        self.takes_all = False
+        """Whether every message must pass `take`, and not only those on links with a rule."""
+        self._send = send
+        self._can_send = can_send
+        self._is_paced = is_paced
+        self._held = HeldMessages[_Frame]()
+        self.queue: list[_Queued] = []
+        self._queued_bytes = 0
+        self._order = count()
+
+    @property
+    def next_ns(self) -> int:
+        """When `release` or `follow_hold` has something to do, on the machine's clock."""
+        due = self.queue[0].at_ns if self.queue else FOREVER
+        return min(due, self.rules.held_until_ns) if self.is_holding else due
+
+    def _note_mode(self) -> None:
+        self.takes_all = self.is_holding or self.latency_ns > 0
+        self.ring.watch_always(always=self.takes_all)
+
+    def slow_down(self, latency_ns: int) -> None:
+        """Let every message take this long. Those under way do not take longer, so none is overtaken."""
+        self.latency_ns = latency_ns
+        self._note_mode()
+        self.queue = sorted(
+            one._replace(at_ns=one.at_ns - one.latency_ns + latency_ns, latency_ns=latency_ns)
+            if one.latency_ns > latency_ns
+            else one
+            for one in self.queue
+        )
+        self.release()
+
+    def replace(self, rules: Iterable[Rule]) -> None:
+        """Take new rules. A delayed frame no longer waits for the faults that have ended."""
+        self.rules.replace(rules)
+        self.queue = sorted(
+            one._replace(at_ns=self.rules.leaves_at(one.transit) + one.latency_ns)
+            if one.faults
+            else one
+            for one in self.queue
+        )
+        self.follow_hold()
+
+    def follow_hold(self) -> None:
+        """Begin or end the hold, as the rules say. It also catches the messages that are only slow."""
+        if self.is_holding == self.rules.is_held():
+            return
+        self.is_holding = not self.is_holding
+        self._note_mode()
+        if self.is_holding:
+            self.queue = sorted(x if x.faults else x._replace(at_ns=0) for x in self.queue)
+        else:
+            for label, frame in self._held:
+                self._held.remove(label.number)
+                self._route(frame, 0)
+        self.release()
+
+    def take(self, message: Message, parts: Sequence[Buffer]) -> None:
+        """Send the frame of a message now, later or never."""
+        if self.is_holding:
+            self._hold(_Frame(message, parts))
+        else:
+            self._route(_Frame(message, parts), self.latency_ns)
+        self.release()
+
+    def release(self) -> None:
+        """Pass on the frames whose time has come."""
+        while self.queue and self.queue[0].at_ns <= self.rules.true_ns():
+            queued = heapq.heappop(self.queue)
+            frame, message = queued.frame, queued.frame.message
+            self._queued_bytes -= frame.size
+            if self.is_holding and not frame.is_delivered:
+                self._hold(frame)
+            elif cuts := self.rules.late_cuts(message.to, kind_of(message), queued.transit):
+                self.ring.update(frame.number, "dropped", faults=cuts)
+            else:
+                self.ring.update(frame.number, "left")
+                self._leave(frame)
+
+    # ---- by hand -----------------------------------------------------------------------------
+
+    def held(self) -> list[tuple[Label, bool]]:
+        """Return the held messages, and for each whether its receiver can be reached."""
+        return [(label, self._can_send(frame.message)) for label, frame in self._held]
+
+    def by_hand(self, verb: str, number: int) -> str:
+        """Deliver, drop or copy a held message. Return why that is impossible, or an empty string."""
+        found = self._held.get(number)
+        if found is None:
+            return "it is no longer held"
+        label, frame = found
+        if verb == "copy":
+            if type(frame.message) is Relay:
+                return "a client's request never arrives twice"
+            if not self._held.has_room(label.size):
+                return _TOO_MANY
+            self._hold(frame._replace(number=0), duplicate=True)
+            return ""
+        self._held.remove(number)
+        if verb == "drop":
+            self.ring.update(number, "dropped", "by hand")
+        else:
+            self._route(frame._replace(is_delivered=True), 0)
+        return ""
+
+    # ---- the stages --------------------------------------------------------------------------
+
+    def _hold(self, frame: _Frame, *, duplicate: bool = False) -> None:
+        if not self._held.has_room(frame.size):
+            self._noted(frame, "dropped", why=_TOO_MANY)
+            return
+        frame = self._noted(frame, "held", self.rules.count_held(), duplicate=duplicate)
+        to, kind = frame.message.to, kind_of(frame.message)
+        self._held.add(Label(frame.number, to, kind, self.rules.true_ns(), frame.size), frame)
+
+    def _route(self, frame: _Frame, latency_ns: int) -> None:
+        """Apply the faults of the frame's link."""
+        message, parts = frame.message, frame.parts
+        size, is_paced = sum(map(len, parts)), self._is_paced(message)
+        fate = self.rules.fate(message.to, kind_of(message), size, is_paced=is_paced)
+        now = self.rules.true_ns()
+        is_lost = not fate.leaves or fate.bit is not None
+        if is_lost:
+            self._noted(frame, "dropped", fate.faults)
+        if fate.bit is not None:
+            frame = frame._replace(parts=with_flipped_bit(parts, fate.bit), number=0)
+        # TCP hides a duplicate from a server. A relayed request must not arrive twice either: it may have no
+        # session, and a receiver that has restarted could not recognize the copy.
+        for copy, at_ns in enumerate(fate.leaves[:1] if type(message) is Relay else fate.leaves):
+            state: State = "delayed" if at_ns > now else "waiting" if latency_ns else "left"
+            if state != "left" and self._queued_bytes >= HELD_BYTES_MAX:
+                state = "dropped"
+            own = frame._replace(number=0) if copy else frame
+            if not is_lost:
+                why = _TOO_MANY if state == "dropped" else ""
+                own = self._noted(own, state, fate.faults, why=why, duplicate=copy > 0)
+            if state == "left":
+                if not self.is_holding:
+                    self.release()  # older frames that are due must not be overtaken
+                self._leave(own)
+            elif state != "dropped":
+                causes = fate.faults, fate.transits[copy], latency_ns
+                heapq.heappush(
+                    self.queue, _Queued(at_ns + latency_ns, next(self._order), own, *causes)
+                )
+                self._queued_bytes += own.size
+
+    def _leave(self, frame: _Frame) -> None:
+        if self._send(frame.message, frame.parts) is False:
+            self.ring.update(frame.number, "lost", NO_ROUTE)
+
+    def _noted(
+        self,
+        frame: _Frame,
+        state: State,
+        faults: Collection[int] = (),
+        *,
+        why: str = "",
+        duplicate: bool = False,
+    ) -> _Frame:
+        """Note a frame's state in the ring. Return the frame with its number."""
+        if frame.number:
+            self.ring.update(frame.number, state, why, faults)
+            return frame
+        number = self.ring.sent(frame.message, state, faults, why=why, duplicate=duplicate)
+        return frame._replace(number=number)
+
+
+def with_flipped_bit(parts: Sequence[Buffer], bit: int) -> list[Buffer]:
+    """Return a frame in which one bit is different. Bits are counted over all parts."""
+    changed = list(parts)
+    for number, part in enumerate(parts):
+        if 0 <= bit < 8 * len(part):
+            copy = bytearray(part)
+            copy[bit // 8] ^= 1 << bit % 8
+            changed[number] = bytes(copy)
+        bit -= 8 * len(part)
+    return changed

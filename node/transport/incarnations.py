@@ -1,0 +1,79 @@
+"""Tells the processes of one node apart, and decides which frames of a peer are current.
+
+Theory of operation
+-------------------
+Each process of a node is one *life*. Its number is the wall-clock time of its start, in nanoseconds. No file
+holds that number, so a lost file, an older copy of a directory or a restore cannot repeat it. Every frame
+carries the number, and the process counts its read rounds and its calls from it. A process needs far more
+than a nanosecond for each of these, so the next life begins above all numbers of the last one.
+
+A wall clock can be set back, so a later life may have a lower number. Nothing depends on the order for
+long: frames of a lower life are dropped only while the higher one is still heard. Raft is safe with old
+and repeated frames. Dropping them only keeps a dead process from looking alive.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from node.raft.types import NodeId
+from node.wire.codec import Sender
+
+FIRST_LIFE: Final = 1
+"""No process has a lower number."""
+SUPERSEDED_NS: Final = 1_000_000_000
+"""After this silence of a life, a lower one takes its place. The frames that a dead process left in a
+queue are read within a few turns."""
+
+
+def life_number(wall_ns: int) -> int:
+    """Return the number of a process that starts at the wall-clock time `wall_ns`."""
+    return max(FIRST_LIFE, wall_ns)
+
+
+class Freshness(Enum):
+    """Whether a frame is passed on, and if not, why."""
+
+    FRESH = "fresh"
+    STALE = "stale"
+    """It is from another life than the current one."""
+    REPLAYED = "replayed"
+    """It was received before."""
+
+
+@dataclass(slots=True)
+class _Life:
+    number: int
+    heard_at: int
+    newest: dict[str, int] = field(default_factory=lambda: defaultdict(int))
+    """The number of the newest frame on each lane."""
+
+
+class PeerLives:
+    """The current life of each peer. It does no I/O, so the simulator can use it too."""
+
+    def __init__(self) -> None:
+        """Start without any peer."""
+        self.current: dict[NodeId, _Life] = {}
+
+    def admit(self, sender: Sender, lane: str, now: int) -> Freshness:
+        """Judge a frame that arrives on `lane` at `now` (ns, monotonic), and remember it if it is fresh.
+
+        A lane keeps the order of its frames, so a frame that is not newer than the last one came twice.
+        """
+        if sender.incarnation < FIRST_LIFE:
+            return Freshness.STALE
+        life = self.current.get(sender.node)
+        if life is None or sender.incarnation != life.number:
+            if life and sender.incarnation < life.number and now - life.heard_at < SUPERSEDED_NS:
+                return Freshness.STALE
+            life = self.current[sender.node] = _Life(sender.incarnation, now)
+        if sender.number:
+            if sender.number <= life.newest[lane]:
+                return Freshness.REPLAYED
+            life.newest[lane] = sender.number
+        life.heard_at = now
+        return Freshness.FRESH

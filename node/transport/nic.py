@@ -1,0 +1,99 @@
+"""The emulated network card of a node or a guest, and its distance to peers and clients. Main thread.
+
+The sender keeps a message for its own card and for the distance, and the receiver for its card. For a client, the
+node does both. Only durations travel between processes, so their clocks may differ.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Callable, Hashable
+from dataclasses import replace
+from typing import Final
+
+from node.hardware.machines import Hardware
+from node.hardware.use import HardwareUse
+from node.hardware.wires import SharedWire, Transfer, with_headers
+from wal.common.quantities import MS
+
+_LINGER_NS: Final = 100 * MS
+_SOCKET_S: Final = 0.005
+"""For the thread of ZeroMQ to write a frame. Closing the socket would drop it."""
+
+Delivery = Callable[[int], object]
+"""Passes a message on. It gets the ns from the message's first byte to its last."""
+
+
+class NetworkCard:
+    """Both directions. Callers go around it unless it `is_used`."""
+
+    def __init__(self, node: int, clock: Callable[[], int]) -> None:
+        self.node, self.clock = node, clock
+        self.hardware = Hardware()
+        self.is_used = False
+        self.sent, self.received = SharedWire[Delivery](), SharedWire[Delivery]()
+
+    @property
+    def next_ns(self) -> int:
+        """When `release` has something to do."""
+        return min(self.sent.next_ns, self.received.next_ns)
+
+    def follow(self, hardware: Hardware) -> None:
+        """Take new hardware. Its rates also apply to the messages that wait."""
+        self.hardware, card, now = hardware, hardware.card(self.node), self.clock()
+        if hardware.has_network:
+            self.sent.set_rate(card.out_bytes_per_s, now)
+            self.received.set_rate(card.in_bytes_per_s, now)
+        elif self.is_used:
+            self.sent.hurry(now)
+            self.received.hurry(now)
+            self.release()
+        self.is_used = hardware.has_network
+
+    def send(self, connection: Hashable, size: int, deliver: Delivery, distance_ns: int) -> bool:
+        """Queue a message. Return False if too much waits."""
+        transfer = Transfer(connection, deliver, with_headers(size), distance_ns)
+        return self.sent.put(transfer, self.clock())
+
+    def receive(
+        self,
+        connection: Hashable,
+        size: int,
+        deliver: Delivery,
+        *,
+        distance_ns: int = 0,
+        took_ns: int = 0,
+    ) -> bool:
+        """Queue a message that has spent `took_ns` in its sender's card. Return False if too much waits."""
+        now = self.clock()
+        transfer = Transfer(connection, deliver, with_headers(size), distance_ns)
+        is_queued = self.received.put(transfer, now, took_ns)
+        _deliver(self.received, now)
+        return is_queued
+
+    def release(self) -> None:
+        """Pass on the messages whose time has come."""
+        now = self.clock()
+        _deliver(self.sent, now)
+        _deliver(self.received, now)
+
+    def finish(self) -> None:
+        """Before a clean stop, wait for what is under way, such as the message that hands over the lead."""
+        distance_ns = max(self.hardware.round_trips.values(), default=0) // 2
+        deadline = self.clock() + distance_ns + _LINGER_NS
+        while (due_ns := self.sent.next_ns) <= deadline:
+            time.sleep(max(0, due_ns - self.clock()) / 1e9)
+            _deliver(self.sent, self.clock())
+            time.sleep(_SOCKET_S)
+
+    def added_to(self, use: HardwareUse | None) -> HardwareUse:
+        """Return a node's counters with those of the card."""
+        now = self.clock()
+        return replace(
+            use or HardwareUse(), sent=self.sent.use(now), received=self.received.use(now)
+        )
+
+
+def _deliver(wire: SharedWire[Delivery], now: int) -> None:
+    for one in wire.due(now):
+        one.content(one.last_ns - one.first_ns)

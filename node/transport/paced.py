@@ -1,0 +1,252 @@
+"""Carries the pieces of `node.transport.pacer` between processes, and joins them again.
+
+    piece     data lane      an empty part, a header, some bytes of the frame (its parts as a msgpack array)
+    receipt   control lane   an empty part, a header in which only sender, number and lag count
+    header    36 bytes       u32 CRC-32C of the cluster id and the rest · u32 sender · u64 number
+                             · u8 message type · u8 late · u64 group · u32 start · u32 size of the frame
+                             · u16 loop lag of the sender in ms
+
+Links over TCP are always paced. A local socket is never narrow by itself, so it is paced only under
+`net bandwidth`. That fault delays the pieces, as a wire does. All other faults act on whole messages before.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, field
+from functools import partial
+from struct import Struct
+from typing import Final, NamedTuple
+
+import msgspec
+
+from node.faults.rules import FaultRules, Transit
+from node.ports import Flow, Unsent
+from node.raft.messages import Append, Message
+from node.raft.types import FOREVER, NEVER, Buffer, NodeId
+from node.system.lane_paths import PeerLane
+from node.transport.pacer import SILENCE_NS, WAITING_BYTES_MAX, Pacer, Piece, flow_of
+from node.wire.codec import Sender, WireError
+from node.wire.messages import MESSAGE_TYPES
+from wal.checksum import crc32c
+from wal.common.quantities import MS, SECOND
+
+_FIELDS: Final = Struct("<IQB?QIIH")
+_CRC_BYTES: Final = 4
+HEADER_BYTES: Final = _CRC_BYTES + _FIELDS.size
+_TYPE_NUMBERS: Final = {kind: number for number, kind in MESSAGE_TYPES.items()}
+_PARTS: Final = msgspec.msgpack.Decoder(list[memoryview])
+_OWN_LAG_NS_MAX: Final = 20 * MS
+"""Our own lag does not stretch the peer's election timeout, so it may widen the window only a little."""
+_EQUAL_SHARE: Final = 0.85
+"""Links that share a full card differ by less."""
+_FLOWS_MAX: Final = 8_192
+"""Of one peer: Appends and snapshots of 2,048 groups, twice."""
+_JOINING_BYTES_MAX: Final = 4 * WAITING_BYTES_MAX
+"""Of one peer. A frame that its sender has dropped stays until the next one of its flow, or until this limit."""
+
+
+class Header(NamedTuple):
+    """See the module text."""
+
+    sender: NodeId
+    number: int
+    kind: int = 0
+    is_late: bool = False
+    group: int = 0
+    start: int = 0
+    size: int = 0
+    lag_ms: int = 0
+
+
+@dataclass(slots=True)
+class _Outgoing:
+    pacer: Pacer[bytes]
+    wire: deque[tuple[Transit, str, PeerLane, Sequence[Buffer]]] = field(default_factory=deque)
+    """What `net bandwidth` delays. The window limits it."""
+
+
+@dataclass(slots=True)
+class _Incoming:
+    frames: dict[Flow, bytearray] = field(default_factory=dict)
+    size: int = 0
+    late_at: dict[Flow, int] = field(default_factory=dict)
+
+    def join(self, flow: Flow, header: Header, content: Buffer) -> bytearray | None:
+        """Add a piece, and return the frame that it completes. A frame with a gap is dropped."""
+        frame = self.frames.pop(flow, bytearray())
+        self.size -= len(frame)
+        if not header.start:
+            frame.clear()
+        if header.start != len(frame):
+            return None
+        frame += content
+        if len(frame) >= header.size:
+            return frame
+        self.frames[flow] = frame
+        self.size += len(frame)
+        return None
+
+
+class PacedLinks:
+    """Both ends of the paced links of one node. Main thread."""
+
+    def __init__(
+        self,
+        me: Sender,
+        rules: FaultRules,
+        send: Callable[[PeerLane, NodeId, Sequence[Buffer]], bool],
+        *,
+        paces_all: bool,
+    ) -> None:
+        """`send` puts a frame on a socket, or returns False."""
+        self.is_used = self._paces_all = paces_all
+        """False: only a message on a link with a fault may need `takes`."""
+        self.lag_ns: Callable[[], int] = lambda: 0
+        """Returns the loop lag by which this node stretches its election timeout."""
+        self._me, self._rules, self._send = me, rules, send
+        self._out: dict[int, _Outgoing] = {}
+        self._in: dict[int, _Incoming] = {}
+        self._crc = crc32c(me.cluster_id)
+
+    @property
+    def next_ns(self) -> int:
+        """When `release` has something to do, on the machine's clock."""
+        due = FOREVER
+        for link in self._out.values():
+            own = self._rules.leaves_at(link.wire[0][0]) if link.wire else link.pacer.next_ns
+            due = min(due, own)
+        return due
+
+    def is_crossing(self, peer: int, flow: Flow) -> bool:
+        """See `IsCrossing`."""
+        if peer in self._out and self._out[peer].pacer.is_crossing(flow, self._rules.true_ns()):
+            return True
+        if peer not in self._in:
+            return False
+        silent_ns = self._rules.true_ns() - self._in[peer].late_at.get(flow, NEVER)
+        return silent_ns < 2 * (SILENCE_NS + self.lag_ns())
+
+    def crossing_appends(self, peer: int) -> tuple[int, ...]:
+        """Return the groups whose Appends to a peer are slow, but move."""
+        flows = self._out[peer].pacer.crossing(self._rules.true_ns()) if peer in self._out else ()
+        return tuple(sorted(group for kind, group in flows if kind is Append))
+
+    def add_unsent(self, unsent: Unsent) -> None:
+        """Add what waits for a window."""
+        now = self._rules.true_ns()
+        most = max((link.pacer.carried(now) for link in self._out.values()), default=0)
+        for peer, link in self._out.items():
+            for flow, size in link.pacer.unsent(now).items():
+                unsent.sizes[peer, flow] += size
+                if link.pacer.carried(now) < _EQUAL_SHARE * most:
+                    unsent.slow_peers.add(peer)
+
+    def forget(self, peer: NodeId) -> None:
+        """Drop what is under way to and from a peer whose connection has ended."""
+        self._out.pop(peer, None)
+        self._in.pop(peer, None)
+
+    # ---- sending -------------------------------------------------------------------------
+
+    def takes(self, message: Message) -> bool:
+        """Tell whether a bulk message must leave through `send`."""
+        if self._paces_all or self._rules.narrows(message.to, type(message).__name__):
+            return True
+        link = self._out.get(message.to)
+        return link is not None and link.pacer.holds(flow_of(message))
+
+    def send(self, lane: PeerLane, message: Message, parts: Sequence[Buffer]) -> bool:
+        """Send the frame of a message at the pace of its link. Return False if it is dropped."""
+        peer, now = message.to, self._rules.true_ns()
+        if peer not in self._out:
+            # A piece takes longer than a nanosecond, so an earlier pacer has not reached this number.
+            self._out[peer] = _Outgoing(
+                Pacer(partial(self._send_piece, peer), now, siblings=self._pacers)
+            )
+            self.is_used = True
+        pacer = self._out[peer].pacer
+        if pacer.lets_pass(sum(map(len, parts)), now):
+            return self._cross(lane, peer, type(message), parts)
+        frame = msgspec.msgpack.encode(parts)
+        return pacer.add(message, frame, len(frame), now)
+
+    def release(self) -> None:
+        """Send what is due, and stop pacing the local links that are wide and idle again."""
+        now = self._rules.true_ns()
+        for peer, link in list(self._out.items()):
+            while link.wire and self._rules.leaves_at(link.wire[0][0]) <= now:
+                transit, kind, lane, parts = link.wire.popleft()
+                if not self._rules.late_cuts(peer, kind, transit):
+                    self._send(lane, NodeId(peer), parts)
+            if not link.wire:
+                link.pacer.pump(now)
+            is_idle = not link.wire and link.pacer.next_ns == FOREVER
+            if is_idle and not self._paces_all and self._is_wide(peer):
+                del self._out[peer]
+        self.is_used = self._paces_all or bool(self._out)
+
+    def _pacers(self) -> list[Pacer[bytes]]:
+        return [link.pacer for link in self._out.values()]
+
+    def _is_wide(self, peer: int) -> bool:
+        return all(rule.effect != "bandwidth" for rule in self._rules.links.get(peer, ()))
+
+    def _send_piece(self, peer: NodeId, piece: Piece[bytes]) -> bool:
+        kind, group = piece.flow
+        place = group, piece.start, piece.size
+        header = Header(self._me.node, piece.number, _TYPE_NUMBERS[kind], piece.is_late, *place)
+        content = memoryview(piece.content or b"")[piece.start : piece.end]
+        return self._cross("data", peer, kind, [b"", self._packed(header), content])
+
+    def _cross(
+        self, lane: PeerLane, peer: NodeId, kind: type[Message], parts: Sequence[Buffer]
+    ) -> bool:
+        wire = self._out[peer].wire
+        at = self._rules.crossed_at(peer, kind.__name__, sum(map(len, parts)))
+        if at is None:
+            return False
+        if not at and not wire:
+            return self._send(lane, peer, parts)
+        wire.append((self._rules.last_piece(peer, kind.__name__), kind.__name__, lane, parts))
+        return True
+
+    def _packed(self, header: Header) -> bytes:
+        fields = _FIELDS.pack(*header)
+        return crc32c(fields, self._crc).to_bytes(_CRC_BYTES, "little") + fields
+
+    # ---- receiving -----------------------------------------------------------------------
+
+    def header_of(self, parts: Sequence[Buffer]) -> Header:
+        """Check a piece or a receipt. Raises `WireError`."""
+        if len(parts) not in (2, 3) or len(parts[1]) != HEADER_BYTES:
+            raise WireError("neither a piece nor a receipt")
+        header = Header(*_FIELDS.unpack_from(parts[1], _CRC_BYTES))
+        if self._packed(header) != parts[1] or (
+            len(parts) == 3 and header.kind not in MESSAGE_TYPES
+        ):
+            raise WireError("piece: its header is damaged")
+        return header
+
+    def receive(self, header: Header, parts: Sequence[Buffer]) -> Sequence[Buffer]:
+        """Take a piece or a receipt. Return the parts of the frame that it completes. Raises `WireError`."""
+        peer, now = header.sender, self._rules.true_ns()
+        if len(parts) == 2:
+            if peer in self._out:
+                lag_ns = max(header.lag_ms * MS, min(self.lag_ns(), _OWN_LAG_NS_MAX))
+                self._out[peer].pacer.confirm(header.number, now, lag_ns)
+            return ()
+        receipt = Header(self._me.node, header.number, lag_ms=min(self.lag_ns(), SECOND) // MS)
+        self._send("control", peer, [b"", self._packed(receipt)])
+        if not header.size:
+            return ()
+        link, flow = self._in.get(peer), (MESSAGE_TYPES[header.kind], header.group)
+        if link is None or link.size > _JOINING_BYTES_MAX or len(link.late_at) > _FLOWS_MAX:
+            link = self._in[peer] = _Incoming()
+        link.late_at[flow] = now if header.is_late else link.late_at.get(flow, NEVER)
+        frame = link.join(flow, header, parts[2])
+        try:
+            return () if frame is None else _PARTS.decode(bytes(frame))
+        except msgspec.DecodeError as error:
+            raise WireError(f"joined frame: {error}") from None

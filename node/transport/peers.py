@@ -1,0 +1,397 @@
+"""ZeroMQ between nodes: one ROUTER per lane to receive, one DEALER per peer and lane to send.
+
+    control lane    votes, heartbeats, acks: small frames, several messages each
+    data lane       Appends, Parcels and Relays: one per frame, batches as uncopied parts
+    snapshot lane   parts of snapshots: one per frame
+
+The lanes are separate connections. So entries never delay a vote, and snapshots delay neither. Sends
+never block: a full queue drops the message and counts it, and Raft sends again. IMMEDIATE keeps a
+DEALER from queueing for a dead peer and delivering to its next incarnation. Frames of foreign
+clusters, of older incarnations, and those that were received before, are dropped and counted as
+well (see `lives`). On a link that may be narrow, large frames travel in pieces (see `paced`).
+On an emulated machine, every frame and piece then passes the network card (see `metered`).
+Each DEALER has a `Dialer`. The end of a control connection means that the peer is lost: over ipc the
+kernel closes a dead process's sockets at once.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import time
+from collections.abc import Callable, Collection, Mapping, Sequence
+from dataclasses import dataclass
+from itertools import count
+from typing import Any, Final, get_args
+
+import zmq
+
+from node.faults.rules import FaultRules
+from node.limits import (
+    DRAIN_BYTES_MAX,
+    DRAIN_CONTROL_BYTES_MAX,
+    MESSAGES_PER_FRAME_MAX,
+    PEER_HIGH_WATER_MARK,
+)
+from node.ports import Flow, IsCrossing, Unsent
+from node.raft.messages import Append, Message
+from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
+from node.system.lane_paths import PeerLane
+from node.tracing.messages import NO_ROUTE
+from node.tracing.writes import WriteTracer
+from node.transport.faulty import FaultyLinks
+from node.transport.incarnations import Freshness, PeerLives
+from node.transport.metered import STAMP, MeteredLinks
+from node.transport.nic import NetworkCard
+from node.transport.paced import PacedLinks
+from node.transport.sockets import Dialer, Socket, drain, has_room, send_parts
+from node.transport.tcp import UnknownHostError
+from node.wire.codec import (
+    Sender,
+    WireError,
+    decode_peer_frame,
+    encode_alone,
+    encode_bulk,
+    encode_control,
+)
+from node.wire.messages import MESSAGE_TYPES, Bulk, Parcel, Relay, RelayReply, SnapshotPart
+
+_RECONNECT_MS = 10
+_RECONNECT_MS_MAX = 100
+"""The pause doubles up to this. It is below the default election timeout, so a restarted node hears its leader in time."""
+_LANE_OF: Final[dict[type[Message], PeerLane]] = {
+    **dict.fromkeys(MESSAGE_TYPES.values(), "control"),
+    **dict.fromkeys((Append, Parcel, Relay, RelayReply), "data"),
+    SnapshotPart: "snapshot",
+}
+PEERS_MAX: Final = 64
+"""Nodes that may send to us: 15 members, and those that replaced each other in one change of the members."""
+PEER_LANES: Final[tuple[PeerLane, ...]] = get_args(PeerLane)
+
+
+@dataclass(slots=True)
+class LaneCounters:
+    """Traffic on one lane since the start of the process. The last four count dropped frames."""
+
+    bytes_in: int = 0
+    bytes_out: int = 0
+    frames_in: int = 0
+    frames_out: int = 0
+    malformed: int = 0
+    foreign: int = 0
+    """From another cluster."""
+    stale: int = 0
+    """From an earlier incarnation of their sender."""
+    replayed: int = 0
+    """Received before."""
+
+
+class _Lane:
+    """One lane: where it receives, and its connections to the peers."""
+
+    __slots__ = ("budget", "counters", "out", "router")
+
+    def __init__(self, router: Socket, budget: int) -> None:
+        """`budget`: bytes to read per turn."""
+        self.router = router
+        self.budget = budget
+        self.counters = LaneCounters()
+        self.out: dict[NodeId, Socket] = {}
+
+
+class PeerTransport:
+    """The node's end of all peer lanes. Main thread only."""
+
+    def __init__(
+        self,
+        context: zmq.Context[Any],
+        me: Sender,
+        routers: Mapping[PeerLane, Socket],
+        endpoint_of: Callable[[PeerLane, NodeId], str],
+        *,
+        credentials: Mapping[int, bytes | int] | None = None,
+        now_ns: Callable[[], int] = time.monotonic_ns,
+    ) -> None:
+        """Take the bound ROUTER of each lane. `endpoint_of` says where a peer listens.
+
+        `set_peers` opens the connections. `credentials` are options for sockets over TCP. `now_ns` measures
+        for how long a peer has been silent.
+        """
+        self.dropped = 0
+        """Messages that found a full queue."""
+        self.unread: list[str] = []
+        """The lanes on which the last `receive` reached a limit, and may have left messages."""
+        self.dialers: dict[tuple[NodeId, PeerLane], Dialer] = {}
+        """The caller waits for their monitors, and then calls `lost_peer`."""
+        self.redial_at = FOREVER
+        """When `redial` is due, on the machine's clock."""
+        rules = FaultRules(me.node, time.monotonic_ns)
+        self.card = NetworkCard(me.node, time.monotonic_ns)
+        self.metered = MeteredLinks(self.card, rules, self._send_metered)
+        self.paced = PacedLinks(me, rules, self._send, paces_all=bool(credentials))
+        self.faulty = FaultyLinks(
+            rules, self._send_frame_of, can_send=self._can_send, is_paced=self._is_paced
+        )
+        self.is_crossing: IsCrossing = self._is_crossing
+        self.ring = self.faulty.ring
+        self.tracer = WriteTracer()
+        self._credentials = credentials or {}
+        self._now_ns = now_ns
+        self._context = context
+        self._me = me
+        self._endpoint_of = endpoint_of
+        self._lanes: dict[PeerLane, _Lane] = {
+            "control": _Lane(routers["control"], DRAIN_CONTROL_BYTES_MAX),
+            "data": _Lane(routers["data"], DRAIN_BYTES_MAX),
+            "snapshot": _Lane(routers["snapshot"], DRAIN_BYTES_MAX),
+        }
+        self._lives = PeerLives()
+        self._numbers = count(1)
+
+    @property
+    def next_ns(self) -> int:
+        """When a fault or a pacer has something to do, on the machine's clock."""
+        due = self.faulty.next_ns
+        return min(due, self.paced.next_ns) if self.paced.is_used else due
+
+    def release(self) -> int:
+        """Send the frames and pieces whose time has come. Return when to call this again."""
+        if not (self.faulty.queue or self.faulty.is_holding or self.paced.is_used):
+            return self.metered.release() if self.card.is_used else FOREVER
+        self.faulty.release()
+        if self.paced.is_used:
+            self.paced.release()
+        return min(self.next_ns, self.metered.release()) if self.card.is_used else self.next_ns
+
+    def crossing_appends(self, peer: int) -> tuple[int, ...]:
+        """Return the groups whose Appends to a peer are slow, but move."""
+        paced = self.paced.crossing_appends(peer) if self.paced.is_used else ()
+        if not self.card.is_used:
+            return paced
+        return tuple(sorted(self.metered.crossing_appends(peer).union(paced)))
+
+    def unsent(self) -> Unsent:
+        """Return what waits for our card or for a narrow link."""
+        unsent = Unsent()
+        self.paced.add_unsent(unsent)
+        self.metered.add_unsent(unsent)
+        return unsent
+
+    def _is_crossing(self, peer: int, flow: Flow) -> bool:
+        if self.card.is_used and self.metered.is_crossing(peer, flow):
+            return True
+        return self.paced.is_crossing(peer, flow)
+
+    def counters(self, lane: PeerLane) -> LaneCounters:
+        """Return the traffic of a lane."""
+        return self._lanes[lane].counters
+
+    def set_peers(self, peers: Collection[NodeId]) -> None:
+        """Open connections to `peers`, and close those to all other nodes.
+
+        `send` opens one to another node if it has to: a new node must answer before it knows the members.
+        """
+        for peer, name in [link for link in self.dialers if link[0] not in peers]:
+            self.dialers.pop((peer, name)).close()
+            del self._lanes[name].out[peer]
+            self.paced.forget(peer)
+            self.metered.forget(peer)
+        for peer in [peer for peer in self._lives.current if peer not in peers]:
+            del self._lives.current[peer]
+        for peer in peers:
+            if peer not in self._lanes["control"].out:
+                with contextlib.suppress(UnknownHostError):  # `send` tries again
+                    self._connect(peer)
+
+    def _connect(self, peer: NodeId) -> None:
+        """Open the connections to a peer, one per lane. The peer need not be up."""
+        for name, lane in self._lanes.items():
+            if peer not in lane.out:  # an earlier call may have failed halfway
+                self.dialers[peer, name] = self._dial(self._endpoint_of(name, peer))
+                lane.out[peer] = self.dialers[peer, name].socket
+
+    def reaches(self, peer: NodeId) -> bool:
+        """Tell whether the data lane to a peer is connected and has room. A fault does not show here."""
+        socket = self._lanes["data"].out.get(peer)
+        return socket is not None and has_room(socket)
+
+    def send(self, messages: Sequence[Message]) -> None:
+        """Send each message to its peer. The module text explains the lanes."""
+        control: dict[NodeId, list[Message]] = {}
+        disturbed, takes_all = self.faulty.rules.links, self.faulty.takes_all
+        ring = self.ring
+        if self.tracer.open:
+            self.tracer.handed(messages)
+        chosen = () if takes_all else ring.chosen(messages)
+        noted = {id(m): ring.sent(m) for m in chosen if m.to not in disturbed} if chosen else {}
+        for message in messages:
+            if takes_all or message.to in disturbed:
+                # The frame has no number, so that duplicates and late frames reach Raft itself.
+                self.faulty.take(message, encode_alone(self._me, message))
+            elif isinstance(message, Bulk):
+                parts = encode_bulk(self._me, message, next(self._numbers))
+                if not self._send_frame_of(message, parts):
+                    ring.update(noted.get(id(message), 0), "lost", NO_ROUTE)
+            else:
+                control.setdefault(message.to, []).append(message)
+        for peer, queued in control.items():
+            for start in range(0, len(queued), MESSAGES_PER_FRAME_MAX):
+                some = queued[start : start + MESSAGES_PER_FRAME_MAX]
+                frame = encode_control(self._me, some, next(self._numbers))
+                if self.tracer.open:
+                    for message in some:
+                        is_far = bool(self._credentials) or self.card.is_used
+                        self.tracer.left(message, is_far=is_far)
+                if not self._send("control", peer, [frame]):
+                    for message in some:
+                        ring.update(noted.get(id(message), 0), "lost", NO_ROUTE)
+
+    def receive(self, lanes: Collection[str] = PEER_LANES) -> list[Message]:
+        """Receive from the named lanes, control first, up to a limit of frames and bytes for each."""
+        messages: list[Message] = []
+        self.unread, arrived = [], self.metered.arrived
+        while arrived:
+            messages += self._decode(*arrived.popleft())
+        for name in PEER_LANES:
+            if name in lanes:
+                lane = self._lanes[name]
+                inbox = drain(lane.router, lane.budget)
+                lane.counters.frames_in += inbox.frames
+                lane.counters.bytes_in += inbox.size
+                for _, parts in inbox.messages:
+                    messages += self._decode(parts, name)
+                    while arrived:  # before the next frame, which may have met no card
+                        messages += self._decode(*arrived.popleft())
+                if inbox.has_more:
+                    self.unread.append(name)
+        if messages:
+            self.ring.received(messages)
+            if self.tracer.stride:
+                self.tracer.received(messages)
+        return messages
+
+    def lost_peer(self, peer: NodeId, lane: PeerLane) -> bool:
+        """Read all events of one connection. Tell whether it is the control connection, and broke."""
+        dialer = self.dialers[peer, lane]
+        is_lost = dialer.read_events() and lane == "control"
+        self.redial_at = min(self.redial_at, dialer.due_ns)
+        if is_lost:
+            self.paced.forget(peer)
+            self.metered.forget(peer)
+        return is_lost
+
+    def redial(self) -> None:
+        """Connect anew where that is due. This uses the monitors: see `node.transport.waiter`."""
+        for dialer in self.dialers.values():
+            dialer.redial()
+        self.redial_at = min((x.due_ns for x in self.dialers.values()), default=FOREVER)
+
+    def close(self) -> None:
+        """Close all sending sockets and monitors. Unsent messages are dropped."""
+        for dialer in self.dialers.values():
+            dialer.close()
+
+    def _decode(self, parts: Sequence[Buffer], name: PeerLane) -> list[Message]:
+        """Decode a frame of one lane. A frame that is not valid is counted and gives no messages."""
+        counters = self._lanes[name].counters
+        is_piece = bool(parts) and not parts[0]
+        try:
+            if is_piece and not (parts := self._joined(parts, name)):
+                return []
+            sender, messages = decode_peer_frame(self._me.node, parts)
+        except WireError:
+            counters.malformed += 1
+            return []
+        is_peer = sender.node in self._lives.current or self._may_send_to_us(sender.node)
+        if sender.cluster_id != self._me.cluster_id or not is_peer:
+            counters.foreign += 1
+            return []
+        lanes = {*map(_LANE_OF.get, map(type, messages))} or {"control"}
+        if is_piece:
+            sender.number = 0  # the flows take turns, so their frames overtake each other
+        elif lanes != {name}:
+            counters.malformed += 1  # the same number may be used on another lane
+            return []
+        freshness = self._lives.admit(sender, name, self._now_ns())
+        if freshness is Freshness.FRESH:
+            return messages
+        if freshness is Freshness.STALE:
+            counters.stale += 1
+        else:
+            counters.replayed += 1
+        return []
+
+    def _may_send_to_us(self, node: NodeId) -> bool:
+        heard = self._lives.current
+        return (node in heard or len(heard) < PEERS_MAX) and node not in (NO_NODE, self._me.node)
+
+    def _joined(self, parts: Sequence[Buffer], lane: PeerLane) -> Sequence[Buffer]:
+        """Take a piece, a receipt or a stamped frame. Return the frame that a piece completes. Raises `WireError`."""
+        if len(parts) > 2 and len(parts[1]) == STAMP.size:
+            self.metered.receive(lane, parts)
+            return ()
+        header = self.paced.header_of(parts)
+        connected = self._lanes["control"].out  # a receipt opens a connection
+        has_place = len(connected) < PEERS_MAX and self._may_send_to_us(header.sender)
+        if not (header.sender in connected or has_place):
+            raise WireError(f"piece: node {header.sender} is not a peer")
+        return self.paced.receive(header, parts)
+
+    def _is_paced(self, message: Message) -> bool:
+        return isinstance(message, Bulk) and self.paced.takes(message)
+
+    def _can_send(self, message: Message) -> bool:
+        if message.to not in self._lanes["control"].out:
+            with contextlib.suppress(UnknownHostError):
+                self._connect(message.to)
+        socket = self._lanes[_LANE_OF[type(message)]].out.get(message.to)
+        return socket is not None and has_room(socket)
+
+    def _send_frame_of(self, message: Message, parts: Sequence[Buffer]) -> bool:
+        lane = _LANE_OF[type(message)]
+        is_paced = bool(self.paced.is_used or self.faulty.rules.links) and self._is_paced(message)
+        if self.tracer.open:
+            is_far = bool(self._credentials) or is_paced or self.card.is_used
+            was_delayed = self.faulty.takes_all or message.to in self.faulty.rules.links
+            self.tracer.left(message, is_far=is_far, was_delayed=was_delayed)
+        if not is_paced:
+            return self._send(lane, message.to, parts, message)
+        is_sent = self._can_send(message) and self.paced.send(lane, message, parts)
+        self.dropped += not is_sent
+        return is_sent
+
+    def _send(
+        self, name: PeerLane, peer: NodeId, parts: Sequence[Any], message: Message | None = None
+    ) -> bool:
+        """Send one frame, or count that it was dropped and return False."""
+        lane = self._lanes[name]
+        try:
+            if peer not in lane.out:
+                self._connect(peer)
+            if not self.card.is_used:
+                send_parts(lane.out[peer], parts)
+            elif not (has_room(lane.out[peer]) and self.metered.send(name, peer, parts, message)):
+                self.dropped += 1
+                return False
+        except zmq.ZMQError:  # the queue is full, or no connection could be opened
+            self.dropped += 1
+            return False
+        lane.counters.frames_out += 1
+        lane.counters.bytes_out += sum(map(len, parts))
+        return True
+
+    def _send_metered(self, name: PeerLane, peer: NodeId, parts: Sequence[Buffer]) -> None:
+        try:
+            send_parts(self._lanes[name].out[peer], parts)
+        except KeyError, zmq.ZMQError:  # the peer has left meanwhile, or its queue is full
+            self.dropped += 1
+
+    def _dial(self, endpoint: str) -> Dialer:
+        socket: Socket = self._context.socket(zmq.DEALER)
+        socket.setsockopt(zmq.IMMEDIATE, 1)
+        socket.setsockopt(zmq.LINGER, 0)
+        socket.setsockopt(zmq.SNDHWM, PEER_HIGH_WATER_MARK)
+        socket.setsockopt(zmq.RECONNECT_IVL, _RECONNECT_MS)
+        socket.setsockopt(zmq.RECONNECT_IVL_MAX, _RECONNECT_MS_MAX)
+        for option, value in self._credentials.items():
+            socket.setsockopt(option, value)
+        return Dialer(socket, endpoint)

@@ -1,0 +1,158 @@
+"""Lanes over TCP, encrypted and authenticated with CURVE.
+
+Every user of a machine can connect to a TCP port. So all nodes of a cluster share one key pair, and accept
+only those who have its secret half. It is stored in `DATA/cluster.key` (mode 0600).
+
+    up --tcp-port    only the lanes between nodes; node N listens on 127.0.0.N, on three ports
+    up --on ray      all five lanes; each node listens on its host, on five ports of its own
+
+In the second case each run directory has `addresses.json` (mode 0600), with the hosts and the key. Programs
+still name a lane by its socket in the run directory. `dial` looks up where that really is.
+"""
+
+from __future__ import annotations
+
+import re
+from ipaddress import IPv4Address
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Final, get_args
+
+import msgspec
+import zmq
+
+from node.exits import NodeExit, StartError
+from node.identity import write_atomically
+from node.system.lane_paths import LANES, Lane, PeerLane
+from node.transport.sockets import Dialer
+
+if TYPE_CHECKING:
+    from node.config import NodeConfig
+
+KEY_FILE: Final = "cluster.key"
+ADDRESSES_FILE: Final = "addresses.json"
+SLOTS: Final = 100
+"""Nodes whose numbers differ by this have the same ports. So a cluster uses at most 500 ports."""
+UNANSWERED_MS: Final = 10_000
+"""A host that loses power closes no connection. TCP gives up after this time, and ZeroMQ connects again."""
+_LANE: Final = re.compile(r"ipc://(.+)/n([0-9]+)\.([a-z]+)")
+
+
+class UnknownHostError(zmq.ZMQError):
+    """The host of a new node is not in `addresses.json` yet."""
+
+
+class Addresses(msgspec.Struct, frozen=True):
+    """The content of `addresses.json`. `hosts` has the IPv4 address of each node."""
+
+    port: int
+    secret: str
+    hosts: dict[int, str]
+
+    @classmethod
+    def read(cls, run_dir: Path) -> Addresses | None:
+        """Return None for a cluster on one machine. Raises OSError."""
+        try:
+            return msgspec.json.decode((run_dir / ADDRESSES_FILE).read_bytes(), type=cls)
+        except FileNotFoundError:
+            return None
+
+    def write(self, run_dir: Path) -> None:
+        """Replace the file. Raises OSError."""
+        write_atomically(run_dir / ADDRESSES_FILE, msgspec.json.encode(self).decode())
+
+    def endpoint(self, lane: Lane, node: int) -> str:
+        """Return where a node listens. Raises ZMQError if its host is not known yet."""
+        if node not in self.hosts:
+            raise UnknownHostError(zmq.EHOSTUNREACH)
+        port = self.port + len(LANES) * ((node - 1) % SLOTS) + LANES.index(lane)
+        return f"tcp://{self.hosts[node]}:{port}"
+
+
+def make_key(cluster_dir: Path) -> str:
+    """Return the secret key of a cluster. Make one if it has none. Raises OSError."""
+    if not (cluster_dir / KEY_FILE).exists():
+        write_atomically(cluster_dir / KEY_FILE, zmq.curve_keypair()[1].decode())
+    return (cluster_dir / KEY_FILE).read_text(encoding="ascii", errors="replace")
+
+
+def dial(socket: zmq.Socket[bytes], endpoint: str) -> Dialer:
+    """Connect to a lane, also if its node is on another host. Raises ZMQError; then the socket is closed."""
+    found = _LANE.fullmatch(endpoint)
+    try:
+        addresses = found and Addresses.read(Path(found[1]))
+    except OSError as error:
+        socket.close(0)
+        raise zmq.ZMQError(error.errno) from None
+    # A node that has just left has no address any more. Then nobody answers, as on one machine.
+    if found and addresses and int(found[2]) in addresses.hosts:
+        for option, value in _credentials(addresses.secret.encode()).items():
+            socket.set(option, value)
+        lane = next(lane for lane in LANES if lane == found[3])
+        endpoint = addresses.endpoint(lane, int(found[2]))
+    return Dialer(socket, endpoint)
+
+
+def _credentials(secret: bytes) -> dict[int, bytes | int]:
+    public = zmq.curve_public(secret)
+    return {
+        zmq.CURVE_SERVERKEY: public,
+        zmq.CURVE_PUBLICKEY: public,
+        zmq.CURVE_SECRETKEY: secret,
+        zmq.TCP_MAXRT: UNANSWERED_MS,
+    }
+
+
+class CurveLanes:
+    """The addresses and the key of one node. Its thread judges every new connection (ZAP, RFC 27)."""
+
+    def __init__(self, context: zmq.Context[Any], config: NodeConfig) -> None:
+        """Read the key. Raises OSError, StartError."""
+        from zmq.auth.thread import ThreadAuthenticator  # it imports asyncio: 30 ms
+
+        path = config.data_dir.parent / KEY_FILE
+        self._config = config
+        addresses = Addresses.read(config.run_dir)
+        self.lanes: tuple[Lane, ...] = LANES if addresses else get_args(PeerLane)
+        """Those on which the node listens."""
+        self._secret = addresses.secret.encode() if addresses else path.read_bytes()
+        try:
+            self._public = zmq.curve_public(self._secret)
+        except ValueError, zmq.ZMQError:
+            text = (
+                f"{path}: not a valid key; stop the cluster and delete the file, to get a new one"
+            )
+            raise StartError(NodeExit.DATA_DIR_UNUSABLE, text) from None
+        self._guard = ThreadAuthenticator(context)
+        self._guard.configure_curve_callback(credentials_provider=self)
+        self._guard.start()
+
+    def callback(self, domain: str, key: bytes) -> bool:
+        """Tell the authenticator whether a peer with this public key may connect."""
+        return key == self._public
+
+    def listen(self, router: zmq.Socket[bytes], lane: Lane) -> None:
+        """Accept connections on the port of a lane. Raises StartError."""
+        router.set(zmq.CURVE_SERVER, 1)
+        router.set(zmq.CURVE_SECRETKEY, self._secret)
+        endpoint = self.endpoint(lane, self._config.node)
+        try:
+            router.bind(endpoint)
+        except zmq.ZMQError as error:
+            text = f"{endpoint}: {error.strerror}; choose another --tcp-port"
+            raise StartError(NodeExit.IN_USE, text) from None
+
+    @property
+    def credentials(self) -> dict[int, bytes | int]:
+        """The options of a socket that connects to a peer."""
+        return _credentials(self._secret)
+
+    def endpoint(self, lane: Lane, node: int) -> str:
+        """Return where a node listens. Raises ZMQError if its host is not known yet."""
+        if addresses := Addresses.read(self._config.run_dir):
+            return addresses.endpoint(lane, node)
+        port = self._config.tcp_port + LANES.index(lane)
+        return f"tcp://{IPv4Address('127.0.0.0') + node}:{port}"
+
+    def close(self) -> None:
+        """End the thread."""
+        self._guard.stop()

@@ -1,0 +1,92 @@
+"""Waits for ZeroMQ sockets and files with one system call.
+
+Theory of operation
+-------------------
+`zmq_poll` asks every socket before and after it waits, with one system call each. For a dozen
+sockets that made 27 calls per wake-up, most of an idle node's time. This class waits for the file
+descriptors of the sockets (`zmq.FD`) instead.
+
+There is one trap. The descriptor becomes readable when a message arrives, but *any* call on the
+socket, even a send, makes it unreadable again, although the message still waits. So the caller
+reports each socket that it has used (`touched`), and `wait` asks these sockets directly.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection
+from typing import Generic, TypeVar
+
+import zmq
+
+from node.system.waiting import READABLE, read_poller
+from node.transport.sockets import Socket, has_message
+
+Name = TypeVar("Name")
+
+
+class Waiter(Generic[Name]):
+    """Waits for named sockets and files in one thread. No other thread may use the sockets."""
+
+    def __init__(self) -> None:
+        """Open the system's selector: epoll or kqueue."""
+        self._selector = read_poller()
+        self._names: dict[int, Name] = {}
+        self._sockets: dict[Name, Socket] = {}
+        self._touched: set[Name] = set()
+
+    def add_socket(self, name: Name, socket: Socket) -> None:
+        """Wait for messages on a socket. The first `wait` asks it directly."""
+        self._sockets[name] = socket
+        fd = socket.getsockopt(zmq.FD)
+        assert isinstance(fd, int)
+        self.add_file(name, fd)
+        self._touched.add(name)
+
+    def add_file(self, name: Name, fd: int) -> None:
+        """Wait for a file descriptor to become readable."""
+        self._selector.register(fd, READABLE)
+        self._names[fd] = name
+
+    def watches(self, name: Name) -> bool:
+        """Tell whether this waits for a socket."""
+        return name in self._sockets
+
+    def forget(self, name: Name) -> None:
+        """Stop waiting for a socket, which the caller closes next."""
+        self._sockets.pop(name)
+        self._touched.discard(name)
+        fd = next(fd for fd, its_name in self._names.items() if its_name == name)
+        del self._names[fd]
+        self._selector.unregister(fd)
+
+    def touched(self, names: Collection[Name]) -> None:
+        """Report sockets that were used and may still have messages."""
+        self._touched.update(names)
+
+    def wait(self, timeout_s: float | None) -> set[Name]:
+        """Wait up to `timeout_s` (None: without end). Return the names that may have something to read.
+
+        The set may be empty after a spurious wake-up.
+        """
+        ready = set()
+        while self._touched:
+            if has_message(self._sockets[name := self._touched.pop()]):
+                ready.add(name)
+        if ready or (timeout_s is not None and timeout_s < 0):
+            timeout_s = 0
+        for fd, _ in self._selector.poll(timeout_s):
+            ready.add(self._names[fd])
+        return ready
+
+    def fileno(self) -> int:
+        """Return a descriptor that becomes readable when `wait` has something, unless `has_unread`."""
+        return self._selector.fileno()
+
+    def has_unread(self) -> bool:
+        """Tell whether a socket that was used has a message, which its descriptor does not show."""
+        self._touched = {name for name in self._touched if has_message(self._sockets[name])}
+        return bool(self._touched)
+
+    def close(self) -> None:
+        """Close the selector. The caller closes the sockets and files."""
+        self._selector.close()

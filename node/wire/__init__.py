@@ -1,0 +1,1 @@
+"""The bytes between nodes, and between a client and a node."""

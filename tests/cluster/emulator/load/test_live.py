@@ -1,0 +1,65 @@
+"""The cluster's own load against a store whose answers the test gives."""
+
+import queue
+from concurrent.futures import Future
+
+import pytest
+
+from cluster.client.types import DefiniteError, IndefiniteError
+from cluster.emulator.load import window
+from cluster.emulator.load.live import LiveLoad
+from cluster.emulator.status.knobs import Knobs
+from node.kv.outcomes import Outcome
+
+
+class Store:
+    def __init__(self):
+        self.puts = queue.SimpleQueue()
+
+    def put_nowait(self, key, value, timeout):
+        self.puts.put((value, future := Future()))
+        return future
+
+    def read(self, keys):
+        return [None] * len(keys)
+
+    def answer(self):
+        value, future = self.puts.get(timeout=60)
+        future.set_result(Outcome(0, 1))
+        return value
+
+
+def test_a_change_of_the_load_does_not_wait_for_a_thousand_naive_writes(monkeypatch):
+    monkeypatch.setattr(window, "AHEAD_S", 1e9)
+    load = LiveLoad(store := Store())
+    load.steer(Knobs(load=True, sync="naive", writers=1_000, value_bytes=16), 0)
+    store.answer()
+    load.steer(Knobs(load=True, sync="naive", writers=1, value_bytes=32), 0)
+    sizes = [len(store.answer()) for _ in range(20)]
+    load.steer(Knobs(), 0)
+    assert sizes[-1] == 32
+    assert not load.take()[0].problem
+
+
+def test_the_window_keeps_the_order_and_grows_with_the_answers(monkeypatch):
+    now = [0.0]
+    monkeypatch.setattr(window, "time", type("Clock", (), {"monotonic": lambda: now[0]}))
+    limited = window.SendWindow(store := Store(), 2)
+    puts = [limited.put_nowait(b"k", bytes([number]), 1) for number in range(50)]
+    assert [store.answer()[0] for _ in range(9)] == list(range(9))
+    assert store.puts.qsize() == 2
+    now[0] = window.AHEAD_S
+    store.answer()
+    assert store.puts.qsize() == 12
+    assert sum(put.done() for put in puts) == 10
+
+
+def test_after_a_failed_put_the_unsent_ones_fail_definitely():
+    limited = window.SendWindow(store := Store(), 1)
+    _, sent, unsent = (limited.put_nowait(b"k", b"v", 1) for _ in range(3))
+    store.answer()
+    store.puts.get()[1].set_exception(IndefiniteError("no answer"))
+    assert isinstance(sent.exception(0), IndefiniteError)
+    with pytest.raises(DefiniteError, match="no answer"):
+        unsent.result(0)
+    assert store.puts.empty()

@@ -1,0 +1,328 @@
+"""Directories as tables, as other programs and people leave them."""
+
+from __future__ import annotations
+
+import os
+import subprocess
+from datetime import date, datetime
+
+import pyarrow as pa
+import pyarrow.parquet as pq
+import pytest
+
+from cluster.client.dlog.errors import QueryError
+from cluster.services.sql.clauses import file_names_in
+from cluster.services.sql.listing import joined_table, result_marks
+from cluster.services.sql.warehouse import Warehouse
+from tests.cluster.services.sql.against_duckdb import differences
+from tests.support.commands import RAFTDECK
+
+NULL = "__HIVE_DEFAULT_PARTITION__"
+
+
+@pytest.fixture(autouse=True)
+def _in_tmp_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def write(name, content=None, **columns):
+    """Write one row, in the format of the name."""
+    os.makedirs(os.path.dirname(name), exist_ok=True)
+    columns = columns or {"n": 1}
+    if content is None and name.endswith(".parquet"):
+        pq.write_table(pa.Table.from_pylist([columns]), name)
+        return
+    text = f'{{"n": {columns["n"]}}}' if name.endswith(".json") else f"n\n{columns['n']}\n"
+    with open(name, "wb") as file:
+        file.write(text.encode() if content is None else content)
+
+
+def read(table, select="*"):
+    with Warehouse(threads=1) as warehouse:
+        rows = warehouse.sql(f"SELECT {select} FROM '{table}' ORDER BY 1")
+        return rows.to_pydict(), "\n".join(warehouse.warnings)
+
+
+@pytest.mark.parametrize(
+    ("names", "values", "warning"),
+    [
+        (["10", "9", "-1", NULL, "NULL"], [-1, 9, 10, None, None], ""),
+        (["2026-10-01", NULL], [date(2026, 10, 1), None], ""),
+        (["2026-10-01T12%3A00%3A00+02%3A00"], [datetime.fromisoformat("2026-10-01 10:00")], ""),
+        (["NULL", "a%2Fb", "50%2541", NULL], ["50%41", "NULL", "a/b", None], ""),
+        (["01", "12"], ["01", "12"], ""),
+        (["01067", "9"], ["01067", "9"], "sort as text"),
+        (["10.5", "9"], ["10.5", "9"], "sort as text"),
+        ([str(2**63), "9"], ["9", str(2**63)], "sort as text"),
+        (["2026-02-30"], ["2026-02-30"], ""),
+    ],
+)
+@pytest.mark.parametrize("suffix", ["parquet", "csv", "json"])
+def test_a_key_gets_the_type_that_all_its_values_have(suffix, names, values, warning):
+    for name in names:
+        write(f"t/Key={name}/a.{suffix}")
+    write("t/_SUCCESS", b"")
+    table, warnings = read("t", '"Key"')
+    assert table == {"Key": values}
+    assert warning in warnings if warning else not warnings
+
+
+def keyed(query):
+    for n, (day, month) in enumerate([("2023-02-01", 2), ("2024-09-05", 9), ("2024-10-07", 10)]):
+        write(f"t/day={day}/ymd={day.replace('-', '')}/month={month}/a.parquet", n=n)
+    with Warehouse(threads=1) as warehouse:
+        return warehouse.sql(query)[0].to_pylist(), warehouse.warnings
+
+
+@pytest.mark.parametrize(
+    ("query", "values", "keys"),
+    [
+        ("SELECT max(month) FROM 't' WHERE day LIKE '2024-%'", [10], ["day"]),
+        ("SELECT min(month + 1) FROM 't' WHERE day >= '2024-09'", [10], ["day"]),
+        ("SELECT substr(day, 1, 7) FROM 't' WHERE month LIKE '1%'", ["2024-10"], ["day", "month"]),
+        ("SELECT left(a.day, 4) FROM 't' a JOIN 't/' b ON b.day LIKE '%7' AND a.n = b.n", ["2024"], ["day", "day"]),
+        ("SELECT min(to_date(t.ymd, '%Y%m%d')) FROM 't' t", [date(2023, 2, 1)], ["ymd"]),
+        ("SELECT max(month) FROM 't' WHERE month > '9' AND ymd >= '20240101'", [10], []),
+        ("SELECT n FROM 't' JOIN 'names.parquet' o ON o.name = month", [1], ["month"]),
+        ("SELECT n FROM 't' WHERE month IN (SELECT lower(name) FROM 'names.parquet')", [1], ["month"]),
+        ("SELECT n FROM 't' JOIN 'names.parquet' o(month) USING (month)", [1], ["month"]),
+        ("SELECT max(coalesce(month, name)) FROM 'names.parquet' LEFT JOIN 't' ON n = 7", ["all"], ["month"]),
+        ("SELECT max(month) FROM 't' -- to_date(month, '%m')", [10], []),
+    ],
+)  # fmt: skip
+def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
+    pq.write_table(pa.table({"name": ["9", "all"]}), "names.parquet")
+    found, warnings = keyed(query)
+    assert (found, [x.split('"')[1] for x in warnings]) == (values, keys)
+
+
+@pytest.mark.parametrize(
+    "test",
+    [
+        "ymd BETWEEN '2024' AND '202410'", "'2024' <= ymd AND ymd < '202410'",
+        "CAST(ymd AS DATE) = @", "ymd::DATE = @", "ymd = @", "ymd IN (SELECT @)", "to_date(ymd) = @",
+        "arrow_cast(ymd, 'Date32') = @", "ymd = day AND month = 9",
+        "day = (SELECT to_date(max(ymd), '%Y%m%d') FROM 't' WHERE month < 10)",
+        "day IN (SELECT to_date(a, '%Y%m%d') FROM (SELECT ymd FROM 't' WHERE n = 1) u(a))",
+        "ymd % 100 = 5", "ymd % 100 > 1 AND ymd::DATE <= @", "ymd % 100 = 5 AND ymd = day",
+        "n = 1 AND ymd > to_char(@, '%Y') AND NOT ymd > (SELECT '202410')",
+        "ymd % 100 = 5 AND ymd IS NOT DISTINCT FROM @", "to_date(make_array(ymd)[1]) = @",
+        "n IN (SELECT m FROM (SELECT * FROM (SELECT n, ymd FROM 't')) u(m, k) WHERE to_date(k) = @)",
+        "n IN (SELECT m FROM (SELECT 0 m, NULL k UNION SELECT n, ymd FROM 't') WHERE to_date(k) = @)",
+        "DATE '2024-08-31' + ymd % 100 = @", "CAST(month AS DATE) = DATE '1970-01-10'",
+    ],
+)  # fmt: skip
+def test_a_key_of_digits_works_as_text_as_a_number_and_as_a_date(test):
+    test = test.replace("@", "DATE '2024-09-05'")
+    assert keyed(f"SELECT n FROM 't' WHERE {test}")[0] == [1]
+
+
+def test_a_key_that_counts_days_since_1970_is_refused():
+    with pytest.raises(QueryError, match=r"1970.*CAST\(key AS DATE\)"):
+        keyed("SELECT ymd % 100 FROM 't' WHERE greatest(ymd, day) > day")
+    assert keyed("SELECT ymd % 100 FROM 't' WHERE greatest(CAST(ymd AS DATE), day) >= day")[0]
+    assert not keyed("SELECT day + ymd % 100 FROM 't'")[1]
+
+
+def test_a_column_that_only_shares_its_name_with_a_key_leaves_the_key_a_number():
+    query = "SELECT min(t.ymd) FROM 't' t, (SELECT '2024-01-01' ymd) u WHERE u.ymd::DATE > day"
+    assert keyed(query) == ([20230201], [])
+
+
+def test_a_timestamp_key_that_is_used_as_text_keeps_its_spelling():
+    write("t/k=2026-10-01 12%3A00%3A00/a.csv")
+    assert read("t", "left(k, 13) AS x")[0] == {"x": ["2026-10-01 12"]}
+
+
+@pytest.mark.parametrize(
+    ("other", "test"),
+    [
+        (NULL, "k < 1"),
+        (NULL, "NOT k > 3"),
+        (300, "TRY_CAST(k AS TINYINT) < 1"),
+        (300, "nullif(k, 300) <> 5"),
+        (300, "CASE WHEN k < 9 THEN k END < 1"),
+    ],
+)
+def test_a_directory_for_which_a_filter_is_null_is_left_out(other, test):
+    for n, key in enumerate([0, 5, other]):
+        write(f"t/k={key}/a.parquet", n=n)
+    with Warehouse(threads=1) as warehouse:
+        assert warehouse.sql(f"SELECT n FROM 't' WHERE {test}")[0].to_pylist() == [0]
+
+
+def test_a_distinct_sum_of_a_case_that_is_never_null_is_answered():
+    write("t/a.csv", b"k,j\n,1\n2,\n3,3\n")
+    assert read("t", "sum(DISTINCT CASE WHEN k = j THEN j ELSE -1 END) AS x")[0] == {"x": [2]}
+
+
+def test_a_wrong_query_gets_the_error_for_typed_keys():
+    with pytest.raises(QueryError, match="Date32"):
+        keyed("SELECT day * month FROM 't'")
+
+
+def test_the_keys_of_arrow_files_have_types():
+    for month in (9, 10):
+        os.makedirs(f"t/month={month}")
+        with pa.ipc.new_file(f"t/month={month}/a.arrow", pa.schema({"n": pa.int8()})) as file:
+            file.write(pa.table({"n": pa.array([1], pa.int8())}))
+    assert read("t", "month") == ({"month": [9, 10]}, "")
+
+
+def test_a_file_outside_a_key_is_read_with_null():
+    for name in ("a.parquet", "x=1/a.parquet", "y=2/x=3/a.parquet"):
+        write(f"t/{name}")
+    assert read("t", "x, y") == ({"x": [1, 3, None], "y": [None, 2, None]}, "")
+
+
+@pytest.mark.parametrize(("value", "warning"), [(7, ""), (8, "differs from the directory")])
+def test_a_key_that_is_also_in_the_files_is_read_from_them(value, warning):
+    write("t/k=7/a.parquet", k=value)
+    table, warnings = read("t")
+    assert table == {"k": [value]}
+    assert warning in warnings if warning else not warnings
+
+
+@pytest.mark.parametrize("table", ["sales [2026]", "sales [2026]/*.parquet", "a=b"])
+def test_odd_names_and_the_files_of_macos_change_nothing(table):
+    directory = table.partition("/")[0]
+    write(f"{directory}/a.parquet")
+    write(f"{directory}/._a.parquet", b"\0\5\x16\7")
+    assert read(table) == ({"n": [1]}, "")
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "csv", "json"])
+@pytest.mark.parametrize("table", ["t", "t/*", "t/**/*"])
+def test_an_empty_part_is_named(table, suffix):
+    write(f"t/failed.{suffix}", b"")
+    with pytest.raises(QueryError, match=f"failed.{suffix}.* is empty"):
+        read(table)
+    write(f"t/good.{suffix}")
+    found, warnings = read(table)
+    assert found == {"n": [1]}
+    assert f"skipped: 1, first t/failed.{suffix}" in warnings
+
+
+@pytest.mark.parametrize("suffix", ["parquet", "csv"])
+@pytest.mark.parametrize("table", ["t", "t/**/*"])
+def test_a_broken_link_is_named(tmp_path, table, suffix):
+    write(f"t/a.{suffix}")
+    (tmp_path / f"t/b.{suffix}").symlink_to("gone")
+    assert f"t/b.{suffix}" in read(table)[1]
+
+
+def test_a_directory_that_may_not_be_read_is_named(tmp_path, heeds_permissions):
+    write("t/k=1/a.parquet")
+    (closed := tmp_path / "t/k=2").mkdir(0)
+    try:
+        with pytest.raises(QueryError, match="t/k=2: Permission denied"):
+            read("t")
+        assert "first t/k=2" in read("t/**/*.parquet")[1]
+    finally:
+        closed.rmdir()
+
+
+def test_a_missing_column_is_named():
+    write("t/a.parquet", n=1, x=2)
+    write("t/b.parquet", n=2)
+    table, warnings = read("t")
+    assert table == {"n": [1, 2], "x": [2, None]}
+    assert 'b.parquet: the column "x" is missing' in warnings
+
+
+@pytest.mark.parametrize("name", ["t", "t/data", "t/data/k=1", "t/**/*.parquet", "*/*/*/*.parquet"])
+@pytest.mark.parametrize(
+    ("log", "writer"),
+    [
+        ("_delta_log/0.json", "Delta Lake"),
+        (".hoodie/a.json", "Hudi"),
+        ("_spark_metadata/0.json", "Spark"),
+        ("metadata/v1.metadata.json", "Iceberg"),
+    ],
+)
+def test_a_table_with_a_log_of_its_files_is_refused(name, log, writer):
+    write("t/data/k=1/a.parquet", n=1)
+    write(f"t/{log}")
+    with pytest.raises(QueryError, match=f"is a table of {writer}.*export the table"):
+        read(name)
+    assert read("t/data/k=1/a.parquet")[0] == {"n": [1]}
+
+
+def test_long_ids_beside_floats_are_refused():
+    write("t/a.parquet", n=2**53 + 1)
+    write("t/b.parquet", n=0.5)
+    with pytest.raises(QueryError, match="a float cannot hold its integers"):
+        read("t")
+
+
+@pytest.mark.parametrize(("suffix", "value"), [("parquet", "1"), ("csv", "01067")])
+def test_a_pattern_reads_the_directories_that_it_matches(suffix, value):
+    write(f"t/a.{suffix}/part-0.{suffix}", n=value)
+    assert read(f"t/*.{suffix}")[0] == {"n": [value]}
+
+
+@pytest.mark.parametrize(
+    ("texts", "wanted"),
+    [
+        ({"a.csv": b"n\n1\n", "b.csv": b"n\n2\n"}, [1, 2]),
+        ({"a.csv": b"n\n1\n"}, [9]),
+        ({"a.csv": b"n\n1\n", "b.csv": b"notes\nx\n"}, [9]),
+    ],
+)
+def test_beside_parquet_only_a_series_of_csv_files_is_the_table(texts, wanted):
+    for name, content in texts.items():
+        write(f"t/{name}", content)
+    write("t/total.parquet", n=9)
+    table, warnings = read("t")
+    assert (table, "are skipped" in warnings) == ({"n": wanted}, True)
+
+
+@pytest.mark.parametrize(
+    ("query", "names"),
+    [
+        ("SELECT replace(x, '.', ''), '*' FROM 'a.csv' ORDER BY 1, '.'", ["a.csv"]),
+        ("FROM 'a' JOIN 'b' ON f(x, '.'), (SELECT 1, '.' FROM 'c'), 'd'", ["a", "b", "c", "d"]),
+        ("SELECT 'from', '.'", []),
+        ("SELECT 'open", []),
+    ],
+)
+def test_only_the_tables_of_a_query_can_take_in_its_result(query, names):
+    assert file_names_in(query) == names
+
+
+def test_only_a_result_of_a_whole_directory_is_marked(tmp_path):
+    write("t/a.csv")
+    result = tmp_path / "t/total.parquet"
+    assert not result_marks(["t/a.csv", "orders"], result)
+    assert not result_marks(["t"], tmp_path / "total.parquet")
+    pq.write_table(pa.table({"n": [9]}, metadata=result_marks(["t"], result)), result)
+    assert read("t")[0] == {"n": [1]}
+    assert joined_table(["t"], result) is None
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
+@pytest.mark.parametrize(("suffix", "rows"), [("csv", 1), ("parquet", 2)])
+def test_a_result_that_is_saved_beside_its_input_stays_out_or_says_so(home, suffix, rows):
+    write(f"t/a.{suffix}")
+    command = [*RAFTDECK, "sql", "SELECT sum(n) + 8 AS n FROM 't'", "-o", "t/total.parquet"]
+    done = subprocess.run(command, capture_output=True, text=True, check=True)
+    assert read("t")[0] == {"n": [1, 9][:rows]}
+    assert ("now a part of the table 't'" in done.stderr) == (rows == 2)
+
+
+@pytest.mark.long(3, core=["0"])
+@pytest.mark.parametrize("seed", range(25))
+def test_generated_queries_of_generated_directories_equal_duckdb(seed):
+    assert not list(differences(seed, starts_processes=False))
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
+@pytest.mark.parametrize("table", ["t/a.parquet", "t"])
+def test_a_result_does_not_replace_its_input(home, table):
+    write("t/a.parquet")
+    command = [*RAFTDECK, "sql", f"SELECT n + 8 AS n FROM '{table}'", "-o", "t/a.parquet"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert (done.returncode, read("t")[0]) == (2, {"n": [1]})
+    assert "is an input" in done.stderr

@@ -1,0 +1,20 @@
+"""`within_s` replaces the time for which one step waits."""
+
+import pytest
+
+from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
+from cluster.testing.sim.scenario import simulate_scenario
+
+pytestmark = pytest.mark.long(3)
+
+
+@pytest.mark.parametrize(
+    ("fault", "within_s"), [("node kill majority --for 4s", 2), ("node pause majority", 70)]
+)
+def test_a_step_waits_for_its_own_time_and_an_endless_fault_lasts_as_long(
+    fault, within_s, tmp_path
+):
+    steps = (Step(do=fault), Step(at=0.5, expect="writes", within_s=within_s))
+    scenario = Scenario("", "t", seconds=1, cluster=ScenarioCluster(3), step=steps)
+    reasons = [x.reason for x in simulate_scenario(scenario, 1, tmp_path).problems]
+    assert f"step 2: no write was acknowledged within {within_s} s" in reasons

@@ -1,9 +1,0 @@
-import pytest
-
-from tests.node.disk.rig import watched
-
-
-@pytest.fixture
-def disk(tmp_path):
-    with watched(tmp_path) as made:
-        yield made
