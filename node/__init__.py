@@ -1,15 +1,18 @@
-"""One process of the cluster: the Raft core (`node/raft`) and everything around it.
+"""One process of the cluster. A write passes through these packages, in this order.
 
-`main` starts the process. `process` is its main loop. `multiraft` runs one turn of all groups, and
-`runtime` is one group. `config` declares the settings of a node.
+    transport/    ZeroMQ, pacing and link faults
+    wire/         decodes the request, and encodes the batch
+    runtime/      one turn of all groups: forms batches, and drives the others
+    raft/         the Raft core; `policy/` decides when a leader hands over
+    storage/      the log and the snapshots, on top of the package `wal`
+    kv/           the state machine with etcd's data model; `engines/` stores its keys
 
-    raft/, policy/    the Raft core; when a leader hands over, and how far a node lags
-    kv/, engines/     the state machine with etcd's data model, and its storage engines
-    dlog/             sequencers and storage of the distributed log
-    guest/            the wrapper of a user's program
-    storage/          the log and the snapshots, as Raft uses them
-    lanes/, status/   sockets, link faults and the ring of messages; metrics
-    disk/             the watcher that gives any program power cuts and other disk faults
-    hardware/         the description of emulated machines; their pure model is in `wal/common/`
-    system/           the calls for processes and sockets that differ between operating systems
+Around them:
+
+    process/      the start, the main loop and the admin commands; `config` declares the settings
+    assembly      creates the groups from the interfaces in `ports`, in a process and in the simulator
+    dlog/         sequencers and storage of the distributed log
+    status/       metrics; `tracing/` records messages and sampled writes
+    faults/       the node's own faults; `hardware/` describes emulated machines
+    system/       the calls for processes and sockets that differ between operating systems
 """

@@ -26,7 +26,7 @@ GUARD_S_MAX = 300
 
 VERSION_DEPENDENT = tuple(f"tests/{path}" for path in (
     "cluster/bench/test_harness.py", "cluster/client", "cluster/external/proxy", "cluster/emulator/supervisor", "cluster/external/switch",
-    "cluster/common", "cluster/test_errors.py", "cluster/testing/kinds/built_in/test_demo_command.py", "cluster/services/common/test_gateway_process.py",
+    "cluster/common", "cluster/external/workdir", "cluster/test_errors.py", "cluster/testing/kinds/built_in/test_demo_command.py", "cluster/services/common/test_gateway_process.py",
     "cluster/operate/test_doctor.py", "cluster/testing/sim/test_adapter_errors.py", "cluster/testing/sim/test_adapters.py",
     "cluster/testing/sim/test_parallel.py", "cluster/testing/sim/test_random_programs.py", "cluster/testing/sim/test_replay.py",
     "dashboard/cli/test_main.py", "dashboard/screen/test_app.py", "dashboard/test_first_use.py", "node/engines", "node/system",
@@ -40,7 +40,7 @@ CAMPAIGNS = {
     "badger": "node/engines/badger",
     "crashes": """cluster/emulator/faults/disk_faults cluster/emulator/faults/kill_all cluster/groups cluster/services/backup/backup_live
         cluster/operate/set_aside cluster/emulator/supervisor/rolling_restart node/wire/compressed node/engines/damage
-        node/engines/in_nodes node/transport/incarnations node/storage/ wal/faults/ wal/plain_full_disk wal/tools/inspect
+        node/engines/in_nodes node/transport/incarnations node/runtime/ node/storage/ wal/faults/ wal/plain_full_disk wal/tools/inspect
         wal/tools/repair""",
     "faults": """cluster/services/broken_minority
         cluster/testing/kinds/built_in/shared_cluster cluster/client/via cluster/emulator/faults/ cluster/services/client_faults

@@ -1,1 +1,1 @@
-"""What every part needs from the operating system: paths, exit codes, processes and users' text."""
+"""What every part needs: errors and exit codes, argument checks, text, files and HTML."""

@@ -1,1 +1,1 @@
-"""Operating clusters: backups, stored clusters, diagnosis and bundles for bug reports."""
+"""Operating clusters: stored clusters, diagnosis, and bundles for bug reports."""

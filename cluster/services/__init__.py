@@ -1,4 +1,1 @@
-"""The processes that speak other systems' protocols: etcd, Kafka and Prometheus.
-
-A gateway's main thread accepts connections, applies `client` faults and answers etcd's calls. Kafka's requests run in threads.
-"""
+"""What runs on a cluster: etcd's and Kafka's APIs, the schema registry, Flight, metrics, backups and SQL."""

@@ -7,7 +7,7 @@ from importlib.util import find_spec
 from typing import Final
 
 LANDMARKS: Final = {
-    "cluster": "supervisor/log_guard.py",
+    "cluster": "emulator/supervisor/log_guard.py",
     "node": "raft/core.py",
     "wal": "group_log.py",
     "dashboard": "presenter/view.py",

@@ -93,7 +93,7 @@ class MeteredLinks:
         return min(self._card.next_ns, self._notice_ns)
 
     def is_crossing(self, peer: int, flow: Flow) -> bool:
-        """See `node.lanes.pacer.IsCrossing`. Distance alone does not count, or steady traffic would stop all timeouts."""
+        """See `node.ports.IsCrossing`. Distance alone does not count, or steady traffic would stop all timeouts."""
         key = _Key(NodeId(peer), _NUMBERS.get(flow[0], 0), flow[1])
         now, late_ns = self._card.clock(), self._waiting.get(key)
         return bool(late_ns and late_ns[0] < now) or now < self._slow_until.get(key, 0)

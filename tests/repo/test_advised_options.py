@@ -20,7 +20,7 @@ SOURCES = {
     "check": "check",
     "crash-test": "crash chaos/evidence/crash.py chaos/report/crash.py",
 }
-"""By command, where in `cluster` the messages of its verdicts are."""
+"""By command, where in `cluster/testing` the messages of its verdicts are."""
 NO_ADVICE = {
     "runtimes.py": {"--require"},  # arguments for Node.js
     "debugger.py": {"--inspect-brk"},
@@ -73,7 +73,7 @@ def refused(source, command):
 @pytest.mark.long(1)
 @pytest.mark.parametrize("command", SOURCES)
 def test_every_advised_option_exists_for_its_command(command):
-    places = [ROOT / "cluster" / name for name in SOURCES[command].split()]
+    places = [ROOT / "cluster/testing" / name for name in SOURCES[command].split()]
     wrong = [
         f"{path.relative_to(ROOT)}: {flag}"
         for place in places

@@ -9,8 +9,9 @@ from tests.support.paths import ROOT
 BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
 """An "n" before a number, unless it follows a slash in a path."""
 OWN_NODES_ONLY = {
-    "cluster": "bench/ sim/ dlog/ gateways/ operate/backup/ kinds/built_in/demo/ kinds/server/host/",
-    "cluster/emulator/supervisor": "hosts/ inject/client_faults.py members.py children/ports.py",
+    "cluster": "bench/ client/dlog/ services/ external/maelstrom/ external/tracer/",
+    "cluster/testing": "sim/ kinds/built_in/demo/ kinds/built_in/hosted_logs.py kinds/server/host/",
+    "cluster/emulator/supervisor": "hosts/ inject/client_faults.py members.py children/gateways.py",
     "cluster/emulator/status": "ballots.py elections.py raft_messages.py",
     "dashboard": "course/",
     "dashboard/presenter/pages": "dlog/page.py map.py messages/followed_write.py",

@@ -42,7 +42,7 @@ def _environment() -> Environment:
     import jinja2  # only here, because most processes that import this module make no page
 
     return jinja2.Environment(
-        loader=jinja2.PackageLoader("cluster.emulator.status"),
+        loader=jinja2.PackageLoader(__name__.rpartition(".")[0]),
         autoescape=True,
         undefined=jinja2.StrictUndefined,
         trim_blocks=True,

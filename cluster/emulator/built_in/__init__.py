@@ -1,8 +1,9 @@
-"""raftdeck's own nodes (`node.process.main`): their faults, the transport of their clients, their judges, and the demo."""
+"""raftdeck's own nodes (`node.process.main`): what they can do, their faults, and their load."""
 
 from dataclasses import fields
 from typing import Final, get_args
 
+from cluster import plugins
 from cluster.emulator.kind.protocol import (
     OF_HARDWARE,
     OF_LINKS,
@@ -27,7 +28,7 @@ KIND: Final = NodeKind(
         injector="cluster.emulator.built_in.faults:BuiltInInjector",
         load_target="cluster.emulator.built_in.load:load_target",
         check_scenario="",  # `--bin` or `--server` may still turn the scenario into one for another kind
-        profile="cluster.testing.kinds.built_in.profile:PROFILE",
+        profile=plugins.BUILT_IN_PROFILE,
     ),
     words=Words(nodes="raftdeck's own nodes"),
     verbs=OF_PROCESSES | OF_LINKS | verbs_of(

@@ -10,13 +10,12 @@ from functools import cache
 from importlib import import_module
 from typing import Any, Final, Protocol
 
+from cluster import plugins
 from cluster.common.exits import UnsupportedFaultError, UsageError
 from cluster.emulator.kind.protocol import NodeKind
 
-SHIPPED: Final = ("built_in", "program", "server", "packets")
-"""The folders of `cluster.testing.kinds`."""
 PLUGIN_PREFIX: Final = "raftdeck_kind_"
-"""Any other kind is an installed module whose name begins with this."""
+"""A kind that does not come with raftdeck is an installed module whose name begins with this."""
 
 
 class Labels(Protocol):
@@ -40,7 +39,7 @@ def load_kind(name: str) -> NodeKind:
     """Return the kind with this name. Raises `UsageError`."""
     if not re.fullmatch(r"[a-z][a-z0-9_]{0,31}", name):
         raise UsageError(f"{name!r:.40} is not the name of a kind of node")
-    module = f"cluster.testing.kinds.{name}" if name in SHIPPED else PLUGIN_PREFIX + name
+    module = plugins.KINDS.get(name, PLUGIN_PREFIX + name)
     try:
         kind = getattr(import_module(module), "KIND", None)
     except ModuleNotFoundError as error:
@@ -67,7 +66,7 @@ def kind_of(labels: Labels) -> NodeKind:
 
 def shipped_kinds() -> list[NodeKind]:
     """Return the kinds that come with raftdeck."""
-    return [load_kind(name) for name in SHIPPED]
+    return [load_kind(name) for name in plugins.KINDS]
 
 
 def load_code(name: str) -> Any:

@@ -11,6 +11,8 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
+from cluster import plugins
+
 Feature = Literal[
     "clients", "messages", "elections", "groups", "wal", "keys", "write", "dlog", "sql"
 ]
@@ -43,7 +45,7 @@ class Code:
     """How faults reach these nodes: a subclass of the default."""
     load_target: str = ""
     """Gets a `LocalCluster`, and returns the `Target` of the knob `load`."""
-    check_scenario: str = "cluster.testing.chaos.scenario.checks:check_commands"
+    check_scenario: str = plugins.CHECK_COMMANDS
     """Gets a `Scenario` when it is loaded, and raises `UsageError` if these nodes cannot play it."""
     profile: str = ""
     """The `cluster.testing.chaos.profiles.Profile` with the transport and the judges. Empty: there are no tests."""

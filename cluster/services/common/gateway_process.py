@@ -1,6 +1,6 @@
 """The process of a port.
 
-    python -P -m cluster.gateways.API.gateway RUN_DIR SUPERVISOR_PID NODE DOWN_SINCE_NS
+    python -P -m cluster.services.API.gateway RUN_DIR SUPERVISOR_PID NODE DOWN_SINCE_NS
 
 A forker loads the imports of that module beforehand. So they must not create a thread, a ZeroMQ context or an
 object of gRPC.

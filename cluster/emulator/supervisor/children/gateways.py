@@ -23,6 +23,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from cluster import plugins
 from cluster.common.files.endpoints import HOST, Api, Published
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.frames import ClusterFrame
@@ -188,7 +189,7 @@ class _Gateway:
         self.ports: dict[int, _Port] = {}
         self.rules: tuple[ClientRule, ...] = ()
         self._first, self._run_dir, self._events = first, run_dir, events
-        self._starter, self._module = starter, f"cluster.gateways.{api}.gateway"
+        self._starter, self._module = starter, plugins.gateway_of(api)
         self._variables = {"GRPC_VERBOSITY": os.environ.get("GRPC_VERBOSITY", "NONE")}
         self._view: View | None = None
         self._published = Published()

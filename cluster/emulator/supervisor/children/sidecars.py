@@ -11,6 +11,7 @@ import time
 from pathlib import Path
 from typing import Final
 
+from cluster import plugins
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.child import Child
 from cluster.emulator.supervisor.children.forker import Launch
@@ -25,10 +26,10 @@ def companions_of(
     spec: ClusterSpec, run_dir: Path, events: EventLog, starter: Starter
 ) -> list[Companion]:
     """Return the companions that a cluster shall have."""
-    modules = {"the archiver": "cluster.services.sql.main"} if spec.has_archiver else {}
-    modules |= {"the exporter": "cluster.services.metrics.exporter"} if spec.metrics else {}
-    modules |= {f"the {name} port": f"cluster.gateways.{name}.server" for name in spec.services}
-    modules |= {"the workload": "cluster.testing.kinds.program.load"} if spec.workload else {}
+    modules = {"the archiver": plugins.ARCHIVER} if spec.has_archiver else {}
+    modules |= {"the exporter": plugins.EXPORTER} if spec.metrics else {}
+    modules |= {f"the {name} port": plugins.server_of(name) for name in spec.services}
+    modules |= {"the workload": plugins.WORKLOAD} if spec.workload else {}
     return [
         Companion(name, launch_of(module, run_dir), events, starter)
         for name, module in modules.items()

@@ -197,7 +197,7 @@ class Network:
             self._drop(frame, "the queue of the narrow link is full")
 
     def is_crossing(self, node: int, peer: int, flow: Flow) -> bool:
-        """See `node.lanes.pacer.IsCrossing`."""
+        """See `node.ports.IsCrossing`."""
         if self.cards is not None and self.cards.is_crossing(node, peer, flow):
             return True
         if not self._pacers:

@@ -1,7 +1,6 @@
 """The declared columns of the tables of nodes."""
 
 from dataclasses import replace
-from pathlib import Path
 
 import pytest
 
@@ -10,8 +9,9 @@ from cluster.emulator.status.columns import COLUMNS, Reading
 from cluster.emulator.status.tables import status_table
 from node.dlog.status import DlogSnapshot
 from tests.dashboard.scenes import frame_of, frames_of, node_of
+from tests.support.paths import ROOT
 
-MANUAL = Path(__file__).parents[3] / "docs/reference/figures.md"
+MANUAL = ROOT / "docs/reference/figures.md"
 
 
 def test_the_manual_defines_every_column_as_it_is_declared():

@@ -100,7 +100,7 @@ def test_anomalies_and_the_doubt_are_copied_but_not_stored(tmp_path):
 
 def test_raftdeck_reads_facts_through_typed_attributes():
     rooms = ("chaos", "check", "crash", "kinds", "sim")
-    paths = (path for room in rooms for path in (ROOT / "cluster" / room).rglob("*.py"))
+    paths = (path for room in rooms for path in (ROOT / "cluster/testing" / room).rglob("*.py"))
     readers = {
         x.name for x in paths if re.search(rb'\.facts(\.get\(|\[(?!"hint"))', x.read_bytes())
     }

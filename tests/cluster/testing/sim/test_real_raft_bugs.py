@@ -2,7 +2,6 @@
 
 import re
 import sys
-from pathlib import Path
 
 import pytest
 
@@ -13,9 +12,10 @@ from tests.planted.hunt import SEEDS, hunt, planted
 from tests.planted.own_raft_bugs import edited
 from tests.planted.real_raft_bugs import AS_IN_TIKV, BUGS, IN_THE_BACKGROUND
 from tests.planted.real_raft_schedules import SCHEDULES
+from tests.support.paths import ROOT
 from tests.support.suites import sized
 
-PAGE = Path(__file__).parents[3] / "docs/reference/real-raft-bugs.md"
+PAGE = ROOT / "docs/reference/real-raft-bugs.md"
 
 
 @pytest.mark.parametrize("name", BUGS)

@@ -1,0 +1,28 @@
+"""The modules of `services` and `testing` that the emulator starts or loads by name. It knows no other part of them."""
+
+from typing import Final
+
+_SERVICES: Final = f"{__package__}.services"
+_TESTING: Final = f"{__package__}.testing"
+
+ARCHIVER: Final = f"{_SERVICES}.sql.main"
+EXPORTER: Final = f"{_SERVICES}.metrics.exporter"
+WORKLOAD: Final = f"{_TESTING}.kinds.program.load"
+
+KINDS: Final = {
+    "built_in": f"{__package__}.emulator.built_in",
+    **{name: f"{_TESTING}.kinds.{name}" for name in ("program", "server", "packets")},
+}
+"""The kinds of node that come with raftdeck."""
+BUILT_IN_PROFILE: Final = f"{_TESTING}.kinds.built_in.profile:PROFILE"
+CHECK_COMMANDS: Final = f"{_TESTING}.chaos.scenario.checks:check_commands"
+
+
+def gateway_of(api: str) -> str:
+    """Return the module that serves an API beside each node."""
+    return f"{_SERVICES}.{api}.gateway"
+
+
+def server_of(service: str) -> str:
+    """Return the module of a service with one process for the whole cluster."""
+    return f"{_SERVICES}.{service}.server"
