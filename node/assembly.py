@@ -221,7 +221,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         is_crossing=ports.is_crossing,
         unsent=ports.unsent,
     )
-    node.pulse.arrivals = arrivals
+    node.detector.arrivals = arrivals
     if ports.snapshots is not None:
         needs = CompactionPorts(ports.store, ports.snapshots, ports.clock)
         node.compactor = Compactor(node.groups, needs, member.compaction)

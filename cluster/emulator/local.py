@@ -414,8 +414,8 @@ class LocalCluster:
             self.metrics_url(timeout_s)
         for service in self.spec.services:
             self.service_url(service, timeout_s)
-        for name in self._starting_companions():
-            self._await_companion(name, timeout_s)
+        for name in self._starting_sidecars():
+            self._await_sidecar(name, timeout_s)
         if own_wait:
             from cluster.emulator.kind.names import load_code
 
@@ -427,12 +427,12 @@ class LocalCluster:
         what = "elected a leader" if self.spec.kind.runs_raft else "answered init"
         return self.wait_for(ready, timeout_s, f"the nodes have not {what}")
 
-    def _starting_companions(self) -> list[str]:
+    def _starting_sidecars(self) -> list[str]:
         return list(self._control.request("hello").get("starting", ()))
 
-    def _await_companion(self, name: str, timeout_s: float) -> None:
+    def _await_sidecar(self, name: str, timeout_s: float) -> None:
         def has_started(_: status.frames.ClusterFrame) -> bool:
-            if name not in self._starting_companions():
+            if name not in self._starting_sidecars():
                 return True
             self._raise_failure_of(name)
             return False
@@ -693,17 +693,17 @@ class LocalCluster:
         return f"{SCHEMES[service]}://{HOST}:{port}"
 
     def _await_port(
-        self, name: Service | Literal["metrics"], companion: str, flag: str, timeout_s: float
+        self, name: Service | Literal["metrics"], sidecar: str, flag: str, timeout_s: float
     ) -> int:
         def has_port(_: status.frames.ClusterFrame) -> bool:
             published = Published.read(self.run_dir, name)
             if published.problem:
                 raise UnfitEnvironmentError(f"{published.problem}; choose another {flag}, or 0")
             if not published.ports:
-                self._raise_failure_of(companion)
+                self._raise_failure_of(sidecar)
             return bool(published.ports)
 
-        self.wait_for(has_port, timeout_s, f"{companion} has not started; see supervisor.log")
+        self.wait_for(has_port, timeout_s, f"{sidecar} has not started; see supervisor.log")
         return Published.read(self.run_dir, name).ports[WHOLE_CLUSTER]
 
     def _raise_failure_of(self, child: str) -> None:

@@ -65,7 +65,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
             "cluster.emulator.status.traffic",
             "ClientFigures OperationFigures=Operations PacketRates",
         ),
-        ("cluster.emulator.status.catch_up", "WayBack"),
+        ("cluster.emulator.status.catch_up", "CatchUp"),
         ("cluster.emulator.status.emulation", "Emulation DeviceLoad"),
         ("node.hardware.machines", "Hardware"),
         ("node.hardware.use", "HardwareUse"),

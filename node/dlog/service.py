@@ -83,7 +83,7 @@ class Dlog:
         shared: tuple[Transport, ReplySink, LogStore],
     ) -> None:
         """`groups` are the Raft groups of the partitions."""
-        self.node: int = raft.pulse.node
+        self.node: int = raft.detector.node
         self.loop = Loop(
             self._send, ports.incarnation + 1, lambda node: raft.is_crossing(node, (Parcel, 0))
         )
@@ -320,7 +320,7 @@ class Dlog:
     def up(self) -> set[int]:
         """See `Host`."""
         if not self._up:
-            self._up = {self.node, *self._raft.pulse.alive(self.loop.now)}
+            self._up = {self.node, *self._raft.detector.alive(self.loop.now)}
             self._disconnected -= self._up
         return self._up
 
@@ -342,7 +342,7 @@ class Dlog:
 
     def pause_ns(self, usual_ns: int) -> int:
         """See `Host`."""
-        return self._raft.pulse.pause_ns(usual_ns, self.loop.now)
+        return self._raft.detector.pause_ns(usual_ns, self.loop.now)
 
     def wall_ms(self) -> int:
         """See `Host`."""

@@ -75,7 +75,7 @@ class Watchdog:
     async def probe(self, wait_ns: int = 0, size: int = 0) -> set[int]:
         """See `Host`."""
         host, wait_ns = self._host, max(wait_ns, self._wait_ns)
-        nodes = {*self._raft.pulse.peers, *host.up()}
+        nodes = {*self._raft.detector.peers, *host.up()}
         stored = set(only(Done, await self._loop.ask_all(nodes, Probe(0, size), wait_ns)))
         self._gray = nodes - stored - host.disconnected()
         self._gray_until = self._loop.now + _GRAY_WAITS * (wait_ns + self._loop.slack_ns)
@@ -100,7 +100,7 @@ class Watchdog:
 
     @property
     def _wait_ns(self) -> int:
-        return max(_WAIT_NS_MIN, self._raft.pulse.timeouts.high)
+        return max(_WAIT_NS_MIN, self._raft.detector.timeouts.high)
 
     # ---- finding what is stuck ------------------------------------------------------------
 

@@ -35,7 +35,7 @@ def look(state: PolicyState, now: int) -> None:
             state.shared_stalls += 1
 
 
-def heir_of_stalled(state: PolicyState, now: int) -> NodeId | None:
+def next_leader_of_stalled(state: PolicyState, now: int) -> NodeId | None:
     """Our disk has stalled, and a quorum of other disks has not."""
     core, tenure = state.core, state.tenure
     is_behind = now - tenure.level_at >= core.timeouts.high + core.queue_ns
@@ -44,7 +44,7 @@ def heir_of_stalled(state: PolicyState, now: int) -> NodeId | None:
     return successor.best(state, heard_voters(core, now))
 
 
-def heir_of_full(state: PolicyState, now: int) -> NodeId | None:
+def next_leader_of_full(state: PolicyState, now: int) -> NodeId | None:
     """Our disk is full, and a quorum of other disks has space."""
     if now - state.tenure.only_full_at < state.core.timeouts.high:
         return None

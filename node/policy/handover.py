@@ -18,18 +18,18 @@ class Rule(NamedTuple):
     """One reason for which a leader hands over without a request."""
 
     reason: Reason
-    heir: Callable[[PolicyState, int], NodeId | None]
+    next_leader: Callable[[PolicyState, int], NodeId | None]
     """None if the reason does not hold now; NO_NODE if it holds, but no node is fit."""
-    resigns: Literal["never", "after a timeout", "without an heir"] = "never"
-    """A leader that must leave does not wait for a lagging heir. Its heartbeats would prevent an election."""
+    resigns: Literal["never", "after a timeout", "without a successor"] = "never"
+    """A leader that must leave does not wait for a lagging successor. Its heartbeats would prevent an election."""
     waits: tuple[int, ...] = ()
     """For the `Backoff`, in `transfer_ns`."""
 
 
-PREFERENCE: Final = Rule(Reason.PREFERENCE, preference.heir, waits=(1, 4, 16, 64))
+PREFERENCE: Final = Rule(Reason.PREFERENCE, preference.next_leader, waits=(1, 4, 16, 64))
 RULES: Final = (
-    Rule(Reason.DISK, disk.heir_of_stalled, resigns="after a timeout"),
-    Rule(Reason.DISK_FULL, disk.heir_of_full, resigns="without an heir"),
+    Rule(Reason.DISK, disk.next_leader_of_stalled, resigns="after a timeout"),
+    Rule(Reason.DISK_FULL, disk.next_leader_of_full, resigns="without a successor"),
     Rule(Reason.REMOVAL, successor.of_removed, resigns="after a timeout"),
     Rule(Reason.CHANGE, successor.of_waiting_change, waits=(12,)),
     Rule(Reason.REPLAY, successor.of_replaying),
@@ -51,17 +51,17 @@ def follow(state: PolicyState, rule: Rule, failed: Reason | None, now: int) -> b
     core, backoff = state.core, state.backoff
     if rule.waits and now < backoff.until and _RANKS[backoff.reason] <= _RANKS[rule.reason]:
         return False
-    if (heir := rule.heir(state, now)) is None:
+    if (next_leader := rule.next_leader(state, now)) is None:
         return False
     if rule.resigns != "never":
-        peer = state.tenure.peers.get(heir)
+        peer = state.tenure.peers.get(next_leader)
         is_late = failed is rule.reason and rule.resigns == "after a timeout"
         if peer is None or peer.failed_transfers or is_late:
             core.resign(rule.reason, now, core.timeouts.high if rule.reason is Reason.DISK else 0)
         else:
-            core.transfer(heir, rule.reason, now, peer.readiness.lag.ns)
+            core.transfer(next_leader, rule.reason, now, peer.readiness.lag.ns)
         return True
-    if begin(state, heir, rule.reason, now) is not None:
+    if begin(state, next_leader, rule.reason, now) is not None:
         return False
     if rule.waits:
         backoff.count(rule.reason, rule.waits, core.config.transfer_ns, now)

@@ -20,7 +20,7 @@ def preferred_node(group: int, voters: Collection[int], chosen: int) -> NodeId:
     return NodeId(chosen if chosen in voters else sorted(voters)[group % len(voters)])
 
 
-def heir(state: PolicyState, now: int) -> NodeId | None:
+def next_leader(state: PolicyState, now: int) -> NodeId | None:
     """Return the preferred node that should be asked now. The groups spread over several.
 
     Under load, a node must have been ready for `transfer_ns`. So one that keeps failing costs no pause.

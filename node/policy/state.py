@@ -102,7 +102,7 @@ class Tenure:
 
 @dataclass(slots=True)
 class Backoff:
-    """Delays the optional handovers of a node, across its terms: the heir may fail to win, or to serve."""
+    """Delays the optional handovers of a node, across its terms: the successor may fail to win, or to serve."""
 
     reason: Reason | None = None
     """That of the latest attempt."""

@@ -21,7 +21,7 @@ from node.config import (
 )
 from node.faults.disk import DiskFaults, FaultError
 from node.faults.rules import rules_for
-from node.process.single_step import HandControl
+from node.process.single_step import SingleStep
 from node.process.tuning import Tuner
 from node.raft.cause import Reason
 from node.raft.transfer import TransferRefusal
@@ -35,7 +35,7 @@ from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
 from node.storage.store import WalStore
 from node.transport.admin import AdminError, AdminLane
-from node.transport.forwarding import RelayingLane
+from node.transport.forwarding import ForwardingLane
 from node.transport.peers import PeerTransport
 from node.transport.sockets import Socket
 
@@ -46,9 +46,9 @@ class NodeParts(NamedTuple):
     node: MultiRaft
     store: WalStore
     transport: PeerTransport
-    clients: RelayingLane
+    clients: ForwardingLane
     disk: DiskFaults
-    hand: HandControl
+    hand: SingleStep
     tuner: Tuner
 
 

@@ -25,7 +25,7 @@ BLOCKED_NS: Final = 10 * SECOND
 """How long writes wait for space. Within this time, every node has retried its snapshot."""
 
 
-class Relief:
+class DiskFullRecovery:
     """Watches one node. Main thread, between two turns."""
 
     def __init__(

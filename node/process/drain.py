@@ -32,13 +32,15 @@ class Drain:
         """Begin at `now` (ns)."""
         self._node = node
         trip_ns = max(
-            (node.pulse.round_trip(peer, now) or 0 for peer in node.pulse.peers), default=0
+            (node.detector.round_trip(peer, now) or 0 for peer in node.detector.peers), default=0
         )
         self._patience_ns = DRAIN_NS_MAX + _ROUND_TRIPS * trip_ns
         self._moved_at, self._until = now, now + _TOTAL_NS_MAX
         if hardware:
             queued = sum(group.core.uncommitted_bytes for group in node.groups.values())
-            self._patience_ns += 2 * hardware_allowance_ns(hardware, len(node.pulse.peers), queued)
+            self._patience_ns += 2 * hardware_allowance_ns(
+                hardware, len(node.detector.peers), queued
+            )
             self._until += EMULATED_DRAIN_NS_MAX
         self._led: dict[GroupId, GroupRuntime] = {}
         """The groups that we have led since then."""
@@ -52,7 +54,7 @@ class Drain:
         """
         if now >= min(self._until, self._moved_at + self._patience_ns):
             return True
-        alive = self._node.pulse.alive(now)
+        alive = self._node.detector.alive(now)
         for number, group in self._node.groups.items():
             if group.core.role is Role.LEADER:
                 self._led[number] = group
@@ -72,6 +74,9 @@ def _hand_over(group: GroupRuntime, alive: Collection[NodeId], now: int) -> int:
     if leadership.transfer is not None and leadership.transfer.target in alive:
         return leadership.transfer.moved_at
     voters = [node for node in core.membership.voters if node in alive]
-    heir = successor.best(group.policy, voters)
-    is_behind = heir != NO_NODE and group.transfer(heir, Reason.STOP, now) is TransferRefusal.BEHIND
+    next_leader = successor.best(group.policy, voters)
+    is_behind = (
+        next_leader != NO_NODE
+        and group.transfer(next_leader, Reason.STOP, now) is TransferRefusal.BEHIND
+    )
     return now if is_behind else NEVER  # we still serve meanwhile

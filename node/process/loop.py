@@ -42,9 +42,9 @@ from node.limits import (
     PEER_HIGH_WATER_MARK,
 )
 from node.process.admin_verbs import AdminVerbs, NodeParts
-from node.process.disk_full import Relief
+from node.process.disk_full import DiskFullRecovery
 from node.process.drain import Drain
-from node.process.single_step import HandControl
+from node.process.single_step import SingleStep
 from node.process.tuning import Tuner
 from node.process.upkeep import Upkeep
 from node.raft.follower import LostCommitError
@@ -62,7 +62,7 @@ from node.system.lane_paths import LANES, Lane, PeerLane, lane_path
 from node.system.waiting import Wake
 from node.transport.admin import AdminLane
 from node.transport.admission import CLIENTS_SHARE, PEERS_SHARE, Admission
-from node.transport.forwarding import RelayingLane
+from node.transport.forwarding import ForwardingLane
 from node.transport.incarnations import life_number
 from node.transport.peers import PEER_LANES, PeerTransport
 from node.transport.sockets import Dialer, Socket, bind_router, new_context
@@ -135,7 +135,7 @@ class NodeProcess:
             self._clock = self._transport.faulty.rules
             """Raft's clock, which a fault may change. Everything else uses the machine's."""
             self._clock.count_sleep(boot_ns() - time.monotonic_ns())
-            self._clients = RelayingLane(self._lanes["client"], me, self._transport, self._group)
+            self._clients = ForwardingLane(self._lanes["client"], me, self._transport, self._group)
             self._clients.unsent.refuse_log_read = refuse_read
             card = self._clients.card = self._transport.card
             self._snapshots = self._open_snapshots(opening)
@@ -152,12 +152,14 @@ class NodeProcess:
             self.tuner: Tuner = Tuner(
                 config, self._node, log, self._dlog, start.disk, delay=slow, card=card
             )
-            self._relief = Relief(self._node, self._store.log, self._dlog, self._engines)
+            self._disk_full_recovery = DiskFullRecovery(
+                self._node, self._store.log, self._dlog, self._engines
+            )
             self._upkeep = Upkeep(config, self._node, self._snapshots, start.disk.filesystem)
             self._engine_writes = EngineWrites(self._engines, start.disk.emulated)
             self._waiter = self._make_waiter()
             opening.callback(self._waiter.close)
-            self._hand: HandControl = HandControl(self._node, self._transport.faulty)
+            self._hand: SingleStep = SingleStep(self._node, self._transport.faulty)
             self._admin = self._open_admin()
             self._transport.faulty.replace(read_rules(config.run_dir))
             self._open = opening.pop_all()
@@ -191,7 +193,9 @@ class NodeProcess:
     @property
     def restarts(self) -> bool:
         """Whether the node must start again after `run` (`node.process.disk_full`, `_forget_state`, a lost socket)."""
-        needs_restart = self._relief.needs_restart or self._has_diverged or self._is_unbound
+        needs_restart = (
+            self._disk_full_recovery.needs_restart or self._has_diverged or self._is_unbound
+        )
         return needs_restart and not (self._stopping or self._orphaned)
 
     def run(self) -> NodeExit:
@@ -244,7 +248,7 @@ class NodeProcess:
         waiter, clock, store, hand = self._waiter, self._clock, self._store, self._hand
         faulty, guard, returns = transport.faulty, self._start.guard, self._start.returns
         node.meter.clock = time.monotonic_ns
-        transport.paced.lag_ns = lambda: node.pulse.stalls.lag_p99_ns
+        transport.paced.lag_ns = lambda: node.detector.stalls.lag_p99_ns
         card, frames, requests = transport.card, transport.metered.arrived, clients.arrived
         replied = uses = 0
         awaits_disk = True
@@ -292,7 +296,7 @@ class NodeProcess:
             self._release_at = transport.release()
             if transport.ring.next_ns != FOREVER and admin.report_notes():
                 waiter.touched(("admin",))
-            if node.pulse.peers != self._peers or transport.dialers != self._dialers:
+            if node.detector.peers != self._peers or transport.dialers != self._dialers:
                 self._follow_members()
             if now >= transport.redial_at:
                 transport.redial()
@@ -319,7 +323,7 @@ class NodeProcess:
         self._start.guard.look(self._store.log, now)
         self._dlog.look(now)
         self._upkeep.look(now)
-        self._relief.look(now)
+        self._disk_full_recovery.look(now)
         if self._engines:
             self._engine_writes.look(now)
         if self.restarts:
@@ -383,7 +387,7 @@ class NodeProcess:
 
     def _follow_members(self) -> None:
         """Watch the connections to new members, and close those to nodes that are no longer members."""
-        dialers, peers = self._transport.dialers, self._node.pulse.peers
+        dialers, peers = self._transport.dialers, self._node.detector.peers
         if peers != self._peers:
             self._peers = peers
             for peer, lane in self._dialers:

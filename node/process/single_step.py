@@ -16,7 +16,7 @@ from node.transport.admin import AdminError
 from node.transport.faulty import FaultyLinks
 
 
-class HandControl:
+class SingleStep:
     """Main thread, between turns."""
 
     def __init__(self, node: MultiRaft, links: FaultyLinks) -> None:
@@ -31,12 +31,12 @@ class HandControl:
         if self.held_at is None and not links.rules.holds:
             return
         links.follow_hold()
-        now, pulse = links.rules.now_ns(), self._node.pulse
+        now, detector = links.rules.now_ns(), self._node.detector
         passed = 0
         if self.held_at is not None:
             passed = now - self.held_at
-            for peer in pulse.alive(self.held_at):  # a hold is no silence of theirs
-                pulse.contacts[peer] = min(now, pulse.contacts[peer] + passed)
+            for peer in detector.alive(self.held_at):  # a hold is no silence of theirs
+                detector.contacts[peer] = min(now, detector.contacts[peer] + passed)
         for number, group in self._node.groups.items():
             core = group.core
             if core.is_held:

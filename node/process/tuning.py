@@ -17,7 +17,7 @@ from node.runtime.compaction import CompactionPolicy
 from node.runtime.multiraft import MultiRaft
 from node.runtime.timers import Rules, latency_ns, set_tempo
 from node.transport.admin import AdminError
-from node.transport.nic import NetworkCard
+from node.transport.nic import EmulatedNic
 from wal import AppendHandle, Log, SyncPolicy, WalError
 from wal.compression import CODECS, require
 
@@ -57,7 +57,7 @@ class Tuner:
     """Delays the syncs. The simulator's disk does that itself."""
     delay: Callable[[int], None] = field(default=lambda _: None, kw_only=True)
     """Lets each message take so many ns."""
-    card: NetworkCard | None = field(default=None, kw_only=True)
+    card: EmulatedNic | None = field(default=None, kw_only=True)
     _flushes: list[AppendHandle] = field(default_factory=list)
     _usual_compaction: CompactionPolicy | None = None
 
@@ -79,7 +79,7 @@ class Tuner:
         if self.card is not None:
             self.card.follow(hardware := self.config.hardware)
             distance_ns = partial(hardware.one_way_ns, self.config.node)
-            self.node.pulse.distance_ns = distance_ns if hardware.regions else None
+            self.node.detector.distance_ns = distance_ns if hardware.regions else None
 
     def _configure_cores(self) -> None:
         config = self.config

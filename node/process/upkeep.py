@@ -75,11 +75,11 @@ class Upkeep:
 
     def _tell_stalls(self, now: int) -> None:
         """Log late or long turns, at most once a second."""
-        stalls = self._node.pulse.stalls
+        stalls = self._node.detector.stalls
         if stalls.count == self._stalls_told or now < self._tell_at:
             return
         self._tell_at = now + _TELL_NS
-        timeout_ms = self._node.pulse.timeouts.low / 1e6
+        timeout_ms = self._node.detector.timeouts.low / 1e6
         say(
             f"stalled for {stalls.last_ns / 1e6:.0f} ms: the main loop was blocked (stall {stalls.count} since the"
             f" start; the election timeout begins at {timeout_ms:.0f} ms)"

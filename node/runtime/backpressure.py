@@ -45,7 +45,7 @@ _CREDIT_NS_MAX: Final = 250 * MS
 """A pause may end only with the next heartbeat. The following one is that much shorter."""
 
 
-class Uplink:
+class Backpressure:
     """Sets `GroupRuntime.gathers_bytes` of the groups that hold keys."""
 
     def __init__(

@@ -18,7 +18,7 @@ Round trips cost no message of their own: heartbeats and beats that ask are ques
 heard next of the kind that answers them ends the measurement. One question per peer is timed; a
 peer that was silent for so long that it may not have got it is not blamed for that.
 
-`Pulse` also measures the loop: its lag (a turn that came late, or took long) stretches the election
+`FailureDetector` also measures the loop: its lag (a turn that came late, or took long) stretches the election
 timeouts of all groups, and a lag beyond half of a timeout is counted as a stall.
 """
 
@@ -61,7 +61,7 @@ class Stalls:
     lag_p99_ns: int = 0
 
 
-class Pulse:
+class FailureDetector:
     """Contact times and beats of one node. Main thread; called by `multiraft` within a turn."""
 
     def __init__(self, config: CoreConfig, contacts: dict[NodeId, int]) -> None:

@@ -51,7 +51,7 @@ from node.raft.types import (
     Term,
 )
 from node.runtime.backlog import Backlog, Piece, Queued, completed
-from node.runtime.long_polls import TooManyWaitsError, Waits
+from node.runtime.long_polls import LongPolls, TooManyWaitsError
 from node.runtime.read_meter import is_of_user
 from node.runtime.retries import LARGE_BYTES, SLOW_NS, Retries
 from node.runtime.write_meter import WriteMeter, writes_of
@@ -165,7 +165,7 @@ class GroupRuntime:
         self._has_leases = bool(machine.state.leases)
         self.turns = 0
         """The turns in which it took part. A quiescent group takes part in none, and so cannot change."""
-        self.waits = Waits()
+        self.waits = LongPolls()
         """Only group 0 parks reads, because etcd's model needs a cluster with one group."""
         self.writes_max = self.writes_ahead = 0
         """The most writes in a batch, and in all that wait for disks (`node.runtime.backlog`); 0: no limit."""

@@ -41,7 +41,7 @@ class _Parked(msgspec.Struct, frozen=True):
     until: int
 
 
-class Waits:
+class LongPolls:
     """The parked reads of one group. Times are in ns."""
 
     def __init__(self) -> None:

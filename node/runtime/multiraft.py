@@ -12,7 +12,7 @@ Theory of operation
 Then snapshots, quiescence and the distributed log get their turn.
 
 Only active groups take part (`_awake`). A quiescent group (`node.raft.quiescence`) costs nothing
-per turn. `pulse` sends the heartbeats of the node for them. A single put takes about three turns, most of
+per turn. `detector` sends the heartbeats of the node for them. A single put takes about three turns, most of
 whose steps have nothing to do. So the turn tests an attribute of a part before it calls that part.
 
 Writes to the log complete in order. Messages in `send_after_sync` wait for the latest write, even
@@ -53,13 +53,13 @@ from node.raft.messages import Append, AppendReply, HeartbeatReply, Message
 from node.raft.ready import PersistToken, Ready
 from node.raft.types import NEVER, Batch, BatchMeta, Buffer, CoreConfig, GroupId, Membership, NodeId
 from node.runtime.backlog import SYNCS_AHEAD
-from node.runtime.backpressure import Uplink
+from node.runtime.backpressure import Backpressure
 from node.runtime.compaction import Compactor
-from node.runtime.failure_detector import Pulse, leads_quiescent
+from node.runtime.failure_detector import FailureDetector, leads_quiescent
 from node.runtime.group import GroupRuntime
 from node.runtime.sync_queue import SyncQueue
 from node.storage.transfer import SnapshotTransfer
-from node.tracing.messages import MessageRing
+from node.tracing.messages import MessageTrace
 from node.wire.client import DlogRequest, Request, RequestError, WriteRequest
 from node.wire.messages import LogSync, LogSyncReply, NodeBeat, Parcel, SnapshotFetch, SnapshotPart
 from wal.common.cached_disk import BACKLOG_NS_MAX, PAGE_BYTES
@@ -146,14 +146,14 @@ class MultiRaft:
         self._awake.update(self.groups)
         self._awake_items = self._awake.items()
         """A live view."""
-        self.pulse = Pulse(self._first.core.config, contacts)
+        self.detector = FailureDetector(self._first.core.config, contacts)
         self._store = store
         self.disk_full = False
         """Whether the disk was full when the last turn began."""
         self._transport = transport
         self.is_crossing = is_crossing
-        self._uplink = Uplink(dict(self.groups), unsent)
-        self._uplink.round_trip_ns = self.pulse.emulated_round_trip_ns
+        self._backpressure = Backpressure(dict(self.groups), unsent)
+        self._backpressure.round_trip_ns = self.detector.emulated_round_trip_ns
         self._clock = clock
         self._in_flight: deque[_Stored] = deque()
         self._last_turn_ns: int | None = None
@@ -166,19 +166,19 @@ class MultiRaft:
         self.compression = self._first.compression
         """Compresses the batches of all groups, and counts the result."""
         self._memberships: dict[GroupId, Membership] = {}
-        """The membership of each group, as `pulse` knows it."""
+        """The membership of each group, as `detector` knows it."""
         self._applied_last = GroupId(-1)
         self.is_in_use = False
         """Set this before a turn for any use of the node that wakes no group (`node.runtime.failure_detector`)."""
         self._retimed: Callable[[CoreConfig], CoreConfig] | None = None
         """See `change_timers`."""
         self._queue, self._measures_queue = SyncQueue(), False
-        self._ring = MessageRing(clock.now_ns)
+        self._ring = MessageTrace(clock.now_ns)
         """Nobody reads this one; see `note_in`."""
         self.dropped = 0
         """Dropped messages: Appends that a slow disk could not take, and replies that waited for it."""
 
-    def note_in(self, ring: MessageRing) -> None:
+    def note_in(self, ring: MessageTrace) -> None:
         """Note syncs, and what the cores remark, in the ring that has the node's messages."""
         self._ring = ring
         for group in self.groups.values():
@@ -207,9 +207,9 @@ class MultiRaft:
     def change_timers(self, retimed: Callable[[CoreConfig], CoreConfig]) -> None:
         """Give each group, also a later one, the configuration that `retimed` makes of its own (`node.runtime.timers`)."""
         self._retimed, now = retimed, self._clock.now_ns()
-        self.pulse.change_timers(retimed(self._first.core.config))
+        self.detector.change_timers(retimed(self._first.core.config))
         for number, group in self.groups.items():
-            group.policy.change_timers(retimed(group.core.config), self.pulse.timeouts, now)
+            group.policy.change_timers(retimed(group.core.config), self.detector.timeouts, now)
             self._awake[number] = group
 
     def join_group(self, number: GroupId) -> GroupRuntime | None:
@@ -217,12 +217,12 @@ class MultiRaft:
         if number in self.unused:
             group = self.groups[number] = self._awake[number] = self.unused.pop(number)()
             group.core.disk_full = self.disk_full
-            group.core.timeouts, group.core.knows_first_voters = self.pulse.timeouts, False
+            group.core.timeouts, group.core.knows_first_voters = self.detector.timeouts, False
             group.core.queue_ns = self._queue.wait_ns
             group.core.remark_in(self._ring.remarks)
             if self._retimed is not None:
                 config = self._retimed(group.core.config)
-                group.core.change_timers(config, self.pulse.timeouts, self._clock.now_ns())
+                group.core.change_timers(config, self.detector.timeouts, self._clock.now_ns())
         return self.groups.get(number)
 
     def start_group(self, number: GroupId) -> GroupRuntime | None:
@@ -270,21 +270,23 @@ class MultiRaft:
                 continue
             core.wake(now)
             self._awake[number] = group
-            silent = set(core.membership.members) - self.pulse.alive(now) - {core.config.node}
+            silent = set(core.membership.members) - self.detector.alive(now) - {core.config.node}
             members.change(group.policy, wanted, silent, down)
 
     def _note_members(self) -> None:
-        """Tell the pulse which other nodes there are, after the members of a group have changed."""
+        """Tell the failure detector which other nodes there are, after the members of a group have changed."""
         for number, group in self._awake_items:
             self._memberships[number] = group.core.membership
-        self.pulse.set_peers({node for each in self._memberships.values() for node in each.members})
+        self.detector.set_peers(
+            {node for each in self._memberships.values() for node in each.members}
+        )
 
     @property
     def next_deadline(self) -> int:
         """When the next turn must run at the latest (ns)."""
         due = self._first.waits.next_deadline
-        if self.pulse.quiescent:
-            due = min(due, self.pulse.next_deadline)
+        if self.detector.quiescent:
+            due = min(due, self.detector.next_deadline)
         for _, group in self._awake_items:
             if (at := group.core.next_deadline) < due:
                 due = at
@@ -322,7 +324,7 @@ class MultiRaft:
 
     def peer_lost(self, peer: NodeId, now: int, spread_ns: int) -> None:
         """Handle a broken connection, a sign of death but no proof: groups forget that peer as leader."""
-        self.pulse.lost(peer, now)
+        self.detector.lost(peer, now)
         if self.service is not None:
             self.service.peer_lost(peer)
         for number, group in self.groups.items():
@@ -358,11 +360,11 @@ class MultiRaft:
 
     def _tick(self, lateness: int, now: int) -> bool:
         """Run the timers, and let the groups propose. Return whether one of the awake groups is quiescent now."""
-        pulse, transfer = self.pulse, self.snapshot_transfer
-        if pulse.quiescent:
+        detector, transfer = self.detector, self.snapshot_transfer
+        if detector.quiescent:
             self._judge_quiescence(lateness, now)
-        if self._uplink.is_watched:
-            self._uplink.look(now)
+        if self._backpressure.is_watched:
+            self._backpressure.look(now)
         self._first.tick_waits(now)
         has_quiescent = False
         for _, group in self._awake_items:
@@ -373,7 +375,7 @@ class MultiRaft:
                 self.is_in_use = True
         if self.is_in_use:
             self.is_in_use = False
-            pulse.use(now)
+            detector.use(now)
         if transfer is not None and transfer.fetch is not None:
             self._install_fetched(transfer, now)
         if transfer is not None and transfer.damaged:
@@ -382,15 +384,15 @@ class MultiRaft:
 
     def _finish(self, lateness: int, now: int, apply_ns: int, *, has_quiescent: bool) -> None:
         """Do what no write waits for, and plan the next turn."""
-        pulse = self.pulse
-        if self._uplink.has_lagging:
-            self._uplink.look(now)
+        detector = self.detector
+        if self._backpressure.has_lagging:
+            self._backpressure.look(now)
         if self._ring.remarks.waiting:
             self._ring.take_remarks()
         if self.compactor is not None:
             self.compactor.step(now, apply_ns)
-        if has_quiescent or pulse.quiescent:
-            for number in pulse.note_quiescent(self._awake, now):
+        if has_quiescent or detector.quiescent:
+            for number in detector.note_quiescent(self._awake, now):
                 del self._awake[number]
         if self.key_groups > 1:
             self._first.pending.write_bytes = self._first.pending.reads = 0
@@ -400,7 +402,7 @@ class MultiRaft:
             self.service.turn(now)
         # The lag of the main loop is how long a message may have waited.
         took_ns = self._clock.now_ns() - now
-        timeouts = pulse.turned(took_ns if took_ns > lateness else lateness, now)
+        timeouts = detector.turned(took_ns if took_ns > lateness else lateness, now)
         if timeouts is not None:
             for group in self.groups.values():
                 group.core.timeouts = timeouts
@@ -421,12 +423,12 @@ class MultiRaft:
         """
         room: int | None = None
         for message in messages:
-            if self.pulse.heard(message.sender, now):
+            if self.detector.heard(message.sender, now):
                 self._peer_returned(now)
             if type(message) is HeartbeatReply or type(message) is NodeBeat:
-                self.pulse.answered(message, now)
+                self.detector.answered(message, now)
             if type(message) is NodeBeat:
-                self.pulse.asked(message)
+                self.detector.asked(message)
                 continue
             if type(message) in _OF_SNAPSHOTS:
                 self._take_snapshot_message(message, now)
@@ -452,7 +454,7 @@ class MultiRaft:
                 and self.is_crossing(message.sender, (Append, message.group))
             ):
                 group.core.leadership.appends_are_crossing(message.sender, now)
-                self._uplink.is_watched = True
+                self._backpressure.is_watched = True
             group.policy.step(message, now)
             self._awake[message.group] = group
 
@@ -466,7 +468,7 @@ class MultiRaft:
             group = self.groups.get(message.group)
             is_newest = group is not None and group.snapshot_index == message.index
             self._transport.send([self.snapshot_transfer.lend(message, now, is_newest=is_newest)])
-            self._uplink.is_watched = True
+            self._backpressure.is_watched = True
         else:
             assert isinstance(message, SnapshotPart)
             self.snapshot_transfer.take_part(message, now)
@@ -506,17 +508,17 @@ class MultiRaft:
             due = max(group.core.next_deadline, self._last_turn_ns)
             if now - due > LATE_TURN_NS:
                 group.core.extend_election_timer(now, now - due)
-        self.pulse.forgive(lateness, now)
+        self.detector.forgive(lateness, now)
 
     def _peer_returned(self, now: int) -> None:
         """Wake the groups that we lead, because the returning peer may have missed messages."""
-        for number, group in self.pulse.quiescent.items():
+        for number, group in self.detector.quiescent.items():
             if leads_quiescent(group):
                 group.core.wake(now)
                 self._awake[number] = group
 
     def _judge_quiescence(self, lateness: int, now: int) -> None:
-        for group in self.pulse.judge(now):
+        for group in self.detector.judge(now):
             self._awake[group.core.config.group] = group
             if lateness > LATE_TURN_NS:
                 group.core.extend_election_timer(now, lateness)
@@ -526,7 +528,7 @@ class MultiRaft:
         age_ns = now - lateness - self._in_flight[0].queued_at if self._in_flight else None
         if self._queue.disk is not None:
             self._queue.queued_bytes = self._store.queued_bytes
-        if self._queue.look(now, age_ns, len(self.groups), self.pulse.timeouts.low):
+        if self._queue.look(now, age_ns, len(self.groups), self.detector.timeouts.low):
             for group in self.groups.values():
                 group.core.note_queue(self._queue.wait_ns, now)
 
@@ -587,7 +589,7 @@ class MultiRaft:
             # The offered snapshot may have been installed in this very turn.
             if ready.offer and ready.offer.index > group.core.commit and transfer:
                 group.core.declines_offer = not transfer.take_offer(ready.offer, now)
-        if beats := self.pulse.beats(now):
+        if beats := self.detector.beats(now):
             leaving[:0] = beats
         if transfer is not None and (transfer.fetch is not None or transfer.lent):
             leaving += transfer.step(now)
@@ -606,7 +608,7 @@ class MultiRaft:
         else:
             leaving += later
         if leaving:
-            self.pulse.asks(leaving, now)
+            self.detector.asks(leaving, now)
             self._add_bytes(leaving)
             self._transport.send(leaving)
 

@@ -58,7 +58,7 @@ def set_tempo(
         "slow": slow,
     }[tempo]
     node.change_timers(partial(_retimed, timers, tempo, elects_as_etcd, rules or Rules()))
-    node.pulse.round_trip_ns_min = 2 * latency_ns(tempo)
+    node.detector.round_trip_ns_min = 2 * latency_ns(tempo)
 
 
 def _retimed(

@@ -16,7 +16,7 @@ from node.kv.machine import KeyValueMachine
 from node.policy.readiness import NO_LAG, Lag
 from node.policy.state import Tenure
 from node.raft.types import NO_NODE, GroupId, NodeId
-from node.runtime.failure_detector import Pulse
+from node.runtime.failure_detector import FailureDetector
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
 from node.runtime.write_meter import WriteMeter
@@ -88,7 +88,7 @@ def snapshot(
     now: int,
 ) -> NodeSnapshot:
     """Return the node's state at `now`, without its groups. `group_row` returns those."""
-    pulse, config = node.pulse, node.groups[GroupId(0)].core.config
+    detector, config = node.detector, node.groups[GroupId(0)].core.config
     transfer, compactor = node.snapshot_transfer, node.compactor
     fetch = None if transfer is None else transfer.fetch
     return NodeSnapshot(
@@ -98,15 +98,15 @@ def snapshot(
         uptime_ns=source.uptime_ns,
         wal=wal_snapshot(store, source),
         traffic=_traffic(node, *lanes),
-        loop_lag_p99_ns=pulse.stalls.lag_p99_ns,
-        election_timeout_ns=pulse.timeouts.low,
-        election_timeout_max_ns=pulse.timeouts.high,
+        loop_lag_p99_ns=detector.stalls.lag_p99_ns,
+        election_timeout_ns=detector.timeouts.low,
+        election_timeout_max_ns=detector.timeouts.high,
         election_timeout_set_ns=config.election_ns_min,
         pre_vote=config.pre_vote,
         lag=own_lag(node, now),
         return_report=source.returns.report() if source.returns else None,
-        stalls=pulse.stalls.count,
-        stall_longest_ns=pulse.stalls.longest_ns,
+        stalls=detector.stalls.count,
+        stall_longest_ns=detector.stalls.longest_ns,
         snapshots_taken=0 if node.compactor is None else node.compactor.snapshots_taken,
         snapshots_failed=0 if node.compactor is None else node.compactor.snapshots_failed,
         fetch_bytes=0 if fetch is None else fetch.got,
@@ -116,7 +116,7 @@ def snapshot(
         else "",
         strikes=tuple(source.strikes.items()),
         clock_offset_ns=source.clock_offset_ns,
-        links=links(pulse, now, crossing=lanes[0].crossing_appends),
+        links=links(detector, now, crossing=lanes[0].crossing_appends),
         compression=_compression(node.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
@@ -139,16 +139,19 @@ def writes_snapshot(meter: WriteMeter, file_bytes: int = -1) -> WritesSnapshot:
 
 
 def links(
-    pulse: Pulse, now: int, *, crossing: Callable[[int], tuple[int, ...]] = lambda _: ()
+    detector: FailureDetector,
+    now: int,
+    *,
+    crossing: Callable[[int], tuple[int, ...]] = lambda _: (),
 ) -> tuple[LinkSnapshot, ...]:
     """Return what is known about the connection to each peer."""
     found = []
-    for peer in pulse.peers:
+    for peer in detector.peers:
         heard_ago_ns, excused_ns = -1, 0
-        if (contact := pulse.contacts.get(peer)) is not None:
-            arrival = min(contact, pulse.arrivals.get(peer, contact))
+        if (contact := detector.contacts.get(peer)) is not None:
+            arrival = min(contact, detector.arrivals.get(peer, contact))
             heard_ago_ns, excused_ns = max(0, now - arrival), contact - arrival
-        rtt_ns = -1 if (took := pulse.round_trip(peer, now)) is None else took
+        rtt_ns = -1 if (took := detector.round_trip(peer, now)) is None else took
         found.append(
             LinkSnapshot(peer, heard_ago_ns, rtt_ns, crossing=crossing(peer), excused_ns=excused_ns)
         )

@@ -1,4 +1,4 @@
-"""`MessageRing`: a node's bounded record of its messages, until the supervisor has taken them.
+"""`MessageTrace`: a node's bounded record of its messages, until the supervisor has taken them.
 
 Votes, rejections and transfers are rare, and always noted. Appends, heartbeats, syncs, commits and reads are noted
 only while somebody watches. A ring that fills up refuses the frequent notes first, and counts what it refused in a
@@ -83,7 +83,7 @@ class Report(msgspec.Struct, frozen=True):
     notes: list[Note]
 
 
-class MessageRing:
+class MessageTrace:
     """The notes that were not reported yet. Main thread."""
 
     def __init__(self, true_ns: Callable[[], int]) -> None:

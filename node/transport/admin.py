@@ -38,7 +38,7 @@ from node.transport.sockets import Dialer, has_message
 from node.transport.tcp import dial
 
 if TYPE_CHECKING:
-    from node.tracing.messages import MessageRing, Report
+    from node.tracing.messages import MessageTrace, Report
 
 VERSION: Final = 1
 MESSAGE_BYTES_MAX: Final = 16 << 20
@@ -186,7 +186,7 @@ class AdminLane:
         self._standing: _Standing | None = None
         """Only the newest one is kept, because a node has one supervisor."""
         self._turned_ns = 0
-        self._ring: MessageRing | None = None
+        self._ring: MessageTrace | None = None
         self._life = 0
         self._reader = b""
         """Who asked for the notes last."""
@@ -212,7 +212,7 @@ class AdminLane:
         status_ns = (self._turned_ns // interval + 1) * interval
         return status_ns if notes_ns == FOREVER else min(notes_ns, status_ns)
 
-    def serve_ring(self, ring: MessageRing, life: int) -> None:
+    def serve_ring(self, ring: MessageTrace, life: int) -> None:
         """Add the verb `messages`, for the ring of the process `life`."""
 
         def watch(args: Mapping[str, Any], _: int) -> bool:

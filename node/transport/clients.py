@@ -10,7 +10,7 @@ from typing import Final, Protocol
 
 from node.limits import REQUESTS_BYTES_PER_TURN_MAX, UNSENT_REPLIES_BYTES_BUSY
 from node.raft.types import Buffer, GroupId
-from node.transport.nic import NetworkCard
+from node.transport.nic import EmulatedNic
 from node.transport.replies import BUSY_TEXT, ReplyQueues
 from node.transport.sockets import Socket, drain
 from node.wire.client import (
@@ -50,7 +50,7 @@ class ClientLane:
         """Answer only requests that carry `cluster_id`."""
         self._socket = socket
         self._cluster_id = cluster_id
-        self.card = NetworkCard(0, time.monotonic_ns)
+        self.card = EmulatedNic(0, time.monotonic_ns)
         """A node replaces it with the card that its peers use too."""
         self.arrived: deque[tuple[bytes, Sequence[Buffer]]] = deque()
         """Requests that have passed the card, and wait for `receive`."""

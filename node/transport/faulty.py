@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from node.faults.rules import FaultRules, Rule, Transit
 from node.raft.messages import Message
 from node.raft.types import FOREVER, Buffer
-from node.tracing.messages import NO_ROUTE, MessageRing, State, kind_of
+from node.tracing.messages import NO_ROUTE, MessageTrace, State, kind_of
 from node.transport.held import HELD_BYTES_MAX, HeldMessages, Label
 from node.wire.messages import Relay
 
@@ -62,7 +62,7 @@ class FaultyLinks:
         For a message that `is_paced`, `send` applies the limits of the bandwidth.
         """
         self.rules = rules
-        self.ring = MessageRing(rules.true_ns)
+        self.ring = MessageTrace(rules.true_ns)
         self.latency_ns = 0
         """How long every message takes, without any fault."""
         self.is_holding = False

@@ -121,7 +121,7 @@ class _Held(NamedTuple):
     size: int
 
 
-class RelayingLane(ClientLane):
+class ForwardingLane(ClientLane):
     """The client lane, with both ends of the relay. Main thread only."""
 
     def __init__(

@@ -52,7 +52,7 @@ class _Life:
     """The number of the newest frame on each lane."""
 
 
-class PeerLives:
+class PeerIncarnations:
     """The current life of each peer. It does no I/O, so the simulator can use it too."""
 
     def __init__(self) -> None:

@@ -23,7 +23,7 @@ from node.ports import Flow, Unsent
 from node.raft.messages import Append, Message
 from node.raft.types import Buffer, NodeId
 from node.system.lane_paths import PeerLane
-from node.transport.nic import Delivery, NetworkCard
+from node.transport.nic import Delivery, EmulatedNic
 from node.transport.pacer import QUEUE_NS, SILENCE_NS
 from node.wire.codec import WireError
 from node.wire.messages import MESSAGE_TYPES, Bulk
@@ -65,7 +65,7 @@ class MeteredLinks:
 
     def __init__(
         self,
-        card: NetworkCard,
+        card: EmulatedNic,
         rules: FaultRules,
         send: Callable[[PeerLane, NodeId, Sequence[Buffer]], object],
     ) -> None:

@@ -24,7 +24,7 @@ Delivery = Callable[[int], object]
 """Passes a message on. It gets the ns from the message's first byte to its last."""
 
 
-class NetworkCard:
+class EmulatedNic:
     """Both directions. Callers go around it unless it `is_used`."""
 
     def __init__(self, node: int, clock: Callable[[], int]) -> None:

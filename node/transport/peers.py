@@ -39,9 +39,9 @@ from node.system.lane_paths import PeerLane
 from node.tracing.messages import NO_ROUTE
 from node.tracing.writes import WriteTracer
 from node.transport.faulty import FaultyLinks
-from node.transport.incarnations import Freshness, PeerLives
+from node.transport.incarnations import Freshness, PeerIncarnations
 from node.transport.metered import STAMP, MeteredLinks
-from node.transport.nic import NetworkCard
+from node.transport.nic import EmulatedNic
 from node.transport.paced import PacedLinks
 from node.transport.sockets import Dialer, Socket, drain, has_room, send_parts
 from node.transport.tcp import UnknownHostError
@@ -125,7 +125,7 @@ class PeerTransport:
         self.redial_at = FOREVER
         """When `redial` is due, on the machine's clock."""
         rules = FaultRules(me.node, time.monotonic_ns)
-        self.card = NetworkCard(me.node, time.monotonic_ns)
+        self.card = EmulatedNic(me.node, time.monotonic_ns)
         self.metered = MeteredLinks(self.card, rules, self._send_metered)
         self.paced = PacedLinks(me, rules, self._send, paces_all=bool(credentials))
         self.faulty = FaultyLinks(
@@ -144,7 +144,7 @@ class PeerTransport:
             "data": _Lane(routers["data"], DRAIN_BYTES_MAX),
             "snapshot": _Lane(routers["snapshot"], DRAIN_BYTES_MAX),
         }
-        self._lives = PeerLives()
+        self._lives = PeerIncarnations()
         self._numbers = count(1)
 
     @property

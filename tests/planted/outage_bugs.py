@@ -27,7 +27,7 @@ BUGS = {
         (Watchdog._free, "if not stuck:", "if True:"),
     ]),
     "the preferred node always gets its group back": ("dlog", Clue(43, r"began \d+ terms"), [
-        (preference.heir, " or state.is_preferred_unfit", ""),
+        (preference.next_leader, " or state.is_preferred_unfit", ""),
         (Backoff.count, "min(self.attempts, len(waits) - 1)", "0"),
     ]),
     "a probe that has arrived is sent again": ("failover", Clue(39, "which had arrived"), [

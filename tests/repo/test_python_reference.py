@@ -40,8 +40,10 @@ def test_a_missing_export_is_noticed(name, user):
 def test_the_errors_that_inherit_from_an_export_are_exported():
     errors = {getattr(public, name) for name in HOMES if name.endswith("Error")}
     modules = {error.__module__ for error in errors}
-    heirs = {heir for error in errors for heir in error.__subclasses__()}
-    assert [x for x in heirs - errors if x.__module__ in modules and x.__name__[0] != "_"] == []
+    next_leaders = {next_leader for error in errors for next_leader in error.__subclasses__()}
+    assert [
+        x for x in next_leaders - errors if x.__module__ in modules and x.__name__[0] != "_"
+    ] == []
 
 
 def test_the_python_reference_is_current():

@@ -1,7 +1,7 @@
 """`RUN_DIR/arrivals`: when each node last had a request of a client, in ns of the machine's monotonic clock.
 
 A client may send a request to another node than its own. Only the gateways see where it goes, and for a real server
-the switch and the doors, which take any bytes for a request. They write to shared memory, which a test can read even if
+the switch and the listeners, which take any bytes for a request. They write to shared memory, which a test can read even if
 the node is frozen or dead by then. A time in the future means that a request is open.
 """
 
@@ -22,7 +22,7 @@ SMALL_TALK: Final = 0
 DIRECT: Final = NODES_MAX + 1
 """In place of a node: a request that passes no node's gateway, from raftdeck's own client, the registry or Flight."""
 THAW_S: Final = 1.0
-"""The doors of a frozen node see what has waited for them within this time after the pause."""
+"""The listeners of a frozen node see what has waited for them within this time after the pause."""
 _BYTES: Final = 8 * (DIRECT + 1)
 
 

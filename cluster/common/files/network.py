@@ -1,4 +1,4 @@
-"""`RUN_DIR/hardware.json`: the hardware in force, for clients, doors and the switch. Without any, it is absent."""
+"""`RUN_DIR/hardware.json`: the hardware in force, for clients, listeners and the switch. Without any, it is absent."""
 
 from __future__ import annotations
 

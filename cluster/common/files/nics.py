@@ -1,6 +1,6 @@
 """The network cards of real servers, in shared memory.
 
-A server's traffic passes several processes: its own proxy and those of its peers, or its doors and the switch. All of
+A server's traffic passes several processes: its own proxy and those of its peers, or its listeners and the switch. All of
 them book time on the same `Device`. A connection books one packet or slice at a time, so connections take turns.
 It books the cards of both ends at once, so idle cards cost one transfer time.
 
@@ -64,7 +64,7 @@ class Way:
             self.cards[0][0].delivered(asked_ns, due_ns, now)
 
 
-class Cards:
+class SharedNics:
     """The cards of all nodes, as one process uses them."""
 
     def __init__(self, run_dir: Path) -> None:

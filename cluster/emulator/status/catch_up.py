@@ -12,7 +12,7 @@ CAUGHT_UP: Final = "caught up"
 
 
 @dataclass(frozen=True, slots=True)
-class WayBack:
+class CatchUp:
     """A node's return after a start, a freeze or a cut link, until it has applied what its leaders have committed."""
 
     node: int
@@ -55,7 +55,7 @@ class WayBack:
         return next((phase for phase in self.phases if phase.name == name), ReturnPhase(name))
 
 
-def progress_text(way: WayBack, room: int = 80) -> str:
+def progress_text(way: CatchUp, room: int = 80) -> str:
     """Say "fetching snapshot 45% 12 MB/s", or less of that in a narrow `room`."""
     share = "" if way.share is None else f" {int(way.share * 100)}%"
     rate = _rate(way.spent(way.phase))
@@ -66,12 +66,12 @@ def progress_text(way: WayBack, room: int = 80) -> str:
     return next((text for text in map(str.rstrip, texts) if len(text) <= room), texts[-1])
 
 
-def time_text(way: WayBack) -> str:
+def time_text(way: CatchUp) -> str:
     """Say "caught up in 1.4 s"."""
     return f"{CAUGHT_UP} in {_time(way.seconds)}"
 
 
-def fetched_text(way: WayBack) -> str:
+def fetched_text(way: CatchUp) -> str:
     """Say "a snapshot of 12 MB and 3,100 entries"."""
     parts = []
     if way.snapshots:
@@ -82,7 +82,7 @@ def fetched_text(way: WayBack) -> str:
     return " and ".join(parts) or "it had missed nothing"
 
 
-def outcome_text(way: WayBack) -> str:
+def outcome_text(way: CatchUp) -> str:
     """Say how a return has ended, as its event does, or how far it is."""
     if way.is_over:
         return f"{time_text(way)}: {fetched_text(way)}"
@@ -94,7 +94,7 @@ def phase_text(phase: ReturnPhase) -> str:
     return " at ".join(filter(None, (_time(phase.ns / 1e9), _rate(phase))))
 
 
-def phases_text(way: WayBack) -> str:
+def phases_text(way: CatchUp) -> str:
     """List all phases, each with its time and rate. The past tense matters, because the list stays after the return."""
     parts = ((f"{_time(x.ns / 1e9)} {x.name}", _rate(x)) for x in way.phases)
     return "it spent " + ", ".join(" at ".join(filter(None, part)) for part in parts)

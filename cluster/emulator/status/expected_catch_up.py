@@ -20,7 +20,7 @@ _FORM: Final = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class ExpectedReturn:
+class ExpectedCatchUp:
     """The nodes, and what must hold for the newest return of each."""
 
     selector: str
@@ -42,7 +42,7 @@ class ExpectedReturn:
         return "" if holds else f"{name} {outcome_text(way)}"
 
 
-def parse_return(text: str) -> ExpectedReturn:
+def parse_return(text: str) -> ExpectedCatchUp:
     """Parse an expectation that begins with `RETURN_OF`. Raises `UsageError`."""
     if (found := _FORM.fullmatch(" ".join(text.split()))) is None:
         raise UsageError(
@@ -52,4 +52,4 @@ def parse_return(text: str) -> ExpectedReturn:
         seconds = float(read_quantity(found[4], "s")) if found[4] else inf
     except ValueError, OverflowError:
         raise UsageError(f"expect {text!r}: after 'within', write a time such as 5s") from None
-    return ExpectedReturn(found[1], found[2] or "", int(found[3] or 0), seconds)
+    return ExpectedCatchUp(found[1], found[2] or "", int(found[3] or 0), seconds)

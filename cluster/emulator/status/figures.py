@@ -10,7 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, NamedTuple
 
-from cluster.emulator.status.catch_up import WayBack, outcome_text, phases_text
+from cluster.emulator.status.catch_up import CatchUp, outcome_text, phases_text
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.node_list import lacks_wal, listed
 from cluster.emulator.status.nodes import NodeFrame
@@ -225,7 +225,7 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
     return lines
 
 
-def with_awaited(frame: ClusterFrame, way: WayBack) -> WayBack:
+def with_awaited(frame: ClusterFrame, way: CatchUp) -> CatchUp:
     """Rename the phase "waiting for a leader" for display, once every group has one.
 
     A node stays in that phase until it has heard the leader, and the leader has committed an entry of its own term.

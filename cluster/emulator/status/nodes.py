@@ -6,7 +6,7 @@ from dataclasses import dataclass, field
 from math import inf
 from typing import Final
 
-from cluster.emulator.status.catch_up import WayBack
+from cluster.emulator.status.catch_up import CatchUp
 from cluster.emulator.status.events import Cause
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.traffic import PacketRates
@@ -130,11 +130,11 @@ class NodeFrame:
     """For a second after it has died or frozen: what it did in that part of the last second in which it ran."""
     packets: PacketRates | None = field(default=None, kw_only=True)
     """Only with the packet switch."""
-    way_back: WayBack | None = field(default=None, kw_only=True)
+    way_back: CatchUp | None = field(default=None, kw_only=True)
     """The present or last return of this process. Only raftdeck's own nodes report it."""
 
     @property
-    def returning(self) -> WayBack | None:
+    def returning(self) -> CatchUp | None:
         """The return that is under way, if the node runs and the report is current."""
         is_starting = self.snapshot is None and self.process.state is ProcessState.RUNNING
         way = self.way_back if self.fresh or is_starting else None

@@ -185,7 +185,7 @@ class Control(Closing):
 
 
 def report_start(run_dir: Path) -> None:
-    """Tell the supervisor that this process, one of its companions, has started. Raises `CommandError`."""
+    """Tell the supervisor that this process, one of its sidecars, has started. Raises `CommandError`."""
     with Control(run_dir) as control:
         control.request("started", {"pid": os.getpid()})
 

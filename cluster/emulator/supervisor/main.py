@@ -13,7 +13,7 @@ supervisor stops its cluster cleanly on SIGTERM (`raftdeck down`), SIGINT or SIG
 launcher in the foreground dies. A detached supervisor keeps running after its launcher has ended.
 
 Control (ROUTER, the layouts of `node/transport/admin`): `hello`, `spec`, `frame {fresh}`, `events {since}`,
-`faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a companion),
+`faults {since}`, `messages {since, watch_ms, fresh}`, `started {pid}` (from a sidecar),
 `tune {options, unsafe, restart, step, caller}`, `roll {caller, stop}`, `load {figures, audits, stop}` (from the cluster's own load),
 `clients {figures}` (from a test), `guests`, `add {count, logs, step}`, `act {action, selector, seed, step, options, caller}`, `mark {text, effect, step}`. The answer to a refused
 request has the payload `{exit, text}`. Any request may name the pid of its `supervisor`, and another one refuses it. The supervisor counts the requests that it serves, refuses, or
@@ -67,9 +67,9 @@ from cluster.emulator.recording.schema import RecordedCommand
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.arguments import integer, options, step, text
-from cluster.emulator.supervisor.children.gateways import Ports
+from cluster.emulator.supervisor.children.gateways import Gateways
 from cluster.emulator.supervisor.children.processes import NodeProcess, NodeProgram
-from cluster.emulator.supervisor.children.sidecars import companions_of
+from cluster.emulator.supervisor.children.sidecars import sidecars_of
 from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.control import RESTARTED
 from cluster.emulator.supervisor.events import EventLog, MessageEvents
@@ -172,7 +172,7 @@ class Supervisor:
         endpoints = {n: lane_endpoint(run_dir, n, "admin") for n in spec.node_ids}
         self._pool = AdminPool(self._context, endpoints)
         self._observer = Observer(spec, self._processes, self._pool, self._events, run_dir)
-        self._ports = ports = Ports(spec, run_dir, self._processes, self._events, starter)
+        self._ports = ports = Gateways(spec, run_dir, self._processes, self._events, starter)
         self._operations = Operations(
             spec, self._processes, self._observer, self._events, ports, program=program
         )
@@ -197,7 +197,7 @@ class Supervisor:
         self._publisher = Publisher(self._frames, self._observer, self._events, recorder)
         self._publisher.on_frame = ports.see
         self._publisher.messages = self._messages.log
-        self._companions = companions_of(spec, run_dir, self._events, starter)
+        self._sidecars = sidecars_of(spec, run_dir, self._events, starter)
         self._tuning = Tuning(self._operations, self._members, run_dir, starter)
         self._poller = zmq.Poller()
         self._signals = -1
@@ -276,8 +276,8 @@ class Supervisor:
         """Kill nodes that still run after a failure, and close the sockets."""
         self._ports.close()
         self._tuning.close()
-        for companion in self._companions:
-            companion.close()
+        for sidecar in self._sidecars:
+            sidecar.close()
         for process in self._processes.values():
             process.kill()
         deadline = time.monotonic() + 5
@@ -328,8 +328,8 @@ class Supervisor:
             elif self._leaving is None and (loss := self._run_files.loss(self._processes)):
                 say(STOPPING + loss)
                 self._leave(loss)
-            for companion in self._companions:
-                companion.step()
+            for sidecar in self._sidecars:
+                sidecar.step()
             self._ask()
         self._messages.step()
         self._message_events.step()
@@ -372,8 +372,8 @@ class Supervisor:
         if self._hosts is not None and self._leaving is None:
             for node in self._hosts.returned():
                 self._operations.begin(node, "system")
-        for companion in self._companions:
-            companion.step()
+        for sidecar in self._sidecars:
+            sidecar.step()
 
     def _reap(self, process: NodeProcess) -> None:
         if (exited := process.reap()) is None:
@@ -467,8 +467,8 @@ class Supervisor:
             case "hello":
                 payload = self._hello()
             case "started":
-                for companion in self._companions:
-                    companion.note_start(integer(args, "pid", None))
+                for sidecar in self._sidecars:
+                    sidecar.note_start(integer(args, "pid", None))
                 payload = {}
             case "spec":
                 payload = {
@@ -586,8 +586,8 @@ class Supervisor:
             "groups": self._spec.groups,
             "run_dir": str(self._run_dir),
             "data_dir": str(self._spec.data_dir),
-            "failures": {x.name: x.failure for x in self._companions} | self._ports.failures,
-            "starting": [x.name for x in self._companions if not x.has_started],
+            "failures": {x.name: x.failure for x in self._sidecars} | self._ports.failures,
+            "starting": [x.name for x in self._sidecars if not x.has_started],
             "changes": self._changes,
             "control": {
                 "frames_in": self._frames_in,

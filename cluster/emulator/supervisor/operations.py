@@ -45,7 +45,7 @@ from cluster.emulator.status.selectors import (
     select,
 )
 from cluster.emulator.status.states import ProcessState
-from cluster.emulator.supervisor.children.gateways import Ports
+from cluster.emulator.supervisor.children.gateways import Gateways
 from cluster.emulator.supervisor.children.processes import NO_PLAN, NodeProcess, NodeProgram, Plan
 from cluster.emulator.supervisor.events import EventLog
 from cluster.emulator.supervisor.lead import lead
@@ -103,7 +103,7 @@ class Operations:
     processes: Mapping[int, NodeProcess]
     observer: Observer
     events: EventLog
-    ports: Ports
+    ports: Gateways
     further: dict[str, Callable[[int], Operation]] = field(default_factory=dict)
     """Verbs for one node that are carried out elsewhere (`cluster.emulator.supervisor.members`)."""
     checks: dict[str, Callable[[tuple[int, ...], Options], None]] = field(default_factory=dict)
@@ -454,8 +454,8 @@ class Operations:
     ) -> None:
         """Record the clean stop of a node in a rolling restart."""
         names = self.spec.names
-        heirs = names.join(sorted(successors), ", ")
-        handover = f"hands over to {heirs}, and " if heirs else ""
+        next_leaders = names.join(sorted(successors), ", ")
+        handover = f"hands over to {next_leaders}, and " if next_leaders else ""
         text = f"{names(process.node)} {handover}{plan.down}"
         effect = f"exit {process.exited.number}" if process.exited else ""
         self.events.add(process.state.value, text, cause="user", node=process.node, effect=effect)

@@ -13,7 +13,7 @@ import msgspec
 from cluster.common.exits import UsageError
 from cluster.emulator.knobs.records import Layout, layout_of
 from cluster.emulator.status.knobs import AUDITED, Audit, Knobs, LoadFigures
-from cluster.emulator.supervisor.children.sidecars import Companion, launch_of
+from cluster.emulator.supervisor.children.sidecars import Sidecar, launch_of
 from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.operations import Operations
 
@@ -38,9 +38,7 @@ class OwnLoad:
 
     def __init__(self, operations: Operations, run_dir: Path, starter: Starter) -> None:
         self._operations = operations
-        self._companion = Companion(
-            "the load", launch_of(MODULE, run_dir), operations.events, starter
-        )
+        self._sidecar = Sidecar("the load", launch_of(MODULE, run_dir), operations.events, starter)
         self._is_used = self._shall_run = False
         self.stop_reason = ""
         self._layout: Layout | None = None
@@ -65,20 +63,20 @@ class OwnLoad:
     def start(self) -> None:
         """Let the next `step` start the process, unless it runs."""
         self._is_used = self._shall_run = True
-        self.stop_reason = self._companion.failure = ""
+        self.stop_reason = self._sidecar.failure = ""
 
     def step(self) -> str:
         """Restart a process that was killed. Return the cause, once, if it has failed by itself."""
         if not self._shall_run:
             return ""
-        self._companion.step()
-        self._shall_run = not self._companion.failure
-        return self._companion.failure
+        self._sidecar.step()
+        self._shall_run = not self._sidecar.failure
+        return self._sidecar.failure
 
     def close(self) -> None:
         """Kill the process."""
         self._shall_run = False
-        self._companion.close()
+        self._sidecar.close()
 
     def has_layout(self, knobs: Knobs) -> bool:
         """Tell whether the load's log is as the knobs say. A load that is off makes no log, but removes one."""

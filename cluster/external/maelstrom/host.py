@@ -372,7 +372,7 @@ class Host:
         return self._disk.apply(args, None if self._wal is None else self._wal.log)
 
     def _hand(self, args: Mapping[str, Any], _: int) -> list[Any]:
-        """Answer as `node.process.single_step.HandControl.serve` does, but without timers."""
+        """Answer as `node.process.single_step.SingleStep.serve` does, but without timers."""
         faulty, verb = self._network.faulty, args.get("verb")
         if verb == "list":
             return [[*label, reachable] for label, reachable in faulty.held()]

@@ -53,7 +53,7 @@ from node.system import cluster_time
 from node.system.lane_paths import lane_path
 from node.tracing.messages import EXCERPT_BYTES, NO_ROUTE, GuestMessage, excerpt
 from node.transport.faulty import FaultyLinks
-from node.transport.nic import NetworkCard
+from node.transport.nic import EmulatedNic
 from wal.common.quantities import MS
 
 UNDER_WAY_BYTES_MAX: Final = 64 << 20
@@ -101,7 +101,7 @@ class Network:
         )
         self.faulty.slow_down(SLOW_LATENCY_MS * MS if config.slow else 0)
         self.faulty.ring.frequent_ns *= max(1, len(config.voters) ** 2 // _LINKS_PER_STEP)
-        self.card = NetworkCard(config.node, time.monotonic_ns)
+        self.card = EmulatedNic(config.node, time.monotonic_ns)
         self.card.follow(config.hardware)
         self.counts = counts_of(map_counts(config.data_dir.parent), config.node)
         self.inferred: HostGuess | None = HostGuess(config.node)

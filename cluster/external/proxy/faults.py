@@ -1,6 +1,6 @@
 """The faults between one port and its clients: what stands now, and what happens to each request.
 
-The door applies the faults of connections. The server of an API asks `request` about each request, and puts
+The listener applies the faults of connections. The server of an API asks `request` about each request, and puts
 what it can do to its streams into `verbs`. The supervisor begins and ends every fault.
 """
 

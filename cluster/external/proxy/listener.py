@@ -1,18 +1,18 @@
-"""The door of a port: it listens, hands each connection to a protocol, and applies the faults of connections.
+"""The listener of a port: it listens, hands each connection to a protocol, and applies the faults of connections.
 
-Theory of operation. A `Passage` stands between the socket and the protocol of the API, and looks like the one
+Theory of operation. A `Connection` stands between the socket and the protocol of the API, and looks like the one
 to the other. While no fault stands, it only passes calls on. Under `hang`, `delay` and `bandwidth`, the bytes
 of each direction wait in a `_Queue`. A full queue stops its sender, so no byte is lost, and their order stays.
 When the fault ends, all that waits is delivered. On emulated hardware, bytes also wait there for their `Way`.
 
 A caller whom the `Guard` refuses is reset before any fault or protocol sees it.
 
-Under `cut`, the door still accepts a connection, and resets it at once. The kernel could refuse it instead, but
+Under `cut`, the listener still accepts a connection, and resets it at once. The kernel could refuse it instead, but
 then nobody could count it as the proof of the fault. A cut of one direction lets connections live until bytes come
 in that direction. So under a cut of replies, the server applies a request, and its client sees a reset.
 
-The proxy of a real server (`cluster.testing.kinds.server.host.proxy`) uses the same door. Other nodes call there too, so the
-proxy chooses the `Brake` of each queue itself.
+The proxy of a real server (`cluster.testing.kinds.server.host.proxy`) uses the same listener. Other nodes call there too, so the
+proxy chooses the `Shaper` of each queue itself.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ def streams(handler: StreamHandler, limit: int = MIB) -> Callable[[], asyncio.Pr
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)
-class Brake:
+class Shaper:
     """What the standing faults do to one direction of a connection."""
 
     is_closed: bool = False
@@ -73,10 +73,10 @@ class Brake:
     busy_until_s: memoryview[float] | None = None
     """One number, common to the connections that share the rate. None: each has the whole rate."""
     count: Callable[[], None] = lambda: None
-    """Called when bytes meet the brake, for the proof. It may reset the connection."""
+    """Called when bytes meet the shaper, for the proof. It may reset the connection."""
 
 
-_NO_BRAKE: Final = Brake()
+_NO_SHAPER: Final = Shaper()
 _NO_WAY: Final = Way(0)
 
 
@@ -98,7 +98,7 @@ class Receiver(asyncio.BufferedProtocol):
         return self.buffer
 
 
-class Door:
+class Listener:
     """The listening socket of one port. For one event loop."""
 
     def __init__(
@@ -107,7 +107,7 @@ class Door:
         guard: Guard,
         make_protocol: Callable[[], asyncio.Protocol],
         *,
-        steer: Callable[[Passage], None] | None = None,
+        steer: Callable[[Connection], None] | None = None,
     ) -> None:
         """`make_protocol` is called for each connection that is admitted.
 
@@ -115,8 +115,8 @@ class Door:
         caller is a client.
         """
         self.faults, self.guard, self.make_protocol = faults, guard, make_protocol
-        self.passages: set[Passage] = set()
-        self.steer = steer or Passage.treat_as_client
+        self.connections: set[Connection] = set()
+        self.steer = steer or Connection.treat_as_client
         self._server: asyncio.Server | None = None
         faults.listeners.append(self.follow_rules)
         faults.verbs.setdefault("reset", self._reset)
@@ -125,35 +125,39 @@ class Door:
         """Accept the connections of a bound socket."""
         loop = asyncio.get_running_loop()
         self._server = await loop.create_server(
-            lambda: Passage(self), sock=listener, backlog=BACKLOG
+            lambda: Connection(self), sock=listener, backlog=BACKLOG
         )
 
     async def adopt(self, connection: socket.socket) -> None:
         """Take a connection that was made elsewhere, as if it had been accepted."""
-        await asyncio.get_running_loop().connect_accepted_socket(lambda: Passage(self), connection)
+        await asyncio.get_running_loop().connect_accepted_socket(
+            lambda: Connection(self), connection
+        )
 
     async def open(self, port: int) -> int:
         """Listen on a port (0: any), and return it. Raises OSError."""
         checksum.load()  # later, clients may have taken the descriptors that an import needs
         loop = asyncio.get_running_loop()
-        self._server = await loop.create_server(lambda: Passage(self), HOST, port, backlog=BACKLOG)
+        self._server = await loop.create_server(
+            lambda: Connection(self), HOST, port, backlog=BACKLOG
+        )
         return int(self._server.sockets[0].getsockname()[1])
 
     def close(self) -> None:
         """Stop listening, and break all connections."""
         if self._server is not None:
             self._server.close()
-        for passage in list(self.passages):
-            passage.abort()
+        for connection in list(self.connections):
+            connection.abort()
 
     def follow_rules(self) -> None:
         """Apply the present faults to all connections."""
-        for passage in list(self.passages):
-            self.steer(passage)
+        for connection in list(self.connections):
+            self.steer(connection)
 
     def _reset(self, rule: ClientRule) -> None:
-        for passage in list(self.passages):
-            passage.interrupt([rule])
+        for connection in list(self.connections):
+            connection.interrupt([rule])
 
 
 def has_hung_up(connection: asyncio.BaseTransport | asyncio.StreamWriter) -> bool:
@@ -185,7 +189,7 @@ class _Queue:
         self.size = 0
         self.is_stopped = False
         """Whether the receiver wants nothing now."""
-        self.brake: Brake | None = None
+        self.shaper: Shaper | None = None
         self.way: Way | None = None
         self._send, self._moved = send, moved
         self._pieces: deque[tuple[float, memoryview]] = deque()
@@ -203,21 +207,21 @@ class _Queue:
 
     @property
     def is_stalled(self) -> bool:
-        return bool(self.size and self.brake and self.brake.is_closed)
+        return bool(self.size and self.shaper and self.shaper.is_closed)
 
-    def set_brake(self, brake: Brake | None) -> None:
-        if brake and brake is not self.brake and self._pieces and self._pieces[0][1]:
-            brake.count()
-        if (brake or self.way) and brake is not self.brake:  # a jitter may have ended
-            latest_s = self._loop.time() + (brake or _NO_BRAKE).jitter_s()
+    def set_shaper(self, shaper: Shaper | None) -> None:
+        if shaper and shaper is not self.shaper and self._pieces and self._pieces[0][1]:
+            shaper.count()
+        if (shaper or self.way) and shaper is not self.shaper:  # a jitter may have ended
+            latest_s = self._loop.time() + (shaper or _NO_SHAPER).jitter_s()
             self._pieces = deque((min(came_s, latest_s), piece) for came_s, piece in self._pieces)
-        self.brake = brake
+        self.shaper = shaper
 
     def put(self, piece: bytes) -> None:
         came_s = self._loop.time()
-        if self.brake and piece:
-            self.brake.count()
-            came_s += self.brake.jitter_s()
+        if self.shaper and piece:
+            self.shaper.count()
+            came_s += self.shaper.jitter_s()
         self._pieces.append((came_s, memoryview(piece)))
         self.size += len(piece) + _PIECE_BYTES
         self.deliver()
@@ -227,18 +231,18 @@ class _Queue:
         self._cancel_timer()
         while self._pieces and not self.is_stalled and not self.is_stopped:
             came_s, piece = self._pieces[0]
-            brake, way = self.brake or _NO_BRAKE, self.way or _NO_WAY
+            shaper, way = self.shaper or _NO_SHAPER, self.way or _NO_WAY
             part, due_s = piece, 0.0
-            if self.brake or self.way:
-                due_s = came_s + brake.delay_s + way.distance_ns / 1e9
-            if (brake.rate or way.cards) and due_s <= self._loop.time():
-                part = piece[: _slice_bytes(brake.rate, way.rate)]
-                due_s = self._book(brake, way, len(part), due_s)
+            if self.shaper or self.way:
+                due_s = came_s + shaper.delay_s + way.distance_ns / 1e9
+            if (shaper.rate or way.cards) and due_s <= self._loop.time():
+                part = piece[: _slice_bytes(shaper.rate, way.rate)]
+                due_s = self._book(shaper, way, len(part), due_s)
             if due_s > self._loop.time():
                 self._cancel_timer()  # the receiver may have called us meanwhile
                 self._timer = self._loop.call_at(due_s, self.deliver)
                 break
-            if way.cards and not self.brake:
+            if way.cards and not self.shaper:
                 way.delivered(int(came_s * 1e9), self._passed_ns, int(self._loop.time() * 1e9))
             self._booked = None
             self.size -= len(part)
@@ -250,23 +254,23 @@ class _Queue:
             self._send(bytes(part))
         self._moved()
 
-    def _book(self, brake: Brake, way: Way, size: int, ready_s: float) -> float:
+    def _book(self, shaper: Shaper, way: Way, size: int, ready_s: float) -> float:
         """Return when the next slice arrives. It books its time once, so that connections take turns."""
-        if self._booked != (brake.rate, way):
+        if self._booked != (shaper.rate, way):
             # A connection that stood still has saved up no more than two slices.
             begins_ns = int(1e9 * max(ready_s, self._loop.time() - 2 / _SLICES_PER_S))
             begins_ns = begins_ns if self._booked else max(begins_ns, self._passed_ns)
             self._booked, self._passed_ns = (
-                (brake.rate, way),
+                (shaper.rate, way),
                 way.book(begins_ns, with_headers(size)),
             )
-            if brake.rate:
-                busy_until_s = brake.busy_until_s or [0.0]
+            if shaper.rate:
+                busy_until_s = shaper.busy_until_s or [0.0]
                 begins_ns = max(begins_ns, int(1e9 * busy_until_s[0]))
-                ends_ns = self._link.carry(begins_ns, size, brake.rate)
+                ends_ns = self._link.carry(begins_ns, size, shaper.rate)
                 busy_until_s[0] = ends_ns / 1e9
                 self._passed_ns = max(self._passed_ns, ends_ns)
-        return (self._passed_ns if brake.rate else self._passed_ns - EARLY_NS) / 1e9
+        return (self._passed_ns if shaper.rate else self._passed_ns - EARLY_NS) / 1e9
 
     def clear(self) -> None:
         self._cancel_timer()
@@ -279,13 +283,13 @@ class _Queue:
             self._timer = None
 
 
-class Passage(Receiver, asyncio.Transport):
+class Connection(Receiver, asyncio.Transport):
     """One connection: the protocol of the socket, and the transport of the API's protocol."""
 
-    def __init__(self, door: Door) -> None:
+    def __init__(self, listener: Listener) -> None:
         super().__init__()
         self.is_admitted = False
-        self._door = door
+        self._listener = listener
         self._socket: Any = None
         self._protocol: Any = asyncio.Protocol()
         self.inbound = _Queue(self._to_protocol, self._pace_client)
@@ -296,7 +300,7 @@ class Passage(Receiver, asyncio.Transport):
 
     def treat_as_client(self, *, is_proof: bool = True) -> None:
         """Apply the faults of the group `client`. A caller that may be no client is no proof of them."""
-        faults = self._door.faults
+        faults = self._listener.faults
         if is_proof and not self.is_admitted:
             faults.first_client.announce()
         if (cuts := [rule for rule in faults.standing("cut") if not rule.only]) and not is_proof:
@@ -305,10 +309,10 @@ class Passage(Receiver, asyncio.Transport):
             (self.interrupt if self.is_admitted else self.reset_by)(cuts)
         self.inbound.way, self.outbound.way = faults.ways
         self.admit()
-        self.set_brakes(*(self._brake(way, is_proof=is_proof) for way in ("requests", "replies")))
+        self.set_shapers(*(self._shaper(way, is_proof=is_proof) for way in ("requests", "replies")))
 
-    def _brake(self, direction: str, *, is_proof: bool) -> Brake | None:
-        faults = self._door.faults
+    def _shaper(self, direction: str, *, is_proof: bool) -> Shaper | None:
+        faults = self._listener.faults
         rules = [x for x in faults.rules if x.effect in _SLOWING and x.only in ("", direction)]
         cuts = [rule for rule in faults.standing("cut") if rule.only == direction]
 
@@ -321,7 +325,7 @@ class Passage(Receiver, asyncio.Transport):
 
         if not (rules or cuts):
             return None
-        return Brake(
+        return Shaper(
             is_closed=any(rule.effect == "hang" for rule in rules),
             delay_s=sum(rule.delay_ms for rule in rules) / 1_000,
             rate=min((rule.rate for rule in rules if rule.rate), default=0),
@@ -329,16 +333,16 @@ class Passage(Receiver, asyncio.Transport):
         )
 
     def admit(self) -> None:
-        """Hand the connection to its protocol, once. Until then, the inbound brake must be closed."""
+        """Hand the connection to its protocol, once. Until then, the inbound shaper must be closed."""
         if not self.is_admitted and not self._socket.is_closing():
             self.is_admitted = True
-            self._protocol = self._door.make_protocol()
+            self._protocol = self._listener.make_protocol()
             self._protocol.connection_made(self)
 
-    def set_brakes(self, inbound: Brake | None, outbound: Brake | None) -> None:
-        """Replace the brakes, and deliver what is due now."""
-        self.inbound.set_brake(inbound)
-        self.outbound.set_brake(outbound)
+    def set_shapers(self, inbound: Shaper | None, outbound: Shaper | None) -> None:
+        """Replace the shapers, and deliver what is due now."""
+        self.inbound.set_shaper(inbound)
+        self.outbound.set_shaper(outbound)
         self.inbound.deliver()
         self.outbound.deliver()
 
@@ -351,7 +355,7 @@ class Passage(Receiver, asyncio.Transport):
 
     def reset_by(self, rules: list[ClientRule]) -> bool:
         """Break the connection with RST, if one of these faults strikes."""
-        if self._socket.is_closing() or not sum(map(self._door.faults.strike, rules)):
+        if self._socket.is_closing() or not sum(map(self._listener.faults.strike, rules)):
             return False
         reset(self)
         return True
@@ -360,7 +364,7 @@ class Passage(Receiver, asyncio.Transport):
         for rule in rules:
             if rule.fault not in self._counted:
                 self._counted.add(rule.fault)
-                self._door.faults.strike(rule)
+                self._listener.faults.strike(rule)
 
     def _to_protocol(self, piece: bytes) -> None:
         if self.is_closing():
@@ -402,16 +406,16 @@ class Passage(Receiver, asyncio.Transport):
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
         """See `asyncio.BufferedProtocol`."""
         self._socket = transport
-        if self._door.guard.admits(transport.get_extra_info("socket")):
-            self._door.passages.add(self)
-            self._door.steer(self)
+        if self._listener.guard.admits(transport.get_extra_info("socket")):
+            self._listener.connections.add(self)
+            self._listener.steer(self)
         else:
             reset(self)
 
     def buffer_updated(self, nbytes: int) -> None:
         """See `asyncio.BufferedProtocol`."""
         piece = self.buffer[:nbytes].tobytes()
-        if self.inbound.brake or self.inbound.way or self.inbound.size:
+        if self.inbound.shaper or self.inbound.way or self.inbound.size:
             self.inbound.put(piece)
         elif not self._is_closing:
             self._protocol.data_received(piece)
@@ -424,7 +428,7 @@ class Passage(Receiver, asyncio.Transport):
 
     def connection_lost(self, exc: Exception | None) -> None:
         """See `asyncio.BufferedProtocol`."""
-        self._door.passages.discard(self)
+        self._listener.connections.discard(self)
         self.inbound.clear()
         self.outbound.clear()
         self._protocol.connection_lost(exc)
@@ -446,7 +450,7 @@ class Passage(Receiver, asyncio.Transport):
         """See `asyncio.Transport`."""
         if not data or self.is_closing():
             return
-        if self.outbound.brake or self.outbound.way or self.outbound.size:
+        if self.outbound.shaper or self.outbound.way or self.outbound.size:
             self.outbound.put(bytes(data))
         else:
             self._socket.write(data)

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from itertools import count
 from typing import Final
 
-from cluster.common.files.nics import Cards, Way
+from cluster.common.files.nics import SharedNics, Way
 from cluster.external.switch.links import LINK_BYTES_MAX, PACKET_BYTES, WAITING_BYTES_MAX
 from cluster.external.switch.packets import IP, PROTOCOL, TCP, count_of
 from node.faults.rules import Link
@@ -38,7 +38,7 @@ class _Flow:
 class MeteredPackets:
     """All flows. Times are monotonic ns."""
 
-    def __init__(self, cards: Cards) -> None:
+    def __init__(self, cards: SharedNics) -> None:
         self._cards = cards
         self._flows: dict[_Key, _Flow] = {}
         self._booked: list[tuple[int, int, _Key]] = []

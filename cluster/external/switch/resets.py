@@ -1,4 +1,4 @@
-"""`client cut` and `client reset` for the clients inside the network: they break connections, as at a door. No I/O.
+"""`client cut` and `client reset` for the clients inside the network: they break connections, as at a listener. No I/O.
 
 A host accepts a reset only with the exact sequence number (RFC 5961), and the switch tracks no connection. So it
 sends a SYN into each connection that must break. The client's kernel answers with an ACK, which has the numbers of

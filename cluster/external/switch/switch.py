@@ -23,7 +23,7 @@ from typing import Final, Literal
 
 from cluster.common.files.arrivals import open_arrivals
 from cluster.common.files.endpoints import FirstClient
-from cluster.common.files.nics import Cards
+from cluster.common.files.nics import SharedNics
 from cluster.external.proxy.client_rules import read_client_rules
 from cluster.external.switch import packets
 from cluster.external.switch.counts import (
@@ -69,7 +69,7 @@ class Switch:
         self.links = Links(
             self.wires, time.monotonic_ns, strike=self._counts.strike, drop=self._count_drop
         )
-        self.cards = Cards(run_dir)
+        self.cards = SharedNics(run_dir)
         self.metered = MeteredPackets(self.cards)
         self._resets = Resets(strike=self._counts.strike, deliver=self._deliver)
         self._clear: dict[int, dict[bytes, tuple[int, int]]] = {node: {} for node in self.wires}

@@ -90,7 +90,7 @@ _OUTSIDE_AT: Final = max(_UNTESTED_AT.values()) + _TEXT_BYTES
 _DOUBT_AT: Final = _OUTSIDE_AT + _TEXT_BYTES
 
 
-class Panel:
+class ControlBlock:
     """The mapped file in a side directory. It is unmapped with the last reference."""
 
     def __init__(self, side: Path) -> None:

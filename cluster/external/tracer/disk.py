@@ -18,7 +18,7 @@ from typing import Any, Final
 
 from cluster.external.tracer import channel, journal, pending
 from cluster.external.tracer.calls import Mode, numbers, seccomp_filter, static_refusal
-from cluster.external.tracer.control_block import ASK_FAULTS, ASK_TIME, Figures, Panel, Word
+from cluster.external.tracer.control_block import ASK_FAULTS, ASK_TIME, ControlBlock, Figures, Word
 from cluster.external.tracer.faults import apply_faults, await_disk
 from cluster.external.tracer.full import FullDisk
 from cluster.external.tracer.outcomes import Lost, Model
@@ -60,8 +60,8 @@ class Disk:
         """The live faults. A write that fits only in part returns the count of that part, as on a real disk."""
         self.space = FullDisk(self.board, self.root)
         self._mode = mode
-        self._panel = Panel(self.side)
-        self._panel.reset()
+        self._control_block = ControlBlock(self.side)
+        self._control_block.reset()
         self._hook: Hook | None = None
         self._decider: Decider | None = None
         self._failure: BaseException | None = None
@@ -72,7 +72,9 @@ class Disk:
 
     def _set_armed(self, _armed: bool) -> None:
         faults = ASK_FAULTS if self.board.has_faults else 0
-        self._panel.words[Word.ASKS] = faults | (ASK_TIME if self.board.emulated.is_on else 0)
+        self._control_block.words[Word.ASKS] = faults | (
+            ASK_TIME if self.board.emulated.is_on else 0
+        )
 
     @property
     def hook(self) -> Hook | None:
@@ -85,17 +87,17 @@ class Disk:
     @hook.setter
     def hook(self, hook: Hook | None) -> None:
         self._hook = hook
-        self._panel.words[Word.HAS_HOOK] = hook is not None or self._decider is not None
+        self._control_block.words[Word.HAS_HOOK] = hook is not None or self._decider is not None
 
     def let_decide(self, decider: Decider) -> None:
         """Call a function after the hook and like it. Its answer can fail the operation, or shorten a write."""
         self._decider = decider
-        self._panel.words[Word.HAS_HOOK] = True
+        self._control_block.words[Word.HAS_HOOK] = True
 
     @property
     def is_running(self) -> bool:
         """Whether any watched process is alive, be it an orphan or in another session."""
-        return self.watcher_pid is not None and bool(self._panel.words[Word.IS_RUNNING])
+        return self.watcher_pid is not None and bool(self._control_block.words[Word.IS_RUNNING])
 
     @property
     def watcher_pid(self) -> int | None:
@@ -105,7 +107,7 @@ class Disk:
 
     def figures(self) -> Figures:
         """Return the figures now. This never waits."""
-        return self._panel.figures()
+        return self._control_block.figures()
 
     def start(self, command: Sequence[str | Path], **options: Any) -> subprocess.Popen[Any]:
         """Start a watched child, with the options of `subprocess.Popen`. Raises as it does, or `UnsupportedError`."""
@@ -132,7 +134,9 @@ class Disk:
             if self._watcher is not None:
                 self._watcher.end()
                 self._watcher = None
-                self._panel.words[Word.IS_RUNNING] = self._panel.words[Word.OLDEST_NS] = 0
+                self._control_block.words[Word.IS_RUNNING] = self._control_block.words[
+                    Word.OLDEST_NS
+                ] = 0
                 self.board.release()
 
     def close(self) -> None:
@@ -162,8 +166,8 @@ class Disk:
                 self._watcher.forget()
             else:
                 journal.Journal(self.side, journal.Notes()).close()
-            self._panel.clear()
-            self._panel.clear_untested()
+            self._control_block.clear()
+            self._control_block.clear_untested()
 
     def _answer(self, question: Question) -> Answer:
         try:

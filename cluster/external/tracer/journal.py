@@ -1,6 +1,6 @@
 """The notes of all changes that have not reached the disk, in memory and in a file that outlives the watcher.
 
-The side directory holds the file `journal`, the `panel`, and in `removed/` each file that has lost a name, until that
+The side directory holds the file `journal`, the `control_block`, and in `removed/` each file that has lost a name, until that
 change is durable. Nothing here is synced: like a page cache, it has no meaning after the machine has restarted.
 """
 

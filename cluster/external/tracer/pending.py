@@ -10,7 +10,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 from cluster.external.tracer import first_model, journal, tree
-from cluster.external.tracer.control_block import DoubtError, Panel
+from cluster.external.tracer.control_block import ControlBlock, DoubtError
 from cluster.external.tracer.journal import Notes
 from cluster.external.tracer.losses import Losses
 from cluster.external.tracer.lost_files import LostFile, listing, lost_files
@@ -96,8 +96,8 @@ def _files(opened: contextlib.ExitStack, *tops: Path) -> dict[Inode, list[Path]]
 
 def read_pending(root: Path, side: Path) -> Pending:
     """Return what is unsynced, while no operation runs. Raises `DoubtError`."""
-    panel = Panel(side)
-    if doubt := panel.doubt:
+    control_block = ControlBlock(side)
+    if doubt := control_block.doubt:
         raise DoubtError(doubt)
     root = _watched(root, side)
     notes = journal.read_notes(root, side)
@@ -108,7 +108,7 @@ def read_pending(root: Path, side: Path) -> Pending:
             paths = files.get(inode, [])
             is_linked = bool(paths) and paths[0].lstat().st_nlink > len(paths)
             if is_linked:
-                panel.note_untested(Untested.LINKED, file[0].operation.path)
+                control_block.note_untested(Untested.LINKED, file[0].operation.path)
             if is_linked or not paths or _generation(paths[0]) != file[0].generation:
                 notes.apply(Stored((inode,), file[-1].operation.number))
     except PermissionError as error:
@@ -139,17 +139,17 @@ def cut(
         return Lost()
     held = journal.lock(side)
     try:
-        pending, panel = read_pending(root, side), Panel(side)
+        pending, control_block = read_pending(root, side), ControlBlock(side)
         outcome = pending.lose_all(model) if seed is None else pending.draw(seed, model)
         before = listing(pending.root) if tell and any(outcome) else {}
-        panel.cast_doubt("an earlier power cut was interrupted")
+        control_block.cast_doubt("an earlier power cut was interrupted")
         lost = pending.apply(outcome)
         if tell and before:
             tell(lost_files(pending, outcome, before, listing(pending.root)))
         (side / "journal").unlink(missing_ok=True)
         tree.remove(side / "removed")
         (side / "removed").mkdir()
-        panel.clear()
+        control_block.clear()
     finally:
         os.close(held)
     return lost

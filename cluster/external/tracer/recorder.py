@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Literal
 
 from cluster.external.tracer import tree
-from cluster.external.tracer.control_block import Panel, Word
+from cluster.external.tracer.control_block import ControlBlock, Word
 from cluster.external.tracer.journal import NOTES_BYTES_MAX, Journal, guess_end
 from cluster.external.tracer.mappings import Mappings
 from cluster.external.tracer.operations import Call
@@ -36,9 +36,15 @@ from cluster.external.tracer.untested import Untested
 class Recorder:
     """The watcher's bookkeeping. Every method raises OSError if the journal cannot be written."""
 
-    def __init__(self, root: Path, journal: Journal, panel: Panel, mappings: Mappings) -> None:
+    def __init__(
+        self, root: Path, journal: Journal, control_block: ControlBlock, mappings: Mappings
+    ) -> None:
         self._root, self._journal, self._notes = root, journal, journal.notes
-        self._panel, self._words, self._mappings = panel, panel.words, mappings
+        self._control_block, self._words, self._mappings = (
+            control_block,
+            control_block.words,
+            mappings,
+        )
         self._opaque: dict[int, Inode] = {}
         """The files of the opaque calls that run now, by thread. They get no notes."""
         self._publish()
@@ -134,7 +140,7 @@ class Recorder:
 
     def _count_untested(self, count: int, why: Untested, path: str) -> None:
         self._words[Word.WRITTEN_BACK] += count
-        self._panel.note_untested(why, path)
+        self._control_block.note_untested(why, path)
 
     def _write_back(self, operation: Operation, why: Untested) -> None:
         """Let a file's data reach the disk, with the change that is about to run."""

@@ -1,10 +1,10 @@
 """One fault that begins at one chosen operation of a watched program.
 
-    accident = Accident(disk, Target("full", "write", 3))       # the disk is full from the fourth write on
-    disk.let_decide(accident.decide)
+    fault = TargetedFault(disk, Target("full", "write", 3))       # the disk is full from the fourth write on
+    disk.let_decide(targeted_fault.decide)
     ...                                                         # start the program, and wait for its end
-    accident.end()
-    accident.steps                                              # each operation, and what the fault did to it
+    targeted_fault.end()
+    targeted_fault.steps                                              # each operation, and what the fault did to it
 
 A full disk counts blocks (`full`). If it fills up at a write, half of that write's new blocks are still free. If it
 fills up at a new name, it has no free inode either. What the program frees afterwards, it can use again.
@@ -64,7 +64,7 @@ def can_fail(operation: Operation) -> bool:
     )
 
 
-class Accident:
+class TargetedFault:
     """The faults of one run. Without a target, it only lists the steps."""
 
     def __init__(self, disk: Disk, target: Target | None = None) -> None:

@@ -32,7 +32,13 @@ from msgspec.structs import replace
 
 from cluster.external.tracer import channel, ptrace, short, statfs
 from cluster.external.tracer.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
-from cluster.external.tracer.control_block import ASK_FAULTS, ASK_TIME, DoubtError, Panel, Word
+from cluster.external.tracer.control_block import (
+    ASK_FAULTS,
+    ASK_TIME,
+    ControlBlock,
+    DoubtError,
+    Word,
+)
 from cluster.external.tracer.journal import HOOK_SLACK_BYTES, Journal, Notes, read_notes
 from cluster.external.tracer.mappings import FILES_MAX, Mappings
 from cluster.external.tracer.operations import Arguments, Call, Reader
@@ -92,18 +98,18 @@ class Tracer:
 
     def __init__(self, root: Path, side: Path, mode: Mode, owner: socket.socket) -> None:
         self._root, self._side, self._mode, self._owner = root, side, mode, owner
-        self._panel = Panel(side)
-        self._words = self._panel.words
+        self._control_block = ControlBlock(side)
+        self._words = self._control_block.words
         try:
             notes = read_notes(root, side)
         except DoubtError as error:  # the program can still run
-            self._panel.cast_doubt(str(error))
+            self._control_block.cast_doubt(str(error))
             notes = Notes()
-        self._outside = Outside(side, self._panel.note_outside, _signal_mail)
+        self._outside = Outside(side, self._control_block.note_outside, _signal_mail)
         self._mappings = Mappings(
             str(root),
             FILES_MAX if mode == "mapped" else 0,
-            partial(self._panel.note_untested, Untested.MAPPED),
+            partial(self._control_block.note_untested, Untested.MAPPED),
         )
         self._begin_journal(notes)
         self._number = max((note.operation.number for note in notes.all()), default=0)
@@ -122,7 +128,7 @@ class Tracer:
     def _begin_journal(self, notes: Notes) -> None:
         self._journal = Journal(self._side, notes)
         self._mappings.clear()
-        self._recorder = Recorder(self._root, self._journal, self._panel, self._mappings)
+        self._recorder = Recorder(self._root, self._journal, self._control_block, self._mappings)
         self._reader = Reader(
             str(self._root), notes, self._follow, outside=self._outside, mappings=self._mappings
         )
@@ -154,7 +160,7 @@ class Tracer:
         try:
             self._number = self._recorder.note_stores(self._number)
         except OSError as error:
-            self._panel.cast_doubt(f"the watcher could not compare a mapped file: {error}")
+            self._control_block.cast_doubt(f"the watcher could not compare a mapped file: {error}")
         self._mappings.clear()
 
     # ---- the owner ---------------------------------------------------------------------------
@@ -204,7 +210,7 @@ class Tracer:
         try:
             self._outside.begin_life()
         except OSError as error:
-            self._panel.cast_doubt(
+            self._control_block.cast_doubt(
                 f"the program has written files outside its directory, which cannot be followed ({error});"
                 " raise the limits in /proc/sys/fs/inotify"
             )
@@ -281,14 +287,14 @@ class Tracer:
         except ProcessLookupError:
             return  # `_bury` follows
         if isinstance(error, DoubtError):
-            self._panel.cast_doubt(str(error))
+            self._control_block.cast_doubt(str(error))
         elif isinstance(error, PermissionError) and str(error.filename).startswith("/proc/"):
-            self._panel.cast_doubt(
+            self._control_block.cast_doubt(
                 "a process of the program cannot be inspected; it may have called"
                 " prctl(PR_SET_DUMPABLE), or its file may not be readable"
             )
         else:
-            self._panel.cast_doubt(f"the watcher could not follow a call: {error!r}")
+            self._control_block.cast_doubt(f"the watcher could not follow a call: {error!r}")
         if thread in self._held:
             self._release(self._held[thread])
         with contextlib.suppress(ProcessLookupError):
@@ -301,7 +307,7 @@ class Tracer:
             try:
                 self._recorder.abandon(thread, held.call)
             except OSError as error:
-                self._panel.cast_doubt(f"the watcher could not write its journal: {error}")
+                self._control_block.cast_doubt(f"the watcher could not write its journal: {error}")
 
     def _follow(self, handle: str, path: str) -> None:
         self._words[Word.MAPPED_FILES] += 1
@@ -319,7 +325,7 @@ class Tracer:
                 else "the program's own seccomp filter expects a tracer"
             )
         if name in ASYNCHRONOUS:
-            self._panel.note_refused(name)
+            self._control_block.note_refused(name)
             ptrace.skip_call(thread, -errno.ENOSYS)
             return
         if name in statfs.CALLS:
@@ -453,7 +459,7 @@ class Tracer:
 
     def _count_sync(self, held: _Held) -> None:
         size = 0 if held.faults and held.faults.lies else self._recorder.synced(held.call)
-        self._panel.count_sync(time.monotonic_ns() - held.began_ns, size)
+        self._control_block.count_sync(time.monotonic_ns() - held.began_ns, size)
 
     def _return(self, held: _Held, answer: Answer | None = None) -> None:
         self._release(held)

@@ -44,7 +44,7 @@ _KAFKA_TICK_S: Final = 5.0
 
 
 @dataclass(slots=True)
-class Port:
+class GatewayProcess:
     """What a server gets from its process."""
 
     node: int
@@ -65,13 +65,13 @@ class Server(Protocol):
     """Serves an API in the name of one node."""
 
     def see(self, frame: ClusterFrame) -> None:
-        """Take `Port.frame`. An exception ends the process."""
+        """Take `GatewayProcess.frame`. An exception ends the process."""
 
     async def start(self, port: int) -> None:
         """Listen. Raises OSError."""
 
 
-def serve(api: Api, server_for: Callable[[Port], Server]) -> NoReturn:
+def serve(api: Api, server_for: Callable[[GatewayProcess], Server]) -> NoReturn:
     """Run as a port."""
     node, link = int(sys.argv[3]), _Link(socket.socket(fileno=0))
     try:
@@ -89,13 +89,15 @@ def serve(api: Api, server_for: Callable[[Port], Server]) -> NoReturn:
 class _Link:
     """The port's end of `cluster.emulator.supervisor.children.gateway_channel`."""
 
-    _port: Port
+    _port: GatewayProcess
     _server: Server
 
     def __init__(self, channel: socket.socket) -> None:
         self._channel, self._orders = channel, Lines(Order)
 
-    async def run(self, api: Api, node: int, server_for: Callable[[Port], Server]) -> None:
+    async def run(
+        self, api: Api, node: int, server_for: Callable[[GatewayProcess], Server]
+    ) -> None:
         while not (orders := self._read()):
             pass
         first = orders[0]
@@ -106,7 +108,9 @@ class _Link:
                 replace(cluster.endpoints(), via=NodeId(node), region=ON_NODE),
             )
         faults, view = PortFaults(run_dir, node, api), first.view
-        self._port = Port(node, run_dir, spec, endpoints, faults, view.frame, view.numbers)
+        self._port = GatewayProcess(
+            node, run_dir, spec, endpoints, faults, view.frame, view.numbers
+        )
         self._port.down_since_ns = int(sys.argv[4])
         self._server = server_for(self._port)
         self._apply(first)
@@ -153,7 +157,7 @@ class _Link:
             self._follow_distance(order.view.frame)
 
     def _follow_distance(self, frame: ClusterFrame) -> None:
-        """A client pays its distance at the door, however many requests the port then sends to its node."""
+        """A client pays its distance at the listener, however many requests the port then sends to its node."""
         distance_ns, faults = frame.hardware.client_one_way_ns(self._port.node), self._port.faults
         way = Way(distance_ns) if distance_ns else None
         if faults.ways != (way, way):

@@ -8,7 +8,7 @@ from typing import Final
 from cluster.client.connections import hardware_margin_s
 from cluster.client.in_loop import InLoopClient
 from cluster.client.types import ClientConfig, UsualWindow
-from cluster.services.common.gateway_process import Port, serve
+from cluster.services.common.gateway_process import GatewayProcess, serve
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.server import EtcdServer
 from node.limits import MIB
@@ -17,7 +17,7 @@ COLLECT_EVERY: Final = 20_000
 """New objects between two runs of the garbage collector. Each of 1,000 open calls has dozens."""
 
 
-def _server_for(port: Port) -> EtcdServer:
+def _server_for(port: GatewayProcess) -> EtcdServer:
     # gRPC hands calls over one by one. With one request in flight, they form larger batches.
     config = ClientConfig(requests_in_flight=UsualWindow(1))
     member = Member(port.node, InLoopClient(port.endpoints, config=config), port.frame)

@@ -1,4 +1,4 @@
-"""The server behind one etcd port: gRPC and HTTP/1.1, behind one door (ADR 30)."""
+"""The server behind one etcd port: gRPC and HTTP/1.1, behind one listener (ADR 30)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import Door
+from cluster.external.proxy.listener import Listener
 from cluster.services.common.activity import Activity
 from cluster.services.etcd.auth.guard import add_auth
 from cluster.services.etcd.concurrency import Contests
@@ -66,7 +66,7 @@ class EtcdServer:
         self._grpc: Any = None
         # A node starts with an old or empty state. Like etcd, its port is silent until it has caught up.
         self._ready = asyncio.create_task(member.catch_up())
-        self._door = Door(
+        self._listener = Listener(
             faults,
             Guard(run_dir, spec.open_to),
             lambda: Switch(self._grpc_path, site.protocol, self._ready),
@@ -86,4 +86,4 @@ class EtcdServer:
         self._services.calls.add_to(self._grpc)
         self._grpc.add_insecure_port(f"unix:{quote(os.fsencode(self._grpc_path))}")
         await self._grpc.start()
-        await self._door.open(port)
+        await self._listener.open(port)

@@ -1,7 +1,7 @@
 """Shares the port among its clients, so that no client can keep the others out.
 
-A connection has only a part of all seats. A program may open many connections, though, and leave their streams
-unread. So if all seats are taken, a newcomer gets that of an unread stream. The newest such stream loses its seat,
+A connection has only a part of all slots. A program may open many connections, though, and leave their streams
+unread. So if all slots are taken, a newcomer gets that of an unread stream. The newest such stream loses its slot,
 because the older ones did not fill the port.
 """
 
@@ -26,10 +26,10 @@ class Holder(Protocol):
     """Since when it waits for its client to read (`time.monotonic`)."""
 
     def end(self, error: CallError) -> None:
-        """Free all that it holds, also its seats. Its client gets `error` when it reads on."""
+        """Free all that it holds, also its slots. Its client gets `error` when it reads on."""
 
 
-class Seats:
+class Slots:
     """For the thread of the event loop."""
 
     def __init__(
@@ -40,11 +40,11 @@ class Seats:
         self._waiting: dict[Holder, asyncio.Event] = {}
 
     def __len__(self) -> int:
-        """Count the seats that are taken."""
+        """Count the slots that are taken."""
         return len(self._holders)
 
     async def take(self, holder: Holder) -> None:
-        """Wait for a seat. Raises `CallError` if none becomes free in time."""
+        """Wait for a slot. Raises `CallError` if none becomes free in time."""
         seated = self._waiting[holder] = asyncio.Event()
         deadline = time.monotonic() + self._queued_s
         try:
@@ -61,7 +61,7 @@ class Seats:
             self._waiting.pop(holder, None)
 
     def release(self, holder: Holder) -> None:
-        """Free its seat, if it has one."""
+        """Free its slot, if it has one."""
         if holder in self._holders:
             self._holders.remove(holder)
             self._admit()
@@ -73,7 +73,7 @@ class Seats:
         return self._held_by(holder) < self._capacity.per_client
 
     def _admit(self) -> None:
-        """Give each free seat to the client that has the fewest, and among those to the first that came."""
+        """Give each free slot to the client that has the fewest, and among those to the first that came."""
         while self._waiting and len(self) < self._capacity.total:
             if not self._is_within_quota(holder := min(self._waiting, key=self._held_by)):
                 return

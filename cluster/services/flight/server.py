@@ -30,7 +30,7 @@ from cluster.external.proxy.guard import Guard
 from cluster.services.common.activity import Activity
 from cluster.services.common.listening import FLIGHT_LOAD, FLIGHT_SERVICE, open_port
 from cluster.services.flight import wire
-from cluster.services.flight.admission import Seats
+from cluster.services.flight.admission import Slots
 from cluster.services.flight.failures import CallError, failure_of
 from cluster.services.flight.forker import Job
 from cluster.services.flight.limits import QUERIES, READS, REQUEST_BYTES_MAX
@@ -42,7 +42,7 @@ from node.system.orphans import die_with_parent
 T = TypeVar("T")
 _OPTIONS: Final = (
     ("grpc.max_receive_message_length", REQUEST_BYTES_MAX),
-    ("grpc.max_concurrent_streams", 4 * READS.per_client),  # with those that wait for a seat
+    ("grpc.max_concurrent_streams", 4 * READS.per_client),  # with those that wait for a slot
     ("grpc.so_reuseport", 0),
 )
 _REFUSED: Final = ("Handshake", "PollFlightInfo", "DoPut", "DoExchange", "DoAction")
@@ -59,9 +59,9 @@ class _Call:
         self._thread = ThreadPoolExecutor(1)
         self.held.callback(self._thread.shutdown, wait=False)
 
-    async def take(self, seats: Seats) -> None:
-        self.held.callback(seats.release, self)
-        await seats.take(self)
+    async def take(self, slots: Slots) -> None:
+        self.held.callback(slots.release, self)
+        await slots.take(self)
 
     async def run(self, work: Callable[[], T]) -> T:
         return await asyncio.wrap_future(self._thread.submit(work))
@@ -88,19 +88,19 @@ class _Service:
 
     def __init__(self, cluster: LocalCluster) -> None:
         self._directory, self._admin = cluster.spec.data_dir / DIRECTORY, Admin(cluster.endpoints())
-        self._read_seats, self._query_seats = Seats(READS), Seats(QUERIES)
+        self._read_slots, self._query_slots = Slots(READS), Slots(QUERIES)
         self._queries = Queries(cluster.run_dir)
 
     async def list_flights(self, call: _Call, _: bytes) -> None:
-        await call.take(self._read_seats)
+        await call.take(self._read_slots)
         for log in await call.run(self._admin.logs):
             descriptor = flight.FlightDescriptor.for_path(log.name)
             await call.write(_flight_of(descriptor, Read(log.name), RECORDS))
 
     async def list_actions(self, call: _Call, _: bytes) -> None:
         """There are none. `raftdeck status` makes this call, and shows its trailer."""
-        seats = (self._read_seats, READS), (self._query_seats, QUERIES)
-        load = ", ".join(f"{len(taken)} of {x.total} {x.name}" for taken, x in seats)
+        slots = (self._read_slots, READS), (self._query_slots, QUERIES)
+        load = ", ".join(f"{len(taken)} of {x.total} {x.name}" for taken, x in slots)
         call.context.set_trailing_metadata([(FLIGHT_LOAD, f"{load} are open")])
 
     async def get_flight_info(self, call: _Call, request: bytes) -> bytes:
@@ -128,11 +128,11 @@ class _Service:
         return pa.ipc.read_schema(pa.py_buffer(await query.message()))
 
     async def _log(self, call: _Call, read: Read) -> LogStream:
-        await call.take(self._read_seats)
+        await call.take(self._read_slots)
         return await call.run(lambda: LogStream(self._admin, self._directory, read))
 
     async def _query(self, call: _Call, job: Job) -> Query:
-        await call.take(self._query_seats)
+        await call.take(self._query_slots)
         query = await self._queries.start(job)
         call.held.callback(query.end)
         return query

@@ -31,7 +31,7 @@ from cluster.client.dlog.map import Map, decoded
 from cluster.client.store import Store, with_prefix
 from cluster.client.types import ClientError
 from cluster.services.kafka.brokers import Brokers
-from cluster.services.kafka.fencing import Tenure, Tenures
+from cluster.services.kafka.fencing import CoordinatorTerm, Fencing
 from cluster.services.kafka.membership import Group, Roster
 from cluster.services.kafka.wire import CodeError
 from node.kv.model import Delete, Grant, KeepAlive, Put, RefusedError, Step
@@ -53,7 +53,12 @@ class Seat:
     """One group during one tenure. Implements `membership.Storage`."""
 
     def __init__(
-        self, admin: Admin, name: str, tenure: Tenure, roster: Roster, initial_delay_s: float
+        self,
+        admin: Admin,
+        name: str,
+        tenure: CoordinatorTerm,
+        roster: Roster,
+        initial_delay_s: float,
     ) -> None:
         """Raises `ClientError`."""
         self.tenure, self.group = tenure, Group(self, roster, initial_delay_s=initial_delay_s)
@@ -185,7 +190,7 @@ class Coordinator:
         self._initial_delay_s = initial_delay_s
         self._admin, self._brokers, self._run = admin, brokers, admin.session.run
         self._map = admin.session.map_of(admin.map)
-        self._tenures = Tenures(admin, brokers, "groups")
+        self._tenures = Fencing(admin, brokers, "groups")
         self._seats: dict[str, Seat] = {}
         self._lock = threading.Lock()
         self._is_watching = False

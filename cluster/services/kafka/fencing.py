@@ -37,7 +37,7 @@ _LOCKS: Final = 256
 
 
 @dataclass(slots=True)
-class Tenure:
+class CoordinatorTerm:
     """The time in which this broker alone writes for one name."""
 
     map: Map
@@ -52,13 +52,13 @@ class Tenure:
             raise CodeError(LOADING)
 
 
-class Tenures:
+class Fencing:
     """Those of one broker, for one kind of name. Any thread may use it."""
 
     def __init__(self, admin: Admin, brokers: Brokers, kind: str) -> None:
         self._run, self._map = admin.session.run, admin.session.map_of(admin.map)
         self._brokers, self._kind = brokers, kind
-        self._held: dict[str, Tenure] = {}
+        self._held: dict[str, CoordinatorTerm] = {}
         self._lock = threading.Lock()
         self._turns = [threading.RLock() for _ in range(_LOCKS)]
 
@@ -66,7 +66,7 @@ class Tenures:
         """Return the lock of a name."""
         return self._turns[hash(name) % _LOCKS]
 
-    def of(self, name: str) -> Tenure:
+    def of(self, name: str) -> CoordinatorTerm:
         """Return the tenure for a name, and begin one if necessary. Raises `ClientError`."""
         self._brokers.require(checked(name))
         with self.turn(name):
@@ -79,7 +79,7 @@ class Tenures:
                         del self._held[next(iter(self._held))]
             return tenure
 
-    def _begin(self, name: str) -> Tenure:
+    def _begin(self, name: str) -> CoordinatorTerm:
         key = TENURES + f"{self._kind}/{name}".encode()
         put, began_at = Put(key, b"%d" % self._brokers.node), 0.0
         revision = self._run(self._map.change, [Compare(key, "version", "=", 0)], [put])
@@ -91,7 +91,7 @@ class Tenures:
             return CodeError(errors.NotCoordinatorError)
 
         guard = Compare(key, "mod_revision", "=", revision)
-        tenure = Tenure(self._map.fenced(guard, deposed), began_at)
+        tenure = CoordinatorTerm(self._map.fenced(guard, deposed), began_at)
         return tenure
 
     def give_up(self, *, everything: bool) -> None:

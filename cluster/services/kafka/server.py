@@ -28,9 +28,9 @@ from cluster.common.files.early_acks import EarlyAcks
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import Door, has_hung_up
+from cluster.external.proxy.listener import Listener, has_hung_up
 from cluster.services.common.activity import Activity
-from cluster.services.common.gateway_process import Port
+from cluster.services.common.gateway_process import GatewayProcess
 from cluster.services.kafka.audit import check_answer, codes_in
 from cluster.services.kafka.backlog import Backlogs
 from cluster.services.kafka.leaders import Leaders
@@ -131,7 +131,7 @@ class _Produced:
 class KafkaServer:
     """See `cluster.services.common.gateway_process.Server`."""
 
-    def __init__(self, port: Port) -> None:
+    def __init__(self, port: GatewayProcess) -> None:
         keep_freed_memory()
         self._port = port
         self._broker = Broker(Admin(port.endpoints, TIMEOUT_S), port.node, port.spec)
@@ -141,7 +141,7 @@ class KafkaServer:
         self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
         self._connections = 0
         self._activity = Activity(port.run_dir, port.node)
-        self._door = Door(
+        self._listener = Listener(
             port.faults,
             Guard(port.run_dir, port.spec.open_to),
             lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve),
@@ -161,7 +161,7 @@ class KafkaServer:
 
     async def start(self, port: int) -> None:
         """Listen. Raises OSError."""
-        await self._door.open(port)
+        await self._listener.open(port)
 
     async def _answer(
         self,

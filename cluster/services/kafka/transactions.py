@@ -20,7 +20,7 @@ from cluster.common.files.timeline import timeline_of
 from cluster.services.kafka.brokers import scaled_ms
 from cluster.services.kafka.commits import Commits
 from cluster.services.kafka.coordinator import Seat
-from cluster.services.kafka.fencing import Tenures
+from cluster.services.kafka.fencing import Fencing
 from cluster.services.kafka.membership import Caller
 from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.wire import CodeError, Fields, code_of, fields_of, holder_of
@@ -49,7 +49,7 @@ class Transactions:
     """
 
     def __init__(self, admin: Admin, topics: Topics, commits: Commits) -> None:
-        self.tenures = Tenures(admin, topics.brokers, "transactions")
+        self.tenures = Fencing(admin, topics.brokers, "transactions")
         self._run = admin.session.run
         self._transactions = admin.transactions.owned_by(
             timeline_of(topics.spec.data_dir), linger_ns=LINGER_NS

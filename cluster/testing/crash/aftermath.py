@@ -16,7 +16,7 @@ from typing import Final
 
 from cluster.external.tracer.disk import Disk
 from cluster.external.tracer.outcomes import Outcome
-from cluster.external.tracer.targeted_fault import Accident, Target
+from cluster.external.tracer.targeted_fault import Target, TargetedFault
 from cluster.external.tracer.tree import remove
 from cluster.testing.crash.checker import Answer, Checker
 from cluster.testing.crash.context import CHECK, Context, Progress
@@ -85,8 +85,10 @@ class Aftermath:
         copy_directory(self._original, scratch.directory)
         disk.forget()
         with self._stdin.opened() as stdin:
-            plan, accident = replace(context.plan, stdin=stdin), Accident(disk, target)
-            return Recorder(plan, scratch, disk, context.seed, accident).run(errors, lambda _: None)
+            plan, targeted_fault = replace(context.plan, stdin=stdin), TargetedFault(disk, target)
+            return Recorder(plan, scratch, disk, context.seed, targeted_fault).run(
+                errors, lambda _: None
+            )
 
     def _search(self, context: Context, recording: Recording, share_max: float) -> bool:
         """Return whether all cuts of a run were checked."""

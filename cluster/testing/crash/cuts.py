@@ -261,8 +261,8 @@ class PowerCuts:
             yield f"covered: a seeded sample until --time-limit, with {_kinds(recording, search)}"
         if search.why_alone:
             yield f"Checks ran one at a time, because {search.why_alone}."
-        elif search.lanes_used > 1:
-            yield f"Up to {search.lanes_used} checks ran at a time."
+        elif search.workers_used > 1:
+            yield f"Up to {search.workers_used} checks ran at a time."
         if recording.has_left_children:
             yield LEFT_CHILDREN
         if (

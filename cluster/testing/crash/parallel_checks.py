@@ -4,10 +4,10 @@ Checks that disturb each other could accuse a right program, or pass a wrong one
 
 - Only a line of the shell runs here, never a function.
 - The check first runs twice under the watcher. A port or an outside file that both runs use would be shared.
-- A lane has another path than the program had. So the files and the output must not contain that path, and nothing
-  lies there while the lanes run.
+- A worker has another path than the program had. So the files and the output must not contain that path, and nothing
+  lies there while the workers run.
 - Only a pass counts. The search repeats every other state alone, at the program's path. If it passes there, the search
-  closes the lanes and discards their passes too.
+  closes the workers and discards their passes too.
 """
 
 from __future__ import annotations
@@ -29,16 +29,16 @@ from cluster.testing.crash.states import Builder, Built, Key, State
 from node.system.machine import usable_cpus
 from wal.common.system.clock import monotonic
 
-LANES_MAX: Final = 8
+WORKERS_MAX: Final = 8
 _NAMES_ITS_PATH: Final = "the program's files or output contain the directory's path"
 
 
-def lane_count() -> int:
+def worker_count() -> int:
     """Return how many checks can run at a time."""
-    return min(LANES_MAX, usable_cpus())
+    return min(WORKERS_MAX, usable_cpus())
 
 
-class _Lane(NamedTuple):
+class _Worker(NamedTuple):
     scratch: Scratch
     builder: Builder
 
@@ -46,14 +46,14 @@ class _Lane(NamedTuple):
         return self.scratch.fileno()
 
 
-class Lanes:
-    """The lanes of one search. None exists before `open`."""
+class ParallelChecks:
+    """The workers of one search. None exists before `open`."""
 
     def __init__(self, line: str, scratch: Scratch, printed: bytes, limit_s: float) -> None:
         """`scratch` is the program's, and `limit_s` the time for one check."""
         self._line, self._scratch, self._printed, self._limit_s = line, scratch, printed, limit_s
         self._path = os.fsencode(scratch.base.name)
-        self._stack, self._lanes = ExitStack(), list[_Lane]()
+        self._stack, self._workers = ExitStack(), list[_Worker]()
         self.refusal = ""
         """Why checks must run one at a time."""
         self.passed: dict[Key, Checked] = {}
@@ -61,16 +61,16 @@ class Lanes:
         """The states that did not pass here."""
 
     def __len__(self) -> int:
-        """Return the number of open lanes."""
-        return len(self._lanes)
+        """Return the number of open workers."""
+        return len(self._workers)
 
     def open(self, control: State, digests: dict[Inode, bytes]) -> None:
-        """Try the check on a state that has passed. Leave the lanes open if it keeps to itself."""
+        """Try the check on a state that has passed. Leave the workers open if it keeps to itself."""
         try:
-            for _ in range(lane_count()):
+            for _ in range(worker_count()):
                 scratch = self._stack.enter_context(Scratch())
                 scratch.scripts = self._scratch.scripts
-                self._lanes.append(_Lane(scratch, Builder(scratch, digests)))
+                self._workers.append(_Worker(scratch, Builder(scratch, digests)))
             reason = self._obstacle(control)
         except OSError as error:
             reason = f"there is no room for more: {error.strerror}"
@@ -80,16 +80,16 @@ class Lanes:
     def close(self, refusal: str = "") -> None:
         """End all checks, and remove the directories."""
         self.refusal = self.refusal or refusal
-        self._lanes.clear()
+        self._workers.clear()
         self._stack.close()
 
     def _obstacle(self, control: State) -> str:
         used = []
-        for lane in self._lanes[:2]:
-            lane.builder.build(control)
-            if self._path in self._printed or lane.builder.holds(self._path):
+        for worker in self._workers[:2]:
+            worker.builder.build(control)
+            if self._path in self._printed or worker.builder.holds(self._path):
                 return _NAMES_ITS_PATH
-            if (names := self._watch(lane.scratch, self._printed[: control.cut.printed])) is None:
+            if (names := self._watch(worker.scratch, self._printed[: control.cut.printed])) is None:
                 return "the check does not pass at another path, or cannot be watched"
             used.append(names)
         shared = used[0] & used[1]
@@ -119,8 +119,8 @@ class Lanes:
         self, states: Sequence[State], known: Container[Key], goes_on: Callable[[], bool]
     ) -> list[Built]:
         """Check the first of these states, up to one that does not pass. Return their identities."""
-        built, free, reason = list[Built](), list(self._lanes), ""
-        running, others = dict[_Lane, tuple[Key, float]](), len(self.others)
+        built, free, reason = list[Built](), list(self._workers), ""
+        running, others = dict[_Worker, tuple[Key, float]](), len(self.others)
         for state in states:
             if not free:
                 free += self._collect(running)
@@ -145,12 +145,12 @@ class Lanes:
             self.close(reason)
         return built
 
-    def _collect(self, running: dict[_Lane, tuple[Key, float]]) -> list[_Lane]:
-        """Wait until a check ends, and return the lanes that are free again."""
-        ready = wait([lane.fileno() for lane in running])
-        ended = [lane for lane in running if lane.fileno() in ready]
-        for lane in ended:
-            (key, began), (ending, lines) = running.pop(lane), lane.scratch.finish()
+    def _collect(self, running: dict[_Worker, tuple[Key, float]]) -> list[_Worker]:
+        """Wait until a check ends, and return the workers that are free again."""
+        ready = wait([worker.fileno() for worker in running])
+        ended = [worker for worker in running if worker.fileno() in ready]
+        for worker in ended:
+            (key, began), (ending, lines) = running.pop(worker), worker.scratch.finish()
             if ending.code == 0 and not ending.problem:
                 seconds = monotonic() - began
                 self.passed[key] = Checked(Answer.PASSED, "exited with 0", lines, seconds)

@@ -28,7 +28,7 @@ from cluster.external.tracer.disk import Disk
 from cluster.external.tracer.pending import Pending
 from cluster.external.tracer.records import Answer, Operation, Question
 from cluster.external.tracer.reuse import Sharing
-from cluster.external.tracer.targeted_fault import Accident, Step
+from cluster.external.tracer.targeted_fault import Step, TargetedFault
 from cluster.external.tracer.tree import remove
 from cluster.testing.crash.plan import Plan
 from cluster.testing.crash.program import LINGER_S, TICK_S, end_program, start_program
@@ -121,10 +121,15 @@ class Recorder:
     """The hook of the watcher, and the loop that waits for the program."""
 
     def __init__(
-        self, plan: Plan, scratch: Scratch, disk: Disk, seed: int, accident: Accident | None = None
+        self,
+        plan: Plan,
+        scratch: Scratch,
+        disk: Disk,
+        seed: int,
+        targeted_fault: TargetedFault | None = None,
     ) -> None:
-        """Remove the cuts of any earlier recording. With an accident, cuts begin when it has struck."""
-        self._accident, self._place = accident, scratch.base / "cuts"
+        """Remove the cuts of any earlier recording. With a targeted fault, cuts begin when it has struck."""
+        self._targeted_fault, self._place = targeted_fault, scratch.base / "cuts"
         remove(self._place)
         self._place.mkdir()
         self._plan, self._scratch, self._disk = plan, scratch, disk
@@ -143,7 +148,7 @@ class Recorder:
         """Run the program for at most half of the time limit. Raises `UsageError` and `DoubtError`."""
         recording, words = self._recording, self._scratch.scripts.in_words(self._plan.command)
         self._disk.hook = self._before
-        if self._accident is not None:
+        if self._targeted_fault is not None:
             self._disk.let_decide(self._decide)
         self._output, far = os.pipe()
         os.set_blocking(self._output, False)
@@ -205,7 +210,7 @@ class Recorder:
         if position < TRACED_MAX:
             recording.trace.append(Traced(operation, printed))
         kind = self._kinds.of_next(operation)
-        if self._accident is not None and not recording.struck:
+        if self._targeted_fault is not None and not recording.struck:
             recording.last_operation_s = began - self._began
             return
         recording.cuts_possible += 1
@@ -221,9 +226,9 @@ class Recorder:
         recording.last_operation_s = monotonic() - self._began
 
     def _decide(self, question: Question) -> Answer:
-        assert self._accident is not None
+        assert self._targeted_fault is not None
         recording, operation = self._recording, question.operation
-        answer = self._accident.decide(question)
+        answer = self._targeted_fault.decide(question)
         if (step := Step(operation, answer.error, answer.room)).is_struck:
             recording.struck.append(step)
         if step.error:

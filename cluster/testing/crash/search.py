@@ -17,7 +17,7 @@ from cluster.external.tracer.outcomes import Model, Outcome
 from cluster.external.tracer.records import DATA_KINDS, Inode
 from cluster.testing.crash.checker import Answer, Checked, Checker
 from cluster.testing.crash.outcomes import damaged, extremes, proposed, smaller
-from cluster.testing.crash.parallel_checks import Lanes, lane_count
+from cluster.testing.crash.parallel_checks import ParallelChecks, worker_count
 from cluster.testing.crash.recording import Cut
 from cluster.testing.crash.scratch import Scratch
 from cluster.testing.crash.states import Builder, Built, Key, State
@@ -31,7 +31,7 @@ _OUTCOMES_AFTER_FAILURE: Final = 1_000
 ALONE_S: Final = 5.0
 """After checks have taken so long, the search tries to run several at a time."""
 _BATCH: Final = 16
-"""States for each lane, after which the lanes wait for each other."""
+"""States for each worker, after which the workers wait for each other."""
 _EARLIER_MAX: Final = 20
 """A failure is tried at so many of the first cuts after its oldest loss."""
 CONFIRMATIONS: Final = 4
@@ -112,9 +112,9 @@ class Search:
         self._builder = Builder(scratch, self._digests)
         self._cuts: Sequence[Cut] = ()
         self._built: dict[tuple[int, Outcome], Built] = {}
-        """The states that the lanes have just built, by the position of the cut and the outcome."""
+        """The states that the workers have just built, by the position of the cut and the outcome."""
         self._checking_s = 0.0
-        self.lanes_used, self.why_alone = 1, ""
+        self.workers_used, self.why_alone = 1, ""
         self.limit_s = limit_s
         self._known: dict[Key, Checked] = {}
         self.has_lost_something = False
@@ -159,17 +159,17 @@ class Search:
     ) -> bool:
         """Check states while `goes_on(share_done)` says so. Return whether all were checked."""
         self._cuts, queue = cuts, _Queue(cuts, model, seed)
-        if (line := self.checker.line) is None or lane_count() == 1:
+        if (line := self.checker.line) is None or worker_count() == 1:
             return self._explore(queue, queue.states, goes_on)
-        with closing(Lanes(line, self._scratch, self._printed, self.limit_s)) as lanes:
-            states = self._through(lanes, queue.states, lambda: goes_on(queue.share_done))
+        with closing(ParallelChecks(line, self._scratch, self._printed, self.limit_s)) as workers:
+            states = self._through(workers, queue.states, lambda: goes_on(queue.share_done))
             is_done = self._explore(queue, states, goes_on)
         self._built.clear()
-        self.why_alone = lanes.refusal
-        if not self._is_disturbed(lanes):
+        self.why_alone = workers.refusal
+        if not self._is_disturbed(workers):
             return is_done
-        self.lanes_used, self.why_alone = 1, "they disturbed each other"
-        self._known = {key: x for key, x in self._known.items() if key not in lanes.passed}
+        self.workers_used, self.why_alone = 1, "they disturbed each other"
+        self._known = {key: x for key, x in self._known.items() if key not in workers.passed}
         self.answers, self.has_lost_something = {}, False  # failures were found alone, and stay
         queue = _Queue(cuts, model, seed)
         return self._explore(queue, queue.states, goes_on)
@@ -193,30 +193,32 @@ class Search:
         return True
 
     def _through(
-        self, lanes: Lanes, states: Iterator[State], goes_on: Callable[[], bool]
+        self, workers: ParallelChecks, states: Iterator[State], goes_on: Callable[[], bool]
     ) -> Iterator[State]:
-        """Yield the same states. Once that pays, the lanes check them first, so that most are known."""
+        """Yield the same states. Once that pays, the workers check them first, so that most are known."""
         waiting = list[State]()
-        while waiting := waiting or list(islice(states, _BATCH * len(lanes) or 1)):
-            if not lanes and not lanes.refusal and self._checking_s >= ALONE_S and goes_on():
+        while waiting := waiting or list(islice(states, _BATCH * len(workers) or 1)):
+            if not workers and not workers.refusal and self._checking_s >= ALONE_S and goes_on():
                 self._builder.clear()
-                lanes.open(State(self._cuts[-1], Outcome()), self._digests)
+                workers.open(State(self._cuts[-1], Outcome()), self._digests)
             built = list[Built]()
-            if lanes:
-                self.lanes_used = len(lanes)
+            if workers:
+                self.workers_used = len(workers)
                 self._builder.clear()
-                built = lanes.check(waiting, self._known, goes_on)
-                self._known |= {x.key: lanes.passed[x.key] for x in built if x.key in lanes.passed}
+                built = workers.check(waiting, self._known, goes_on)
+                self._known |= {
+                    x.key: workers.passed[x.key] for x in built if x.key in workers.passed
+                }
                 places = ((state.cut.position, state.outcome) for state in waiting)
                 self._built = dict(zip(places, built, strict=False))
             yield from waiting[: len(built) or 1]
             del waiting[: len(built) or 1]
-            if self._is_disturbed(lanes):
+            if self._is_disturbed(workers):
                 return
 
-    def _is_disturbed(self, lanes: Lanes) -> bool:
-        """Tell whether a state has passed alone, but not in a lane."""
-        alone = (self._known[key] for key in lanes.others if key in self._known)
+    def _is_disturbed(self, workers: ParallelChecks) -> bool:
+        """Tell whether a state has passed alone, but not in a worker."""
+        alone = (self._known[key] for key in workers.others if key in self._known)
         return any(checked.answer is Answer.PASSED for checked in alone)
 
     def _visit(self, state: State) -> Failure:

@@ -15,7 +15,7 @@ from cluster.external.tracer import outside, tree
 from cluster.external.tracer.control_block import DoubtError, Figures
 from cluster.external.tracer.disk import Disk
 from cluster.external.tracer.space import written_parts
-from cluster.external.tracer.targeted_fault import Accident, Step, Target
+from cluster.external.tracer.targeted_fault import Step, Target, TargetedFault
 from cluster.testing.chaos.command.judges import describe
 from cluster.testing.chaos.command.orders import Ending
 from cluster.testing.crash.program import LINGER_S, TICK_S, end_program, start_program
@@ -116,10 +116,10 @@ class Trials(Closing):
         self.restore(self.original)
         self.errors.write_bytes(b"")
         disk.forget()
-        accident = Accident(disk, target)
-        disk.let_decide(accident.decide)
+        targeted_fault = TargetedFault(disk, target)
+        disk.let_decide(targeted_fault.decide)
         with contextlib.ExitStack() as stack:  # it runs from the last line to the first
-            stack.callback(accident.end)
+            stack.callback(targeted_fault.end)
             output, far = os.pipe()
             stack.callback(os.close, output)
             stdin = stack.enter_context(self._stdin.opened())
@@ -135,7 +135,7 @@ class Trials(Closing):
         if doubt := (figures := disk.figures()).doubt:
             raise DoubtError(doubt)
         return Trial(
-            target, accident.steps, accident.began, accident.has_dropped, code, seconds, printed,
+            target, targeted_fault.steps, targeted_fault.began, targeted_fault.has_dropped, code, seconds, printed,
             last_lines_of(self.errors), figures, has_left_children,
         )  # fmt: skip
 

@@ -25,7 +25,7 @@ def stable_words(line: str) -> list[str]:
     return [x for x in re.split(r'[\s",{}]+', line) if x and not re.search(r"[\d/]", x)]
 
 
-def last_words(result: RunResult, finding: Finding) -> str:
+def crash_signature(result: RunResult, finding: Finding) -> str:
     """Return the last error in the output of the node that crashed; empty if there is none."""
     evidence, at_s = result.evidence, finding.at_s
     crashes = [x for x in evidence.events if x.kind == "crashed"]

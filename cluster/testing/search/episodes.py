@@ -22,10 +22,10 @@ from cluster.testing.search.ingredients import (
     ENDING,
     FAULTS,
     FOLLOWER,
-    HEIR,
     LASTING,
     LEADER,
     MAJORITY,
+    NEXT_LEADER,
     RESTARTED,
     ROLES,
     SNAPSHOT,
@@ -146,7 +146,7 @@ class Timeline:
             self._keep_away(f"node kill {self._one()}", 0.5, f"node start {AWAY}")
         elif aim == SNAPSHOT:
             self._keep_away(f"net partition {self._one()}", _GIVE_UP_S, f"net heal {AWAY}")
-        elif aim == HEIR:  # only the other follower has the newest writes
+        elif aim == NEXT_LEADER:  # only the other follower has the newest writes
             self._add(do=f"net partition follower --for {_ABSENCE_S}s", name=AWAY)
             self.at_s += _ABSENCE_S - 0.2
             self._add(do=f"node kill leader --for {seconds + 1}s", name="old")

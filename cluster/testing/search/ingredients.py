@@ -44,7 +44,7 @@ ALL: Final = "all nodes"
 RESTARTED: Final = "a node that has just restarted"
 BEHIND: Final = "a node that catches up"
 SNAPSHOT: Final = "a node that needs a snapshot"
-HEIR: Final = "the only node that can lead next"
+NEXT_LEADER: Final = "the only node that can lead next"
 TAIL: Final = "a new leader with an uncommitted tail"
 DEPOSED: Final = "the leader until it is deposed"
 
@@ -66,7 +66,7 @@ def aims_of(kind: str, nodes: int, excluded: Container[str], *, has_roles: bool)
         RESTARTED: may_kill,
         BEHIND: may_cut,
         SNAPSHOT: may_cut,
-        HEIR: has_roles and may_kill and may_cut and nodes == 3,
+        NEXT_LEADER: has_roles and may_kill and may_cut and nodes == 3,
         TAIL: has_roles and may_kill and may_cut and "one-way link" not in excluded,
         DEPOSED: has_roles and nodes > 2 and kind in ("pause", "partition"),
     }

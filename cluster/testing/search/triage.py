@@ -16,7 +16,7 @@ from cluster.testing.chaos.report.result import RunResult, judge_directory
 from cluster.testing.check.budget import Budget
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.search import failures
-from cluster.testing.search.crash_signature import last_words
+from cluster.testing.search.crash_signature import crash_signature
 from cluster.testing.search.draw import Drawn
 from cluster.testing.search.ingredients import WORKLOAD, Episode
 from cluster.testing.search.recording import Recorder
@@ -132,7 +132,7 @@ class Triage:
         self, drawn: Drawn, result: RunResult, finding: Finding, suspects: Sequence[Episode]
     ) -> None:
         lines = [x.splitlines()[0] for x in finding.lines[:_LINES_MAX] if x and x != finding.reason]
-        if said := last_words(result, finding):
+        if said := crash_signature(result, finding):
             lines = [said]
         failure = Failure(
             symptom=_symptom(result, finding),
@@ -306,7 +306,7 @@ def _shrink_note(result: RunResult) -> str:
 
 
 def _symptom(result: RunResult, finding: Finding) -> str:
-    return failures.symptom_of(finding, last_words(result, finding))
+    return failures.symptom_of(finding, crash_signature(result, finding))
 
 
 def _line(finding: Finding) -> str:

@@ -219,7 +219,7 @@ def frame_of_node(node: SimNode, life: Life, at_ns: int) -> NodeFrame:
             group_row(group, now, now - uptime_ns) for group in node.multi.groups.values()
         ),
         wal=wal_snapshot(node.store),
-        links=links(node.multi.pulse, now),
+        links=links(node.multi.detector, now),
         writes=writes_snapshot(node.multi.meter),
         lag=own_lag(node.multi, now),
         hardware=node.hardware_use(),

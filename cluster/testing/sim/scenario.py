@@ -41,7 +41,7 @@ from cluster.emulator.status.messages import MessageRecord
 from cluster.emulator.status.selectors import select
 from cluster.testing.chaos.evidence.attempts import Attempt, attempts_of
 from cluster.testing.chaos.evidence.record import HISTORY, SAMPLE_S, SIMULATED, Evidence, Scope
-from cluster.testing.chaos.play.extra_faults import Overtime
+from cluster.testing.chaos.play.extra_faults import ExtraFaults
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.testing.chaos.play.stepped import SteppedSystem
 from cluster.testing.chaos.report.files import conclude
@@ -284,7 +284,7 @@ class _ScenarioWorld(NotingWorld):
             self._tick()
         for _ in player.play():
             self._tick()
-        for _ in Overtime(player, self._attempts, system.faults, self._calm).play():
+        for _ in ExtraFaults(player, self._attempts, system.faults, self._calm).play():
             self._tick()
         is_calm = self._calm()
         evidence.seconds = heap.now / SECOND

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.common.exits import UsageError
-from cluster.emulator.status.catch_up import WayBack, progress_text
+from cluster.emulator.status.catch_up import CatchUp, progress_text
 from cluster.emulator.status.expected_catch_up import parse_return
 from cluster.emulator.status.figures import amplification, figures_of, return_lines
 from cluster.emulator.status.knobs import Knobs, LoadFigures
@@ -30,7 +30,7 @@ PHASES = (
     ReturnPhase("fetching snapshot", 250_000_000, 12_000_000),
     ReturnPhase("fetching entries", 1_000_000_000, 3_000_000, 3_100),
 )
-DONE = WayBack(3, START_MS, PHASES, snapshots=1)
+DONE = CatchUp(3, START_MS, PHASES, snapshots=1)
 TOLD = "n3 caught up in 1.4 s: a snapshot of 12 MB and 3,100 entries"
 
 

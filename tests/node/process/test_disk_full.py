@@ -9,7 +9,7 @@ def test_engines_shrink_one_per_turn_and_not_during_a_snapshot(monkeypatch):
     monkeypatch.setattr(disk_full, "is_blocked", lambda _: False)
     engines = [Mock(shrink=Mock(side_effect=[True, False, False])) for _ in range(2)]
     node = Mock(groups=[Mock(is_loading=False)] * 2)
-    watcher = disk_full.Relief(node, Mock(), Mock(), engines)
+    watcher = disk_full.DiskFullRecovery(node, Mock(), Mock(), engines)
 
     def tries(now, *, full=True, writing=False):
         node.disk_full, node.compactor.writing = full, writing

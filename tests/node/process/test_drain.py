@@ -72,7 +72,7 @@ def test_the_time_is_limited(three):
     leader = three[1]
     assert not is_over(three, drain)
     for peer in (2, 3):  # they are alive, but the messages of the transfer are lost
-        leader.multi.pulse.contacts[NodeId(peer)] = leader.clock.now + DRAIN_NS_MAX
+        leader.multi.detector.contacts[NodeId(peer)] = leader.clock.now + DRAIN_NS_MAX
     leader.clock.now += DRAIN_NS_MAX - 1
     assert not is_over(three, drain)
     leader.clock.now += 1

@@ -264,7 +264,7 @@ def test_a_node_that_returns_within_a_heartbeat_of_its_removal_may_lead():
 
 
 @pytest.mark.parametrize("obstacle", ["all lag a little", "one declines", "one gets no offer"])
-def test_a_leader_that_must_leave_finds_an_heir_without_an_election_timeout(obstacle):
+def test_a_leader_that_must_leave_finds_an_next_leader_without_an_election_timeout(obstacle):
     cluster = working_cluster(timers_only=True)
     if obstacle == "one gets no offer":
         cluster.loses = lambda x: type(x) is TimeoutNow and x.to == 2

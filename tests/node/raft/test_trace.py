@@ -3,14 +3,14 @@
 import pytest
 
 from node.raft.types import FOREVER
-from node.tracing.messages import BATCH_MAX, FREQUENT_MAX, NOTES_MAX, MessageRing
+from node.tracing.messages import BATCH_MAX, FREQUENT_MAX, NOTES_MAX, MessageTrace
 from tests.node.raft.kit import START
 from tests.node.raft.letters import ack, append, heartbeat, pre_vote, refusal, vote
 from tests.node.raft.lone import make_node
 
 
 def notes_after(*messages, **state):
-    node, ring = make_node(**state), MessageRing(lambda: 0)
+    node, ring = make_node(**state), MessageTrace(lambda: 0)
     node.core.remark_in(ring.remarks)
     for message in messages:
         node.core.step(message, START)
@@ -59,7 +59,7 @@ def test_discarded_entries_are_counted_by_term():
 
 def test_frequent_messages_are_noted_only_during_a_lease():
     now = [0]
-    ring = MessageRing(lambda: now[0])
+    ring = MessageTrace(lambda: now[0])
     messages = [heartbeat((1, 2), 1), ack((1, 2), 1, 1), refusal((1, 2), 1, 1), vote((1, 2), 1)]
     assert list(ring.chosen(messages)) == messages[2:]
     ring.watch(10)
@@ -70,7 +70,7 @@ def test_frequent_messages_are_noted_only_during_a_lease():
 
 
 def test_a_full_ring_prefers_rare_messages_and_counts_the_rest():
-    ring = MessageRing(lambda: 0)
+    ring = MessageTrace(lambda: 0)
     ring.watch(10)
     for _ in range(FREQUENT_MAX + 7):
         ring.sent(heartbeat((1, 2), 1))

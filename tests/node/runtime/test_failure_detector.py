@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import pytest
 
 from node.raft.types import FOREVER, GroupId, NodeId, Role, Term
-from node.runtime.failure_detector import Pulse
+from node.runtime.failure_detector import FailureDetector
 from node.wire.messages import NodeBeat
 from tests.node.rig import MS, Node
 
@@ -16,15 +16,15 @@ LOOK = 250 * MS
 
 
 class Rig:
-    """Node 1 of three with two groups, whose pulse the test feels by hand."""
+    """Node 1 of three with two groups, whose failure detector the test feels by hand."""
 
     def __init__(self, voters: int = 3) -> None:
         self.node = Node(1, voters=voters, groups=2)
-        self.pulse: Pulse = self.node.multi.pulse
+        self.detector: FailureDetector = self.node.multi.detector
         self.now = self.node.clock.now
 
     def hear(self, *peers: int) -> list[bool]:
-        return [self.pulse.heard(NodeId(peer), self.now) for peer in peers]
+        return [self.detector.heard(NodeId(peer), self.now) for peer in peers]
 
     def quiesce(self, *groups: int, leader: int) -> None:
         """Let groups be quiescent under a leader."""
@@ -41,19 +41,19 @@ class Rig:
 
     def note_quiescent(self, *groups: int) -> list[GroupId]:
         touched = {GroupId(number): self.node.multi.groups[GroupId(number)] for number in groups}
-        return self.pulse.note_quiescent(touched, self.now)
+        return self.detector.note_quiescent(touched, self.now)
 
     def beats(self) -> list[tuple[int, bool]]:
         """Return who is sent a beat now, and whether it is asked for one."""
-        return [(beat.to, beat.ack) for beat in self.pulse.beats(self.now)]
+        return [(beat.to, beat.ack) for beat in self.detector.beats(self.now)]
 
     def judge(self) -> list[int]:
-        woken = self.pulse.judge(self.now)
+        woken = self.detector.judge(self.now)
         return [group.core.config.group for group in woken]
 
     def turn(self, lags: Iterable[int]) -> list[tuple[int, int]]:
         """Let turns of these lags pass; return the timeouts that came of it."""
-        changes = [self.pulse.turned(lag, self.now) for lag in lags]
+        changes = [self.detector.turned(lag, self.now) for lag in lags]
         return [(found.low, found.high) for found in changes if found is not None]
 
 
@@ -100,7 +100,7 @@ def test_a_group_that_joins_those_at_rest_moves_no_beat(rig):
     rig.now += INTERVAL // 2
     rig.quiesce(1, leader=1)
     assert rig.beats() == []
-    assert rig.pulse.next_deadline == rig.now + INTERVAL // 2
+    assert rig.detector.next_deadline == rig.now + INTERVAL // 2
 
 
 def test_a_beat_asks_for_an_answer_only_after_a_silence(rig):
@@ -115,7 +115,7 @@ def test_a_beat_asks_for_an_answer_only_after_a_silence(rig):
 
 def test_a_beat_that_asks_is_answered_once_and_one_that_does_not_is_not(rig):
     for ack in (True, False):
-        rig.pulse.asked(NodeBeat(GroupId(0), NodeId(3), NodeId(1), Term(0), ack))
+        rig.detector.asked(NodeBeat(GroupId(0), NodeId(3), NodeId(1), Term(0), ack))
         assert rig.beats() == ([(3, False)] if ack else [])
         assert rig.beats() == []
 
@@ -124,7 +124,7 @@ def test_a_node_without_peers_sends_no_beats():
     rig = Rig(1)
     rig.quiesce(0, 1, leader=1)
     assert rig.beats() == []
-    assert rig.pulse.next_deadline == FOREVER
+    assert rig.detector.next_deadline == FOREVER
 
 
 # ---- contacts ------------------------------------------------------------------------------------
@@ -146,10 +146,10 @@ def test_the_groups_of_a_silent_leader_wake_and_no_others(rig):
     rig.hear(3)
     assert rig.judge() == []
     rig.now += 1
-    assert rig.pulse.next_deadline <= rig.now
+    assert rig.detector.next_deadline <= rig.now
     assert rig.judge() == [0]
-    assert list(rig.pulse.quiescent) == [1]
-    assert rig.pulse.next_deadline == rig.now - 1 + LOW
+    assert list(rig.detector.quiescent) == [1]
+    assert rig.detector.next_deadline == rig.now - 1 + LOW
 
 
 def test_every_frame_of_the_leaders_node_puts_the_judgement_off(rig):
@@ -158,7 +158,7 @@ def test_every_frame_of_the_leaders_node_puts_the_judgement_off(rig):
         rig.now += LOW - 1
         assert rig.judge() == []
         rig.hear(2)
-        assert rig.pulse.next_deadline == rig.now + LOW
+        assert rig.detector.next_deadline == rig.now + LOW
 
 
 def test_a_node_that_leads_looks_for_its_quorum_once_per_timeout(rig):
@@ -179,7 +179,7 @@ def test_a_leader_without_contact_steps_down_in_all_its_quiescent_groups(rig):
     assert rig.judge() == [0, 1]
     roles = {group.core.role for group in rig.node.multi.groups.values()}
     assert roles == {Role.FOLLOWER}
-    assert rig.pulse.next_deadline == FOREVER
+    assert rig.detector.next_deadline == FOREVER
 
 
 def test_a_group_that_rests_and_has_nothing_to_apply_needs_no_turns(rig):
@@ -190,11 +190,11 @@ def test_a_group_that_rests_and_has_nothing_to_apply_needs_no_turns(rig):
 def test_a_node_that_slept_gives_its_peers_that_time_but_no_more_than_a_timeout(rig):
     rig.quiesce(0, leader=2)
     rig.now += 400 * MS
-    rig.pulse.forgive(300 * MS, rig.now)
-    assert rig.pulse.contacts[NodeId(2)] == rig.now - 250 * MS
+    rig.detector.forgive(300 * MS, rig.now)
+    assert rig.detector.contacts[NodeId(2)] == rig.now - 250 * MS
     rig.hear(3)
-    rig.pulse.forgive(300 * MS, rig.now)
-    assert rig.pulse.contacts[NodeId(3)] == rig.now, "never ahead of the clock"
+    rig.detector.forgive(300 * MS, rig.now)
+    assert rig.detector.contacts[NodeId(3)] == rig.now, "never ahead of the clock"
 
 
 def test_a_node_that_is_always_late_notices_a_silent_leader_all_the_same(rig):
@@ -203,7 +203,7 @@ def test_a_node_that_is_always_late_notices_a_silent_leader_all_the_same(rig):
     woken: list[int] = []
     for _ in range(20):
         rig.now += 30 * MS
-        rig.pulse.forgive(30 * MS, rig.now)
+        rig.detector.forgive(30 * MS, rig.now)
         woken += rig.judge()
     assert woken == [0]
 
@@ -212,8 +212,8 @@ def test_lateness_is_subtracted_again_after_each_contact(rig):
     for _ in range(3):
         rig.hear(2)
         rig.now += 100 * MS
-        rig.pulse.forgive(40 * MS, rig.now)
-        assert rig.pulse.contacts[NodeId(2)] == rig.now - 60 * MS
+        rig.detector.forgive(40 * MS, rig.now)
+        assert rig.detector.contacts[NodeId(2)] == rig.now - 60 * MS
 
 
 # ---- lag -----------------------------------------------------------------------------------------
@@ -241,7 +241,7 @@ def test_a_loop_that_lags_stretches_the_timeouts_and_a_quiet_one_restores_them(r
             rig.now += LOOK
             changes += rig.turn([lag] * 64)
     assert changes == [(LOW * 2, HIGH * 2), (LOW, HIGH)]
-    assert (rig.pulse.timeouts.low, rig.pulse.stalls.lag_p99_ns) == (LOW, 0)
+    assert (rig.detector.timeouts.low, rig.detector.stalls.lag_p99_ns) == (LOW, 0)
 
 
 def test_the_timeouts_follow_at_most_four_times_a_second(rig):
@@ -255,5 +255,5 @@ def test_the_timeouts_follow_at_most_four_times_a_second(rig):
 
 def test_turns_beyond_half_a_timeout_are_counted_as_stalls(rig):
     rig.turn([LOW // 2, LOW // 2 + 1, 900 * MS, 80 * MS, 1])
-    stalls = rig.pulse.stalls
+    stalls = rig.detector.stalls
     assert (stalls.count, stalls.longest_ns, stalls.last_ns) == (3, 900 * MS, 80 * MS)

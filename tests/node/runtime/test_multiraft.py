@@ -10,7 +10,7 @@ import node.storage.store
 from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.raft.messages import Append, AppendReply, Heartbeat, PreVote, Vote
 from node.raft.types import FOREVER, GroupId, Index, NodeId, Role, Term
-from node.tracing.messages import MessageRing
+from node.tracing.messages import MessageTrace
 from node.wire.client import DlogRequest, Status, decode_reply
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, batch_of, over_the_wire, write_of
 from tests.wal.support import Refusal
@@ -91,7 +91,7 @@ def test_a_leader_awaits_its_disk_once_a_follower_has_answered(three):
 
 
 def test_a_leader_awaits_its_disk_while_somebody_watches_its_messages(three):
-    ring = MessageRing(three[1].clock.now_ns)
+    ring = MessageTrace(three[1].clock.now_ns)
     ring.watch_always(always=True)
     three[1].multi.note_in(ring)
     put_under_way(three)
@@ -433,10 +433,10 @@ def test_a_request_for_a_log_after_a_pause_is_not_a_stall(follower):
     follower.clock.now += 100 * MS
     multi.take_request(DlogRequest(1, b"", []))
     follower.turn()
-    assert multi.pulse.stalls.count == 0
+    assert multi.detector.stalls.count == 0
     follower.clock.now = multi.next_deadline + 90 * MS
     follower.turn()
-    assert (multi.pulse.stalls.count, multi.pulse.stalls.last_ns) == (1, 90 * MS)
+    assert (multi.detector.stalls.count, multi.detector.stalls.last_ns) == (1, 90 * MS)
 
 
 @pytest.mark.parametrize(("free", "noticed_ms"), [(1 << 30, 1), (100 << 30, 20)])

@@ -131,7 +131,7 @@ def test_a_peer_that_returns_wakes_only_the_groups_that_this_node_leads(town):
     led = {group for group in town.groups if town.leader(group) == 1}
     beat = NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), False)
     assert of_groups(node.turn(beat)) == set(), "it was never away"
-    node.multi.pulse.contacts[NodeId(2)] -= 301 * MS
+    node.multi.detector.contacts[NodeId(2)] -= 301 * MS
     assert of_groups(node.turn(beat)) == led
 
 

@@ -61,7 +61,7 @@ def test_one_write_to_one_follower_ends_the_pause_for_all(groups):
 def test_a_killed_leader_is_replaced_and_counts_as_dead_at_once(groups):
     town = dozing(groups)
     town.kill(dead := town.leader(0), noticed=True)
-    assert not any(NodeId(dead) in node.multi.pulse.alive(town.now) for node in town.nodes())
+    assert not any(NodeId(dead) in node.multi.detector.alive(town.now) for node in town.nodes())
     town.run(40 * MS)
     assert town.leader(0)
 
@@ -87,7 +87,7 @@ def test_a_fault_of_one_link_keeps_all_nodes_alert_until_it_ends():
 
 def test_a_late_turn_does_not_take_a_pause_for_silence():
     town = dozing(1)
-    follower(town).multi.pulse.forgive(50 * MS, town.now)
+    follower(town).multi.detector.forgive(50 * MS, town.now)
     town.run(2 * DOZE_NS)
     assert of_groups(town.take_sent()) == set()
 
@@ -99,7 +99,7 @@ def test_while_one_follower_is_watched_the_leader_does_not_doze():
         watched.multi.is_in_use = True
         watched.turn()
         town.run(BEAT)
-        assert watched.multi.pulse.contacts[town.leader(0)] < town.now + DOZE_NS
+        assert watched.multi.detector.contacts[town.leader(0)] < town.now + DOZE_NS
     beats = [x for x in town.take_sent() if (x.sender, x.to) == (town.leader(0), watched.number)]
     assert len(beats) >= 75
 

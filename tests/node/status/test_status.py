@@ -67,36 +67,36 @@ def test_a_candidate_reports_its_votes(three):
 
 
 def test_a_round_trip_is_measured_from_the_question_to_its_answer(three):
-    pulse = three.nodes[1].multi.pulse
+    detector = three.nodes[1].multi.detector
     head = (GROUP, NodeId(1), NodeId(2), Term(1))
     back = (GROUP, NodeId(2), NodeId(1), Term(1))
     now = three.nodes[1].clock.now + 10_000 * MS
-    pulse.heard(NodeId(2), now)
-    pulse.asks([Heartbeat(*head, Index(0), 0)], now)
-    pulse.answered(NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), True), now + MS)
-    assert pulse.round_trip(NodeId(2), now + MS) != MS, "a question is no answer"
-    pulse.answered(HeartbeatReply(*back, 0, Index(0)), now + 3 * MS)
-    assert pulse.round_trip(NodeId(2), now + 3 * MS) == 3 * MS
-    pulse.answered(HeartbeatReply(*back, 0, Index(0)), now + 9 * MS)
-    assert pulse.round_trip(NodeId(2), now + 9 * MS) == 3 * MS, "nothing was asked since"
-    pulse.asks([NodeBeat(GroupId(0), NodeId(1), NodeId(2), Term(0), True)], now + 10 * MS)
-    pulse.answered(NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), False), now + 12 * MS)
-    assert pulse.round_trip(NodeId(2), now + 12 * MS) == 2 * MS
+    detector.heard(NodeId(2), now)
+    detector.asks([Heartbeat(*head, Index(0), 0)], now)
+    detector.answered(NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), True), now + MS)
+    assert detector.round_trip(NodeId(2), now + MS) != MS, "a question is no answer"
+    detector.answered(HeartbeatReply(*back, 0, Index(0)), now + 3 * MS)
+    assert detector.round_trip(NodeId(2), now + 3 * MS) == 3 * MS
+    detector.answered(HeartbeatReply(*back, 0, Index(0)), now + 9 * MS)
+    assert detector.round_trip(NodeId(2), now + 9 * MS) == 3 * MS, "nothing was asked since"
+    detector.asks([NodeBeat(GroupId(0), NodeId(1), NodeId(2), Term(0), True)], now + 10 * MS)
+    detector.answered(NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), False), now + 12 * MS)
+    assert detector.round_trip(NodeId(2), now + 12 * MS) == 2 * MS
 
 
 def test_a_round_trip_that_is_not_measured_any_more_becomes_unknown(three):
     """A leader that was paused follows after it: it asks nobody, and must not tell old times."""
-    pulse = three.nodes[1].multi.pulse
+    detector = three.nodes[1].multi.detector
     now = three.nodes[1].clock.now + 10_000 * MS
 
     def measure(at):
-        pulse.heard(NodeId(2), at)
-        pulse.asks([Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)], at)
+        detector.heard(NodeId(2), at)
+        detector.asks([Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)], at)
         reply = HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0))
-        pulse.answered(reply, at + MS)
+        detector.answered(reply, at + MS)
 
     def told(at):
-        return {link.node: link.rtt_ns for link in links(pulse, at)}[2]
+        return {link.node: link.rtt_ns for link in links(detector, at)}[2]
 
     measure(now)
     assert told(now + 500 * MS) == MS
@@ -107,22 +107,22 @@ def test_a_round_trip_that_is_not_measured_any_more_becomes_unknown(three):
 
 def test_a_peer_that_was_dead_does_not_answer_late(three):
     """What was asked while it was dead never reached it."""
-    pulse = three.nodes[1].multi.pulse
+    detector = three.nodes[1].multi.detector
     head = (GROUP, NodeId(1), NodeId(2), Term(1))
     now = three.nodes[1].clock.now + 10_000 * MS
-    pulse.heard(NodeId(2), now)
-    pulse.asks([Heartbeat(*head, Index(0), 0)], now)
+    detector.heard(NodeId(2), now)
+    detector.asks([Heartbeat(*head, Index(0), 0)], now)
     later = now + 60_000 * MS
-    assert pulse.heard(NodeId(2), later)
-    pulse.answered(HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0)), later)
-    assert pulse.round_trip(NodeId(2), later) is None
+    assert detector.heard(NodeId(2), later)
+    detector.answered(HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0)), later)
+    assert detector.round_trip(NodeId(2), later) is None
 
 
 def test_links_tell_silence_and_what_is_unknown_is_minus_one():
     node = Node(1, voters=3)
     now = node.clock.now
-    node.multi.pulse.heard(NodeId(3), now)
-    two, third = links(node.multi.pulse, now + 5)
+    node.multi.detector.heard(NodeId(3), now)
+    two, third = links(node.multi.detector, now + 5)
     assert (two.node, two.heard_ago_ns, two.rtt_ns) == (2, -1, -1)
     assert (third.node, third.heard_ago_ns, third.rtt_ns) == (3, 5, -1)
 
@@ -133,7 +133,7 @@ def test_a_cluster_measures_its_links_by_itself(three):
             node.clock.now += 10 * MS
         three.settle()
     one = three.nodes[1]
-    assert all(link.rtt_ns >= 0 for link in links(one.multi.pulse, one.clock.now))
+    assert all(link.rtt_ns >= 0 for link in links(one.multi.detector, one.clock.now))
 
 
 # --- how it travels -------------------------------------------------------------------
@@ -250,13 +250,13 @@ def test_the_status_of_1024_quiescent_groups_is_looked_at_once_and_bounded_in_si
 
 
 def test_on_a_slow_network_a_reply_is_not_matched_to_the_next_heartbeat(three):
-    pulse = three.nodes[1].multi.pulse
-    pulse.round_trip_ns_min = 50 * MS
+    detector = three.nodes[1].multi.detector
+    detector.round_trip_ns_min = 50 * MS
     now = three.nodes[1].clock.now + 10_000 * MS
-    pulse.heard(NodeId(2), now)
+    detector.heard(NodeId(2), now)
     for at in range(now, now + 300 * MS, 50 * MS):
-        pulse.asks([Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)], at)
+        detector.asks([Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)], at)
         if at > now:  # the reply to the heartbeat before
             reply = HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0))
-            pulse.answered(reply, at + MS)
-            assert pulse.round_trip(NodeId(2), at + MS) == 51 * MS
+            detector.answered(reply, at + MS)
+            assert detector.round_trip(NodeId(2), at + MS) == 51 * MS

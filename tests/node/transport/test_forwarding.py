@@ -11,7 +11,7 @@ from node.limits import PEER_FRAME_BYTES_MAX
 from node.raft.types import FOREVER
 from node.transport import forwarding
 from node.transport.faulty import FaultyLinks, with_flipped_bit
-from node.transport.forwarding import RelayingLane
+from node.transport.forwarding import ForwardingLane
 from node.transport.sockets import bind_router, receive_parts
 from node.wire.client import (
     TARGET,
@@ -46,7 +46,7 @@ class Node:
 
     def restart(self, life):
         self.me = Sender(CLUSTER, self.number, life)
-        self.lane = RelayingLane(self.socket, self.me, self, lambda _: self)
+        self.lane = ForwardingLane(self.socket, self.me, self, lambda _: self)
 
     def is_crossing(self, _peer, _flow):
         return False

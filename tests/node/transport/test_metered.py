@@ -6,7 +6,7 @@ from node.faults.rules import FaultRules, Rule
 from node.hardware.notation import read_hardware
 from node.raft.types import FOREVER
 from node.transport.metered import MeteredLinks
-from node.transport.nic import NetworkCard
+from node.transport.nic import EmulatedNic
 from node.wire.messages import Relay
 from wal.common.quantities import MS
 
@@ -15,7 +15,7 @@ class Pair:
     def __init__(self, nic):
         self.now, self.rules, self.links = 1, {}, {}
         for node in (1, 2):
-            card = NetworkCard(node, lambda: self.now)
+            card = EmulatedNic(node, lambda: self.now)
             card.follow(read_hardware(nic=nic))
             self.rules[node] = FaultRules(node, card.clock)
             self.links[node] = MeteredLinks(

@@ -139,7 +139,7 @@ class _Port:
         """The life of the node for which a process was last requested."""
         self.retry_at = 0.0
         self.down_since_ns = 0
-        """See `cluster.services.common.gateway_process.Port`."""
+        """See `cluster.services.common.gateway_process.GatewayProcess`."""
 
     def reserve(self) -> None:
         """Bind the number, or any if it is 0."""
@@ -309,7 +309,7 @@ class _Gateway:
                 self._published = now
 
 
-class Ports:
+class Gateways:
     """All ports of one supervisor. Main thread."""
 
     def __init__(

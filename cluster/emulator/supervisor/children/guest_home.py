@@ -14,7 +14,7 @@ import psutil
 
 from cluster.emulator.supervisor.children.process_backend import (
     MEASURE_INTERVAL_S,
-    LocalHome,
+    LocalBackend,
     Usage,
 )
 from cluster.emulator.supervisor.children.starter import Starter
@@ -23,7 +23,7 @@ from node.system.family import Family
 from node.system.processes import first_free_descriptor, set_soft_limit
 
 
-class GuestHome(LocalHome):
+class GuestHome(LocalBackend):
     """Its process is the host (`cluster.external.maelstrom.host`). The end of the host kills the program."""
 
     def __init__(

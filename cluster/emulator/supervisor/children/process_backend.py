@@ -45,7 +45,7 @@ class Usage(NamedTuple):
     rss_bytes: int | None
 
 
-class Home(Protocol):
+class ProcessBackend(Protocol):
     """The processes of one node, one after the other. No method blocks."""
 
     log: NodeLog
@@ -83,8 +83,8 @@ class Home(Protocol):
         """The node has left the cluster. Remove its run files, so that the clients forget it."""
 
 
-class LocalHome:
-    """A `Home` whose processes are children of this one. For the main thread only."""
+class LocalBackend:
+    """A `ProcessBackend` whose processes are children of this one. For the main thread only."""
 
     host: str | None = None
     clock_ahead_ns = 0
@@ -107,11 +107,11 @@ class LocalHome:
         """During a tracer's stop: the process's context switches, and when the stop was first seen."""
 
     def configure(self, settings: Mapping[str, Any]) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         self._config = replace(self._config, **settings)
 
     def spawn(self) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         assert self._child is None
         write_atomically(self._config_path, self._config.to_json())
         self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
@@ -139,18 +139,18 @@ class LocalHome:
         return [*arguments, "--lifeline-fd", str(lifeline)]
 
     def signal(self, number: signal.Signals) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         if self._child is not None:
             self._child.send_signal(number)
 
     def limit(self, kind: int, soft: int | None) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         if self.pid is not None:
             usual = self._usual_limits.setdefault(kind, set_soft_limit(self.pid, kind))
             set_soft_limit(self.pid, kind, usual if soft is None else soft)
 
     def usage(self) -> Usage | None:
-        """See `Home`. CPU time and memory are read at most every half second: CPU time counts in 10 ms."""
+        """See `ProcessBackend`. CPU time and memory are read at most every half second: CPU time counts in 10 ms."""
         if self.pid is None:
             return None
         now, (_, cpu_percent, rss_bytes) = time.monotonic(), self._usage
@@ -195,7 +195,7 @@ class LocalHome:
         return self._usage.is_frozen or now >= self._traced[1] + TRACED_S
 
     def reap(self) -> int | None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         if self._child is None or (code := self._child.poll()) is None:
             return None
         os.close(self._lifeline)
@@ -203,11 +203,11 @@ class LocalHome:
         return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """See `Home`. The node reads the same run directory."""
+        """See `ProcessBackend`. The node reads the same run directory."""
         return True
 
     def leave(self) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         self._config_path.unlink(missing_ok=True)
         self.log.close()
         self._remove_sockets()

@@ -27,7 +27,7 @@ from cluster.emulator.status.events import Cause
 from cluster.emulator.status.nodes import ProcessTruth
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.children.guest_home import GuestHome
-from cluster.emulator.supervisor.children.process_backend import Home, LocalHome
+from cluster.emulator.supervisor.children.process_backend import LocalBackend, ProcessBackend
 from cluster.emulator.supervisor.children.starter import Starter
 from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
@@ -143,10 +143,10 @@ class NodeProgram:
         code = self.kind.code
         return None if self.paths or self.module != code.module else code.preload or None
 
-    def home(self, config: NodeConfig, starter: Starter | None = None) -> LocalHome:
+    def home(self, config: NodeConfig, starter: Starter | None = None) -> LocalBackend:
         """Return a home on this machine in which this program runs."""
         config = replace(config, entry_options=self.options)
-        home = GuestHome if self.kind.child else LocalHome
+        home = GuestHome if self.kind.child else LocalBackend
         return home(config, self.module, self.paths, starter or Starter())
 
     def watching(self, *, files: bool) -> NodeProgram:
@@ -170,7 +170,7 @@ class NodeProcess:
     A *life* of a node is the time from one start of its process to the end of that process.
     """
 
-    def __init__(self, node: int, home: Home) -> None:
+    def __init__(self, node: int, home: ProcessBackend) -> None:
         self.node = node
         self.home = home
         self.log = home.log

@@ -22,26 +22,26 @@ RESTART_S: Final = 2.0
 """Least time between two starts."""
 
 
-def companions_of(
+def sidecars_of(
     spec: ClusterSpec, run_dir: Path, events: EventLog, starter: Starter
-) -> list[Companion]:
-    """Return the companions that a cluster shall have."""
+) -> list[Sidecar]:
+    """Return the sidecars that a cluster shall have."""
     modules = {"the archiver": plugins.ARCHIVER} if spec.has_archiver else {}
     modules |= {"the exporter": plugins.EXPORTER} if spec.metrics else {}
     modules |= {f"the {name} port": plugins.server_of(name) for name in spec.services}
     modules |= {"the workload": plugins.WORKLOAD} if spec.workload else {}
     return [
-        Companion(name, launch_of(module, run_dir), events, starter)
+        Sidecar(name, launch_of(module, run_dir), events, starter)
         for name, module in modules.items()
     ]
 
 
 def launch_of(module: str, run_dir: Path) -> Launch:
-    """Return how a companion is started."""
+    """Return how a sidecar is started."""
     return Launch(module, (str(run_dir), str(os.getpid())), (0, 1, subprocess.PIPE))
 
 
-class Companion:
+class Sidecar:
     """Keeps one process running."""
 
     def __init__(self, name: str, launch: Launch, events: EventLog, starter: Starter) -> None:

@@ -194,7 +194,7 @@ class Hosts:
 
 
 class RemoteHome:
-    """A `cluster.emulator.supervisor.children.process_backend.Home` on another host. Its output is appended to the usual `node.log`."""
+    """A `cluster.emulator.supervisor.children.process_backend.ProcessBackend` on another host. Its output is appended to the usual `node.log`."""
 
     def __init__(self, hosts: Hosts, config: NodeConfig, host: str) -> None:
         self.log = NodeLog(config.data_dir / "node.log")

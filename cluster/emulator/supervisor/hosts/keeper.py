@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Any, Final, NamedTuple
 
 from cluster.common.files.paths import FileLock, default_data_dir, make_private, run_root
-from cluster.emulator.supervisor.children.process_backend import LocalHome, Usage
+from cluster.emulator.supervisor.children.process_backend import LocalBackend, Usage
 from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.hosts.code import require_code
 from node.config import NodeConfig
@@ -81,7 +81,7 @@ class Keeper:
         make_private(self._run_dir)
         config = replace(config, run_dir=self._run_dir, data_dir=data_dir)
         self._starter = Starter()
-        self._home = LocalHome(config, "node", (), self._starter)
+        self._home = LocalBackend(config, "node", (), self._starter)
         self._told_bytes = 0
         self._last: tuple[int, Report] | None = None
         with contextlib.suppress(FileNotFoundError):  # it is the first start

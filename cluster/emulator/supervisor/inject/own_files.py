@@ -31,7 +31,7 @@ class DoubtfulCutError(Exception):
 
 def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth, str]:
     """Lose the unsynced changes of a node that has ended: all, or those that a seed draws. Say what was lost."""
-    from cluster.external.tracer.control_block import DoubtError, Panel
+    from cluster.external.tracer.control_block import ControlBlock, DoubtError
     from cluster.external.tracer.pending import cut
 
     journal = node_dir / JOURNAL
@@ -40,7 +40,7 @@ def cut_own_files(node: int, node_dir: Path, seed: int | None) -> tuple[CutTruth
         with contextlib.suppress(OSError):  # the power of a full disk can fail too
             (journal / _CUTTING).touch()
         lost = cut(node_dir / FILES, journal, seed, "ext4", files.extend)
-        seen = Panel(journal).figures()
+        seen = ControlBlock(journal).figures()
     except (DoubtError, OSError) as error:
         raise DoubtfulCutError(str(error)) from None
     finally:
@@ -81,10 +81,10 @@ def forget_earlier_run(node_dir: Path) -> str:
     if not (node_dir / JOURNAL / _CUTTING).exists():
         forget_unsynced(node_dir)
         return ""
-    from cluster.external.tracer.control_block import Panel
+    from cluster.external.tracer.control_block import ControlBlock
 
     _empty_journal(node_dir)
-    Panel(node_dir / JOURNAL).cast_doubt(_INTERRUPTED)
+    ControlBlock(node_dir / JOURNAL).cast_doubt(_INTERRUPTED)
     return _INTERRUPTED
 
 

@@ -15,7 +15,7 @@ from typing import Final
 import msgspec
 
 from cluster.common.names import NUMBERED
-from cluster.emulator.status.catch_up import CAUGHT_UP, WayBack, fetched_text, time_text
+from cluster.emulator.status.catch_up import CAUGHT_UP, CatchUp, fetched_text, time_text
 from cluster.emulator.supervisor.children.processes import NodeProcess
 from cluster.emulator.supervisor.events import EventLog
 from node.status.metrics import NodeSnapshot
@@ -44,14 +44,14 @@ class _Life:
     incarnation: int = 0
     """The first one. A node can also restart within its process."""
     report: ReturnSnapshot | None = None
-    way: WayBack | None = None
+    way: CatchUp | None = None
     healed_ns: int = 0
     """When its last fault of the network ended."""
     unseen: ReturnPhase = _NOTHING
     """What came before the beginning of `report`."""
 
 
-class ReturnWatch:
+class CatchUpWatch:
     """The newest return of each living process. Main thread."""
 
     def __init__(self, events: EventLog, founders: set[int], run_dir: Path | None) -> None:
@@ -99,7 +99,7 @@ class ReturnWatch:
                 effect=fetched_text(way), ago_s=max(0, cluster_time.unix_s() - way.began_unix_ms / 1000 - way.seconds),
             )  # fmt: skip
 
-    def of(self, process: NodeProcess) -> WayBack | None:
+    def of(self, process: NodeProcess) -> CatchUp | None:
         """Return the present or last return of a node's process."""
         if (life := self._lives.get(process.node)) is None:
             return None
@@ -117,11 +117,11 @@ class ReturnWatch:
         return life.way
 
 
-def _way(node: int, report: ReturnSnapshot, unseen: ReturnPhase) -> WayBack:
+def _way(node: int, report: ReturnSnapshot, unseen: ReturnPhase) -> CatchUp:
     phases, began_ns = report.phases, report.began_ns
     if unseen.ns > 0:
         named = {phase.name: phase for phase in phases}
         named[unseen.name] = replace(unseen, ns=unseen.ns + named.get(unseen.name, _NOTHING).ns)
         phases, began_ns = tuple(named[x] for x in PHASES if x in named), began_ns - unseen.ns
     unix_ms = (cluster_time.unix_ns() - time.monotonic_ns() + began_ns) // 1_000_000
-    return WayBack(node, unix_ms, phases, report.phase, report.share, report.snapshots)
+    return CatchUp(node, unix_ms, phases, report.phase, report.share, report.snapshots)

@@ -52,7 +52,7 @@ class _Lead:
     """Orders the leaders of a real server that reports no term."""
 
 
-class Vacancies:
+class LeaderlessTime:
     """The leaders of the first `GROUPS_WATCHED` groups."""
 
     def __init__(self, names: NodeNames = NUMBERED) -> None:
@@ -98,21 +98,23 @@ class Vacancies:
         return found
 
 
-class PartVacancies:
-    """`Vacancies` for each part of a system. In a sharded part, nobody tells whom a new leader replaces."""
+class PartLeaderlessTime:
+    """`LeaderlessTime` for each part of a system. In a sharded part, nobody tells whom a new leader replaces."""
 
     def __init__(self, names: NodeNames, parts: Sequence[Part]) -> None:
         self._sharded = {node for part in parts if part.is_sharded for node in part.nodes}
         self._first = {x: part.nodes[0] for part in parts for x in part.nodes}
         self._first |= {node: node for node in self._sharded}
-        self._by_first: defaultdict[int, Vacancies] = defaultdict(lambda: Vacancies(names))
+        self._by_first: defaultdict[int, LeaderlessTime] = defaultdict(
+            lambda: LeaderlessTime(names)
+        )
 
     def lost(self, node: int, at_s: float) -> int:
-        """See `Vacancies`."""
+        """See `LeaderlessTime`."""
         return self._by_first[self._first.get(node, 0)].lost(node, at_s)
 
     def seen(self, snapshot: NodeSnapshot, at_s: float) -> list[Takeover]:
-        """See `Vacancies`."""
+        """See `LeaderlessTime`."""
         if snapshot.node in self._sharded and any(x.role != "leader" for x in snapshot.groups):
             self._by_first.pop(snapshot.node, None)
         return self._by_first[self._first.get(snapshot.node, 0)].seen(snapshot, at_s)

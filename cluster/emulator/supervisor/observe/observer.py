@@ -42,9 +42,9 @@ from cluster.emulator.status.symbols import INFERRED, has_started, in_term
 from cluster.emulator.status.traffic import REPORT_S, ClientFigures
 from cluster.emulator.supervisor.children.processes import NO_PLAN, NodeProcess
 from cluster.emulator.supervisor.events import EventLog
-from cluster.emulator.supervisor.observe.catch_up import ReturnWatch
+from cluster.emulator.supervisor.observe.catch_up import CatchUpWatch
 from cluster.emulator.supervisor.observe.controller import Controller
-from cluster.emulator.supervisor.observe.leaderless_time import PartVacancies
+from cluster.emulator.supervisor.observe.leaderless_time import PartLeaderlessTime
 from cluster.emulator.supervisor.observe.status_view import StatusView
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 from node.system import cluster_time
@@ -94,8 +94,8 @@ class Observer:
         self._instant_ns = 0
         """The newest instant for which the processes were checked."""
         self._states: dict[int, ProcessState] = {}
-        self._vacancies = PartVacancies(spec.names, spec.parts)
-        self.returns = ReturnWatch(events, set(processes), run_dir)
+        self._leaderless_time = PartLeaderlessTime(spec.names, spec.parts)
+        self.returns = CatchUpWatch(events, set(processes), run_dir)
         self._progress = ProgressWatch()
         self._devices: DeviceWatch | None = None
         self.controller = Controller(spec.broker_session_ms)
@@ -239,7 +239,7 @@ class Observer:
         """A node ended or froze. Return the effect on the leaders, as text. A clean stop has none."""
         history = self._history[node]
         self._parting[node] = tuple(history)
-        self._vacancies.lost(node, time.monotonic())
+        self._leaderless_time.lost(node, time.monotonic())
         if not (state := self._processes[node].state).alive:
             self.controller.ended(node, state, time.monotonic())
         if state is ProcessState.STOPPED and self._processes[node].cause == "user":
@@ -357,7 +357,7 @@ class Observer:
             self._events.add("healed", text, cause="system", node=node, effect=effect)
 
     def _note_elections(self, snapshot: NodeSnapshot, now: float) -> None:
-        for taken in self._vacancies.seen(snapshot, now):
+        for taken in self._leaderless_time.seen(snapshot, now):
             where = f" of group {taken.group}" if self._spec.groups > 1 else ""
             where += "".join(
                 f" of {x.name}" for x in self._spec.parts if x.name and taken.node in x.nodes

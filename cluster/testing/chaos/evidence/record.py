@@ -27,7 +27,7 @@ import msgspec
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.common.names import NodeNames
 from cluster.emulator.kind.declared import DECLARED
-from cluster.emulator.status.catch_up import WayBack
+from cluster.emulator.status.catch_up import CatchUp
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.figures import figures_of
@@ -203,7 +203,7 @@ class Evidence:
     client: CommandRecord | None = field(default=None, kw_only=True)
     notes: list[str] = field(default_factory=list, kw_only=True)
     """They are shown with the verdict."""
-    returns: list[WayBack] = field(default_factory=list, kw_only=True)
+    returns: list[CatchUp] = field(default_factory=list, kw_only=True)
     """The returns of nodes that began and ended during the run."""
     is_attended: bool = field(default=False, kw_only=True)
     """A person may cause any fault beside the steps, also with `kill`, as in the demo."""

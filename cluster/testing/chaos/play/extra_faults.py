@@ -3,7 +3,7 @@
 Each kind that requests have not seen yet gets a few more tries, because a pass needs it (`coverage`). Then the
 faults go where they have not been: a bug of the leader shows only if the leader is cut off, a stale follower only if
 the others keep writing, and a missing fsync only if all copies are lost. A right server may give no occasion for
-these, so each gets one try, and the verdict does not depend on them. The last faults wait for a moment (`ambush`).
+these, so each gets one try, and the verdict does not depend on them. The last faults wait for a moment (`triggered_faults`).
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ from cluster.testing.chaos.evidence.coverage import drawn, unseen_kinds, unseen_
 from cluster.testing.chaos.evidence.exposure import ENDING, Exposure
 from cluster.testing.chaos.evidence.record import SAMPLE_S, SIMULATED, Evidence
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player
-from cluster.testing.chaos.play.triggered_faults import Ambush
+from cluster.testing.chaos.play.triggered_faults import TriggeredFaults
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.kinds import NEMESES
 from cluster.testing.chaos.scenario.nemesis import draw_faults
@@ -53,7 +53,7 @@ class _Target(NamedTuple):
 
 
 @dataclass
-class Overtime:
+class ExtraFaults:
     """Plays the further faults. `calm` ends all faults, and tells whether the nodes have recovered."""
 
     player: Player
@@ -147,18 +147,18 @@ class Overtime:
             if not (yield from self._resumes()):
                 return
             self._say(f"The run continues, to inject a {kind} while nodes recover.")
-            ambush = Ambush(self.player, commands[kind], self._numbers)
-            yield from ambush.strike_recoveries(scenario.seconds / 6 / len(ending))
+            triggered_faults = TriggeredFaults(self.player, commands[kind], self._numbers)
+            yield from triggered_faults.strike_recoveries(scenario.seconds / 6 / len(ending))
         if "partition" in commands and scenario.cluster.server and evidence.model == "cas":
             yield from self._outdate_follower("follower" if leaders else "random")
         if len(leaders) > 1 and (yield from self._resumes()):
             kind = next(iter(commands))
             self._say(f"The run continues, to inject a {kind} into a newly elected leader.")
-            ambush = Ambush(self.player, commands[kind], self._numbers)
-            yield from ambush.strike_successor(self._longest_s)
+            triggered_faults = TriggeredFaults(self.player, commands[kind], self._numbers)
+            yield from triggered_faults.strike_successor(self._longest_s)
             yield from self._wait(_SHORTEST_S)
             if kind in ("partition", "one-way") and scenario.cluster.server:
-                yield from self._outdate_leader(ambush)
+                yield from self._outdate_leader(triggered_faults)
                 yield from self._deafen_leader()
 
     def _outdate_follower(self, selector: str) -> Iterator[None]:
@@ -172,7 +172,7 @@ class Overtime:
         yield from self.player.play_step(step, next(self._numbers))
         yield from self._wait(seconds)
 
-    def _outdate_leader(self, ambush: Ambush) -> Iterator[None]:
+    def _outdate_leader(self, triggered_faults: TriggeredFaults) -> Iterator[None]:
         """Write at a successor at once. Clients that had kept sending would still wait for the old leader."""
         if self.hold is None or not (yield from self._resumes()):
             return
@@ -180,7 +180,7 @@ class Overtime:
             "The run continues, to write to a new leader while clients read from the old one."
         )
         with self.hold():
-            yield from ambush.depose(self._longest_s)
+            yield from triggered_faults.depose(self._longest_s)
         yield from self._wait(_STALE_S)
 
     def _deafen_leader(self) -> Iterator[None]:

@@ -37,7 +37,7 @@ from cluster.emulator.knobs.steps import is_tune, parse_tune
 from cluster.emulator.knobs.typed import KnobValues
 from cluster.emulator.status.columns import commit_index
 from cluster.emulator.status.conditions import parse_conditions
-from cluster.emulator.status.expected_catch_up import RETURN_OF, ExpectedReturn, parse_return
+from cluster.emulator.status.expected_catch_up import RETURN_OF, ExpectedCatchUp, parse_return
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.logs import parse_logs
 from cluster.emulator.status.selectors import select
@@ -284,7 +284,9 @@ class Player:
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
         seed = seed if step.seed is None else step.seed
         given = {**duration, **verb.implied(options), **options}
-        if isinstance(step, AimedStep) and (node := self._target(seed) or self._door(verb, seed)):
+        if isinstance(step, AimedStep) and (
+            node := self._target(seed) or self._listener(verb, seed)
+        ):
             declared = self.system.frame().declared if verb.name == DECLARED else ()
             if not declared or is_declared_for(declared, options["name"], node):
                 selector = aimed(selector, self.evidence.names(node))
@@ -358,7 +360,7 @@ class Player:
         self._announce(f"  {why}")
         return None
 
-    def _expect_return(self, wanted: ExpectedReturn) -> Generator[None, None, Problem | None]:
+    def _expect_return(self, wanted: ExpectedCatchUp) -> Generator[None, None, Problem | None]:
         first = self.system.frame()
         if self.evidence.system == SIMULATED or not first.kind.runs_raft:
             return (
@@ -423,7 +425,7 @@ class Player:
         """Return the node that an `AimedStep` strikes, if one is known."""
         return self.system.frame().leader()
 
-    def _door(self, verb: Action, seed: int) -> int | None:
+    def _listener(self, verb: Action, seed: int) -> int | None:
         """For a fault of clients, draw a node of the part that serves them. At another part it would have no effect."""
         frame = self.system.frame()
         if verb.group != "client" or not frame.parts[1:]:

@@ -31,7 +31,7 @@ from cluster.testing.chaos.evidence.exposure import ENDING, Exposure, has_sides,
 from cluster.testing.chaos.evidence.record import HISTORY, Evidence, Scope
 from cluster.testing.chaos.plan.by_kind import setup_for
 from cluster.testing.chaos.play.clients import Clients
-from cluster.testing.chaos.play.extra_faults import Overtime
+from cluster.testing.chaos.play.extra_faults import ExtraFaults
 from cluster.testing.chaos.play.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspector
 from cluster.testing.chaos.play.player import heal_all
 from cluster.testing.chaos.workloads.catalog import is_file
@@ -86,7 +86,7 @@ def _all_steps(run: Run, inspector: Inspector) -> Iterator[None]:
         faults = partial(inspector.cluster.faults, inspector.evidence.began_unix_ms)
         clients = inspector.clients
         hold = clients.scheduler.held if clients.has_steady_readers else None
-        yield from Overtime(player, clients.attempts, faults, run.calm, hold=hold).play()
+        yield from ExtraFaults(player, clients.attempts, faults, run.calm, hold=hold).play()
 
 
 class Run(Closing):
@@ -153,7 +153,7 @@ class Run(Closing):
 
         That needs the API of etcd or Kafka, or a command beside a real server. Other tests of a server judge the server
         itself, as does a recipe with parts or with a limit for split brains. Nobody sees a protocol that passes no
-        door.
+        listener.
         """
         cluster, spec, is_command = (
             self._cluster,

@@ -36,7 +36,7 @@ _DELAY_FACTOR: Final = 3
 
 
 @dataclass
-class Ambush:
+class TriggeredFaults:
     """Aims one command, such as "node kill". `numbers` has the numbers of its steps."""
 
     player: Player

@@ -1,4 +1,4 @@
-"""How faults reach the switch. The doors on loopback still get the faults of clients, as proxies do."""
+"""How faults reach the switch. The listeners on loopback still get the faults of clients, as proxies do."""
 
 from __future__ import annotations
 

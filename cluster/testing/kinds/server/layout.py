@@ -43,7 +43,7 @@ _Number = Annotated[int, msgspec.Meta(ge=1, le=65_535)]
 class PortPair(NamedTuple):
     """The proxy listens on `outer`, which the server advertises. The server listens on `inner`.
 
-    On the switch, `outer` is only a door on loopback, and the server advertises `inner`.
+    On the switch, `outer` is only a listener on loopback, and the server advertises `inner`.
     """
 
     outer: _Number

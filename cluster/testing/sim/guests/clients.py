@@ -24,7 +24,7 @@ from cluster.testing.chaos.workloads.guest.lin_kv import LinKv
 from cluster.testing.chaos.workloads.messages import MessageWorkload
 from cluster.testing.chaos.workloads.sessions import HINT, ONCE
 from cluster.testing.sim.guests.context import Run
-from cluster.testing.sim.guests.network import Post
+from cluster.testing.sim.guests.network import GuestNetwork
 from node.raft.types import NodeId
 from wal.common.quantities import SECOND
 
@@ -36,7 +36,7 @@ _HOME_EVERY: Final = 5
 class Clients:
     """The clients of one run. See `workloads.messages` for what their routines yield and get."""
 
-    def __init__(self, run: Run, post: Post) -> None:
+    def __init__(self, run: Run, post: GuestNetwork) -> None:
         """Raises `UsageError` for wrong options of the workload."""
         plan, heap = run.plan, run.heap
         scenario = Scenario("", cluster=ScenarioCluster(plan.nodes), workload=plan.traffic)

@@ -19,7 +19,7 @@ from cluster.external.maelstrom.services import DEFINITE
 from cluster.external.maelstrom.wire import envelope_of, quoted
 from cluster.testing.sim.guests.context import Run
 from cluster.testing.sim.guests.exercised import count
-from cluster.testing.sim.guests.network import OPERATOR, Post
+from cluster.testing.sim.guests.network import OPERATOR, GuestNetwork
 from cluster.testing.sim.guests.schedule import GuestFault
 from cluster.testing.sim.world.schedule import FaultKind
 from node.raft.types import NodeId
@@ -45,7 +45,7 @@ class _Change:
 class Members:
     """The faults of the kind `members` in one run."""
 
-    def __init__(self, run: Run, post: Post, leaders: Callable[[], list[NodeId]]) -> None:
+    def __init__(self, run: Run, post: GuestNetwork, leaders: Callable[[], list[NodeId]]) -> None:
         self._run, self._post, self._leaders = run, post, leaders
         self._waiting: defaultdict[str, deque[GuestFault]] = defaultdict(deque)
         self._changes: dict[int, _Change] = {}

@@ -50,7 +50,7 @@ class Receiver(Protocol):
         """Take a message of a "peer", a "client" or a "service"."""
 
 
-class Post:
+class GuestNetwork:
     """All messages of one run."""
 
     def __init__(self, run: Run) -> None:

@@ -39,7 +39,7 @@ from cluster.testing.sim.guests.clock import NodeClock
 from cluster.testing.sim.guests.context import Run, RunEndedError
 from cluster.testing.sim.guests.exercised import count
 from cluster.testing.sim.guests.moments import Output, is_wal_operation
-from cluster.testing.sim.guests.network import Post
+from cluster.testing.sim.guests.network import GuestNetwork
 from cluster.testing.sim.guests.outcome import Note
 from cluster.testing.sim.guests.processes import AT_SYNC, AdapterError, Process
 from cluster.testing.sim.guests.storage import SimWal
@@ -68,7 +68,9 @@ class GuestNode:
     _process: Process
     _role: Role
 
-    def __init__(self, run: Run, post: Post, node: NodeId, see: Callable[[Claim], None]) -> None:
+    def __init__(
+        self, run: Run, post: GuestNetwork, node: NodeId, see: Callable[[Claim], None]
+    ) -> None:
         """`see` gets each status."""
         self.post, self._see = post, see
         self.node, self.name = node, guest_name(node, run.plan.nodes)

@@ -33,7 +33,7 @@ from cluster.testing.sim.guests.clients import Clients
 from cluster.testing.sim.guests.context import Run, RunEndedError
 from cluster.testing.sim.guests.faults import GuestFaults
 from cluster.testing.sim.guests.members import Members
-from cluster.testing.sim.guests.network import Post
+from cluster.testing.sim.guests.network import GuestNetwork
 from cluster.testing.sim.guests.node import GuestNode
 from cluster.testing.sim.guests.outcome import GuestFailure, GuestOutcome
 from cluster.testing.sim.guests.plan import GuestPlan
@@ -80,7 +80,7 @@ class GuestWorld:
     def __init__(self, run: Run) -> None:
         self._run, self._name = run, run.name_of
         self.plan, self.heap, self.rules = run.plan, run.heap, run.rules
-        post, numbers = Post(run), map(NodeId, range(1, run.plan.nodes + 1))
+        post, numbers = GuestNetwork(run), map(NodeId, range(1, run.plan.nodes + 1))
         post.nodes = self.nodes = {node: GuestNode(run, post, node, self._see) for node in numbers}
         self.clients = Clients(run, post)
         self._faults = GuestFaults(run, post.network, self.nodes, self._see_lives)

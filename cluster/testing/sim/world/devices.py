@@ -10,7 +10,7 @@ from node.hardware.machines import Hardware
 from node.hardware.wires import IDLE
 from node.ports import Flow, Unsent
 from node.raft.messages import Message
-from node.transport.nic import Delivery, NetworkCard
+from node.transport.nic import Delivery, EmulatedNic
 from node.transport.pacer import flow_of
 from node.wire.messages import Bulk
 from wal.common.cached_disk import PAGE_BYTES, CachedDisk, Work
@@ -68,7 +68,7 @@ class HeapCards:
 
     def __init__(self, heap: EventHeap) -> None:
         self._heap, self._hardware = heap, Hardware()
-        self._cards: dict[int, NetworkCard] = {}
+        self._cards: dict[int, EmulatedNic] = {}
         self._under_way: dict[tuple[int, int, Flow], dict[Delivery, int]] = {}
         self._armed: dict[int, int] = {}
 
@@ -79,10 +79,10 @@ class HeapCards:
             card.follow(hardware)
             self._arm(node)
 
-    def of(self, node: int) -> NetworkCard:
+    def of(self, node: int) -> EmulatedNic:
         """Return a node's card."""
         if node not in self._cards:
-            self._cards[node] = NetworkCard(node, lambda: self._heap.now)
+            self._cards[node] = EmulatedNic(node, lambda: self._heap.now)
             self._cards[node].follow(self._hardware)
         return self._cards[node]
 

@@ -47,7 +47,7 @@ from node.runtime.timers import Rules, set_tempo
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.transport.admin import AdminError
-from node.transport.incarnations import Freshness, PeerLives, life_number
+from node.transport.incarnations import Freshness, PeerIncarnations, life_number
 from node.wire.client import decode_request
 from node.wire.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.wire.messages import Bulk, SnapshotPart
@@ -254,7 +254,7 @@ class SimNode:
         """Of the distributed log, in the last life of the node."""
         self._operations: HeapOperations | None = None
         self._sender = Sender(CLUSTER_ID, self.node, 1)
-        self._lives = PeerLives()
+        self._lives = PeerIncarnations()
 
     @property
     def life(self) -> int:
@@ -300,7 +300,7 @@ class SimNode:
         self.incarnation += 1
         started_at = self.clock.wall_ns() + self.incarnation * MS  # here a start takes no time
         self._sender = Sender(CLUSTER_ID, self.node, life_number(started_at))
-        self._lives = PeerLives()
+        self._lives = PeerIncarnations()
         self.disk.fuse = fuse
         kept = self.disk.kept
         # Any log is accepted: no fault puts back an older copy of a single node.
@@ -408,7 +408,7 @@ class SimNode:
         disk = self._emulated.model.disk
         multi.expect_syncs(self.policy, self._world.plan.sync_delay_ns, disk=disk)
         distance_ns = partial(self._hardware.one_way_ns, self.node)
-        multi.pulse.distance_ns = distance_ns if self._hardware.regions else None
+        multi.detector.distance_ns = distance_ns if self._hardware.regions else None
         if isinstance(multi.service, Dlog):
             multi.service.use_regions(self._hardware)
 

@@ -16,7 +16,7 @@ from cluster.testing.sim.world.plan import Plan
 from cluster.testing.sim.world.world import World
 from node.raft.messages import Message
 from node.raft.types import NodeId
-from node.tracing.messages import MessageRing, Report, State
+from node.tracing.messages import MessageTrace, Report, State
 
 
 class NotingWorld(World):
@@ -26,14 +26,14 @@ class NotingWorld(World):
         """Without `watched`, only rare messages are noted. `options` are those of `World`."""
         self.messages = MessageLog()
         self._watched = watched
-        self._rings: defaultdict[int, MessageRing] = defaultdict(self._new_ring)
+        self._rings: defaultdict[int, MessageTrace] = defaultdict(self._new_ring)
         self._under_way: dict[int, tuple[object, Message, list[int]]] = {}
         """By the identity of a frame: the frame, its message, and the numbers of its copies."""
         super().__init__(plan, **options)
         self.network.on_fault = self.frame_hit
 
-    def _new_ring(self) -> MessageRing:
-        ring = MessageRing(lambda: self.heap.now)
+    def _new_ring(self) -> MessageTrace:
+        ring = MessageTrace(lambda: self.heap.now)
         ring.watch_always(always=self._watched)
         return ring
 

@@ -11,7 +11,7 @@ from itertools import compress
 from typing import Final, NamedTuple
 
 from cluster.emulator.status import columns
-from cluster.emulator.status.catch_up import WayBack, progress_text
+from cluster.emulator.status.catch_up import CatchUp, progress_text
 from cluster.emulator.status.columns import Column
 from cluster.emulator.status.figures import with_awaited
 from cluster.emulator.status.frames import ClusterFrame
@@ -216,7 +216,7 @@ def _identity(seen: Seen) -> Row:
     )
 
 
-def _way_back(way: WayBack, room: int) -> list[Span]:
+def _way_back(way: CatchUp, room: int) -> list[Span]:
     text, bar = f"  {progress_text(way, room - 2)}", min(RETURN_CELLS, room - RETURN_CELLS - 3)
     if way.share is None or bar < BAR_CELLS_MIN:
         return [(text, "starting")]

@@ -14,7 +14,7 @@ from cluster.emulator.status.elections import REASONS, explain, why_elected
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.messages import MessageRecord
-from cluster.emulator.supervisor.observe.leaderless_time import Vacancies
+from cluster.emulator.supervisor.observe.leaderless_time import LeaderlessTime
 from node.raft.cause import Reason
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 from tests.cluster.emulator.status.votes import record, vote
@@ -141,7 +141,7 @@ def test_the_event_of_an_election_has_the_reason():
         group = GroupSnapshot(0, "leader", term, node, node, 20, 20, 20, 20, 1, **values)
         return NodeSnapshot(node, 1, 100 + node, 10**9, (group,))
 
-    leads = Vacancies()
+    leads = LeaderlessTime()
     leads.seen(leading(1, 3), 10.0)
     leads.lost(1, 20.0)
     [taken] = leads.seen(leading(2, 4, led_at_ns=921_000_000, **LOST), 20.2)
@@ -175,7 +175,7 @@ def test_an_election_names_the_leader_that_stepped_down_and_not_its_heartbeats()
         group = GroupSnapshot(0, role, term, node, 0, 20, 20, 20, 20, 1, **values)
         return NodeSnapshot(node, 1, 100 + node, 10**9, (group,))
 
-    leads, gave_up = Vacancies(), {"lost_reason": "no_progress", "lost_leader": 1}
+    leads, gave_up = LeaderlessTime(), {"lost_reason": "no_progress", "lost_leader": 1}
     leads.seen(status(1, "leader", 3), 10.0)
     leads.seen(status(1, "follower", 3, **gave_up), 11.0)
     [taken] = leads.seen(status(2, "leader", 4, **LOST), 11.2)

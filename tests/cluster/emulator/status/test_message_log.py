@@ -6,7 +6,7 @@ from msgspec.structs import fields, replace
 from cluster.emulator.status import message_log
 from cluster.emulator.status.message_log import MessageLog
 from cluster.emulator.status.messages import as_of, filtered, fold, merged
-from node.tracing.messages import MessageRing, Note, Report
+from node.tracing.messages import MessageTrace, Note, Report
 from node.wire.messages import MESSAGE_TYPES
 from wal.common.quantities import MS
 
@@ -35,7 +35,7 @@ def told(log, node, until_ms, *notes, life=1):
 def test_every_type_of_message_has_words_and_is_rare_for_both_node_and_reader(kind, number):
     empty = {"batches": (), "parts": (), "content": b""}
     message = kind(**{field.name: empty.get(field.name, number) for field in fields(kind)})
-    ring = MessageRing(lambda: 0)
+    ring = MessageTrace(lambda: 0)
     is_rare = bool(ring.sent(message))
     assert bool(ring.chosen([message])) == is_rare
     ring.watch(10)

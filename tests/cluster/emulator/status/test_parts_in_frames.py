@@ -14,7 +14,7 @@ from cluster.emulator.status.selectors import is_selector, select
 from cluster.emulator.status.servers import why_not_ready
 from cluster.emulator.status.symbols import standings
 from cluster.emulator.status.tables import headline, status_table
-from cluster.emulator.supervisor.observe.leaderless_time import PartVacancies
+from cluster.emulator.supervisor.observe.leaderless_time import PartLeaderlessTime
 from node.status.server import KafkaSnapshot
 from tests.support.parts import APP, STORE, server_node, sharded_frame, system_frame
 
@@ -119,9 +119,9 @@ def test_a_condition_counts_within_its_part(frame, true, false):
 
 
 def test_an_election_is_reported_although_another_part_has_a_higher_term():
-    vacancies = PartVacancies(NUMBERED, (STORE, APP))
+    leaderless_time = PartLeaderlessTime(NUMBERED, (STORE, APP))
     for node, term in ((2, 7), (5, 1), (4, 2)):
-        (taken,) = vacancies.seen(server_node(node, "leader", term=term).snapshot, 0)
+        (taken,) = leaderless_time.seen(server_node(node, "leader", term=term).snapshot, 0)
     assert taken.effect == "after n5 in term 1"
 
 

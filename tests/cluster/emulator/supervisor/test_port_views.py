@@ -25,7 +25,9 @@ def test_a_port_never_goes_back_to_an_older_status(tmp_path, monkeypatch, later,
     monkeypatch.setattr(
         gateways._Gateway, "step", lambda _, __, frame, ___: passed_on.append(frame)
     )
-    all_ports = gateways.Ports(ClusterSpec("deck", tmp_path, etcd=True), tmp_path, {}, None, None)
+    all_ports = gateways.Gateways(
+        ClusterSpec("deck", tmp_path, etcd=True), tmp_path, {}, None, None
+    )
     for frame in (follower_at(560, 1), later):
         all_ports.see(frame)
         all_ports.step()

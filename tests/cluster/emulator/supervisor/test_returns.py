@@ -11,7 +11,7 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.catch_up import CAUGHT_UP, outcome_text
 from cluster.emulator.supervisor.events import EventLog
-from cluster.emulator.supervisor.observe.catch_up import ReturnWatch
+from cluster.emulator.supervisor.observe.catch_up import CatchUpWatch
 from node.status import returns
 from node.status.metrics import NodeSnapshot
 from tests.support.commands import call_raftdeck
@@ -31,7 +31,7 @@ step = [
 
 
 def test_a_return_counts_from_the_spawn_or_the_end_of_a_fault_and_is_told_once():
-    watch = ReturnWatch(events := EventLog(), {1}, None)
+    watch = CatchUpWatch(events := EventLog(), {1}, None)
     phases = (returns.ReturnPhase(returns.FETCHING_ENTRIES, 10**9, 500, 5),)
 
     def report(node, number, began_s, thawed_s=0):

@@ -44,7 +44,7 @@ def test_a_start_gives_up_after_a_time_that_grows_with_the_data(
 def test_the_wait_for_a_cluster_grows_with_the_data_unless_a_timeout_is_given(tmp_path):
     cluster = SimpleNamespace(
         spec=spec_with(tmp_path, (1, 1, 0)),
-        _starting_companions=list,
+        _starting_sidecars=list,
         wait_for=lambda _condition, timeout_s, _what: timeout_s,
     )
     assert LocalCluster.wait_ready(cluster) == 80

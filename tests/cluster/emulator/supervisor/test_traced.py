@@ -9,7 +9,7 @@ import pytest
 
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
-from cluster.emulator.supervisor.children.process_backend import TRACED_S, LocalHome, Usage
+from cluster.emulator.supervisor.children.process_backend import TRACED_S, LocalBackend, Usage
 
 TRACED, STOPPED, RUNNING = psutil.STATUS_TRACING_STOP, psutil.STATUS_STOPPED, psutil.STATUS_RUNNING
 
@@ -30,7 +30,7 @@ def test_a_traced_process_is_frozen_only_if_it_does_not_move(looks, frozen):
         kernel = SimpleNamespace(
             status=lambda status=status: status, num_ctx_switches=lambda n=switches: (n, 0)
         )
-        found.append(LocalHome._is_frozen(home, kernel, turn * TRACED_S / 2))
+        found.append(LocalBackend._is_frozen(home, kernel, turn * TRACED_S / 2))
         home._usage = Usage(found[-1], None, None)
     assert found == frozen
 

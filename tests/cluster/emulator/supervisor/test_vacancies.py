@@ -5,7 +5,11 @@ from dataclasses import replace
 import pytest
 
 from cluster.emulator.supervisor.events import EventLog
-from cluster.emulator.supervisor.observe.leaderless_time import GROUPS_WATCHED, Takeover, Vacancies
+from cluster.emulator.supervisor.observe.leaderless_time import (
+    GROUPS_WATCHED,
+    LeaderlessTime,
+    Takeover,
+)
 from node.status.metrics import GroupSnapshot, NodeSnapshot
 
 
@@ -19,13 +23,13 @@ def leading(node, term, *, led_ms=None, commit=20, log=(), group=0):
 
 @pytest.fixture
 def leads():
-    leads = Vacancies()
+    leads = LeaderlessTime()
     leads.seen(leading(1, 3), 10.0)
     return leads
 
 
 def test_the_first_leader_ends_no_time_without_a_leader():
-    assert Vacancies().seen(leading(1, 3), 10.0) == [Takeover(0, 3, 1, "", 10.0)]
+    assert LeaderlessTime().seen(leading(1, 3), 10.0) == [Takeover(0, 3, 1, "", 10.0)]
 
 
 def test_the_gap_ends_when_the_new_leader_says_that_it_began(leads):
@@ -74,7 +78,7 @@ def test_an_old_leader_that_wakes_up_takes_no_lead(leads):
 def test_elections_of_very_many_groups_are_not_told_one_by_one():
     state = leading(1, 3).groups[0]
     snapshot = NodeSnapshot(1, 1, 101, 10**9, (state,) * 2 * GROUPS_WATCHED)
-    assert len(Vacancies().seen(snapshot, 1.0)) == 1
+    assert len(LeaderlessTime().seen(snapshot, 1.0)) == 1
 
 
 def test_a_step_is_the_cause_of_what_its_verb_does_and_of_nothing_else():

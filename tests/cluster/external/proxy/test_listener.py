@@ -1,4 +1,4 @@
-"""The door of a port, with an echo server behind it."""
+"""The listener of a port, with an echo server behind it."""
 
 import asyncio
 import contextlib
@@ -11,13 +11,13 @@ import pytest
 from cluster.external.proxy.client_rules import ClientRule, Tally
 from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import QUEUED_BYTES_MAX, Door, streams
+from cluster.external.proxy.listener import QUEUED_BYTES_MAX, Listener, streams
 
 
 class Rig:
     def __init__(self, run_dir):
         self.run_dir, self.faults, self.got = run_dir, PortFaults(run_dir, 1), bytearray()
-        self.door = Door(self.faults, Guard(run_dir, "owner"), streams(self.echo))
+        self.listener = Listener(self.faults, Guard(run_dir, "owner"), streams(self.echo))
         self.writers = []
 
     async def echo(self, reader, writer):
@@ -46,17 +46,17 @@ class Rig:
         self.faults.replace([ClientRule(fault=1, effect=effect, nodes=(1,), **fields)])
 
 
-def with_door(story):
+def with_listener(story):
     def test(tmp_path):
         async def run():
             errors = []
             asyncio.get_running_loop().set_exception_handler(lambda _, what: errors.append(what))
             rig = Rig(tmp_path)
-            rig.port = await rig.door.open(0)
+            rig.port = await rig.listener.open(0)
             try:
                 await asyncio.wait_for(story(rig), 30)
             finally:
-                rig.door.close()
+                rig.listener.close()
                 for writer in rig.writers:
                     writer.transport.abort()
                 await until(lambda: len(asyncio.all_tasks()) == 1)
@@ -72,7 +72,7 @@ async def until(condition):
         await asyncio.sleep(0.002)
 
 
-@with_door
+@with_listener
 async def test_a_cut_resets_old_and_new_connections_until_it_ends(rig):
     reader, _ = await rig.warm()
     rig.begin("cut")
@@ -85,7 +85,7 @@ async def test_a_cut_resets_old_and_new_connections_until_it_ends(rig):
     await rig.warm()
 
 
-@with_door
+@with_listener
 async def test_a_reset_breaks_only_the_open_connections(rig):
     reader, _ = await rig.warm()
     Tally(rig.run_dir, 7).create()
@@ -108,34 +108,34 @@ async def breaks_without_proof(rig, effect):
         assert await reader.read() == b""
 
 
-@with_door
+@with_listener
 async def test_a_reset_does_not_count_a_client_that_has_hung_up(rig):
     await breaks_without_proof(rig, "reset")
 
 
-@with_door
+@with_listener
 async def test_a_cut_does_not_count_a_client_that_has_hung_up(rig):
     await breaks_without_proof(rig, "cut")
 
 
-@with_door
+@with_listener
 async def test_a_hang_holds_a_bounded_amount_and_loses_nothing(rig):
     (reader, writer), _idle = await rig.warm(), await rig.warm()
     rig.begin("hang")
     sent = os.urandom(8 * QUEUED_BYTES_MAX)
     writer.write(sent)
     writer.write_eof()
-    await until(lambda: any(one.inbound.stops_sender for one in rig.door.passages))
+    await until(lambda: any(one.inbound.stops_sender for one in rig.listener.connections))
     for _ in range(50):
         await asyncio.sleep(0)
-    assert sum(one.inbound.size for one in rig.door.passages) < 2 * QUEUED_BYTES_MAX
+    assert sum(one.inbound.size for one in rig.listener.connections) < 2 * QUEUED_BYTES_MAX
     assert not rig.got
     assert rig.tally.read() == 1, "the idle connection has felt nothing"
     rig.faults.replace([])
     assert await reader.read() == sent
 
 
-@with_door
+@with_listener
 async def test_a_hang_stops_the_server_and_its_later_bytes_overtake_nothing(rig):
     reader, _ = await rig.warm()
     server, piece = rig.server_writer, bytes(QUEUED_BYTES_MAX)
@@ -152,7 +152,7 @@ async def test_a_hang_stops_the_server_and_its_later_bytes_overtake_nothing(rig)
     await drained
 
 
-@with_door
+@with_listener
 async def test_a_delay_holds_both_directions_and_the_end_comes_last(rig):
     reader, writer = await rig.warm()
     rig.begin("delay", delay_ms=40)
@@ -163,7 +163,7 @@ async def test_a_delay_holds_both_directions_and_the_end_comes_last(rig):
     assert time.monotonic() - began >= 0.08
 
 
-@with_door
+@with_listener
 async def test_a_narrow_connection_takes_its_time(rig):
     reader, writer = await rig.warm()
     rig.begin("bandwidth", rate=100_000)
@@ -224,19 +224,19 @@ def test_a_port_without_descriptors_does_not_strike(tmp_path, monkeypatch):
     assert (tally.add(), tally.read()) == (True, 1)
 
 
-@with_door
+@with_listener
 async def test_a_hang_of_replies_lets_the_request_arrive(rig):
     reader, writer = await rig.warm()
     rig.begin("hang", only="replies")
     writer.write(b"pay")
     await until(rig.tally.read)
-    (passage,) = rig.door.passages
-    assert (rig.got, passage.outbound.is_stalled) == (b"pay", True)
+    (connection,) = rig.listener.connections
+    assert (rig.got, connection.outbound.is_stalled) == (b"pay", True)
     rig.faults.replace([])
     assert await reader.readexactly(3) == b"pay"
 
 
-@with_door
+@with_listener
 async def test_a_hang_of_requests_lets_the_server_speak(rig):
     reader, writer = await rig.warm()
     rig.begin("hang", only="requests")
@@ -260,11 +260,11 @@ async def cut_one_way(rig, only):
     return rig.got
 
 
-@with_door
+@with_listener
 async def test_a_cut_of_replies_resets_after_the_server_got_the_request(rig):
     assert await cut_one_way(rig, "replies") == b"pay"
 
 
-@with_door
+@with_listener
 async def test_a_cut_of_requests_resets_before_the_server_gets_one(rig):
     assert await cut_one_way(rig, "requests") == b""

@@ -228,7 +228,7 @@ def test_unsynced_changes_outlive_a_sigkill_of_the_owner_and_a_restart(disk, tmp
 def test_nothing_outside_the_directory_is_undone(disk, tmp_path):
     (outside := tmp_path / "outside").mkdir()
     shell(disk, """
-        ln -s ../outside door; echo a > door/through; rm door
+        ln -s ../outside listener; echo a > listener/through; rm listener
         echo b > moved; mv moved ../outside/; ln -s ../outside/moved link; echo c >> link
         echo d > shared; ln shared ../outside/shared; echo e >> shared
         mkdir swapped; echo f > swapped/through

@@ -11,7 +11,7 @@ from functools import partial
 import pytest
 
 from cluster.external.tracer import tree
-from cluster.external.tracer.targeted_fault import Accident, Target
+from cluster.external.tracer.targeted_fault import Target, TargetedFault
 from tests.cluster.external.tracer import filling
 from tests.cluster.external.tracer.filling import DENSE, WRITES
 from tests.cluster.external.tracer.rig import run
@@ -35,13 +35,13 @@ def modelled(disk, calls, at):
     disk.forget()
     filling.write_source(disk.root.parent)
     kinds = [KINDS.get(verb, verb) for verb, *_ in calls]
-    accident = Accident(disk, Target("full", kinds[at], kinds[:at].count(kinds[at])))
-    disk.let_decide(accident.decide)
+    targeted_fault = TargetedFault(disk, Target("full", kinds[at], kinds[:at].count(kinds[at])))
+    disk.let_decide(targeted_fault.decide)
     pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
     output = disk.start([*PLAYER, "play"], cwd=disk.root, **pipes).communicate(
         json.dumps(calls).encode()
     )
-    assert (accident.began, disk.figures().doubt) == (at, "")
+    assert (targeted_fault.began, disk.figures().doubt) == (at, "")
     return json.loads(output[0])
 
 
@@ -221,8 +221,8 @@ AFTER_A_FAILED_SYNC = {
 def test_a_failed_sync_drops_the_pages_that_are_not_written_again(name, disk):
     afterwards, left = AFTER_A_FAILED_SYNC[name]
     (disk.root / "f").write_bytes(OLD)
-    accident = Accident(disk, Target("drop", "sync", 0))
-    disk.let_decide(accident.decide)
+    targeted_fault = TargetedFault(disk, Target("drop", "sync", 0))
+    disk.let_decide(targeted_fault.decide)
 
     output = run(disk, f"""
         file = os.open("f", os.O_RDWR)
@@ -231,33 +231,33 @@ def test_a_failed_sync_drops_the_pages_that_are_not_written_again(name, disk):
         os.rename("f", "g")
         {afterwards}
     """)  # fmt: skip
-    accident.end()
+    targeted_fault.end()
 
     assert output == "-1 10000\n"
     assert (disk.root / "g").read_bytes() == left
-    assert accident.has_dropped == (left != NEW)
+    assert targeted_fault.has_dropped == (left != NEW)
 
 
 @pytest.mark.long(1, core=True)
 @pytest.mark.parametrize("call", ["link", "rename"])
 def test_a_failed_sync_drops_nothing_of_a_file_with_a_name_outside(call, disk):
-    accident = Accident(disk, Target("drop", "sync", 0))
-    disk.let_decide(accident.decide)
+    targeted_fault = TargetedFault(disk, Target("drop", "sync", 0))
+    disk.let_decide(targeted_fault.decide)
 
     run(disk, f"""
         file = os.open("f", os.O_RDWR | os.O_CREAT)
         os.write(file, b"new"); ctypes.CDLL(None).fsync(file)
         os.{call}("f", "../theirs")
     """)  # fmt: skip
-    accident.end()
+    targeted_fault.end()
 
     assert (disk.root.parent / "theirs").read_bytes() == b"new"
-    assert not accident.has_dropped
+    assert not targeted_fault.has_dropped
 
 
 @pytest.mark.long(1, core=True)
 def test_a_short_vectored_write_leaves_the_programs_vectors_as_they_were(disk):
-    disk.let_decide(Accident(disk, Target("full", "write", 0)).decide)
+    disk.let_decide(TargetedFault(disk, Target("full", "write", 0)).decide)
 
     output = run(disk, """
         text = ctypes.create_string_buffer(6000)

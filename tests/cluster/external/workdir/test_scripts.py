@@ -88,7 +88,7 @@ def test_plain_scripts_and_programs_get_no_warning(caplog):
         "up --bin ./script",
         "sim run --bin ./script -w echo",
         "run -- ./script",
-        "kv lock door -- ./script",
+        "kv lock listener -- ./script",
         "up --server direct.toml",
         "up --server through.toml",
         "up --server good.toml --client ./script",

@@ -134,7 +134,7 @@ def test_the_verbs_of_kv(said, cluster):
     assert said(f"kv watch colour --revision {first} --count 2") == f"{first}\tput\tcolour\tblue\n{first + 1}\tput\tcolour\tdark red"  # fmt: skip
     said(f"kv lease revoke {lease}")
     assert "lease not found" in said(f"kv lease renew {lease}", 1)
-    assert said("kv lock door -- printenv RAFTDECK_LOCK_TOKEN") == str(first + 2)
+    assert said("kv lock listener -- printenv RAFTDECK_LOCK_TOKEN") == str(first + 2)
     assert "a step is" in said("kv txn --then 'del --from-key x'", 2)
     assert said("kv txn --then 'del --prefix x' --then 'get col --prefix'") == "colour\tdark red"
     assert "write it like" in said("kv txn --if colour", 2)

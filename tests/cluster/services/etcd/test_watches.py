@@ -16,7 +16,7 @@ from node.kv import commands
 from node.kv.machine import KeyValueMachine
 from node.kv.model import Compact, pack, unpack_result
 from node.raft.types import BatchMeta
-from node.runtime.long_polls import Waits
+from node.runtime.long_polls import LongPolls
 from node.wire.client import ReadRequest
 
 
@@ -24,7 +24,7 @@ class Port:
     """A member whose node is in this process, and one stream."""
 
     def __init__(self):
-        self.machine, self.waits, self.index = KeyValueMachine(), Waits(), 0
+        self.machine, self.waits, self.index = KeyValueMachine(), LongPolls(), 0
         self.asked, self.answers, self.numbers = [], {}, count(1)
         self.machine.state.history.bytes_max = 1 << 20
         self.apply(commands.encode_open_session())

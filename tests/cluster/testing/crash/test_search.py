@@ -68,13 +68,13 @@ def test_a_large_unchanged_file_is_not_copied_for_each_cut(monkeypatch):
 
 
 @pytest.fixture
-def two_lanes(monkeypatch):
+def two_workers(monkeypatch):
     monkeypatch.setattr(search, "ALONE_S", 0)
     monkeypatch.setattr(parallel_checks, "usable_cpus", lambda: 2)
 
 
 @pytest.mark.long(10, core=True)
-@pytest.mark.usefixtures("two_lanes")
+@pytest.mark.usefixtures("two_workers")
 def test_checks_in_parallel_find_the_failure_and_show_it_at_the_programs_path(tmp_path):
     check = 'pwd > "$(mktemp -p "$RAFTDECK_CWD" seen.XXXXXX)"; test -s f || { pwd; exit 1; }'
 
@@ -86,7 +86,7 @@ def test_checks_in_parallel_find_the_failure_and_show_it_at_the_programs_path(tm
 
 
 @pytest.mark.long(10)
-@pytest.mark.usefixtures("two_lanes")
+@pytest.mark.usefixtures("two_workers")
 @pytest.mark.parametrize(
     ("script", "check", "reason"),
     [
@@ -129,7 +129,7 @@ def test_checks_that_share_something_run_alone_and_a_right_program_passes(script
 
 
 @pytest.mark.long(10)
-@pytest.mark.usefixtures("two_lanes")
+@pytest.mark.usefixtures("two_workers")
 def test_a_failure_stays_when_the_results_of_parallel_checks_are_discarded(monkeypatch):
     searches = []
 

@@ -29,8 +29,8 @@ from cluster.testing.search.ingredients import (
     AT_POINTS,
     BEHIND,
     FAULTS,
-    HEIR,
     LOSES_POWER,
+    NEXT_LEADER,
     RESTARTED,
     SNAPSHOT,
     TAIL,
@@ -391,7 +391,7 @@ def test_twelve_runs_aim_at_each_state(seed):
     space, state = Space(TestRequest(overrides=Overrides(nodes=3))), replace(knowing(), seed=seed)
     state.working_settings = {*space.settings}
     aims = {x.aim for drawn in runs_of(space, state, 12) for x in drawn.episodes}
-    assert aims >= {SNAPSHOT, BEHIND, HEIR, TAIL, RESTARTED}
+    assert aims >= {SNAPSHOT, BEHIND, NEXT_LEADER, TAIL, RESTARTED}
 
 
 def test_points_that_will_hardly_come_wait_for_half_of_the_pairs():

@@ -12,7 +12,7 @@ from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Ste
 from cluster.testing.check.finding import Anomaly, Finding, Topic, Verdict
 from cluster.testing.kinds.server.starting import STARTED
 from cluster.testing.search import failures
-from cluster.testing.search.crash_signature import last_words
+from cluster.testing.search.crash_signature import crash_signature
 from cluster.testing.search.draw import Drawn
 from cluster.testing.search.ingredients import EXPENSIVE, LOSES_POWER, Episode
 from cluster.testing.search.recording import Recorder
@@ -128,7 +128,7 @@ def test_crashes_with_one_exit_code_differ_by_their_last_error(tmp_path):
         output = ["panic: in an earlier life", STARTED, *lines, f"--- {crash.text}", "fatal: later"]
         (tmp_path / "logs/n2.log").write_text("\n".join(output))
         result = RunResult(tmp_path, Evidence(Scenario("t"), 1, events=[crash]))
-        return failures.symptom_of(finding, last_words(result, finding))
+        return failures.symptom_of(finding, crash_signature(result, finding))
 
     crash = Event(1, 5_000, "system", "crashed", 2, "n2 crashed: exit code 2", "exit 2")
     finding = Finding("no crash", Verdict.FAIL, crash.text, topic=Topic.CRASH).with_facts(at_s=5)

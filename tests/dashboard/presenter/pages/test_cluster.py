@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.emulator.status.catch_up import WayBack
+from cluster.emulator.status.catch_up import CatchUp
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.figures import megabytes
@@ -99,7 +99,7 @@ def test_the_running_time_is_that_of_the_cluster():
 
 
 def test_a_node_that_replays_its_log_is_behind_by_what_it_has_not_applied():
-    way = WayBack(2, START_MS, (), "replaying", 0.5, 0)
+    way = CatchUp(2, START_MS, (), "replaying", 0.5, 0)
     nodes = [node_of(1, 2, 0, role="leader"), node_of(2, 2, 0, behind=0, applied=50_000)]
     frame = frame_of(0, [nodes[0], replace(nodes[1], way_back=way)])
     assert re.search(r"150,000 +100,000", plain(row_of(screen([frame]), "n2")))

@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.common.text.plain import printable
-from cluster.emulator.status.catch_up import WayBack, outcome_text
+from cluster.emulator.status.catch_up import CatchUp, outcome_text
 from cluster.testing.chaos.report.result import TEST_SCHEMA
 from cluster.testing.check.finding import Finding, Verdict, worst
 from cluster.testing.kinds.built_in.audit import StoreAudit
@@ -36,7 +36,7 @@ class DemoSummary:
     checks: Sequence[Finding]
     notes: Sequence[str] = ()
     """Both come from `cluster.testing.chaos.judge.judges`."""
-    returns: Sequence[WayBack] = ()
+    returns: Sequence[CatchUp] = ()
     began_unix_ms: int = 0
     """The times of the faults count from here."""
 

@@ -1,9 +1,9 @@
-"""The doors of a node on loopback, and what a `connect` meets there: a refusal, silence, or the server.
+"""The listeners of a node on loopback, and what a `connect` meets there: a refusal, silence, or the server.
 
-Until the server listens behind a door, the door must refuse. But a server may open a port and ask a peer to call
+Until the server listens behind a listener, the listener must refuse. But a server may open a port and ask a peer to call
 there at once, sooner than the proxy can notice. So the gate lets the first call hang, and looks. If the server
 listens by then, the call gets through. Otherwise the gate refuses for a while, and the caller learns it from its
-next SYN, a second later. etcd and Kafka retry by themselves, so their doors always refuse at once.
+next SYN, a second later. etcd and Kafka retry by themselves, so their listeners always refuse at once.
 
 While a link of the node is cut, all its gates are shut, and let in only those whom the cut spares.
 On the packet switch only clients call here, so no gate is ever shut.
@@ -22,15 +22,15 @@ from pathlib import Path
 from typing import Any, Final
 
 from cluster.common.files.arrivals import open_arrivals
-from cluster.common.files.nics import CLIENT, Cards
+from cluster.common.files.nics import CLIENT, SharedNics
 from cluster.external.proxy.client_rules import ClientRule, read_client_rules
 from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import Door, Passage
+from cluster.external.proxy.listener import Connection, Listener
 from cluster.testing.kinds.server.host.links import Links
 from cluster.testing.kinds.server.host.listeners import host_for
 from cluster.testing.kinds.server.host.relay import Relay
-from cluster.testing.kinds.server.host.syn_filter import Gate, Waiting, can_shut
+from cluster.testing.kinds.server.host.syn_filter import SynFilter, Waiting, can_shut
 from cluster.testing.kinds.server.layout import Layout
 from node.console import say
 from node.status.metrics import NodeSnapshot
@@ -46,36 +46,36 @@ _REFUSING_S: Final = 1.5
 """Linux repeats a SYN after 1 s."""
 
 Ports = tuple[int, int]
-"""Of a connection: the caller's and the door's."""
+"""Of a connection: the caller's and the listener's."""
 
 
-class Doors:
+class ClientListeners:
     """For the event loop of the main thread."""
 
     def __init__(
         self, run_dir: Path, node: int, layout: Layout, api: str,
-        steer: Callable[[Passage], None] | None = None,
+        steer: Callable[[Connection], None] | None = None,
     ) -> None:  # fmt: skip
-        """`api` is what the server speaks, if raftdeck knows it. Only the proxy has a `steer` (see `Door`)."""
-        self.links, self.cards = Links(run_dir, node), Cards(run_dir)
+        """`api` is what the server speaks, if raftdeck knows it. Only the proxy has a `steer` (see `Listener`)."""
+        self.links, self.cards = Links(run_dir, node), SharedNics(run_dir)
         self.faults = PortFaults(run_dir, node, api)
         self.faults.verbs["reset"] = self._reset
-        self.hear: Callable[[Passage], None] = lambda _: self.note_arrival(time.monotonic_ns())
+        self.hear: Callable[[Connection], None] = lambda _: self.note_arrival(time.monotonic_ns())
         """See `Relay`. The proxy replaces it, because not all of its callers are clients."""
         self._arrivals = open_arrivals(run_dir)
         self.wants_survey = asyncio.Event()
         """The proxy then finds the callers of `strangers`, and calls `let_in`."""
         self.failure: OSError | None = None
-        """Another program has taken a port, a door has crashed, or the switch has ended. The node must end."""
+        """Another program has taken a port, a listener has crashed, or the switch has ended. The node must end."""
         self.joining: dict[Ports, int | None] = {}
         """The connections that are being let in, with their callers as far as they are known."""
         self._run_dir, self._node, self._ports, self._steer = run_dir, node, layout[node], steer
         self._awaits_first_call = steer is not None and not api and can_shut()
-        self._guards: dict[Gate, Guard] = {}
-        self._doors: dict[Gate, Door] = {}
-        self._closed: dict[Gate, int] = {}
+        self._guards: dict[SynFilter, Guard] = {}
+        self._listeners: dict[SynFilter, Listener] = {}
+        self._closed: dict[SynFilter, int] = {}
         """The gates without a server behind them, with the port on which it will listen."""
-        self._refuses_until: dict[Gate, float] = {}
+        self._refuses_until: dict[SynFilter, float] = {}
         self._changed = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
@@ -83,19 +83,19 @@ class Doors:
         """Take the ports in the present namespace. Raises OSError."""
         for pair in self._ports.values():
             try:
-                gate = Gate(pair.outer)
+                gate = SynFilter(pair.outer)
             except OSError as error:
                 raise port_taken(pair.outer, error) from None
             self._closed[gate], self._guards[gate] = pair.inner, guard
 
     def watch(self) -> None:
-        """From now on, open each door as soon as the server listens behind it."""
-        self._open_doors()
+        """From now on, open each listener as soon as the server listens behind it."""
+        self._open_listeners()
         self.start(self._keep())
 
     def report(self, snapshot: NodeSnapshot, now_ns: int, **fields: Any) -> NodeSnapshot:
         """Add the card, any failure, and `fields` of `ServerSnapshot` to a status."""
-        self._open_doors()  # a server that is reported as ready must be reachable
+        self._open_listeners()  # a server that is reported as ready must be reachable
         server = replace(snapshot.server or ServerSnapshot(), **fields)
         if self.failure is not None:
             server = replace(server, ready=False, problem=str(self.failure))
@@ -105,20 +105,20 @@ class Doors:
         """Record that the server got bytes from a client."""
         self._arrivals[self._node] = max(self._arrivals[self._node], at_ns)
 
-    def is_open(self, passage: Passage) -> bool:
+    def is_open(self, connection: Connection) -> bool:
         """Tell whether a connection still exists."""
-        return any(passage in door.passages for door in self._doors.values())
+        return any(connection in listener.connections for listener in self._listeners.values())
 
     async def _keep(self) -> None:
         began = time.monotonic()
         while True:
             pause_s = min(_LOOK_S_MAX, max(_LOOK_S, (time.monotonic() - began) / 100))
             self._changed.clear()
-            self._open_doors()
+            self._open_listeners()
             until = time.monotonic() + pause_s
             while can_shut() and self.links.has_cuts and time.monotonic() < until:
                 await asyncio.sleep(_LOOK_S_UNDER_CUT)
-                self._look([gate for gate in self._doors if gate.has_news()])
+                self._look([gate for gate in self._listeners if gate.has_news()])
             if not (can_shut() and self.links.has_cuts):
                 with contextlib.suppress(TimeoutError):
                     async with asyncio.timeout(pause_s if self._closed else None):
@@ -130,17 +130,19 @@ class Doors:
         self.faults.ways = self.cards.way(CLIENT, self._node), self.cards.way(self._node, CLIENT)
         self.faults.replace(read_client_rules(self._run_dir))  # this steers all connections
         if can_shut():
-            for gate in (*self._doors, *self._closed):
+            for gate in (*self._listeners, *self._closed):
                 self._adjust(gate)
             self._changed.set()
-            self._look([x for x in self._doors if x.has_news() or x.waiting])
+            self._look([x for x in self._listeners if x.has_news() or x.waiting])
 
     def _reset(self, rule: ClientRule) -> None:
-        for passage in [one for door in self._doors.values() for one in door.passages]:
-            passage.interrupt([rule])
+        for connection in [
+            one for listener in self._listeners.values() for one in listener.connections
+        ]:
+            connection.interrupt([rule])
 
-    def _open_doors(self) -> None:
-        """Open each door behind which the server listens. The kernel tells that, so the server notices nothing."""
+    def _open_listeners(self) -> None:
+        """Open each listener behind which the server listens. The kernel tells that, so the server notices nothing."""
         if not self._closed:
             return
         # First the calls, then the listeners: a call that follows the server's `listen` is never refused.
@@ -152,7 +154,7 @@ class Doors:
         for gate, inner in list(self._closed.items()):
             try:
                 if inner in listening:
-                    self._open_door(gate)
+                    self._open_listener(gate)
                 elif gate in called and gate.listens:
                     self._refuses_until[gate] = time.monotonic() + _REFUSING_S
                     gate.refuse()
@@ -166,14 +168,14 @@ class Doors:
         """Return the waiting calls whose callers are not known."""
         return {
             (dialer.port, gate.port): one
-            for gate in self._doors
+            for gate in self._listeners
             for dialer, one in gate.waiting.items()
             if one.caller is None
         }
 
     def let_in(self) -> None:
         """Complete each waiting call that no cut holds back."""
-        for gate in self._doors:
+        for gate in self._listeners:
             for dialer, one in list(gate.waiting.items()):
                 if one.caller is None and self.links.has_cuts:
                     self.wants_survey.set()
@@ -184,26 +186,26 @@ class Doors:
                     one.counted = cut
                     cut.count()
 
-    def _refuses(self, gate: Gate) -> bool:
+    def _refuses(self, gate: SynFilter) -> bool:
         return time.monotonic() < self._refuses_until.get(gate, 0.0)
 
-    def _adjust(self, gate: Gate) -> None:
+    def _adjust(self, gate: SynFilter) -> None:
         if can_shut():
             awaits = self._awaits_first_call and gate in self._closed
             gate.set_shut(is_shut=awaits or self.links.has_cuts)
 
-    def _open_door(self, gate: Gate) -> None:
+    def _open_listener(self, gate: SynFilter) -> None:
         port = self._closed[gate]
         relay = partial(Relay, port, host_for(port, has_switch=self._steer is None), hear=self.hear)
-        self._doors[gate] = Door(self.faults, self._guards[gate], relay, steer=self._steer)
+        self._listeners[gate] = Listener(self.faults, self._guards[gate], relay, steer=self._steer)
         del self._closed[gate]
         self._adjust(gate)
         gate.listen()
-        self.start(self._doors[gate].serve(gate.socket))
+        self.start(self._listeners[gate].serve(gate.socket))
         if self._awaits_first_call:
             self._look([gate])
 
-    def _look(self, gates: list[Gate]) -> None:
+    def _look(self, gates: list[SynFilter]) -> None:
         for gate in gates:
             try:
                 gate.look()
@@ -211,15 +213,15 @@ class Doors:
                 say(f"raftdeck: the proxy cannot list sockets, and will try again: {error}")
         self.let_in()
 
-    async def _join(self, gate: Gate, dialer: Dialer, caller: int | None) -> None:
+    async def _join(self, gate: SynFilter, dialer: Dialer, caller: int | None) -> None:
         if (ports := (dialer.port, gate.port)) in self.joining:
             return
         self.joining[ports] = caller
         try:
             if link := await gate.join(dialer):
                 try:
-                    await self._doors[gate].adopt(link)
-                except OSError:  # the caller has reset it; the door is sound
+                    await self._listeners[gate].adopt(link)
+                except OSError:  # the caller has reset it; the listener is sound
                     link.close()
         finally:
             del self.joining[ports]

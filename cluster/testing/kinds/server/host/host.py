@@ -160,7 +160,7 @@ class Host:
         if self._filler.has_switch:
             while listening_ports() and time.monotonic() < deadline:
                 await asyncio.sleep(0.02)
-                self._proxy.doors.watch()
+                self._proxy.listeners.watch()
 
     async def _follow_steps(self) -> None:
         def is_ready() -> bool:
@@ -178,7 +178,7 @@ class Host:
         """Return the first of these that ends; None if a stop comes first."""
         while not self._is_stopping:
             self._programs.look()
-            if failure := self._failure or self._proxy.doors.failure:
+            if failure := self._failure or self._proxy.listeners.failure:
                 raise failure
             for child in children:
                 if child.returncode is not None:

@@ -1,4 +1,4 @@
-"""Turns the rules of the group `net` into brakes for streams, and counts their strikes."""
+"""Turns the rules of the group `net` into shapers for streams, and counts their strikes."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
 
-from cluster.external.proxy.listener import Brake
+from cluster.external.proxy.listener import Shaper
 from node.faults.rules import COUNTED_MAX, Link, Rule
 from node.raft.types import FOREVER
 from wal.faults.draws import Stream
@@ -18,7 +18,7 @@ class Links:
 
     def __init__(self, run_dir: Path, node: int) -> None:
         """Begin without faults."""
-        self.brakes: dict[Link, Brake] = {}
+        self.shapers: dict[Link, Shaper] = {}
         self.strikes = Counter[int]()
         """By fault: the pieces and new connections that it held back."""
         self._run_dir, self._node = run_dir, node
@@ -27,15 +27,15 @@ class Links:
     @property
     def has_cuts(self) -> bool:
         """Whether any link is cut now."""
-        return any(brake.is_closed for brake in self.brakes.values())
+        return any(shaper.is_closed for shaper in self.shapers.values())
 
-    def cut_with(self, other: int) -> Brake | None:
+    def cut_with(self, other: int) -> Shaper | None:
         """Return the cut that stops a `connect` of another node. Its handshake needs both directions."""
-        both = map(self.brakes.get, ((other, self._node), (self._node, other)))
-        return next((brake for brake in both if brake and brake.is_closed), None)
+        both = map(self.shapers.get, ((other, self._node), (self._node, other)))
+        return next((shaper for shaper in both if shaper and shaper.is_closed), None)
 
     def follow(self, rules: Iterable[Rule], now: int) -> int:
-        """Set the brakes for this time. Return when they change next (monotonic ns), or `FOREVER`."""
+        """Set the shapers for this time. Return when they change next (monotonic ns), or `FOREVER`."""
         before, self._rules, changes, standing = self._rules, {}, [FOREVER], set()
         for rule in rules:
             standing.add(rule.fault)
@@ -45,8 +45,8 @@ class Links:
             for link in rule.links if rule.is_on(now) else ():
                 if self._node in link:
                     self._rules.setdefault(link, []).append(rule)
-        self.brakes = {
-            link: self.brakes[link] if own == before.get(link) else self._brake(link, own)
+        self.shapers = {
+            link: self.shapers[link] if own == before.get(link) else self._shaper(link, own)
             for link, own in self._rules.items()
         }
         ended = [fault for fault in self.strikes if fault not in standing]
@@ -54,10 +54,10 @@ class Links:
             del self.strikes[fault]
         return min(at for at in changes if at > now)
 
-    def _brake(self, link: Link, rules: list[Rule]) -> Brake:
+    def _shaper(self, link: Link, rules: list[Rule]) -> Shaper:
         jitters = [(Stream(x.seed, "net", *link), x.by_ns) for x in rules if x.effect == "jitter"]
         rate = min((rule.rate for rule in rules if rule.effect == "bandwidth"), default=0)
-        return Brake(
+        return Shaper(
             is_closed=any(rule.effect in ("cut", "jam") for rule in rules),
             delay_s=sum(rule.by_ns for rule in rules if rule.effect == "delay") / 1e9,
             jitter_s=lambda: sum(draws.below(most) for draws, most in jitters) / 1e9,

@@ -1,13 +1,13 @@
-"""The proxy of a real server: a door at each advertised port, which applies the faults of links and clients.
+"""The proxy of a real server: a listener at each advertised port, which applies the faults of links and clients.
 
-Theory of operation. A door applies the faults of both directions to the connections that it has accepted. Which
+Theory of operation. A listener applies the faults of both directions to the connections that it has accepted. Which
 faults apply depends on the caller: another node, this node, or a client. A *survey* in a thread finds the callers
-of all connections at once, and also the connections that bypass the doors. Without a fault, bytes never wait for
+of all connections at once, and also the connections that bypass the listeners. Without a fault, bytes never wait for
 it. Under a fault or on emulated hardware, a connection waits until its caller is known, so nothing slips through. It also waits while
 a test expects or observes the requests of a user's program, which must not be mistaken for a node.
 
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
-would. A `connect` hangs during a cut (`doors`).
+would. A `connect` hangs during a cut (`listeners`).
 
 It succeeds all the same on a system without gates, and at a node that was frozen before the cut. The server then
 sees the connection only after the cut. A caller that waits for an answer times out, as it would have in `connect`.
@@ -31,9 +31,9 @@ from typing import Any, Final
 from cluster.common.files.arrivals import OBSERVED_FILE, PAUSED_FILE
 from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import QUEUED_BYTES_MAX, Brake, Passage, has_hung_up, reset
+from cluster.external.proxy.listener import QUEUED_BYTES_MAX, Connection, Shaper, has_hung_up, reset
 from cluster.testing.kinds.server.host.callers import CLIENT, Callers, Survey
-from cluster.testing.kinds.server.host.client_listeners import Doors, Ports
+from cluster.testing.kinds.server.host.client_listeners import ClientListeners, Ports
 from cluster.testing.kinds.server.host.syn_filter import can_shut, leave_gate
 from cluster.testing.kinds.server.layout import Layout
 from node.config import NodeConfig
@@ -56,7 +56,7 @@ _PATIENT_S: Final = 0.1
 """A caller that keeps a connection open for so long waits for an answer."""
 _GONE: Final = -1
 """The caller had closed its socket before the survey."""
-_WAIT: Final = Brake(is_closed=True)
+_WAIT: Final = Shaper(is_closed=True)
 
 
 @dataclass(slots=True)
@@ -72,7 +72,7 @@ class _Call:
 
 
 class Proxy:
-    """Steers the connections at the doors of one node. For the event loop of the main thread."""
+    """Steers the connections at the listeners of one node. For the event loop of the main thread."""
 
     def __init__(self, config: NodeConfig, layout: Layout, api: str) -> None:
         """`api` is what the server speaks; empty if raftdeck does not know it."""
@@ -80,39 +80,39 @@ class Proxy:
         self._node, self._run_dir = node, run_dir = int(config.node), config.run_dir
         inner = {pair.inner: name for name, pair in layout[node].items()}
         self._callers = Callers(run_dir, node, layout, inner)
-        self.doors = doors = Doors(run_dir, node, layout, api, self._steer)
-        self._links, self._cards, self._faults = doors.links, doors.cards, doors.faults
+        self.listeners = listeners = ClientListeners(run_dir, node, layout, api, self._steer)
+        self._links, self._cards, self._faults = listeners.links, listeners.cards, listeners.faults
         self._faults.verbs["reset"] = self._note_reset
-        doors.hear, self._marks = self._hear, (run_dir / PAUSED_FILE, run_dir / OBSERVED_FILE)
+        listeners.hear, self._marks = self._hear, (run_dir / PAUSED_FILE, run_dir / OBSERVED_FILE)
         # Dropping the last bytes of a caller would be a fault that nobody has asked for. It would protect nothing
         # either, because the server's own port is on the same loopback.
         self._guard = Guard(run_dir, config.open_to, admits_closed=True)
-        self._calls: dict[Passage, _Call] = {}
+        self._calls: dict[Connection, _Call] = {}
         self._bypasses: list[str] = []
-        self._wants_survey = doors.wants_survey
+        self._wants_survey = listeners.wants_survey
         self._orders = self._orders_surveyed = 0
         self._timer: asyncio.TimerHandle | None = None
 
     @property
     def failure(self) -> OSError | None:
-        """See `Doors.failure`."""
-        return self.doors.failure
+        """See `ClientListeners.failure`."""
+        return self.listeners.failure
 
     async def open(self) -> None:
         """Take the ports. Each refuses connections until the server listens behind it. Raises OSError."""
         self._loop = asyncio.get_running_loop()
-        self.doors.bind(self._guard)
+        self.listeners.bind(self._guard)
         signal.signal(signal.SIGCONT, self._on_thaw)
         self._read_rules()
-        self.doors.watch()
-        self.doors.start(self._keep_surveying())
+        self.listeners.watch()
+        self.listeners.start(self._keep_surveying())
 
     def report(self, snapshot: NodeSnapshot, now_ns: int) -> NodeSnapshot:
         """Add the proofs and the bypasses to a status."""
         if any(call.caller is None for call in self._calls.values()) and self._counts_clients():
             self._wants_survey.set()
         snapshot = replace(snapshot, strikes=tuple(self._links.strikes.items()))
-        return self.doors.report(snapshot, now_ns, bypasses=tuple(self._bypasses))
+        return self.listeners.report(snapshot, now_ns, bypasses=tuple(self._bypasses))
 
     # --- the rules ---------------------------------------------------------------------------
 
@@ -131,8 +131,8 @@ class Proxy:
 
         A handler of the loop would run too late, after the sockets that became readable meanwhile.
         """
-        for passage in self._calls:
-            passage.inbound.brake = passage.outbound.brake = _WAIT
+        for connection in self._calls:
+            connection.inbound.shaper = connection.outbound.shaper = _WAIT
         if not self._loop.is_closed():
             self._loop.call_soon_threadsafe(self._read_rules)
 
@@ -143,58 +143,58 @@ class Proxy:
             self._timer.cancel()
         if next_ns != FOREVER:
             self._timer = self._loop.call_later((next_ns - now) / 1e9, self._read_rules)
-        self.doors.read_rules()
+        self.listeners.read_rules()
 
     def _note_reset(self, rule: ClientRule) -> None:
         for call in self._calls.values():
             if call.caller in (None, CLIENT):
                 call.resets.append(rule)
 
-    def _steer(self, passage: Passage) -> None:
-        call = self._calls.get(passage) or self._note_call(passage)
-        brakes = self._links.brakes
-        needs_caller = brakes or self._faults.rules or not self._faults.first_client.has_come()
+    def _steer(self, connection: Connection) -> None:
+        call = self._calls.get(connection) or self._note_call(connection)
+        shapers = self._links.shapers
+        needs_caller = shapers or self._faults.rules or not self._faults.first_client.has_come()
         needs_caller = needs_caller or self._cards.hardware is not None
         if call.caller is None and (needs_caller or self._counts_clients()):
             self._wants_survey.set()
-            passage.set_brakes(_WAIT, _WAIT)
+            connection.set_shapers(_WAIT, _WAIT)
         elif call.caller == _GONE and any(
-            brake.is_closed for link, brake in brakes.items() if link[1] == self._node
+            shaper.is_closed for link, shaper in shapers.items() if link[1] == self._node
         ):
-            passage.set_brakes(_WAIT, _WAIT)  # it may have been a node behind the cut
+            connection.set_shapers(_WAIT, _WAIT)  # it may have been a node behind the cut
         elif call.caller is None or call.caller in (CLIENT, _GONE):
             while call.caller == CLIENT and call.resets:
-                passage.interrupt([call.resets.pop()])
-            passage.treat_as_client(is_proof=call.caller == CLIENT)
+                connection.interrupt([call.resets.pop()])
+            connection.treat_as_client(is_proof=call.caller == CLIENT)
         else:
-            self._treat_as_node(passage, call.caller)
+            self._treat_as_node(connection, call.caller)
 
     def _counts_clients(self) -> bool:
         return any(mark.exists() for mark in self._marks)
 
-    def _hear(self, passage: Passage) -> None:
-        if call := self._calls.get(passage):
+    def _hear(self, connection: Connection) -> None:
+        if call := self._calls.get(connection):
             call.heard_ns = time.monotonic_ns()
             if call.caller == CLIENT:
-                self.doors.note_arrival(call.heard_ns)
+                self.listeners.note_arrival(call.heard_ns)
 
-    def _note_call(self, passage: Passage) -> _Call:
-        caller, door, link = map(passage.get_extra_info, ("peername", "sockname", "socket"))
-        ports, joining = (caller[1] if caller else 0, door[1]), self.doors.joining
-        call = self._calls[passage] = _Call(ports, joining.get(ports))
+    def _note_call(self, connection: Connection) -> _Call:
+        caller, listener, link = map(connection.get_extra_info, ("peername", "sockname", "socket"))
+        ports, joining = (caller[1] if caller else 0, listener[1]), self.listeners.joining
+        call = self._calls[connection] = _Call(ports, joining.get(ports))
         if can_shut():
             leave_gate(link)
         if self._links.has_cuts and ports not in joining:
             cut_off = {
-                node for link in self._links.brakes for node in link if self._links.cut_with(node)
+                node for link in self._links.shapers for node in link if self._links.cut_with(node)
             }
             if (left_s := _PATIENT_S - open_before_accept_s(link)) > 0:
-                self._loop.call_later(left_s, self._check_crossing, passage, call, cut_off)
+                self._loop.call_later(left_s, self._check_crossing, connection, call, cut_off)
         return call
 
-    def _check_crossing(self, passage: Passage, call: _Call, cut_off: set[int]) -> None:
+    def _check_crossing(self, connection: Connection, call: _Call, cut_off: set[int]) -> None:
         """Report a `connect` that has succeeded during a cut, if its caller has not waited for an answer."""
-        if call.caller in (None, _GONE, *cut_off) and has_hung_up(passage):
+        if call.caller in (None, _GONE, *cut_off) and has_hung_up(connection):
             text = (
                 f"a connect to n{self._node} succeeded during a cut, and its caller waited for no"
                 ' answer; on Linux, network = "packets" in the recipe stops every connect'
@@ -204,28 +204,28 @@ class Proxy:
     def _add_bypasses(self, texts: list[str]) -> None:
         self._bypasses = list(dict.fromkeys(self._bypasses + texts))[:BYPASSES_MAX]
 
-    def _treat_as_node(self, passage: Passage, caller: int) -> None:
-        passage.inbound.way = self._cards.way(caller, self._node)
-        passage.outbound.way = self._cards.way(self._node, caller)
-        if not passage.is_admitted:
-            if passage.inbound.brake not in (_WAIT, None) and has_hung_up(passage):
-                reset(passage)  # across a real cut, it would never have connected
+    def _treat_as_node(self, connection: Connection, caller: int) -> None:
+        connection.inbound.way = self._cards.way(caller, self._node)
+        connection.outbound.way = self._cards.way(self._node, caller)
+        if not connection.is_admitted:
+            if connection.inbound.shaper not in (_WAIT, None) and has_hung_up(connection):
+                reset(connection)  # across a real cut, it would never have connected
             elif cut := self._links.cut_with(caller):
-                if passage.inbound.brake is not cut:
+                if connection.inbound.shaper is not cut:
                     cut.count()
-                passage.set_brakes(cut, cut)
+                connection.set_shapers(cut, cut)
                 return
             else:
-                passage.admit()
-        brakes = self._links.brakes
-        passage.set_brakes(brakes.get((caller, self._node)), brakes.get((self._node, caller)))
+                connection.admit()
+        shapers = self._links.shapers
+        connection.set_shapers(shapers.get((caller, self._node)), shapers.get((self._node, caller)))
 
     # --- the surveys -------------------------------------------------------------------------
 
     async def _keep_surveying(self) -> None:
         began, thorough_s, routine_s = time.monotonic(), 0.0, 0.0
         while True:
-            has_faults = self._links.brakes or self._faults.rules
+            has_faults = self._links.shapers or self._faults.rules
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(SURVEY_S_UNDER_FAULT if has_faults else SURVEY_S):
                     await self._wants_survey.wait()
@@ -236,7 +236,7 @@ class Proxy:
             self._wants_survey.clear()
             routine_s = now + min(now - began, SURVEY_S_MAX)
             unknown = [one for one, call in self._calls.items() if call.caller in (None, _GONE)]
-            strangers = self.doors.strangers()
+            strangers = self.listeners.strangers()
             if beyond_tcp := orders != self._orders_surveyed or now >= thorough_s:
                 thorough_s = now + SURVEY_S
             try:
@@ -249,29 +249,31 @@ class Proxy:
             self._take(survey, unknown)
             for ports, one in strangers.items():
                 one.caller = survey.callers.get(ports, _GONE)
-            self.doors.let_in()
+            self.listeners.let_in()
             self._orders_surveyed = orders
 
-    def _take(self, survey: Survey, unknown: list[Passage]) -> None:
+    def _take(self, survey: Survey, unknown: list[Connection]) -> None:
         self._add_bypasses(survey.bypasses)
-        for passage in filter(self.doors.is_open, unknown):
-            call = self._calls[passage]
-            is_gone = survey.lists_clients or has_hung_up(passage)
+        for connection in filter(self.listeners.is_open, unknown):
+            call = self._calls[connection]
+            is_gone = survey.lists_clients or has_hung_up(connection)
             call.caller = survey.callers.get(call.ports, _GONE if is_gone else CLIENT)
             if call.caller == CLIENT:
-                self.doors.note_arrival(call.heard_ns)
-            self._steer(passage)
+                self.listeners.note_arrival(call.heard_ns)
+            self._steer(connection)
 
     def _drop_stranded(self) -> None:
-        self._calls = {one: call for one, call in self._calls.items() if self.doors.is_open(one)}
+        self._calls = {
+            one: call for one, call in self._calls.items() if self.listeners.is_open(one)
+        }
         known = (one for one, call in self._calls.items() if call.caller is not None)
-        for passage in list(filter(_is_stranded, known))[:-STRANDED_MAX]:
-            reset(passage)
+        for connection in list(filter(_is_stranded, known))[:-STRANDED_MAX]:
+            reset(connection)
 
 
-def _is_stranded(passage: Passage) -> bool:
+def _is_stranded(connection: Connection) -> bool:
     """The close of a caller cannot arrive behind a full queue, so a full queue counts too."""
-    inbound, outbound = passage.inbound, passage.outbound
-    if not passage.is_admitted or (inbound.is_stalled and inbound.size >= QUEUED_BYTES_MAX):
+    inbound, outbound = connection.inbound, connection.outbound
+    if not connection.is_admitted or (inbound.is_stalled and inbound.size >= QUEUED_BYTES_MAX):
         return True
-    return (inbound.is_stalled or outbound.is_stalled) and has_hung_up(passage)
+    return (inbound.is_stalled or outbound.is_stalled) and has_hung_up(connection)

@@ -1,4 +1,4 @@
-"""Joins a connection at a door to a new connection to the server.
+"""Joins a connection at a listener to a new connection to the server.
 
 Each side sees what the other did: bytes, back pressure, a half close, or a reset. A stream that was broken never
 ends as if it were complete.
@@ -11,14 +11,14 @@ from collections.abc import Callable
 from typing import Any
 
 from cluster.common.files.endpoints import HOST
-from cluster.external.proxy.listener import Passage, Receiver, reset
+from cluster.external.proxy.listener import Connection, Receiver, reset
 
 
 class Relay(asyncio.Protocol):
-    """The protocol behind the door."""
+    """The protocol behind the listener."""
 
     def __init__(
-        self, port: int, host: str = HOST, *, hear: Callable[[Passage], None] = lambda _: None
+        self, port: int, host: str = HOST, *, hear: Callable[[Connection], None] = lambda _: None
     ) -> None:
         """`host` and `port` are where the server listens. `hear` is called whenever it gets bytes."""
         self._host, self._port, self._hear = host, port, hear
@@ -27,7 +27,7 @@ class Relay(asyncio.Protocol):
         self._open_directions = 2
 
     def connection_made(self, transport: asyncio.BaseTransport) -> None:
-        """Connect to the server. The caller's bytes wait at the door meanwhile."""
+        """Connect to the server. The caller's bytes wait at the listener meanwhile."""
         self.caller = transport
         self.caller.pause_reading()
         self._connecting = asyncio.create_task(self._connect())
@@ -98,7 +98,7 @@ class _ServerSide(Receiver):
         return True
 
     def connection_lost(self, exc: Exception | None) -> None:
-        if self._has_ended:  # the server's last words may still wait at the door
+        if self._has_ended:  # the server's last words may still wait at the listener
             self._caller.close()
         else:
             reset(self._caller)

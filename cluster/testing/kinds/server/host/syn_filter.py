@@ -1,10 +1,10 @@
-"""The listening socket of a door. On Linux it can let a `connect` hang, as a network does that loses packets.
+"""The listening socket of a listener. On Linux it can let a `connect` hang, as a network does that loses packets.
 
 Theory of operation. The kernel completes `connect` before a listener knows who calls, and all callers share one
 address. So a *shut* gate drops every SYN: it demands a time to live that no packet has. The socket counts these
 drops, and the kernel lists the sockets that wait for an answer. The proxy finds their owners, and chooses whom to let in.
 
-Such a caller need not wait a second until it repeats its SYN. The gate connects *to* it, from the door's own port,
+Such a caller need not wait a second until it repeats its SYN. The gate connects *to* it, from the listener's own port,
 and TCP joins the two attempts into one connection (simultaneous open, RFC 9293 §3.5). None of this needs root.
 """
 
@@ -19,7 +19,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.common.files.endpoints import HOST
-from cluster.external.proxy.listener import BACKLOG, Brake
+from cluster.external.proxy.listener import BACKLOG, Shaper
 from node.system.connections import Dialer, dialers
 
 _IP_MINTTL, _SO_MEMINFO = 21, 55
@@ -35,11 +35,11 @@ class Waiting:
     """What is known about a `connect` that hangs."""
 
     caller: int | None = None
-    counted: Brake | None = None
+    counted: Shaper | None = None
     """The cut that has counted it as a strike."""
 
 
-class Gate:
+class SynFilter:
     """For the event loop of the main thread."""
 
     def __init__(self, port: int) -> None:
@@ -113,7 +113,7 @@ def can_shut() -> bool:
     if not hasattr(socket, "AF_NETLINK"):
         return False
     with contextlib.suppress(OSError, struct.error), contextlib.ExitStack() as stack:
-        gate, caller = Gate(0), stack.enter_context(_new_socket())
+        gate, caller = SynFilter(0), stack.enter_context(_new_socket())
         stack.enter_context(gate.socket)
         gate.set_shut(is_shut=True)
         gate.listen()

@@ -57,8 +57,8 @@ def test_a_kill_resets_and_refuses_but_a_power_cut_is_silent_until_the_node_boot
         until(lambda: net.socket(2).connect_ex(SERVER) == errno.ECONNREFUSED)
         cluster.node.start("n1")
 
-        link, door = connected(net), cluster.server_endpoints()[1]
-        assert [ask(door, "sync kept"), ask(door, "write lost")] == ["ok", "ok"]
+        link, listener = connected(net), cluster.server_endpoints()[1]
+        assert [ask(listener, "sync kept"), ask(listener, "write lost")] == ["ok", "ok"]
         cluster.disk.powercut("n1")
         caller = net.socket(2)
         caller.settimeout(0.2)
@@ -72,7 +72,7 @@ def test_a_kill_resets_and_refuses_but_a_power_cut_is_silent_until_the_node_boot
         link.send(b"role\n")
         with pytest.raises(ConnectionResetError):
             link.recv(1)
-        assert ask(door, "role") == "boss"
+        assert ask(listener, "role") == "boss"
 
 
 @pytest.mark.long(10)
@@ -95,7 +95,7 @@ def test_a_data_directory_keeps_its_network(home):
 
 
 @pytest.mark.long(10)
-def test_parts_find_each_other_and_a_door_reaches_a_server_on_its_own_loopback(home):
+def test_parts_find_each_other_and_a_listener_reaches_a_server_on_its_own_loopback(home):
     local = toy_recipe(home, "{host}", "127.0.0.1", more="overlap_s = 1\n")
     system = home / "system.toml"
     system.write_text(f"""

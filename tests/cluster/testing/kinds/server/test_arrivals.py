@@ -1,4 +1,4 @@
-"""The switch and the doors record which node got bytes from a client."""
+"""The switch and the listeners record which node got bytes from a client."""
 
 import socket
 import sys

@@ -18,7 +18,7 @@ from cluster.common.exits import (
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.emulator.supervisor.inject.own_files import cut_own_files
 from cluster.external.tracer.calls import numbers
-from cluster.external.tracer.control_block import Panel
+from cluster.external.tracer.control_block import ControlBlock
 from cluster.testing.check.finding import Verdict
 from cluster.testing.fixture import Deck, VerdictError
 from node.faults.fields import FILES, JOURNAL
@@ -137,7 +137,7 @@ def test_a_server_may_end_after_a_disk_error_and_not_after_a_slow_sync(home):
 def test_after_a_cut_in_doubt_even_a_crash_is_unknown(home):
     def cut(cluster):
         say(cluster, "write stays")
-        Panel(cluster.spec.node_dir(1) / JOURNAL).cast_doubt("it hides")
+        ControlBlock(cluster.spec.node_dir(1) / JOURNAL).cast_doubt("it hides")
         assert "in doubt: it hides" in cluster.disk.powercut(1).notes[0]
         assert words(cluster) == "stays"
         cluster.node.start(1)

@@ -35,7 +35,7 @@ class Board:
         self.cluster, self.stack = cluster, stack
         self.layout = read_layout(cluster.spec.data_dir)
 
-    def door(self, node):
+    def listener(self, node):
         return self.layout[node]["data"].outer
 
     def inner(self, node):
@@ -47,15 +47,15 @@ class Board:
         return link
 
     def client(self, node, name="any"):
-        return self.dial(self.door(node), f"echo {name}")
+        return self.dial(self.listener(node), f"echo {name}")
 
     def peer(self, caller, node, name="any", how="via", timeout_s=WAIT_S):
-        link = self.dial(self.inner(caller), f"{how} {self.door(node)}", f"echo {name}")
+        link = self.dial(self.inner(caller), f"{how} {self.listener(node)}", f"echo {name}")
         link.settimeout(timeout_s)
         return link
 
     def knock(self, caller, node):
-        return self.dial(self.inner(caller), f"knock {self.door(node)}")
+        return self.dial(self.inner(caller), f"knock {self.listener(node)}")
 
     def got(self, node, name):
         path = self.cluster.spec.node_dir(node) / "files" / name
@@ -260,7 +260,7 @@ def test_streams_stay_whole_under_changing_faults_and_end_as_the_server_ends_the
     board.heal()
     assert all(fault.strikes for fault in board.cluster.faults())
     with pytest.raises(ConnectionResetError):
-        read(board.dial(board.door(1), "break"))
+        read(board.dial(board.listener(1), "break"))
     with pytest.raises(ConnectionRefusedError):
         board.dial(board.layout[1]["unused"].outer)
 
@@ -327,7 +327,7 @@ def test_memory_and_descriptors_are_bounded_during_a_cut(board):
         board.heal()
         board.cluster.node.pause("n2")  # a running proxy would let the first connect hang
         board.begin(action, "n1")
-        read(board.dial(board.inner(1), f"drop {board.door(2)} {6 * STRANDED_MAX}"))
+        read(board.dial(board.inner(1), f"drop {board.listener(2)} {6 * STRANDED_MAX}"))
         board.cluster.node.resume("n2")
         warm(board.client(2))
         until(lambda: host.num_fds() <= descriptors + 2 * STRANDED_MAX + 4)
@@ -377,7 +377,7 @@ def test_what_cannot_work_from_outside_is_refused_by_name(board):
 
 def test_a_caller_that_may_have_been_a_peer_proves_no_fault_of_clients(board):
     board.begin("client-delay", "n2")
-    read(board.dial(board.inner(1), f"drop {board.door(2)} 20"))
+    read(board.dial(board.inner(1), f"drop {board.listener(2)} 20"))
     until(lambda: board.got(2, "dropped") == b"." * 20)
     warm(board.client(2))
     board.heal()

@@ -6,7 +6,7 @@ import socket
 
 import pytest
 
-from cluster.testing.kinds.server.host.syn_filter import Gate, can_shut
+from cluster.testing.kinds.server.host.syn_filter import SynFilter, can_shut
 from tests.support.waiting import until
 
 pytestmark = pytest.mark.linux
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.linux
 )
 def test_a_shut_gate_lets_in_one_caller_and_keeps_the_other_waiting(family, host):
     assert can_shut()
-    gate = Gate(0)
+    gate = SynFilter(0)
     with gate.socket, socket.socket(family) as chosen, socket.socket(family) as other:
         gate.set_shut(is_shut=True)
         gate.listen()
