@@ -29,11 +29,11 @@ from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.peers.side import Product, started_s
 from cluster.bench.report import BenchReport, Ratio, median, quotient
 from cluster.client.api import Client
+from cluster.client.etcd import Gateway
 from cluster.client.types import ClientError
 from cluster.common.files.endpoints import Published
 from cluster.emulator.local import LocalCluster, end_cluster_of
 from cluster.emulator.spec import require_extra
-from cluster.testing.chaos.play.etcd_client import Gateway
 from cluster.testing.kinds.server.layout import read_layout
 from node.limits import MIB
 

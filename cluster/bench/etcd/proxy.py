@@ -15,8 +15,8 @@ from cluster.bench.peers.side import started_s
 from cluster.bench.peers.speed import EtcdSide, compared_etcd
 from cluster.bench.report import judge, limit, quotient
 from cluster.bench.start import await_put, scratch, up
+from cluster.client.etcd import TIMEOUT_S, post
 from cluster.common.files.endpoints import HOST
-from cluster.testing.chaos.play.etcd_client import TIMEOUT_S, post
 from cluster.testing.kinds.server.layout import read_layout
 
 

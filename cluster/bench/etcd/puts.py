@@ -14,8 +14,8 @@ from typing import Final
 from cluster.bench.harness import Row, Say, by_turns, with_rounds
 from cluster.bench.peers.side import PeerSide
 from cluster.bench.report import median, quotient
+from cluster.client.etcd import TIMEOUT_S, post
 from cluster.common.files.endpoints import HOST
-from cluster.testing.chaos.play.etcd_client import TIMEOUT_S, post
 
 CLIENTS: Final = 16
 _VALUE: Final = b64encode(bytes(256)).decode()

@@ -13,9 +13,9 @@ from typing import Final
 from cluster.bench.children import wait_until
 from cluster.bench.failover.outage import WARM_S, Outage
 from cluster.bench.peers.side import STATUS, PeerSide, Product
+from cluster.client.etcd import post
 from cluster.common.files.endpoints import HOST
 from cluster.emulator.load.probe import Probe
-from cluster.testing.chaos.play.etcd_client import post
 
 REQUEST_TIMEOUT_S: Final = 0.25
 """As long as our client waits before it asks another node."""

@@ -22,11 +22,11 @@ from cluster.bench.page import Section
 from cluster.bench.peers.side import PYSYNCOBJ, Product
 from cluster.bench.peers.speed import require_peers
 from cluster.bench.report import BenchReport, limit, required
+from cluster.client.etcd import Gateway
 from cluster.common.exits import UnfitEnvironmentError
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.evidence.record import REAL, Evidence, new_directory
 from cluster.testing.chaos.plan.plan import Plan
-from cluster.testing.chaos.play.etcd_client import Gateway
 from cluster.testing.chaos.play.inspector import TICK_S
 from cluster.testing.chaos.play.run import Run
 from cluster.testing.chaos.report.files import conclude

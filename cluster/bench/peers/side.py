@@ -16,9 +16,9 @@ import psutil
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources, wait_until
 from cluster.bench.clusters import launched
 from cluster.bench.harness import temporary
+from cluster.client.etcd import TIMEOUT_S, post
 from cluster.common.files.endpoints import HOST
 from cluster.emulator.supervisor.children.processes import NodeProgram
-from cluster.testing.chaos.play.etcd_client import TIMEOUT_S, post
 from cluster.testing.kinds.server.layout import read_layout
 from cluster.testing.kinds.server.recipe import RECIPES
 

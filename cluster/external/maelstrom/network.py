@@ -31,7 +31,7 @@ from cluster.external.maelstrom.counts import (
     counts_of,
     map_counts,
 )
-from cluster.external.maelstrom.guess import HostGuess
+from cluster.external.maelstrom.inference.roles import HostGuess
 from cluster.external.maelstrom.streams import Stream, Streams, services_path
 from cluster.external.maelstrom.wire import (
     RAFTDECK,

@@ -25,7 +25,7 @@ from cluster.emulator.status.messages import MessageRecord
 from cluster.emulator.status.nodes import NodeFrame, ProcessTruth
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import INFERRED
-from cluster.external.maelstrom.guess import Guess
+from cluster.external.maelstrom.inference.roles import Guess
 from cluster.external.maelstrom.journal import Sent, Step
 from cluster.external.maelstrom.role import Role
 from cluster.external.maelstrom.wire import RAFTDECK, WAL, Envelope, MistakeError, guest_numbers

@@ -6,10 +6,10 @@ from collections.abc import Sequence
 from typing import Any, Final
 
 from cluster.client import api
+from cluster.client.etcd import KEPT_S, TIMEOUT_S, Connections, Gateway
 from cluster.client.types import Range
 from cluster.common.names import NUMBERED
 from cluster.testing.chaos.play.clients import Transport
-from cluster.testing.chaos.play.etcd_client import KEPT_S, TIMEOUT_S, Connections, Gateway
 from cluster.testing.chaos.play.etcd_watches import call_watched
 from cluster.testing.chaos.workloads.base import Client, Workload
 from cluster.testing.chaos.workloads.requests import Batch, Get, Put

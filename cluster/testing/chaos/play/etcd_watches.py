@@ -13,9 +13,9 @@ from base64 import b64decode
 from collections.abc import Mapping
 from typing import Any
 
+from cluster.client.etcd import Gateway, encoded
 from cluster.client.types import ClientError, IndefiniteError
 from cluster.common.files.endpoints import HOST
-from cluster.testing.chaos.play.etcd_client import Gateway, encoded
 from node.kv import model
 
 

@@ -19,11 +19,11 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Final
 
+from cluster.external.maelstrom.inference.dialect import Dialect, is_of_clients
 from cluster.external.maelstrom.journal import NO_ENTRY, Purpose, Sent
 from cluster.external.maelstrom.rules import Rule
 from cluster.external.maelstrom.services import ErrorCode
 from cluster.external.maelstrom.wire import RAFTDECK, WAL, is_client
-from cluster.testing.check.audit.dialect import Dialect, is_of_clients
 from cluster.testing.check.audit.elections import Elections
 from cluster.testing.check.audit.findings import Findings
 from cluster.testing.check.audit.members import Member, Write

@@ -6,9 +6,9 @@ from collections import Counter, defaultdict
 from collections.abc import Mapping
 from typing import Final
 
+from cluster.external.maelstrom.inference.dialect import Dialect
 from cluster.external.maelstrom.journal import Purpose, Sent
 from cluster.external.maelstrom.rules import Rule
-from cluster.testing.check.audit.dialect import Dialect
 from cluster.testing.check.audit.findings import Findings
 from cluster.testing.check.audit.members import Member, Promise, Receipt, Tip
 from cluster.testing.check.audit.replication import explain_loss

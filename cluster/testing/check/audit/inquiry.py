@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from cluster.common.names import NodeNames
+from cluster.external.maelstrom.inference.dialect import Dialect, is_of_clients
+from cluster.external.maelstrom.inference.messages import Reader
 from cluster.external.maelstrom.journal import Incident, Journal, Sent, Step
-from cluster.external.maelstrom.message_inference import Reader
 from cluster.external.maelstrom.wire import RAFTDECK, guest_numbers, is_client
 from cluster.testing.check.audit.audit import Audit
-from cluster.testing.check.audit.dialect import Dialect, is_of_clients
 from cluster.testing.check.audit.findings import Offence
 
 

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final, NamedTuple
 
+from cluster.external.maelstrom.inference.dialect import Dialect
+from cluster.external.maelstrom.inference.messages import positions_in, terms_of
 from cluster.external.maelstrom.journal import NO_ENTRY, Purpose, Sent
-from cluster.external.maelstrom.message_inference import positions_in, terms_of
 from cluster.external.maelstrom.rules import Rule
-from cluster.testing.check.audit.dialect import Dialect
 from cluster.testing.check.audit.findings import Findings
 from cluster.testing.check.audit.members import Cut, Entry, Member, Receipt, Tip
 from cluster.testing.check.audit.words import clock

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from functools import cached_property
 from typing import Final
 
+from cluster.external.maelstrom.inference.messages import entries_of, terms_of
 from cluster.external.maelstrom.journal import Sent
-from cluster.external.maelstrom.message_inference import entries_of, terms_of
 from cluster.external.maelstrom.rules import Rule
 from cluster.external.maelstrom.wire import is_client
 from cluster.testing.check.audit.inquiry import Inquiry

@@ -7,6 +7,7 @@ from collections.abc import Hashable
 from typing import ClassVar, Final
 
 from cluster.client.api import Client
+from cluster.client.etcd import TIMEOUT_S, Gateway
 from cluster.client.store import Store
 from cluster.client.types import FOLLOWER, ClientError, Range
 from cluster.common.exits import CommandError
@@ -16,7 +17,6 @@ from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.tables import headline, obstacles
 from cluster.emulator.supervisor.control import MessageFeed
 from cluster.testing.chaos.play.clients import Transport
-from cluster.testing.chaos.play.etcd_client import TIMEOUT_S, Gateway
 from cluster.testing.chaos.play.inspector import RECOVERY_S, Inspector
 from cluster.testing.chaos.play.player import heal_all
 from cluster.testing.check.finding import Finding, Verdict, worst

@@ -10,12 +10,12 @@ from cluster.client.dlog.admin import Admin
 from cluster.client.dlog.consumer import Consumer
 from cluster.client.dlog.percolator.client import Percolator, PercolatorTransaction
 from cluster.client.dlog.producer import Producer
+from cluster.client.etcd import Gateway
 from cluster.client.store import Store
 from cluster.client.types import FOLLOWER, LOCAL, Range
 from cluster.emulator.knobs.timers import answer_s
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.play.clients import Transport
-from cluster.testing.chaos.play.etcd_client import Gateway
 from cluster.testing.chaos.play.etcd_transport import call_store
 from cluster.testing.chaos.play.log_rows import read_log, rows_of
 from cluster.testing.chaos.workloads.base import Client, Workload

@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import Final
 
+from cluster.client.etcd import Gateway
 from cluster.common.text.plain import printable
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.evidence.record import Evidence
-from cluster.testing.chaos.play.etcd_client import Gateway
 from cluster.testing.chaos.workloads import workloads_for
 from cluster.testing.chaos.workloads.simple import Converging
 from cluster.testing.check.finding import Finding, Verdict

@@ -6,9 +6,9 @@ from collections.abc import Callable, Mapping
 
 from msgspec.structs import replace
 
-from cluster.external.maelstrom.guess import Guess
+from cluster.external.maelstrom.inference.messages import Reader
+from cluster.external.maelstrom.inference.roles import Guess
 from cluster.external.maelstrom.journal import Sent, Step
-from cluster.external.maelstrom.message_inference import Reader
 from cluster.external.maelstrom.rules import Claim
 
 

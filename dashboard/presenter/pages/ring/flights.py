@@ -13,7 +13,7 @@ from typing import Final, NamedTuple
 
 from cluster.emulator.status.messages import HEARTBEATS, MessageRecord
 from cluster.emulator.status.raft_messages import READS
-from cluster.external.maelstrom.message_inference import names_reply
+from cluster.external.maelstrom.inference.messages import names_reply
 from dashboard.presenter.text import Span, clip
 from node.config import SLOW_LATENCY_MS
 

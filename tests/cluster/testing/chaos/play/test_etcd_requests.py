@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.client.etcd import Gateway
 from cluster.client.types import IndefiniteError
 from cluster.common.files.endpoints import HOST
 from cluster.testing.chaos.play import etcd_watches
-from cluster.testing.chaos.play.etcd_client import Gateway
 from cluster.testing.chaos.play.etcd_transport import GatewayTransport
 from cluster.testing.chaos.workloads.requests import Put
 from node.kv import model
@@ -25,7 +25,7 @@ def test_writes_are_expensive_for_a_share_of_the_time_and_keep_their_comparison(
     sent, answer = [], {"succeeded": True, "header": {"revision": 2}}
     monkeypatch.setattr(Gateway, "send", lambda *call: sent.append(call[2]) or answer)
     clock = SimpleNamespace(monotonic=lambda: sum(x["success"] == ["put"] for x in sent))
-    monkeypatch.setattr("cluster.testing.chaos.play.etcd_client.clock", clock)
+    monkeypatch.setattr("cluster.client.etcd.clock", clock)
     gateway = Gateway([0], expensive_percent=percent)
     for _ in range(100):
         gateway.transact(["own"], ["put"])
@@ -108,8 +108,8 @@ def members():
 @pytest.fixture
 def time_s(monkeypatch):
     clock = SimpleNamespace(now=0, monotonic=lambda: clock.now)
-    for module in ("etcd_client", "etcd_transport"):
-        monkeypatch.setattr(f"cluster.testing.chaos.play.{module}.clock", clock)
+    for module in ("client.etcd", "testing.chaos.play.etcd_transport"):
+        monkeypatch.setattr(f"cluster.{module}.clock", clock)
     return clock
 
 

@@ -134,7 +134,7 @@ def test_a_run_that_does_not_pass_stops_the_cluster_and_keeps_its_data(deck):
 @pytest.mark.long(10)
 def test_etcd_is_emptied_and_a_forgotten_client_does_not_reach_the_next_test(deck):
     pytest.importorskip("aetcd", reason="not installed: the extra `etcd`")
-    from cluster.testing.chaos.play.etcd_client import Gateway
+    from cluster.client.etcd import Gateway
 
     pids = []
     with contextlib.ExitStack() as forgotten:

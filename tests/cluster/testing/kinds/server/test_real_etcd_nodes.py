@@ -4,10 +4,10 @@ import contextlib
 
 import pytest
 
+from cluster.client.etcd import Gateway
 from cluster.client.types import ClientError
 from cluster.emulator.load.audit import key_of
 from cluster.emulator.load.etcd import EtcdTarget
-from cluster.testing.chaos.play.etcd_client import Gateway
 from tests.support.commands import call_raftdeck
 from tests.support.servers import servers
 

@@ -4,9 +4,9 @@ import json
 
 import pytest
 
-from cluster.external.maelstrom.guess import Guess, HostGuess
+from cluster.external.maelstrom.inference.messages import Reader, terms_of
+from cluster.external.maelstrom.inference.roles import Guess, HostGuess
 from cluster.external.maelstrom.journal import Purpose, Sent
-from cluster.external.maelstrom.message_inference import Reader, terms_of
 from cluster.external.maelstrom.wire import decode_line, envelope_of
 
 ENTRY = {"term": 7, "op": {"type": "write", "key": 1, "value": 2}}

@@ -20,8 +20,8 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Sequence
 from typing import Final
 
+from cluster.external.maelstrom.inference.messages import marks_of, names_other_work
 from cluster.external.maelstrom.journal import NO_ENTRY, Purpose, Sent
-from cluster.external.maelstrom.message_inference import marks_of, names_other_work
 from cluster.external.maelstrom.wire import RAFTDECK, is_client
 
 _OF_CLIENT: Final = re.compile(rb'"(key|c\d+|(read|write|cas)_ok)"')

@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from cluster.external.maelstrom.inference.messages import Reader
 from cluster.external.maelstrom.journal import Purpose, Sent
-from cluster.external.maelstrom.message_inference import Reader
 from cluster.external.maelstrom.rules import Claim
 from node.status.metrics import GroupSnapshot
 
