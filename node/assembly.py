@@ -17,6 +17,7 @@ from node.kv.machine import KeyValueMachine
 from node.limits import LOG_STATES, LOG_STATES_SMALL
 from node.policy.preference import preferred_node
 from node.policy.readiness import OwnLags
+from node.policy.state import PolicyConfig
 from node.ports import (
     Clock,
     IsCrossing,
@@ -110,7 +111,6 @@ class Member:
             seed=self.seed + group,
             rank=(place - first) % ranks,
             ranks=ranks,
-            preferred=voters[first] if ranks > 1 else NO_NODE,
             heartbeat_ns=self.heartbeat_ms * MS,
             election_ns_min=self.election_ms_min * MS,
             election_ns_max=self.election_ms_max * MS,
@@ -119,10 +119,18 @@ class Member:
             announces_commit=self.announces_commit and group == 0,
             pre_vote=self.pre_vote,
             timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
-            keeps_leader=self.timers_only,
             message_batches_max=self.append_batches,
-            leader_nodes=(self.preferred_leader,) if is_chosen and group < self.groups else (),
-            is_chosen=is_chosen and group < self.groups,
+        )
+
+    def policy_config(self, config: CoreConfig) -> PolicyConfig:
+        """Return which node should lead a group."""
+        is_chosen = self.preferred_leader in self.voters and config.group < self.groups
+        preferred = preferred_node(config.group, self.voters, self.preferred_leader)
+        return PolicyConfig(
+            preferred=preferred if config.ranks > 1 else NO_NODE,
+            leader_nodes=(self.preferred_leader,) if is_chosen else (),
+            is_chosen=is_chosen,
+            keeps_leader=self.timers_only,
         )
 
 
@@ -197,8 +205,9 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         log = LogView(found.start, found.batches)
         config = member.core_config(group)
         builder = batch_builder(group, as_first_of_term(noop) if group < member.groups else noop)
-        core = Core(config, found.hard_state, log, builder, now, contacts=contacts)
-        core.arrivals = arrivals
+        core = Core(
+            config, found.hard_state, log, builder, now, contacts=contacts, arrivals=arrivals
+        )
         core.keep_earlier_promise(now)
         hurries = member.hurries and not found.hard_state.term
         if hurries and member.has_gateway and member.election_ms_min > ELECTION_MS[0]:
@@ -207,7 +216,7 @@ def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports
         elif hurries and group < member.groups:
             core.postpone(-config.election_ns_min * 9 // 10)  # the random part stays
         runtime = _runtime(core, ports, shared, noop)
-        runtime.policy.own_lags = own_lags
+        runtime.policy.own_lags, runtime.policy.config = own_lags, member.policy_config(config)
         return runtime
 
     numbers = map(GroupId, range(member.groups))

@@ -51,7 +51,7 @@ class Handovers:
 
     def _count(self, group: GroupRuntime, change: int) -> None:
         self._appends[group] += change
-        group.core.is_busy = self._appends[group] > 0
+        group.core.note_busy(is_busy=self._appends[group] > 0)
         if group.core.hands_over:
             self._loop.sleep(0)  # asks for a turn, in which the transfer goes on
         self._answered.fire()

@@ -644,7 +644,8 @@ class Dlog:
 
     def _row(self, known: Known) -> PartitionSnapshot:
         partition, state, how = known.partition.id, known.state, known.log.replication
-        core = self._raft.groups[self._group_of(partition)].core
+        group = self._raft.groups[self._group_of(partition)]
+        core = group.core
         row = PartitionSnapshot(
             partition,
             known.log.name,
@@ -659,7 +660,7 @@ class Dlog:
             copysets=how.copysets,
             scatter=how.scatter,
             replicas=known.log.replicas(
-                known.number, self.members, core.config.preferred, regions=self.regions
+                known.number, self.members, group.policy.config.preferred, regions=self.regions
             ),
             regions=state.epochs[-1].placement.regions if state.epochs else (),
         )

@@ -116,7 +116,7 @@ class Watchdog:
                 retry_at = loop.now + wait_ns
                 await self._free(stuck, wait_ns)
             if loop.now >= self._recheck_at:
-                self._recheck_at = loop.now + self._root.core.config.transfer_ns
+                self._recheck_at = loop.now + self._root.policy.config.transfer_ns
                 await self._recheck_preferred()
 
     def _led(self) -> list[GroupRuntime]:

@@ -10,7 +10,7 @@ from node.policy.readiness import lag_limit_ns
 from node.policy.state import PolicyState
 from node.raft.cause import Reason, reason_of
 from node.raft.messages import TimeoutNow
-from node.raft.transfer import URGENT, TransferRefusal
+from node.raft.transfer import URGENT, Transfer, TransferRefusal
 from node.raft.types import NodeId
 
 
@@ -59,18 +59,18 @@ def follow(state: PolicyState, rule: Rule, failed: Reason | None, now: int) -> b
         if peer is None or peer.failed_transfers or is_late:
             core.resign(rule.reason, now, core.timeouts.high if rule.reason is Reason.DISK else 0)
         else:
-            core.transfer(next_leader, rule.reason, now, peer.readiness.lag.ns)
+            _transfer(state, next_leader, rule.reason, now)
         return True
     if begin(state, next_leader, rule.reason, now) is not None:
         return False
     if rule.waits:
-        backoff.count(rule.reason, rule.waits, core.config.transfer_ns, now)
+        backoff.count(rule.reason, rule.waits, state.config.transfer_ns, now)
     return True
 
 
 def begin(state: PolicyState, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
     """Begin a transfer to `target`, or return why not. Unless that is `URGENT`, it must have caught up."""
-    core, lag_ns = state.core, 0
+    core = state.core
     if core.leadership is not None and reason not in URGENT:
         state.tenure.is_requested |= target == core.config.node and reason is Reason.REQUEST
         if target in core.membership.voters and (peer := state.tenure.peers.get(target)):
@@ -78,8 +78,30 @@ def begin(state: PolicyState, target: NodeId, reason: Reason, now: int) -> Trans
             if not (lag.is_caught_up or (running and running.target == target)):
                 core.wake(now)
                 return TransferRefusal.BEHIND
-            lag_ns = lag.ns
-    return core.transfer(target, reason, now, lag_ns)
+    return _transfer(state, target, reason, now)
+
+
+def _transfer(
+    state: PolicyState, target: NodeId, reason: Reason, now: int
+) -> TransferRefusal | None:
+    before = state.core.leadership and state.core.leadership.transfer
+    refusal = state.core.transfer(target, reason, now)
+    if refusal is None and state.tenure.leadership.transfer is not before:
+        peer = state.tenure.peers[target]
+        peer.transfer_lag_ns = peer.readiness.lag.ns
+    return refusal
+
+
+def deadline_of(state: PolicyState, transfer: Transfer) -> int:
+    """Return when the leader gives a transfer up.
+
+    While earlier writes make progress, it goes on: new ones would wait behind them even without a transfer.
+    """
+    timeout_ns = state.core.timeouts.high
+    if transfer.reason in URGENT:
+        return transfer.began_at + timeout_ns
+    lag_ns = state.tenure.peers[transfer.target].transfer_lag_ns
+    return timeout_ns + max(transfer.wait_until, max(transfer.began_at, transfer.moved_at) + lag_ns)
 
 
 def _end_failed(state: PolicyState, now: int) -> Reason | None:
@@ -90,14 +112,14 @@ def _end_failed(state: PolicyState, now: int) -> Reason | None:
     peer = tenure.peers[transfer.target]
     lag_ns = 0 if transfer.reason in URGENT else peer.progress.last_reply.apply_ms * 1_000_000
     has_declined = lag_ns > lag_limit_ns(core.timeouts.low)
-    if now < transfer.deadline and not has_declined:
+    if now < deadline_of(state, transfer) and not has_declined:
         return None
     core.cancel_transfer()
     peer.failed_transfers += 1
     if transfer.reason is Reason.CHANGE:  # nobody else has tried yet
         state.backoff.forgive(Reason.CHANGE, now + 4 * peer.failed_transfers * core.timeouts.high)
     elif transfer.reason is Reason.PREFERENCE and has_declined:  # it has cost no election
-        state.backoff.forgive(Reason.PREFERENCE, now + core.config.transfer_ns)
+        state.backoff.forgive(Reason.PREFERENCE, now + state.config.transfer_ns)
     return None if has_declined else transfer.reason
 
 
@@ -113,7 +135,7 @@ def accepts(state: PolicyState, message: TimeoutNow, now: int) -> bool:
 
 def note_attempt(state: PolicyState, candidate: NodeId, now: int) -> None:
     """Count a preferred node's attempt to take over as a voter too, because we may lead next."""
-    config, backoff = state.core.config, state.backoff
+    config, backoff = state.config, state.backoff
     if candidate in state.preferred_nodes and (
         backoff.reason is not Reason.CHANGE or now >= backoff.until
     ):

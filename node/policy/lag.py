@@ -16,11 +16,13 @@ def report(state: PolicyState, commit: Index, now: int) -> None:
     is_level = storing.keeps_up and applying.keeps_up and not (storing.is_busy or applying.is_busy)
     if not (is_level and state.applied >= commit <= core.durable_index):
         lag_ns = _measure_own(state, commit, now)
-    if state.has_declined or core.config.node in core.config.leader_nodes:
+    if state.has_declined or core.config.node in state.config.leader_nodes:
         # With the lag in this group alone, the leader would pause its writes for us again and again.
         whole_ns = state.own_lags.worst(now).ns
         lag_ns, state.has_declined = max(lag_ns, whole_ns), whole_ns > 0
-    core.apply_ms = lag_ns // 1_000_000 if lag_ns > core.config.heartbeat_ns else 0
+    apply_ms = lag_ns // 1_000_000 if lag_ns > core.config.heartbeat_ns else 0
+    if apply_ms != core.apply_ms:
+        core.note_lag(apply_ms)
 
 
 def _apply_ns(state: PolicyState, commit: int, now: int) -> int:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from node.policy import abdication, disk, handover, lag, members, preference
-from node.policy.state import PolicyState
+from node.policy.state import PolicyConfig, PolicyState
 from node.raft.cause import Reason
 from node.raft.election import Timeouts
 from node.raft.messages import Heartbeat, HeartbeatReply, Message, TimeoutNow, Vote
@@ -61,12 +61,16 @@ class Policy(PolicyState):
         """Begin a transfer, or return why not. While the target is `BEHIND`, the caller repeats this."""
         return handover.begin(self, target, reason, now)
 
-    def change_timers(self, config: CoreConfig, timeouts: Timeouts, now: int) -> None:
-        """Take a new configuration. What earlier preferred nodes did says nothing about the new ones."""
-        if config.leader_nodes != self.core.config.leader_nodes:
+    def configure(
+        self, config: PolicyConfig, timers: CoreConfig, timeouts: Timeouts, now: int
+    ) -> None:
+        """Take new configurations. What earlier preferred nodes did says nothing about the new ones."""
+        has_moved, self.config = config.leader_nodes != self.config.leader_nodes, config
+        if has_moved:
             self.is_preferred_unfit = False
             self.backoff.forgive(Reason.PREFERENCE, self.backoff.tried_at + config.transfer_ns)
-        self.core.change_timers(config, timeouts, now)
+        if not has_moved or timers != self.core.config:
+            self.core.change_timers(timers, timeouts, now)
 
     def _before_quorum_check(self, now: int) -> None:
         tenure = self.tenure

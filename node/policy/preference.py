@@ -36,14 +36,14 @@ def next_leader(state: PolicyState, now: int) -> NodeId | None:
         node
         for node in (*preferred[first:], *preferred[:first])
         if node in heard_voters(core, now) and _is_fit(state, node, now)
-        if core.quiescent or peers[node].readiness.ready_since <= now - core.config.transfer_ns
+        if core.quiescent or peers[node].readiness.ready_since <= now - state.config.transfer_ns
     ]
     return min(ready, key=lambda node: peers[node].failed_transfers, default=NO_NODE)
 
 
 def _moves_under_load(state: PolicyState) -> bool:
     """A requested leader gives way to `--preferred-leader` only when the group is idle."""
-    config = state.core.config
+    config = state.config
     if not config.leader_nodes or config.keeps_leader or state.core.membership.outgoing:
         return False
     is_default = config.is_chosen and state.preferred_nodes == (config.preferred,)
@@ -61,9 +61,9 @@ def _is_fit(state: PolicyState, node: NodeId, now: int) -> bool:
     has_given_up = (core.cause.reason, core.cause.leader) == (Reason.DISK, node)
     # Its disk delays all its answers at the beginning of a term, so the first entry shows no speed.
     # A chosen node can keep up as a follower and still fail under a leader's load, so it always waits.
-    is_unproven = core.config.leader_nodes or core.log.term_at(its.progress.match - 1) != core.term
+    is_unproven = state.config.leader_nodes or core.log.term_at(its.progress.match - 1) != core.term
     is_slow = its.is_slow or (has_given_up and is_unproven)
-    if is_slow and now < state.tenure.leadership.since + _SLOW_UNITS * core.config.transfer_ns:
+    if is_slow and now < state.tenure.leadership.since + _SLOW_UNITS * state.config.transfer_ns:
         return False
     return its.readiness.lag.is_caught_up and not its.is_full
 
@@ -75,4 +75,4 @@ def forgive(state: PolicyState, now: int) -> None:
         return
     has_vanished = cause.reason is Reason.SILENCE and cause.leader not in heard_peers(core, now)
     if cause.leader in state.preferred_nodes and (has_vanished or cause.reason in _NO_FAILURES):
-        backoff.forgive(Reason.PREFERENCE, backoff.tried_at + core.config.transfer_ns)
+        backoff.forgive(Reason.PREFERENCE, backoff.tried_at + state.config.transfer_ns)

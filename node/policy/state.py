@@ -11,12 +11,28 @@ from node.raft.core import Core
 from node.raft.messages import Heartbeat
 from node.raft.progress import Progress
 from node.raft.replication import Leadership
-from node.raft.types import FOREVER, NEVER, NO_INDEX, Index, NodeId
+from node.raft.types import FOREVER, NEVER, NO_INDEX, NO_NODE, Index, NodeId
 
 STUCK_CHECKS: Final = 4
 """A disk that has stored nothing for so many election timeouts counts as stalled."""
 _LASTED_UNITS: Final = 24
 """A handover has lasted if no other was needed for so many `transfer_ns` beyond its wait."""
+
+
+@dataclass(frozen=True, slots=True)
+class PolicyConfig:
+    """Which node should lead one group."""
+
+    preferred: NodeId = NO_NODE
+    """The preferred leader of an idle group; NO_NODE: any."""
+    leader_nodes: tuple[int, ...] = ()
+    """One of these nodes should lead, also under load. They take the place of `preferred`."""
+    is_chosen: bool = False
+    """Whether the user has chosen `preferred`. It is then the default of `leader_nodes`."""
+    keeps_leader: bool = False
+    """Whether a leader never hands over to a preferred node, as in slow motion."""
+    transfer_ns: int = 5_000_000_000
+    """Minimum time between two offers of the leadership to the preferred node."""
 
 
 @dataclass(slots=True)
@@ -26,6 +42,8 @@ class Peer:
     progress: Progress
     readiness: Readiness = field(default_factory=Readiness)
     failed_transfers: int = 0
+    transfer_lag_ns: int = 0
+    """Its lag when the latest transfer to it began. It gets that much more time."""
     stuck_checks: int = 0
     """The quorum checks in a row at which it lacked entries, and had stored none."""
     match_before: Index = NO_INDEX
@@ -130,9 +148,9 @@ class Backoff:
 class PolicyState:
     """The core of a group, and what its policy knows besides."""
 
-    def __init__(self, core: Core) -> None:
+    def __init__(self, core: Core, config: PolicyConfig | None = None) -> None:
         """Begin with a node that has applied everything. The caller sets the fields of the first block."""
-        self.core = core
+        self.core, self.config = core, config or PolicyConfig()
         self.applied = Index(FOREVER)
         """How far the state machine is."""
         self.own_lags = OwnLags()
@@ -168,7 +186,7 @@ class PolicyState:
     @property
     def preferred_nodes(self) -> tuple[NodeId, ...]:
         """The voters to which the leadership returns: the chosen ones, or else that of an idle group."""
-        config = self.core.config
+        config = self.config
         if not config.leader_nodes:
             return (config.preferred,) if config.preferred else ()
         return tuple(node for node in self.core.membership.voters if node in config.leader_nodes)

@@ -23,7 +23,7 @@ def best(state: PolicyState, alive: Collection[NodeId]) -> NodeId:
 
     def rank(node: NodeId) -> tuple[int, ...]:
         its, lag = peers[node], peers[node].readiness.lag
-        is_chosen = node in state.core.config.leader_nodes and lag.is_caught_up
+        is_chosen = node in state.config.leader_nodes and lag.is_caught_up
         fitness = not its.is_full, lag.can_lead, -its.failed_transfers, is_chosen
         return *fitness, -lag.ns, its.progress.match
 

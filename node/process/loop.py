@@ -207,7 +207,7 @@ class NodeProcess:
                 ASK_ALL_NS * pace + self._start.recovery_ns
             )  # a longer log takes longer to read
             for group in self._node.groups.values():
-                group.core.asks_all_until = self._clock.now_ns() + wait_ns
+                group.core.await_all_voters(self._clock.now_ns() + wait_ns)
         self._start.disk.emulated.warm()
         self._start.returns.started()
         try:

@@ -9,7 +9,6 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any
 
-from node.raft.types import NEVER
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
 from node.transport.admin import AdminError
@@ -44,7 +43,7 @@ class SingleStep:
             elif links.is_holding:
                 core.wake(now)
                 group.attention[number] = group
-            core.is_held = links.is_holding
+            core.hold(is_held=links.is_holding)
         self.held_at = now if links.is_holding else None
 
     def serve(self, args: Mapping[str, Any]) -> Any:
@@ -83,13 +82,11 @@ class SingleStep:
         now = self.held_at or 0
         for group in reversed(groups):
             core = group.core
-            core.postpone(-by_ns)
-            if core.heard_at != NEVER:  # else a follower would keep to a leader that has died
-                core.heard_at -= by_ns
+            core.advance(by_ns)
             led, elections, is_due = core.leadership, core.elections_started, core.timer_at <= now
-            core.is_held = False
+            core.hold(is_held=False)
             group.policy.tick(now)
-            core.is_held = True
+            core.hold(is_held=True)
             group.attention[core.config.group] = group
             if core.elections_started > elections:
                 outcome = "election"

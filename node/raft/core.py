@@ -26,6 +26,7 @@ The verbs are safe whenever they are called. `node.policy` decides when that is 
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 
 from node.raft import candidate, follower, leader, voter
@@ -61,6 +62,7 @@ from node.raft.trace import Remarks
 from node.raft.transfer import TransferRefusal
 from node.raft.types import (
     FOREVER,
+    NEVER,
     NO_NODE,
     Batch,
     CoreConfig,
@@ -192,6 +194,14 @@ class Core(State):
         else:
             self.leadership.reads.add(context, self.lease_ns, lease=True)
 
+    def trust_first_voters(self, *, is_known: bool) -> None:
+        """Say whether the configuration has this group's first voters. If not, an empty log waits for `begin_with`."""
+        self.knows_first_voters = is_known
+
+    def await_all_voters(self, until: int) -> None:
+        """Need the support of all voters for a while, because we may have lost acknowledged entries."""
+        self.asks_all_until = until
+
     def begin_with(self, voters: tuple[NodeId, ...], now: int) -> None:
         """Learn the first voters of a group that has no entry here yet. Otherwise do nothing.
 
@@ -212,14 +222,9 @@ class Core(State):
         """
         leader.change_voters(self, voters, learners)
 
-    def transfer(
-        self, target: NodeId, reason: Reason, now: int, lag_ns: int = 0
-    ) -> TransferRefusal | None:
-        """Begin to hand the leadership over, in the place of a transfer to another node. Return why not, if impossible.
-
-        The target gets `lag_ns` of extra time.
-        """
-        return leader.transfer(self, target, reason, now, lag_ns)
+    def transfer(self, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
+        """Begin to hand the leadership over, in the place of a transfer to another node. Return why not, if impossible."""
+        return leader.transfer(self, target, reason, now)
 
     def cancel_transfer(self) -> None:
         """Accept entries again. A target that was asked already may still take over."""
@@ -247,6 +252,14 @@ class Core(State):
         if self.leadership is not None:
             self.leadership.silent_until = until
             self.leadership.quorum_check.arm(until + self.timeouts.high)
+
+    def note_busy(self, *, is_busy: bool) -> None:
+        """Note whether the leader has work outside Raft, for which a transfer waits for a while."""
+        self.is_busy = is_busy
+
+    def note_lag(self, apply_ms: int) -> None:
+        """Tell the leader from now on how long we need before we can lead."""
+        self.apply_ms = apply_ms
 
     # ---- news of the storage -----------------------------------------------------------------
 
@@ -282,6 +295,22 @@ class Core(State):
         acknowledged, so then the log must stay.
         """
         return follower.install(self, place, membership)
+
+    def note_snapshot(self, place: LogStart) -> None:
+        """Note where our newest durable snapshot ends; at `LogStart()` if it is lost."""
+        self.log.snapshot = place
+
+    def answer_offer(self, *, is_accepted: bool) -> None:
+        """Tell the leader from now on whether we fetch the snapshot that it has offered."""
+        self.declines_offer = not is_accepted
+
+    def share_log(self, share_of: Callable[[int], int]) -> None:
+        """Keep only a part of the node's limit for lagging voters (`hold_share`)."""
+        self.hold_share = share_of
+
+    def stop_holding(self) -> None:
+        """Allow the release of the log up to our snapshot, although a voter needs it."""
+        self.release_limit = max(self.release_limit, self.log.snapshot.index)
 
     def compact(self, index: Index) -> None:
         """Drop the log up to the batch end `index`. A durable snapshot must contain it."""
@@ -322,14 +351,29 @@ class Core(State):
             leadership.heartbeat_at += by_ns
             leadership.quorum_check.at += by_ns
             leadership.silent_until += by_ns
-            if leadership.transfer is not None:
-                leadership.transfer.deadline += by_ns
-                leadership.transfer.wait_until += by_ns
+            if (transfer := leadership.transfer) is not None:
+                transfer.began_at += by_ns
+                transfer.wait_until += by_ns
+                transfer.moved_at += by_ns if transfer.moved_at != NEVER else 0
+
+    def hold(self, *, is_held: bool) -> None:
+        """Stop the timers, or let them run again. While they are held, the caller calls `postpone` as time passes."""
+        self.is_held = is_held
+
+    def advance(self, by_ns: int) -> None:
+        """Let time pass for the held timers alone. The leader's silence grows too, or we would keep to a dead one."""
+        self.postpone(-by_ns)
+        if self.heard_at != NEVER:
+            self.heard_at -= by_ns
+
+    def use_timeouts(self, timeouts: Timeouts) -> None:
+        """Draw the next election timeouts from this range, because the caller's loop has become slower or faster."""
+        self.timeouts = timeouts
 
     def change_timers(self, config: CoreConfig, timeouts: Timeouts, now: int) -> None:
         """Take a configuration with other timers, and begin them anew. A leader sends its heartbeat at once.
 
-        If only the stretching, the kept log or the preferred nodes change, the timers run on.
+        If only the stretching or the kept log changes, the timers run on.
         """
         old, self.config, self.timeouts = self.config, config, timeouts
         if self.leadership is not None:
@@ -338,7 +382,6 @@ class Core(State):
             old,
             stretches=config.stretches,
             silent_bytes_max=config.silent_bytes_max,
-            leader_nodes=config.leader_nodes,
         )
         if config != old and config == untimed:
             return

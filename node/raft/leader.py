@@ -30,7 +30,7 @@ from node.raft.messages import AppendReply, HeartbeatReply, Message, ReadIndex
 from node.raft.replication import Leadership
 from node.raft.roles import Event
 from node.raft.state import State
-from node.raft.transfer import URGENT, Transfer, TransferRefusal, begin_transfer
+from node.raft.transfer import URGENT, Transfer, TransferRefusal
 from node.raft.types import Batch, Index, Membership, NodeId
 
 
@@ -118,20 +118,19 @@ def advance_commit(state: State, leadership: Leadership) -> None:
 def tick(state: State, leadership: Leadership, now: int) -> None:
     """Check the quorum and send heartbeats, each when it is due."""
     if now >= leadership.quorum_check.at:
-        if not leadership.may_go_on():
-            if leadership.hears_quorum:
+        if not leadership.has_quorum():
+            if leadership.hears_quorum():
                 resign(state, Reason.NO_PROGRESS, now, state.timeouts.high)
             else:
                 step_down(state, Reason.NO_QUORUM, now, state.timeouts.high)
             return
-        leadership.quorum_check.arm(now + state.timeouts.high)
+        leadership.begin_check(now + state.timeouts.high)
     if now >= leadership.heartbeat_at:
         on_heartbeat_timeout(state, leadership, now)
 
 
 def on_heartbeat_timeout(state: State, leadership: Leadership, now: int) -> None:
-    """End a transfer that takes too long, and a joint membership. Then send heartbeats, or become quiescent."""
-    leadership.end_late_transfer(now)
+    """End a joint membership. Then send heartbeats, or become quiescent."""
     if state.is_settled and not state.hands_over:
         if state.membership.outgoing:
             _propose_own(state, next_step(state.membership, ()))
@@ -210,9 +209,7 @@ def next_membership(
 # ---- transfers (thesis §3.10) ----------------------------------------------------------------
 
 
-def transfer(
-    state: State, target: NodeId, reason: Reason, now: int, lag_ns: int
-) -> TransferRefusal | None:
+def transfer(state: State, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
     """Take the first step of a transfer. `Leadership.replicate` takes the others."""
     if state.leadership is None:
         return TransferRefusal.NOT_LEADER
@@ -221,16 +218,8 @@ def transfer(
     if target not in state.membership.voters:
         return TransferRefusal.NO_VOTER
     wake(state, now)
-    patience_ns = 0 if reason in URGENT else state.timeouts.high + lag_ns
-    wait_until = now + (state.timeouts.high if state.is_busy and patience_ns else 0)
-    deadline = max(wait_until + state.timeouts.high, now + patience_ns)
-    wanted = Transfer(
-        target,
-        reason,
-        deadline,
-        wait_until=wait_until,
-        commit=state.commit,
-        patience_ns=patience_ns,
-    )
-    state.leadership.transfer = begin_transfer(state.leadership.transfer, wanted)
+    running = state.leadership.transfer
+    if running is None or running.target != target:  # a repeated request gains no time
+        wait_ns = state.timeouts.high if state.is_busy and reason not in URGENT else 0
+        state.leadership.transfer = Transfer(target, reason, now, now + wait_ns, state.commit)
     return None

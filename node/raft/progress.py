@@ -3,7 +3,7 @@
 The states are those of etcd-io/raft `tracker`. In PROBE the leader sends one Append and waits for
 the answer, or for the next heartbeat reply. In REPLICATE it sends ahead, within a window of bytes
 and messages. Messages can get lost. The leader notices that at a heartbeat reply if the window
-makes no progress (`stalled`), and checks at most once per interval (`may_repeat`).
+makes no progress (`is_stalled`), and checks at most once per interval (`may_repeat`).
 """
 
 from __future__ import annotations
@@ -42,7 +42,6 @@ class Progress:
     """What the leader knows of one follower. Invariant: match < next ≤ last + 1."""
 
     __slots__ = (
-        "_repeated_at",
         "_stall_mark",
         "inflight",
         "inflight_bytes",
@@ -54,6 +53,7 @@ class Progress:
         "probe_waits",
         "probes",
         "received",
+        "repeated_at",
         "round",
         "silent_checks",
         "state",
@@ -82,7 +82,8 @@ class Progress:
         self.inflight: deque[tuple[Index, int]] = deque()
         self.inflight_bytes = 0
         self._stall_mark: Index | None = None
-        self._repeated_at = NEVER
+        self.repeated_at = NEVER
+        """When the leader last checked for lost messages."""
 
     @property
     def answers(self) -> bool:
@@ -99,15 +100,18 @@ class Progress:
         """Whether its last answer to a heartbeat knew less than `match`, as after a restart."""
         return self.received < self.match
 
+    @property
     def is_alive(self) -> bool:
-        """Count a quorum check. Tell whether the follower was heard since the last one, and receives entries.
+        """Whether the follower was heard since the last quorum check, and receives entries.
 
         Heartbeats use a separate connection, so they do not prove that Appends arrive. Entries need not be durable,
         because a slow disk is no reason to change the leader.
         """
-        alive = self.is_fed and not self.silent_checks
+        return self.is_fed and not self.silent_checks
+
+    def count_check(self) -> None:
+        """Begin the period of the next quorum check."""
         self.silent_checks, self.is_fed = self.silent_checks + 1, False
-        return alive
 
     def has_received(self, index: Index) -> None:
         """Take the index from a heartbeat reply. A late reply, or a restart of the follower, lowers it."""
@@ -118,7 +122,7 @@ class Progress:
     def crossing(self, now: int) -> None:
         """Record that pieces of an Append arrive. That counts as an answer, and nothing is repeated now."""
         self.is_fed = True
-        self._repeated_at = now
+        self.repeated_at = now
 
     def may_send(self, messages_max: int, bytes_max: int) -> bool:
         """Tell whether another Append may be sent now."""
@@ -189,17 +193,16 @@ class Progress:
 
     def may_repeat(self, now: int, interval: int) -> bool:
         """Tell, at a heartbeat reply, whether to check for lost messages: once per `interval` (ns)."""
-        if now - self._repeated_at < interval:
-            return False
-        self._repeated_at = now
-        return True
+        return now - self.repeated_at >= interval
 
-    def stalled(self) -> bool:
-        """Return whether the window made no progress since the last call. Call it only if `may_repeat`."""
-        outstanding = self.next - 1 > self.match
-        stuck = outstanding and self._stall_mark == self.match
-        self._stall_mark = self.match if outstanding else None
-        return stuck
+    @property
+    def is_stalled(self) -> bool:
+        """Whether the window has made no progress since `mark_window`."""
+        return self._stall_mark == self.match < self.next - 1
+
+    def mark_window(self) -> None:
+        """Remember how far the follower is, if entries are outstanding."""
+        self._stall_mark = self.match if self.next - 1 > self.match else None
 
     def compacted(self) -> None:
         """Record that the follower needs entries that are no longer in the log."""

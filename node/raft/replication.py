@@ -12,7 +12,6 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from operator import attrgetter
 
-from node.raft.cause import Reason
 from node.raft.election import Deadline
 from node.raft.log_view import LogView
 from node.raft.messages import (
@@ -90,12 +89,14 @@ class Leadership:
         """Whether `TimeoutNow` was ever sent. It may arrive late, and then the voters heed no lease."""
         self.heartbeat_at = self._next_beat(now)
         self.quorum_check = Deadline()
-        self.hears_quorum = True
-        """Whether a quorum answered before the latest check, even if Appends did not reach it."""
         self.silent_until = NEVER
         """Until then, nothing leaves that would restart a follower's election timer (`Core.ready`)."""
         self.unsynced: deque[tuple[Index, int]] = deque()
         """For each pending write of our own disk: the last index, and when it was requested."""
+
+    def limit_window(self, entries: int) -> None:
+        """Set `window_entries`."""
+        self.window_entries = entries
 
     def change_config(self, config: CoreConfig) -> None:
         """Take a configuration that differs only in its timers and in the log that it keeps."""
@@ -137,21 +138,26 @@ class Leadership:
 
         A follower is alive if it answers and if entries reach it (`Progress.is_alive`).
         """
-        alive = {peer for peer, progress in self.progress.items() if progress.is_alive()}
+        alive = {peer for peer, progress in self.progress.items() if progress.is_alive}
         return is_quorum(self._membership, alive | {self._config.node})
 
-    def may_go_on(self) -> bool:
-        """Do the quorum check. If it fails, the leader must step down."""
+    def hears_quorum(self) -> bool:
+        """Tell whether a majority has answered since the last check, even if Appends did not reach it."""
         heard = {peer for peer, its in self.progress.items() if not its.silent_checks}
-        self.hears_quorum = is_quorum(self._membership, {*heard, self._config.node})
-        return self.has_quorum()
+        return is_quorum(self._membership, {*heard, self._config.node})
+
+    def begin_check(self, at: int) -> None:
+        """Begin the period of the next quorum check, which is due `at`."""
+        self.quorum_check.arm(at)
+        for progress in self.progress.values():
+            progress.count_check()
 
     def appends_are_crossing(self, peer: NodeId, now: int) -> None:
         """Note, before a peer's heartbeat reply, that a narrow link is still delivering our Appends to it."""
         if peer in self.progress:
             self.progress[peer].crossing(now)
             if self.transfer is not None and self.uncommitted_bytes:
-                self.transfer.extend(now)
+                self.transfer.moved_at = now
 
     def all_quiescent(self, heard: set[NodeId]) -> bool:
         """Tell whether all live peers agreed to be quiescent. With us they must be a quorum.
@@ -182,14 +188,6 @@ class Leadership:
         for peer, progress in self.progress.items():
             stored[peer] = progress.match
         return Index(quorum_reached(self._membership, stored))
-
-    def end_late_transfer(self, now: int) -> Reason | None:
-        """Give up a transfer that takes too long. Return its reason if that happened now."""
-        transfer = self.transfer
-        if transfer is None or now < transfer.deadline:
-            return None
-        self.transfer = None
-        return transfer.reason
 
     # ---- answers -------------------------------------------------------------------------
 
@@ -225,6 +223,7 @@ class Leadership:
         # Half an interval, because replies do not arrive at exactly regular times.
         if not progress.may_repeat(now, self._config.heartbeat_ns // 2):
             return
+        progress.repeated_at = now
         if self._is_compacted(progress):
             self._offer_snapshot(message.sender, progress)
             return
@@ -233,8 +232,10 @@ class Leadership:
         elif progress.state is ProgressState.REPLICATE:
             lags = message.commit < min(progress.match, commit)
             is_unconfirmed = progress.restarted and progress.match == self._log.last_index
-            if progress.stalled() or lags or is_unconfirmed:
+            is_outstanding = progress.match < progress.next - 1
+            if lags or is_unconfirmed or (is_outstanding and progress.is_stalled):
                 self._send_append(message.sender, Index(progress.next - 1), (), commit)
+            progress.mark_window()
 
     def _skip_received(self, progress: Progress, received: Index) -> None:
         """Send no probe or snapshot again that has arrived. Its acknowledgement waits for a disk."""
@@ -306,8 +307,7 @@ class Leadership:
             self.unsynced.append((last, now))
         transfer = self.transfer
         if transfer is not None and commit > transfer.commit:
-            transfer.commit = commit
-            transfer.extend(now)
+            transfer.commit, transfer.moved_at = commit, now
         if transfer is not None and not (transfer.asked or (is_busy and now < transfer.wait_until)):
             transfer.asked = may_take_over(self.progress[transfer.target], last, commit)
             if transfer.asked:

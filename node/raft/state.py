@@ -48,7 +48,7 @@ def _whole(limit: int) -> int:
 class State:
     """The Raft state of one group on one node. Single-threaded. All times are in ns of one clock.
 
-    Only the rules change the state, except for the fields that the caller sets.
+    Only the rules and the verbs of `Core` change the state.
     """
 
     def __init__(
@@ -60,6 +60,7 @@ class State:
         now: int,
         *,
         contacts: Mapping[NodeId, int] | None = None,
+        arrivals: Mapping[NodeId, int] | None = None,
     ) -> None:
         """Start as a follower in the stored term. Everything in `log` is durable.
 
@@ -67,7 +68,7 @@ class State:
         date. Without it, this group never becomes quiescent.
         """
         self.config, self.build, self.contacts = config, build, contacts
-        self.arrivals: Mapping[NodeId, int] = {}
+        self.arrivals = {} if arrivals is None else arrivals
         """When each node's last message really came; `contacts` excuses some silences. No rule reads this."""
 
         # Persistent state. A torn write may have kept an entry but lost the record of its term. Nothing
@@ -122,7 +123,7 @@ class State:
         self.reset_election_timer(now)
 
     def _init_controls(self) -> None:
-        """Create the fields that the caller sets."""
+        """Create the fields that the caller sets through verbs."""
         self.timeouts = timeouts_in_force(self.config, 0)
         """The current election timeouts. The caller raises them if its loop is slow."""
         self.promise_ns = self.config.election_ns_min

@@ -8,8 +8,8 @@ Theory of operation
    (`Core.is_busy`).
 3. It sends `TimeoutNow`. The target campaigns at once, without PreVote. The others vote for it although
    they hear a leader, because its vote requests say that the leader wants this (`Vote.transfer`).
-4. The old leader steps down when it sees the later term. If that has not happened an election
-   timeout after the last commit, it gives up and accepts entries again.
+4. The old leader steps down when it sees the later term. If that takes too long, its policy
+   cancels the transfer, and it accepts entries again.
 
 Nothing here is needed for safety: the target wins only with the votes of a quorum, like any candidate.
 `node.policy.handover` decides when to do this, and with which target.
@@ -17,7 +17,7 @@ Nothing here is needed for safety: the target wins only with the votes of a quor
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from enum import Enum
 
 from node.raft.cause import Reason
@@ -39,30 +39,18 @@ class TransferRefusal(Enum):
 
 @dataclass(slots=True)
 class Transfer:
-    """A running transfer. `deadline` is when the leader gives up (ns)."""
+    """A running transfer. Times are in ns."""
 
     target: NodeId
     reason: Reason
-    deadline: int
+    began_at: int
+    wait_until: int
+    """Until then, a busy leader does not send `TimeoutNow`."""
+    commit: int
+    moved_at: int = NEVER
+    """When the writes from before the pause last made progress."""
     asked: bool = False
     """Whether `TimeoutNow` was sent."""
-    wait_until: int = field(default=0, kw_only=True)
-    """Until then, a busy leader does not send it (ns)."""
-    patience_ns: int = field(default=0, kw_only=True)
-    commit: int = field(default=0, kw_only=True)
-    moved_at: int = field(default=NEVER, kw_only=True)
-    """When the writes from before the pause last made progress."""
-
-    def extend(self, now: int) -> None:
-        """Allow `patience_ns` from now. New writes would wait behind the earlier ones even without a transfer."""
-        self.moved_at, self.deadline = now, max(self.deadline, now + self.patience_ns)
-
-
-def begin_transfer(running: Transfer | None, wanted: Transfer) -> Transfer:
-    """Return the transfer that counts now. A repeated request does not give the same target more time."""
-    if running is not None and running.target == wanted.target:
-        return running
-    return wanted
 
 
 def may_take_over(progress: Progress, last_index: Index, commit: Index) -> bool:

@@ -162,10 +162,6 @@ class CoreConfig:
     """The timeouts of this node come from part `rank` of `ranks` equal parts of the range. So each
     group can prefer another node as its leader (rank 0).
     """
-    preferred: NodeId = NO_NODE
-    """The preferred leader of an idle group; NO_NODE: any."""
-    transfer_ns: int = 5_000_000_000
-    """Minimum time between two offers of the leadership to the preferred node."""
     heartbeat_ns: int = 50_000_000
     election_ns_min: int = 150_000_000
     election_ns_max: int = 300_000_000
@@ -190,17 +186,11 @@ class CoreConfig:
     timers_only: bool = field(default=False, kw_only=True)
     """Whether the timers always run, and nothing else starts an election: no quiescence, and no campaign because a
     connection broke."""
-    keeps_leader: bool = field(default=False, kw_only=True)
-    """Whether a leader never hands over to a preferred node, as in slow motion."""
     stretches: bool = field(default=True, kw_only=True)
     """Whether the election timeouts grow while the caller's loop is slow (`election.timeouts_in_force`)."""
     silent_bytes_max: int = field(default=HOLD_BYTES_MAX, kw_only=True)
     """A lower `hold_bytes_max` for a voter that does not answer. One that answers keeps the full limit, or else it
     could need one snapshot after the other."""
-    leader_nodes: tuple[int, ...] = field(default=(), kw_only=True)
-    """One of these nodes should lead, also under load. They take the place of `preferred`."""
-    is_chosen: bool = field(default=False, kw_only=True)
-    """Whether the user has chosen `preferred`. It is then the default of `leader_nodes`."""
 
     def __post_init__(self) -> None:
         """Check that the timers do not contradict each other."""

@@ -23,6 +23,7 @@ def on_vote(state: State, message: Vote, now: int) -> None:
     """Grant or refuse the vote of our term. The answer leaves when the vote is durable."""
     if may_grant_vote(state.hard_state(), message.sender, leader_known=state.leader != NO_NODE):
         grant, reason = _judge_log(state, message)
+        state.blocked_campaigns += not grant
     elif state.vote == NO_NODE:
         grant, reason = False, f"n{state.leader} leads this term already"
     else:
@@ -52,6 +53,7 @@ def on_pre_vote(state: State, message: PreVote, now: int) -> None:
         grant, reason = False, _why_sticky(state, now)
     else:
         grant, reason = _judge_log(state, message)
+        state.blocked_campaigns += not grant
     term = message.term if grant else state.term
     reply = PreVoteReply(state.config.group, state.config.node, message.sender, term, grant)
     state.outbox.send_now.append(explained(state, reply, reason))
@@ -79,9 +81,7 @@ def _gives_way(state: State, rival: PreVote, now: int) -> bool:
 def _judge_log(state: State, message: PreVote | Vote) -> tuple[bool, str]:
     """Tell whether a candidate's log allows our vote, and why."""
     end = message.last_index, message.last_term
-    is_allowed = is_up_to_date(state.log, *end)
-    state.blocked_campaigns += not is_allowed
-    return is_allowed, compare_logs(state.log, *end)
+    return is_up_to_date(state.log, *end), compare_logs(state.log, *end)
 
 
 def ignores(state: State, message: Vote, now: int) -> bool:

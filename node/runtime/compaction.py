@@ -306,7 +306,7 @@ class Compactor:
         if self._budget.ends_segment:
             self._budget.ends_segment = False
             self._store.end_segment()
-        group.core.log.snapshot = done.place
+        group.core.note_snapshot(done.place)
         self.snapshots_taken += 1
 
     def _give_up(self, active: _Active) -> None:
@@ -331,7 +331,7 @@ class Compactor:
     def take_again(self, group: GroupId) -> None:
         """Take a snapshot soon, because the last one was deleted or is damaged."""
         runtime = self._groups[group]
-        runtime.core.log.snapshot = LogStart()  # until then nothing is released
+        runtime.core.note_snapshot(LogStart())  # until then nothing is released
         runtime.bytes_at_snapshot = -_ALWAYS_DUE
 
     def hurry(self, group: GroupId) -> None:
@@ -390,7 +390,7 @@ class Compactor:
         held = FairShares(sizes)
         for group, size in zip(groups, sizes, strict=True):
             core = group.core
-            core.hold_share = held.of
+            core.share_log(held.of)
             if size and core.quiescent and core.can_release_more:
                 group.wake(self._clock.now_ns())
 

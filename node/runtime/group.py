@@ -349,8 +349,8 @@ class GroupRuntime:
         self.policy.tick(now)
         if core.quiescent and self.needs_core:
             core.wake(now)
-        if core.leadership is not None:
-            core.leadership.window_entries = 2 * self.writes_ahead
+        if core.leadership is not None and core.leadership.window_entries != 2 * self.writes_ahead:
+            core.leadership.limit_window(2 * self.writes_ahead)
         if self._backlog.clients:
             self.propose_backlog(now)
         if self._has_leases:

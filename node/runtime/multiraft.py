@@ -38,6 +38,7 @@ from msgspec.structs import replace
 
 from node.limits import BATCH_ENTRIES_MAX, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.policy import members
+from node.policy.state import PolicyConfig
 from node.ports import (
     Clock,
     GroupWrite,
@@ -67,6 +68,7 @@ from wal.common.devices import Disk
 from wal.policy import SyncPolicy
 
 _OF_SNAPSHOTS: Final = frozenset((SnapshotFetch, SnapshotPart, LogSync, LogSyncReply))
+type _Change[T] = Callable[[T], T]
 _token_of: Final = attrgetter("group", "token")
 
 
@@ -170,7 +172,7 @@ class MultiRaft:
         self._applied_last = GroupId(-1)
         self.is_in_use = False
         """Set this before a turn for any use of the node that wakes no group (`node.runtime.failure_detector`)."""
-        self._retimed: Callable[[CoreConfig], CoreConfig] | None = None
+        self._retimed: tuple[_Change[CoreConfig], _Change[PolicyConfig]] | None = None
         """See `change_timers`."""
         self._queue, self._measures_queue = SyncQueue(), False
         self._ring = MessageTrace(clock.now_ns)
@@ -204,32 +206,42 @@ class MultiRaft:
         self._queue.delay_ns = 1000 * policy.gather_us + added_ns
         self._measures_queue |= self._queue.may_form(len(self.groups) + len(self.unused))
 
-    def change_timers(self, retimed: Callable[[CoreConfig], CoreConfig]) -> None:
-        """Give each group, also a later one, the configuration that `retimed` makes of its own (`node.runtime.timers`)."""
-        self._retimed, now = retimed, self._clock.now_ns()
+    def change_timers(
+        self,
+        retimed: _Change[CoreConfig],
+        preferring: _Change[PolicyConfig] = lambda config: config,
+    ) -> None:
+        """Give each group, also a later one, the configurations that these make of its own (`node.runtime.timers`)."""
+        self._retimed, now = (retimed, preferring), self._clock.now_ns()
         self.detector.change_timers(retimed(self._first.core.config))
         for number, group in self.groups.items():
-            group.policy.change_timers(retimed(group.core.config), self.detector.timeouts, now)
+            self._configure(group, now)
             self._awake[number] = group
+
+    def _configure(self, group: GroupRuntime, now: int) -> None:
+        if self._retimed is not None:
+            (retimed, preferring), policy = self._retimed, group.policy
+            timers = retimed(group.core.config)
+            policy.configure(preferring(policy.config), timers, self.detector.timeouts, now)
 
     def join_group(self, number: GroupId) -> GroupRuntime | None:
         """Return a group. If it is `unused`, create it, so that it can vote and follow."""
         if number in self.unused:
             group = self.groups[number] = self._awake[number] = self.unused.pop(number)()
-            group.core.disk_full = self.disk_full
-            group.core.timeouts, group.core.knows_first_voters = self.detector.timeouts, False
-            group.core.queue_ns = self._queue.wait_ns
-            group.core.remark_in(self._ring.remarks)
-            if self._retimed is not None:
-                config = self._retimed(group.core.config)
-                group.core.change_timers(config, self.detector.timeouts, self._clock.now_ns())
+            core, now = group.core, self._clock.now_ns()
+            core.note_disk(now, full=self.disk_full)
+            core.use_timeouts(self.detector.timeouts)
+            core.trust_first_voters(is_known=False)
+            core.note_queue(self._queue.wait_ns, now)
+            core.remark_in(self._ring.remarks)
+            self._configure(group, now)
         return self.groups.get(number)
 
     def start_group(self, number: GroupId) -> GroupRuntime | None:
         """Return a group that group 0 says is in use. It may campaign if the members have never changed."""
         group, root = self.join_group(number), self._first.core
         if group is not None and not (root.memberships.changes or root.log.start.index):
-            group.core.knows_first_voters = True
+            group.core.trust_first_voters(is_known=True)
         return group
 
     def begin_groups(
@@ -405,7 +417,7 @@ class MultiRaft:
         timeouts = detector.turned(took_ns if took_ns > lateness else lateness, now)
         if timeouts is not None:
             for group in self.groups.values():
-                group.core.timeouts = timeouts
+                group.core.use_timeouts(timeouts)
         self._last_turn_ns, self.due_at = now, self.next_deadline
 
     def _note_disk(self, now: int) -> None:
@@ -588,7 +600,7 @@ class MultiRaft:
                 group.take_reads(ready.reads)
             # The offered snapshot may have been installed in this very turn.
             if ready.offer and ready.offer.index > group.core.commit and transfer:
-                group.core.declines_offer = not transfer.take_offer(ready.offer, now)
+                group.core.answer_offer(is_accepted=transfer.take_offer(ready.offer, now))
         if beats := self.detector.beats(now):
             leaving[:0] = beats
         if transfer is not None and (transfer.fetch is not None or transfer.lent):

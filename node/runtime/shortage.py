@@ -106,7 +106,7 @@ class Shortage:
             return
         for group, size in held:
             if size >= self._size(group) or (self._store.disk_full and self._pins(group)):
-                group.core.release_limit = group.snapshot_index
+                group.core.stop_holding()
 
     def _refuses_puts(self, group: GroupRuntime) -> bool:
         """Tell whether we lead, and have no room or no quorum with room."""

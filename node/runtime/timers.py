@@ -23,13 +23,14 @@ from functools import partial
 from typing import NamedTuple
 
 from node.config import SLOW_LATENCY_MS, Tempo, Timers
+from node.policy.state import PolicyConfig
 from node.raft.types import HOLD_BYTES_MAX, CoreConfig
 from node.runtime.multiraft import MultiRaft
 from wal.common.quantities import MS
 
 
 class Rules(NamedTuple):
-    """The other fields of `CoreConfig` that knobs change."""
+    """The other fields of `CoreConfig` and `PolicyConfig` that knobs change."""
 
     stretches: bool = True
     silent_bytes_max: int = HOLD_BYTES_MAX
@@ -57,7 +58,9 @@ def set_tempo(
         "patient": slow._replace(heartbeat_ms=fast.heartbeat_ms),
         "slow": slow,
     }[tempo]
-    node.change_timers(partial(_retimed, timers, tempo, elects_as_etcd, rules or Rules()))
+    rules = rules or Rules()
+    retimed = partial(_retimed, timers, tempo, elects_as_etcd, rules)
+    node.change_timers(retimed, partial(_preferring, tempo, rules))
     node.detector.round_trip_ns_min = 2 * latency_ns(tempo)
 
 
@@ -70,8 +73,11 @@ def _retimed(
         election_ns_min=timers.election_ms_min * MS,
         election_ns_max=timers.election_ms_max * MS,
         timers_only=tempo != "fast" or (elects_as_etcd and config.group == 0),
-        keeps_leader=tempo != "fast",
         stretches=rules.stretches,
         silent_bytes_max=rules.silent_bytes_max,
-        leader_nodes=rules.leader_nodes or ((config.preferred,) if config.is_chosen else ()),
     )
+
+
+def _preferring(tempo: Tempo, rules: Rules, config: PolicyConfig) -> PolicyConfig:
+    chosen = (config.preferred,) if config.is_chosen else ()
+    return replace(config, keeps_leader=tempo != "fast", leader_nodes=rules.leader_nodes or chosen)

@@ -1,10 +1,10 @@
 """One fault that begins at one chosen operation of a watched program.
 
     fault = TargetedFault(disk, Target("full", "write", 3))       # the disk is full from the fourth write on
-    disk.let_decide(targeted_fault.decide)
-    ...                                                         # start the program, and wait for its end
-    targeted_fault.end()
-    targeted_fault.steps                                              # each operation, and what the fault did to it
+    disk.let_decide(fault.decide)
+    ...                                                           # start the program, and wait for its end
+    fault.end()
+    fault.steps                                                   # each operation, and what the fault did to it
 
 A full disk counts blocks (`full`). If it fills up at a write, half of that write's new blocks are still free. If it
 fills up at a new name, it has no free inode either. What the program frees afterwards, it can use again.

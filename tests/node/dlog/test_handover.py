@@ -1,5 +1,6 @@
 """A planned end of a term leaves no batch in doubt."""
 
+from functools import partial
 from types import SimpleNamespace
 
 import pytest
@@ -8,6 +9,7 @@ from node.dlog.handover import DRAIN_NS, Handovers
 from node.dlog.loop import Later, Loop
 from node.dlog.messages import Done
 from node.dlog.refusals import Problem, RefusalError
+from node.raft.core import Core
 from node.raft.types import Role
 
 
@@ -18,6 +20,7 @@ class Leader:
 
     def __init__(self):
         self.core = SimpleNamespace(role=Role.LEADER, term=1, hands_over=False)
+        self.core.note_busy = partial(Core.note_busy, self.core)
         self.loop, self.flights, self.outcomes = Loop(print), [], []
         self.handovers = Handovers(self.loop)
 

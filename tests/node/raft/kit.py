@@ -18,6 +18,7 @@ from dataclasses import dataclass, field, replace
 from msgspec import structs
 
 from node.policy.policy import Policy
+from node.policy.state import PolicyConfig
 from node.raft.core import Core
 from node.raft.log_view import LogView
 from node.raft.messages import (
@@ -72,10 +73,18 @@ def make_view(terms: Sequence[int]) -> LogView:
     return LogView(LogStart(), [batch.meta for batch in make_log(terms)])
 
 
+OF_POLICY = PolicyConfig.__slots__
+
+
 def make_config(node: int = 1, voters: int = 3, **changes: int) -> CoreConfig:
     names = tuple(NodeId(number) for number in range(1, voters + 1))
     config = CoreConfig(GROUP, NodeId(node), names, seed=1)
-    return replace(config, **changes)  # type: ignore[arg-type]  # every change is an int field
+    return replace(config, **{name: x for name, x in changes.items() if name not in OF_POLICY})
+
+
+def policy_config(**changes: int) -> PolicyConfig:
+    """Take the changes that `make_config` leaves."""
+    return PolicyConfig(**{name: x for name, x in changes.items() if name in OF_POLICY})
 
 
 @dataclass
@@ -146,9 +155,15 @@ class Node:
     """A core with its disk and its storage requests in flight."""
 
     def __init__(
-        self, config: CoreConfig, disk: Disk, now: int, *, quiescence: int = False
+        self,
+        config: CoreConfig,
+        disk: Disk,
+        now: int,
+        *,
+        quiescence: int = False,
+        preference: PolicyConfig | None = None,
     ) -> None:
-        self.config = config
+        self.config, self.preference = config, preference
         self.disk = disk
         self.boots = 0
         self.quiescence = quiescence
@@ -166,7 +181,7 @@ class Node:
             now,
             contacts=self.contacts if self.quiescence else None,
         )
-        self.policy = Policy(self.core)
+        self.policy = Policy(self.core, self.preference)
         if self.disk.snapshot.index:
             self.core.restored(self.disk.snapshot, self.disk.membership)
         self.looked_at = now
@@ -313,7 +328,11 @@ class Cluster:
         numbers = range(1, voters + 1)
         self.nodes = {
             number: Node(
-                make_config(number, voters, **config), Disk(), start, quiescence=quiescence
+                make_config(number, voters, **config),
+                Disk(),
+                start,
+                quiescence=quiescence,
+                preference=policy_config(**config),
             )
             for number in numbers
         }
@@ -322,7 +341,9 @@ class Cluster:
         """Start a new node, which is not a member yet. It knows the first voters, as every node does."""
         first = next(iter(self.nodes.values()))
         config = replace(first.config, node=NodeId(number))
-        self.nodes[number] = Node(config, Disk(), self.now, quiescence=first.quiescence)
+        self.nodes[number] = Node(
+            config, Disk(), self.now, quiescence=first.quiescence, preference=first.preference
+        )
 
     def preload(self, number: int, terms: Sequence[int], term: int | None = None) -> None:
         """Restart a node with the given log on its disk, in the last entry's term or a later."""

@@ -15,6 +15,7 @@ from tests.node.raft.kit import (
     make_batch,
     make_config,
     make_log,
+    policy_config,
 )
 from tests.node.raft.letters import ack
 
@@ -31,7 +32,13 @@ class Lone(Node):
         **config: int,
     ) -> None:
         disk = Disk(HardState(), list(batches))
-        super().__init__(make_config(1, voters, **config), disk, START, quiescence=quiescence)
+        super().__init__(
+            make_config(1, voters, **config),
+            disk,
+            START,
+            quiescence=quiescence,
+            preference=policy_config(**config),
+        )
         self.now = START
 
     def step(self, *messages: Message) -> list[Message]:

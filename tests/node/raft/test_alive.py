@@ -17,7 +17,7 @@ def make(match: int, sends: tuple[int, ...] = ()) -> Progress:
     progress.acknowledged(Index(match))
     for last in sends:
         progress.sent(Index(last), 10)
-    progress.is_alive()
+    progress.count_check()
     return progress
 
 
@@ -26,13 +26,15 @@ def look(progress: Progress, received: int = 0, *, answered: bool = False) -> bo
     progress.silent_checks = 0
     progress.is_fed |= answered
     progress.has_received(max(progress.received, Index(received)))
-    return progress.is_alive()
+    is_alive = progress.is_alive
+    progress.count_check()
+    return is_alive
 
 
 def test_only_its_heartbeats_keep_an_idle_follower_alive():
     progress = make(4)
     assert all(look(progress) for _ in range(5))
-    assert not progress.is_alive()
+    assert not progress.is_alive
     assert look(progress)
 
 
@@ -90,7 +92,7 @@ def test_a_follower_that_needs_a_snapshot_is_alive_by_its_heartbeats():
     progress.compacted()
     look(progress)
     assert all(look(progress) for _ in range(3))
-    assert not progress.is_alive()
+    assert not progress.is_alive
 
 
 # ---- whole leaders -------------------------------------------------------------------------------

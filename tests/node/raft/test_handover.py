@@ -313,7 +313,9 @@ def test_only_a_new_attempt_of_the_preferred_node_counts(term, attempts):
 def test_another_preferred_node_does_not_end_the_wait_of_a_membership_change():
     lone = Lone(3, **PREFERRED)
     lone.policy.backoff.count(Reason.CHANGE, (12,), 1000 * MS, lone.now)
-    lone.policy.change_timers(replace(lone.config, leader_nodes=(3,)), lone.core.timeouts, lone.now)
+    lone.policy.configure(
+        replace(lone.preference, leader_nodes=(3,)), lone.config, lone.core.timeouts, lone.now
+    )
     assert lone.policy.backoff.until == lone.now + 12_000 * MS
 
 

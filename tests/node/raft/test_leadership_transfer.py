@@ -73,7 +73,7 @@ def test_another_target_replaces_the_first_and_the_same_gets_no_more_time(three)
     assert leadership.transfer is first
     transfer(three, 2)
     assert leadership.transfer is not None
-    assert (leadership.transfer.target, leadership.transfer.deadline - first.deadline) == (
+    assert (leadership.transfer.target, leadership.transfer.began_at - first.began_at) == (
         2,
         10 * MS,
     )

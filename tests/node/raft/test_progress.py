@@ -90,26 +90,34 @@ def test_a_probe_is_refused_only_by_its_own_answer():
 
 def test_losses_are_looked_for_once_per_interval():
     progress = make(4)
-    asked = [0, 1, 99, 100, 150, 250]
-    assert [now for now in asked if progress.may_repeat(now, 100)] == [0, 100, 250]
+    assert progress.may_repeat(0, 100)
+    progress.repeated_at = 100
+    assert [now for now in (101, 199, 200, 250) if progress.may_repeat(now, 100)] == [200, 250]
+
+
+def check(progress):
+    """Do what the leader does once per interval."""
+    is_stalled = progress.is_stalled
+    progress.mark_window()
+    return is_stalled
 
 
 def test_a_window_without_progress_is_stalled():
     progress = make(4, sends=(6,))
-    assert [progress.stalled() for _ in range(3)] == [False, True, True]
+    assert [check(progress) for _ in range(3)] == [False, True, True]
     progress.acknowledged(Index(5))
-    assert [progress.stalled() for _ in range(2)] == [False, True]
+    assert [check(progress) for _ in range(2)] == [False, True]
     progress.acknowledged(Index(6))
-    assert [progress.stalled() for _ in range(3)] == [False] * 3, "nothing is outstanding"
+    assert [check(progress) for _ in range(3)] == [False] * 3, "nothing is outstanding"
     progress.sent(Index(7), 10)
-    assert [progress.stalled() for _ in range(2)] == [False, True]
+    assert [check(progress) for _ in range(2)] == [False, True]
 
 
 def test_an_old_ack_does_not_hide_a_stall():
     progress = make(4, sends=(6,))
-    assert not progress.stalled()
+    assert not check(progress)
     progress.acknowledged(Index(3))
-    assert progress.stalled()
+    assert check(progress)
 
 
 def test_a_follower_behind_the_compaction_point_is_sent_nothing_until_it_acknowledges():

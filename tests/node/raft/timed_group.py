@@ -55,8 +55,7 @@ class TimedGroup:
             if leadership := node.core.leadership:  # these times count in the earlier timeouts
                 leadership.silent_until = min(leadership.silent_until, now + ELECTION_TIMEOUT)
                 if transfer := leadership.transfer:
-                    transfer.deadline = min(transfer.deadline, now + ELECTION_TIMEOUT)
-                    transfer.patience_ns = min(transfer.patience_ns, ELECTION_TIMEOUT)
+                    transfer.wait_until = min(transfer.wait_until, now)
             # A leader picks its successor by the contacts.
             node.quiescence, node.core.contacts = True, node.contacts
             self.running[config.node], self._offsets[config.node] = node, now

@@ -23,13 +23,11 @@ VOTERS = (NodeId(1), NodeId(2), NodeId(3))
 )
 def test_the_preferred_node_has_the_first_rank(groups, chosen, expected):
     for group, preferred in enumerate(expected):
-        configs = [
-            Member(
-                node, VOTERS, 1, groups, preferred_leader=NodeId(chosen)
-            ).core_config(GroupId(group))
-            for node in VOTERS
-        ]  # fmt: skip
-        assert {config.preferred for config in configs} == {preferred}
+        members = [Member(x, VOTERS, 1, groups, preferred_leader=NodeId(chosen)) for x in VOTERS]
+        configs = [member.core_config(GroupId(group)) for member in members]
+        assert {x.preferred for x in map(Member.policy_config, members, configs, strict=True)} == {
+            preferred
+        }
         if preferred != NO_NODE:
             assert [config.node for config in configs if config.rank == 0] == [preferred]
             assert sorted(config.rank for config in configs) == [0, 1, 2]

@@ -376,7 +376,7 @@ class SimNode:
         self._use_tempo(multi)
         if self.policy.commit == "buffered" and found.number and not found.sealed:
             for group in multi.groups.values():
-                group.core.asks_all_until = self.clock.now_ns() + ASK_ALL_NS
+                group.core.await_all_voters(self.clock.now_ns() + ASK_ALL_NS)
         return multi
 
     def _options(self, observer: StorageObserver, known_end: int = 0) -> OpenOptions:

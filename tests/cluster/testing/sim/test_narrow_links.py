@@ -131,7 +131,7 @@ def test_a_large_put_commits_in_the_time_of_its_bytes_and_crosses_once(rate, siz
 def test_a_preferred_leader_whose_appends_are_lost_soon_makes_way_each_time(size):
     story = Story(replace(QUIET, groups=2), 1)
     own, send = group(story.lead), story.network.send_narrow
-    assert own.core.config.preferred == story.lead.node
+    assert own.policy.config.preferred == story.lead.node
     story.write(100)
 
     def lose(message, frame, size):

@@ -31,7 +31,7 @@ LastingFault = Literal[NodeFault, DiskFault, LinkFault]
 _OUTSIDERS_MAX: Final = 4
 """A minority of nine voters."""
 _WATCH_NS: Final = 40 * SECOND
-"""Eight times `CoreConfig.transfer_ns`, the slowest cycle in which a leadership can flap."""
+"""Eight times `PolicyConfig.transfer_ns`, the slowest cycle in which a leadership can flap."""
 
 
 @dataclass(frozen=True, slots=True)
