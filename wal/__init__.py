@@ -15,14 +15,14 @@ else:
 
     def __getattr__(name: str) -> object:
         """Import a submodule or an exported name."""
-        if name.isidentifier() and not name.startswith("_") and find_spec(f"wal.{name}"):
-            return import_module(f"wal.{name}")
+        if name.isidentifier() and not name.startswith("_") and find_spec(f"{__name__}.{name}"):
+            return import_module(f"{__name__}.{name}")
         if name == "__all__" or not name.startswith("_"):
-            exports = import_module("wal.exports")
+            exports = import_module(f"{__name__}.exports")
             if name == "__all__" or name in exports.__all__:
                 return globals().setdefault(name, getattr(exports, name))
-        raise AttributeError(f"module 'wal' has no attribute {name!r}")
+        raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
     def __dir__() -> list[str]:
         """List the exported names, too."""
-        return sorted({*globals(), *import_module("wal.exports").__all__})
+        return sorted({*globals(), *import_module(f"{__name__}.exports").__all__})

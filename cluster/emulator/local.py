@@ -93,8 +93,8 @@ if TYPE_CHECKING:
     from cluster.emulator.supervisor.children import processes
     from cluster.external.maelstrom.client import GuestClient
 else:
-    specs = LateModule("cluster.emulator.spec")
-    processes = LateModule("cluster.emulator.supervisor.children.processes")
+    specs = LateModule(f"{__package__}.spec")
+    processes = LateModule(f"{__package__}.supervisor.children.processes")
 
 READY_TIMEOUT_S: Final = 20.0
 ACT_TIMEOUT_S: Final = 210.0

@@ -43,6 +43,7 @@ from cluster.testing.chaos.scenario.script import (
 )
 from dashboard.presenter.view import Measured
 from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, NODES_MAX, TIMER_MS_MAX, Timers
+from wal.common.installation import PREFIX
 
 USUAL_TIMERS: Final = Timers(50, 300, 600)
 """Without `election_ms`, a lesson keeps each of these that fits the timeouts which it gives."""
@@ -351,7 +352,7 @@ class Lab(Closing):
         if output is not None:
             environment |= {"COLUMNS": str(COLUMNS), STEP_VARIABLE: STEP}
         with subprocess.Popen(
-            [sys.executable, "-P", "-m", "dashboard.cli.main", *words],
+            [sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.main", *words],
             cwd=directory, env=environment, text=True, errors="replace",
             stdin=None if output is None else subprocess.DEVNULL, stdout=output, stderr=errors,
         ) as child:  # fmt: skip

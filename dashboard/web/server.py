@@ -27,6 +27,7 @@ from textual_serve.server import Server
 from cluster.common.files.endpoints import LOOPBACK
 from cluster.emulator.supervisor.children.environment import module_environment
 from cluster.external.proxy.guard import Guard
+from wal.common.installation import PREFIX
 
 HEADERS: Final = {
     "Content-Security-Policy": "default-src 'self'; style-src 'self' 'unsafe-inline';"
@@ -78,7 +79,7 @@ class DeckServer(Server):
 
     def __init__(self, run_dir: Path, mode: str, tabs_max: int, users: Guard) -> None:
         """`mode` is an argument of `dashboard.cli.connect.serve_tab`."""
-        program = [sys.executable, "-P", "-m", "dashboard.cli.connect.serve_tab"]
+        program = [sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.connect.serve_tab"]
         super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid()), mode]))
         self._token = secrets.token_urlsafe(24)
         self._tabs_max, self._users = tabs_max, users

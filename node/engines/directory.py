@@ -62,7 +62,7 @@ def engine_class(name: str) -> Callable[..., Engine[bytes]]:
     if name not in DISK_ENGINES:
         raise ValueError(f"unknown disk engine {name!r}; choose from: {', '.join(DISK_ENGINES)}")
     module, kind, _ = DISK_ENGINES[name]
-    found: Callable[..., Engine[bytes]] = getattr(import_module(f"node.engines.{module}"), kind)
+    found: Callable[..., Engine[bytes]] = getattr(import_module(f".{module}", __package__), kind)
     return found
 
 

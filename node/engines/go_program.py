@@ -59,7 +59,7 @@ def built_program() -> Path:
     if program.exists():
         return program
     if os.environ.get(NO_INSTALL):
-        command = shlex.join([sys.executable, "-m", "node.engines.go_program"])
+        command = shlex.join([sys.executable, "-m", f"{__package__}.go_program"])
         raise BuildError(f"{NEEDS_GO}, and its program is not built yet; run: {command}")
     go = find_go()
     try:

@@ -27,6 +27,7 @@ from cluster.bench.report import BenchReport, judge, limit, median, quotient, ro
 from cluster.bench.stage import Stage
 from cluster.emulator.supervisor.children.environment import module_environment
 from node.system.counters import cpu_seconds
+from wal.common.installation import PREFIX
 from wal.common.quantiles import quantile
 
 NODES: Final = 3
@@ -114,7 +115,7 @@ def _own_rate(stage: Stage, screen: Screen, seconds: float) -> float:
 def _command_rate(stage: Stage, screen: Screen, seconds: float) -> float:
     words = ["load", stage.name, "--seconds", str(seconds), "--json"]
     with subprocess.Popen(
-        [sys.executable, "-P", "-m", "dashboard.cli.main", *words],
+        [sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.main", *words],
         stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True, env=module_environment(),
     ) as child:  # fmt: skip
         while child.poll() is None:

@@ -213,7 +213,7 @@ class _Store:
 def _store(name: str, parent: Path) -> Iterator[_Store]:
     directory = parent / name
     program = program_path() if name in PEERS else None
-    command = ["bench"] if program else ["-m", "cluster.bench.engines.worker"]
+    command = ["bench"] if program else ["-m", f"{__package__}.worker"]
     command += [name, str(directory)]
     with temporary(directory), Child(name, command, parent / "errors", program=program) as child:
         child.hear()

@@ -184,7 +184,7 @@ def _servers(directory: Path) -> Iterator[tuple[LocalCluster, Store, EtcdSide, C
         launched(directory, etcd=True, etcd_port=0) as cluster,
         Client(cluster.endpoints(), TIMEOUT_S) as client,
         EtcdSide(directory / "etcd") as real,
-        Child("echo", ["-m", "cluster.bench.etcd.echo"], directory / "errors") as echo,
+        Child("echo", ["-m", f"{__package__}.echo"], directory / "errors") as echo,
     ):
         yield cluster, Store(client), real, echo
 

@@ -37,6 +37,7 @@ from cluster.emulator.spec import require_extra
 from cluster.emulator.status import dlog as view
 from cluster.testing.kinds.server.find import find_server
 from node.limits import KIB
+from wal.common.installation import PREFIX
 
 KAFKA, NATIVE = "confluent-kafka", "raftdeck dlog"
 TOPICS: Final = 10
@@ -221,7 +222,7 @@ def _records(
 def _produce(cluster: LocalCluster, lines: Path, name: str) -> float:
     """Return the seconds that `raftdeck dlog produce` reports. They do not include its start."""
     words = ["dlog", "produce", name, "-c", cluster.spec.name, "--input", str(lines), "--json"]
-    printed = run_python("-m", "dashboard.cli.main", *words, "--timeout", str(TIMEOUT_S))
+    printed = run_python("-m", f"{PREFIX}dashboard.cli.main", *words, "--timeout", str(TIMEOUT_S))
     return float(json.loads(printed)["seconds"])
 
 

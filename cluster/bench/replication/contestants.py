@@ -176,7 +176,7 @@ class LoadedCluster(Resources):
                 "cluster_id": endpoints.cluster_id.hex(),
                 "nodes": dict(endpoints.nodes),
             }
-            command = ["-m", "cluster.bench.replication.driver", json.dumps(config)]
+            command = ["-m", f"{__package__}.driver", json.dumps(config)]
             self._driver = enter(Child("the bench's client", command, directory / "driver.err"))
             self._driver.hear()
             self._stack = stack.pop_all()

@@ -15,6 +15,7 @@ from cluster.emulator.kind.protocol import (
     verbs_of,
 )
 from node.config import NODES_MAX, NodeSettings
+from wal.common.installation import PREFIX
 
 KIND: Final = NodeKind(
     name="built_in",
@@ -22,11 +23,11 @@ KIND: Final = NodeKind(
     start_advice="use another --name or --data for --bin or --server",
     nodes_max=NODES_MAX,
     code=Code(
-        module="node",
-        preload="node.process.main",
-        supervision="cluster.emulator.built_in.supervision:BuiltInSupervision",
-        injector="cluster.emulator.built_in.faults:BuiltInInjector",
-        load_target="cluster.emulator.built_in.load:load_target",
+        module=f"{PREFIX}node",
+        preload=f"{PREFIX}node.process.main",
+        supervision=f"{__package__}.supervision:BuiltInSupervision",
+        injector=f"{__package__}.faults:BuiltInInjector",
+        load_target=f"{__package__}.load:load_target",
         check_scenario="",  # `--bin` or `--server` may still turn the scenario into one for another kind
         profile=plugins.BUILT_IN_PROFILE,
     ),

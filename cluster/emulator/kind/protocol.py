@@ -12,6 +12,7 @@ from dataclasses import dataclass, field
 from typing import Final, Literal
 
 from cluster import plugins
+from wal.common.installation import PREFIX
 
 Feature = Literal[
     "clients", "messages", "elections", "groups", "wal", "keys", "write", "dlog", "sql"
@@ -24,7 +25,7 @@ the files of the log, the keys of the map, one write from the dashboard, logs an
 class Code:
     """Where the code of a kind is. Each name after `module` is "module:attribute"."""
 
-    module: str = "node"
+    module: str = f"{PREFIX}node"
     """The process of a node, for `python -m`. It takes the arguments of `node.process.main`, and answers the admin lane."""
     preload: str = ""
     """The module that the forker loads for these processes. Empty: each starts a new Python."""
@@ -39,9 +40,9 @@ class Code:
     how many nodes may be dead."""
     addresses: str = ""
     """Gets the spec and the arguments of `LocalCluster.server_endpoints`, and returns its result."""
-    supervision: str = "cluster.emulator.supervisor.supervision:Supervision"
+    supervision: str = f"{PREFIX}cluster.emulator.supervisor.supervision:Supervision"
     """What the supervisor does for these nodes: a subclass of the default."""
-    injector: str = "cluster.emulator.supervisor.inject.faults:Injector"
+    injector: str = f"{PREFIX}cluster.emulator.supervisor.inject.faults:Injector"
     """How faults reach these nodes: a subclass of the default."""
     load_target: str = ""
     """Gets a `LocalCluster`, and returns the `Target` of the knob `load`."""
@@ -145,7 +146,7 @@ class NodeKind:
             return ""
         return self.refused_features.get(feature) or self.not_offered
 
-    def lacks_verb(self, name: str, group: str = "node") -> str:
+    def lacks_verb(self, name: str, group: str = f"{PREFIX}node") -> str:
         """Return why a verb does not work with these nodes; "" if it does."""
         if name in self.verbs:
             return ""

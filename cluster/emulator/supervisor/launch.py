@@ -72,7 +72,7 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     raise_descriptor_limit()  # for the launcher's own clients
     report_read, report_write = os.pipe()
     passed = [report_write] + ([] if lifeline is None else [lifeline])
-    command = [sys.executable, "-P", "-m", "cluster.emulator.supervisor.main", "--spec", "-"]
+    command = [sys.executable, "-P", "-m", f"{__package__}.main", "--spec", "-"]
     command += ["--data-dir", str(spec.data_dir), "--run-dir", str(run_dir)]
     command += ["--report-fd", str(report_write)]
     command += [] if lifeline is None else ["--lifeline-fd", str(lifeline)]

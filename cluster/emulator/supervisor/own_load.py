@@ -16,8 +16,9 @@ from cluster.emulator.status.knobs import AUDITED, Audit, Knobs, LoadFigures
 from cluster.emulator.supervisor.children.sidecars import Sidecar, launch_of
 from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.operations import Operations
+from wal.common.installation import PREFIX
 
-MODULE: Final = "cluster.emulator.load_process"
+MODULE: Final = f"{PREFIX}cluster.emulator.load_process"
 SILENT_S: Final = 2.0
 """Rates that are older than this are not shown."""
 

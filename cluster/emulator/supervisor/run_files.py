@@ -19,7 +19,8 @@ from node.system import cluster_time
 from node.system.processes import Process, sees_another
 from node.transport.admission import has_socket
 
-MODULE: Final = "cluster.emulator.supervisor.main"
+_MODULE_SUFFIX: Final = ".emulator.supervisor.main"
+"""A supervisor from a checkout and one from a wheel must recognise each other."""
 PREDECESSOR_S: Final = 15.0
 
 
@@ -59,7 +60,8 @@ def await_predecessor(run_dir: Path) -> None:
         with contextlib.suppress(psutil.Error, ProcessLookupError):
             words = (other := psutil.Process(pid)).cmdline()
             options = dict(pairwise(words))
-            if options.get("-m") != MODULE or options.get("--run-dir") != str(run_dir):
+            is_supervisor = options.get("-m", "").endswith(_MODULE_SUFFIX)
+            if not is_supervisor or options.get("--run-dir") != str(run_dir):
                 continue
             if sees_another(pid, run_dir):
                 continue  # it runs in a container

@@ -37,7 +37,7 @@ STOP_SIGNALS: Final = frozenset({signal.SIGTERM, signal.SIGINT, signal.SIGHUP})
 
 def parse_arguments(arguments: list[str] | None) -> argparse.Namespace:
     """Parse the command line."""
-    parser = argparse.ArgumentParser(prog="cluster.emulator.supervisor.main")
+    parser = argparse.ArgumentParser(prog=f"{__package__}.main")
     parser.add_argument("--spec", required=True, help="a CLUSTER.json, or - for standard input")
     parser.add_argument("--data-dir", type=Path, required=True)
     parser.add_argument("--run-dir", type=Path, required=True)

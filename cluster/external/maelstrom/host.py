@@ -383,7 +383,7 @@ class Host:
 
 def main() -> int:
     """Run a host until it stops, and return its exit code."""
-    parser = argparse.ArgumentParser(prog="python -P -m cluster.external.maelstrom")
+    parser = argparse.ArgumentParser(prog=f"python -P -m {__package__}")
     parser.add_argument("--config", type=Path, required=True)
     parser.add_argument("--parent-pid", type=int, required=True)
     parser.add_argument("--lifeline-fd", type=int, help="not needed: the host is killed")

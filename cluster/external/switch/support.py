@@ -14,13 +14,13 @@ from functools import cache
 from typing import Final, NamedTuple
 
 from node.system.restrictions import Restrictions
-from wal.common.installation import ROOT
+from wal.common.installation import IMPORT_ROOT, PREFIX
 
-_TRIAL: Final = """
+_TRIAL: Final = f"""
 import json, sys
 sys.path.append(sys.argv[1])
-from cluster.external.switch import wires
-from node.system.namespaces import leave_the_machine
+from {__package__} import wires
+from {PREFIX}node.system.namespaces import leave_the_machine
 try:
     leave_the_machine()
     wires.Wire(1)
@@ -54,7 +54,7 @@ def obstacle() -> Obstacle | None:
     """Make a namespace and its interface in a child. Return None if that works."""
     if sys.platform != "linux":
         return Obstacle("only Linux has network namespaces", f"use a virtual machine, or {_DOCKER}")
-    command = [sys.executable, "-I", "-c", _TRIAL, str(ROOT)]
+    command = [sys.executable, "-I", "-c", _TRIAL, str(IMPORT_ROOT)]
     trial = subprocess.run(
         command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
     )

@@ -23,7 +23,7 @@ from cluster.external.tracer.faults import apply_faults, await_disk
 from cluster.external.tracer.full import FullDisk
 from cluster.external.tracer.outcomes import Lost, Model
 from cluster.external.tracer.records import Answer, Forget, Operation, Question, Seize
-from wal.common.installation import ROOT
+from wal.common.installation import IMPORT_ROOT
 from wal.faults.faults import FaultBoard
 
 _LAUNCHER: Final = Path(__file__).with_name("launch.py")
@@ -283,7 +283,7 @@ def _spawn_watcher(arguments: list[str | Path], side: Path, end: int) -> subproc
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             cwd="/",
-            env={**os.environ, "PYTHONPATH": str(ROOT)},
+            env={**os.environ, "PYTHONPATH": str(IMPORT_ROOT)},
             pass_fds=[end, held],
         )
     finally:

@@ -36,7 +36,7 @@ HEAD: Final = struct.Struct("!BQ")
 """A `Frame`, and the length of its content."""
 _NICE: Final = 5
 """The nodes and the streams of logs come first."""
-_WORKER: Final = "cluster.services.flight.worker"
+_WORKER: Final = f"{__package__}.worker"
 
 
 class Frame(IntEnum):

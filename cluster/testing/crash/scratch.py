@@ -30,6 +30,7 @@ from cluster.external.tracer.reuse import Shelf
 from cluster.external.workdir.scripts import Scripts
 from cluster.testing.chaos.command.orders import Ending, Start
 from cluster.testing.crash.stacks import from_the_error_on
+from wal.common.installation import PREFIX
 
 HOME_VARIABLE: Final = "RAFTDECK_CWD"
 _REDIRECTED: Final = 'cd "$1" && exec /bin/sh -c "$2" <"$3" >>"$4" 2>&1'
@@ -62,7 +63,13 @@ class Scratch(Closing):
         with far:
             arguments = [str(far.fileno()), str(self.base), str(self.base)]
             self._keeper = subprocess.Popen(
-                [sys.executable, "-P", "-m", "cluster.testing.chaos.command.keeper", *arguments],
+                [
+                    sys.executable,
+                    "-P",
+                    "-m",
+                    f"{PREFIX}cluster.testing.chaos.command.keeper",
+                    *arguments,
+                ],
                 stdin=subprocess.DEVNULL,
                 env=module_environment(),
                 pass_fds=[far.fileno()],

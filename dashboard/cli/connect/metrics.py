@@ -7,6 +7,7 @@ import click
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option
+from wal.common.installation import PREFIX
 
 
 @verb(
@@ -23,7 +24,9 @@ def metrics(cluster: str | None, rules: bool) -> None:
     if rules:
         from importlib.resources import files
 
-        click.echo((files("cluster.services.metrics") / "alerts.yml").read_bytes(), nl=False)
+        click.echo(
+            (files(f"{PREFIX}cluster.services.metrics") / "alerts.yml").read_bytes(), nl=False
+        )
         return
     from cluster.emulator.spec import require_extra
 

@@ -31,8 +31,9 @@ from cluster.common.exits import CommandError, Exit
 from cluster.common.files.output_files import write_output
 from cluster.common.files.output_kinds import CLAIM_RESULTS
 from cluster.emulator.supervisor.children.environment import module_environment
+from wal.common.installation import PREFIX
 
-PROGRAM: Final = (sys.executable, "-P", "-m", "dashboard.cli.main")
+PROGRAM: Final = (sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.main")
 COMMAND_S_MAX: Final = 3_600.0
 """The longest command takes ten minutes on a quiet machine."""
 CLEAN_UP_S_MAX: Final = 60.0

@@ -8,7 +8,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from cluster.common.files.network import REGION_VARIABLE
-from wal.common.installation import ROOT
+from wal.common.installation import IMPORT_ROOT
 
 
 def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
@@ -20,7 +20,9 @@ def module_environment(paths: Iterable[str | Path] = ()) -> dict[str, str]:
     (`node.process.assertions`).
     """
     installed = {Path(sysconfig.get_path(name)).resolve() for name in ("purelib", "platlib")}
-    search = [str(path) for path in paths] + ([] if ROOT in installed else [str(ROOT)])
+    search = [str(path) for path in paths] + (
+        [] if IMPORT_ROOT in installed else [str(IMPORT_ROOT)]
+    )
     environment = {name: text for name, text in os.environ.items() if name != "PYTHONOPTIMIZE"}
     environment.pop(REGION_VARIABLE, None)  # the load is in the cluster's client region
     if inherited := environment.get("PYTHONPATH"):

@@ -37,7 +37,7 @@ from node.system.processes import is_frozen
 FORK_TIMEOUT_S: Final = 2.0
 """A fork takes about 5 ms. The supervisor waits this long at most once, because it then ends the forker."""
 _ANY_MODULE: Final = ""
-_PRELOAD_MODULE: Final = "cluster.emulator.supervisor.children.preload"
+_PRELOAD_MODULE: Final = f"{__package__}.preload"
 
 
 @dataclass(slots=True)

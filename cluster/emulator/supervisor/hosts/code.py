@@ -3,16 +3,16 @@
 from __future__ import annotations
 
 import hashlib
-import importlib
 import socket
 from functools import cache
 from pathlib import Path
 
+from wal.common.installation import PREFIX, ROOT
+
 
 def packages() -> list[Path]:
     """Return the directories from which this process imports the packages that a host needs."""
-    modules = map(importlib.import_module, ("cluster", "node", "wal"))
-    return [Path(module.__path__[0]).resolve() for module in modules]
+    return [ROOT] if PREFIX else [ROOT / name for name in ("cluster", "node", "wal")]
 
 
 @cache

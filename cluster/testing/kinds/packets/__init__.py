@@ -17,8 +17,8 @@ def _on_packets(kind: NodeKind) -> NodeKind:
         start_advice="name it with --server, and leave out --network",
         code=replace(
             kind.code,
-            supervision="cluster.testing.kinds.packets.supervision:SwitchSupervision",
-            injector="cluster.testing.kinds.packets.injector:SwitchInjector",
+            supervision=f"{__package__}.supervision:SwitchSupervision",
+            injector=f"{__package__}.injector:SwitchInjector",
         ),
         with_client=kind.with_client and _on_packets(kind.with_client),
         verbs=kind.verbs | server.OF_PACKETS,

@@ -25,6 +25,7 @@ from cluster.external.switch.counts import Counts, create_counts
 from cluster.external.switch.entry import ORDER_BYTES, SOCKET_FILE
 from cluster.external.switch.names import write_hosts
 from cluster.testing.kinds.server.supervision import ServerSupervision
+from wal.common.installation import PREFIX
 
 _BACKLOG: Final = 128
 
@@ -77,7 +78,7 @@ class SwitchSupervision(ServerSupervision):
             kept = theirs.fileno(), self._listener.fileno()
             words = self._run_dir, os.getpid(), *kept, "".join(self._spec.apis), *self._processes
             self._process = subprocess.Popen(
-                [sys.executable, "-P", "-m", "cluster.external.switch", *map(str, words)],
+                [sys.executable, "-P", "-m", f"{PREFIX}cluster.external.switch", *map(str, words)],
                 stdin=subprocess.DEVNULL,
                 cwd="/",
                 env=module_environment(),

@@ -16,6 +16,7 @@ from cluster.emulator.kind.protocol import (
     verbs_of,
 )
 from node.config import GUESTS_MAX, NodeSettings
+from wal.common.installation import PREFIX
 
 FIXED_MEMBERS: Final = "a program learns its peers once, from init, so they cannot change"
 _NO_TRANSFER: Final = (
@@ -37,13 +38,13 @@ KIND: Final = NodeKind(
     start_advice="name it with --bin",
     nodes_max=GUESTS_MAX,
     code=Code(
-        module="cluster.external.maelstrom",
-        preload="cluster.external.maelstrom.host",
-        find="cluster.testing.kinds.program.find:host_options",
-        fit_spec="cluster.testing.kinds.program.find:fit_spec",
-        supervision="cluster.testing.kinds.program.services:Guests",
-        check_scenario="cluster.testing.kinds.program.scenarios:check_scenario",
-        profile="cluster.testing.kinds.program.profile:PROFILE",
+        module=f"{PREFIX}cluster.external.maelstrom",
+        preload=f"{PREFIX}cluster.external.maelstrom.host",
+        find=f"{__package__}.find:host_options",
+        fit_spec=f"{__package__}.find:fit_spec",
+        supervision=f"{__package__}.services:Guests",
+        check_scenario=f"{__package__}.scenarios:check_scenario",
+        profile=f"{__package__}.profile:PROFILE",
     ),
     words=Words(
         storage="$RAFTDECK_NODE_DIR or the service wal",

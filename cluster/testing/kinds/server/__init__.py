@@ -45,18 +45,18 @@ _ALONE: Final = NodeKind(
     start_advice="name it with --server",
     nodes_max=NODES_MAX,
     code=Code(
-        module="cluster.testing.kinds.server.host",
-        preload="cluster.testing.kinds.server.host.host",
-        find="cluster.testing.kinds.server.launch:host_options",
-        describe="cluster.testing.kinds.server.launch:server_in",
-        fit_spec="cluster.testing.kinds.server.launch:fit_spec",
-        addresses="cluster.testing.kinds.server.layout:addresses_of",
-        await_ready="cluster.testing.kinds.server.starting:await_servers",
-        supervision="cluster.testing.kinds.server.supervision:ServerSupervision",
-        injector="cluster.testing.kinds.server.proxies:Proxies",
-        load_target="cluster.testing.kinds.server.load:load_target",
+        module=f"{__package__}.host",
+        preload=f"{__package__}.host.host",
+        find=f"{__package__}.launch:host_options",
+        describe=f"{__package__}.launch:server_in",
+        fit_spec=f"{__package__}.launch:fit_spec",
+        addresses=f"{__package__}.layout:addresses_of",
+        await_ready=f"{__package__}.starting:await_servers",
+        supervision=f"{__package__}.supervision:ServerSupervision",
+        injector=f"{__package__}.proxies:Proxies",
+        load_target=f"{__package__}.load:load_target",
         check_scenario="",  # `fitting` first leaves out what a mix cannot use
-        profile="cluster.testing.kinds.server.profile:PROFILE",
+        profile=f"{__package__}.profile:PROFILE",
     ),
     words=Words(
         nodes=_TITLE,
@@ -125,7 +125,7 @@ _ALONE: Final = NodeKind(
 )  # fmt: skip
 WITH_CLIENT: Final = replace(
     _ALONE,
-    code=replace(_ALONE.code, profile="cluster.testing.kinds.server.profile:OF_CLIENT"),
+    code=replace(_ALONE.code, profile=f"{__package__}.profile:OF_CLIENT"),
     words=replace(_ALONE.words, nodes="your own client"),
     scenario_keys=_ALONE.scenario_keys - {"keys", "skew", "value_bytes", "input", "api"} | {
         "timeout_s", "settle_s", "topology", "consistency_models", "key_count", "max_txn_length",
