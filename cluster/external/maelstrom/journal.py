@@ -44,7 +44,7 @@ OF_LEADER: Final = (Purpose.APPEND, Purpose.HEARTBEAT, Purpose.SNAPSHOT)
 class Sent(msgspec.Struct, eq=False):
     """One message, what became of it, and what it seems to mean in Raft.
 
-    `readings.Reader` fills in the fields from `purpose` on; a number stays None if the message does not show it.
+    `inference.messages.Reader` fills in the fields from `purpose` on; a number stays None if the message does not show it.
     They are a guess. It may aim a fault or explain a failure, and must never decide a verdict.
     """
 

@@ -93,24 +93,22 @@ class Role:
         """Return the guest's row for the node table; None before its first status."""
         if (status := self.status) is None:
             return None
-        commit = 0 if status.commit is msgspec.UNSET else status.commit
-        last = commit if status.last is None else status.last
-        voters = tuple(sorted(self._numbers.values())) if self._voters is None else self._voters
-        return GroupSnapshot(
-            group=0,
-            role=status.role,
-            term=status.term,
-            vote=self.vote or 0,
-            leader=(
-                self._node if status.role == "leader" else self._numbers.get(status.leader or "", 0)
-            ),
-            last=last,
-            commit=commit,
-            applied=commit if status.applied is None else status.applied,
-            durable=last,
-            elections=self._elections,
-            led_at_ns=self._led_at_ns,
-            voters=voters,
-            outgoing=self._old_voters or (),
-            settled=True,
+        leader = (
+            self._node if status.role == "leader" else self._numbers.get(status.leader or "", 0)
         )
+        nodes = self._numbers.values()
+        return group_of(self.claim(0, 0), nodes, leader, self._elections, self._led_at_ns)
+
+
+def group_of(
+    claim: Claim, nodes: Iterable[int], leader: int, elections: int, led_at_ns: int = -1
+) -> GroupSnapshot:
+    """Return the row for the node table, from a reported or inferred status. Without `voters`, all nodes vote."""
+    commit = claim.commit or 0
+    last = commit if claim.last is None else claim.last
+    return GroupSnapshot(
+        group=0, role=claim.role, term=claim.term, vote=claim.vote or 0, leader=leader, last=last, commit=commit,
+        applied=commit if claim.applied is None else claim.applied, durable=last, elections=elections,
+        led_at_ns=led_at_ns, voters=tuple(sorted(nodes)) if claim.voters is None else claim.voters,
+        outgoing=claim.old_voters or (), settled=True,
+    )  # fmt: skip

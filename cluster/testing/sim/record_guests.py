@@ -30,7 +30,6 @@ from cluster.external.maelstrom.journal import Sent, Step
 from cluster.external.maelstrom.role import Role
 from cluster.external.maelstrom.wire import RAFTDECK, WAL, Envelope, MistakeError, guest_numbers
 from cluster.testing.chaos.workloads.catalog import short_name
-from cluster.testing.sim.guests.guesses import follow
 from cluster.testing.sim.guests.narrator import LATE_NS, Sentence
 from cluster.testing.sim.guests.outcome import GuestOutcome, Note
 from cluster.testing.sim.guests.plan import GuestPlan
@@ -124,7 +123,7 @@ class _Film:
 
     def _step(self, step: Step) -> Iterator[MessageRecord]:
         if self._infers:
-            follow(self._guesses[step.node], step, self._numbers)
+            self._guesses[step.node].follow(step, self._numbers)
         if step.cause and not step.cause.sender:
             yield self._message(step, step.cause, {"from": step.cause.src})
         for line in step.stderr.splitlines():

@@ -6,10 +6,13 @@ than what it receives, because a faulty node need not react as Raft demands.
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable, Mapping
+
+from msgspec.structs import replace
 
 from cluster.external.maelstrom.inference.messages import Reader
-from cluster.external.maelstrom.journal import Purpose, Sent
+from cluster.external.maelstrom.journal import Purpose, Sent, Step
+from cluster.external.maelstrom.role import group_of
 from cluster.external.maelstrom.rules import Claim
 from node.status.metrics import GroupSnapshot
 
@@ -56,35 +59,26 @@ class Guess:
         if sent.term == self.term and self.role != "leader" and sent.is_of_leader:
             self.role, self.leader = "follower", sent.sender
 
+    def follow(self, step: Step, numbers: Mapping[str, int]) -> None:
+        """Take the messages of one of the node's steps in a journal."""
+        if step.cause and step.cause.purpose:
+            self.received(step.cause)
+        for sent in step.sent:
+            if sent.purpose:
+                self.sent(sent, numbers[sent.dest])
+
     def acknowledged(self) -> None:
         """Note a success for a client. It shows a leader's commit before the next append does."""
         if self.role == "leader":
             self.commit = min(self.commit + 1, self.last)
 
-    def claim(self, life: int, at_ms: int) -> Claim:
-        """Return the guess in the form of a status."""
-        return Claim(
-            self._node, life, at_ms, self.role, self.term, self.vote, self.commit, self.last
-        )
+    def claim(self) -> Claim:
+        """Return the guess in the form of a status, without a life and a time."""
+        return Claim(self._node, 0, 0, self.role, self.term, self.vote, self.commit, self.last)
 
     def group(self, voters: Iterable[int]) -> GroupSnapshot | None:
         """Return the guest's row for the node table; None while it has no role."""
-        if not self.role:
-            return None
-        return GroupSnapshot(
-            group=0,
-            role=self.role,
-            term=self.term,
-            vote=self.vote or 0,
-            leader=self.leader,
-            last=self.last,
-            commit=self.commit,
-            applied=self.commit,
-            durable=self.last,
-            elections=self.elections,
-            voters=tuple(sorted(voters)),
-            settled=True,
-        )
+        return group_of(self.claim(), voters, self.leader, self.elections) if self.role else None
 
     def _see_term(self, term: int) -> None:
         if term > self.term or not self.role:
@@ -108,6 +102,60 @@ class Guess:
             self._matched_in = self.term
         if append is not None:
             self.commit = max(self.commit, min(append.commit or 0, self.last))
+
+
+class Guesses:
+    """Reads the messages between the nodes, and keeps a `Guess` for each node in its present life. For a simulation."""
+
+    def __init__(self, *, aims: bool) -> None:
+        self.aims = aims
+        """Whether the guesses stand in for statuses. The first status ends that."""
+        self.latest: dict[int, Claim] = {}
+        """As `Rules.latest`, while it `aims`. A node that has shown no role in its life is left out."""
+        self.on_change: Callable[[Claim, Claim], None] = lambda *_: None
+        """Gets what was inferred of a node before, and what is now."""
+        self._reader = Reader()
+        self._nodes: dict[int, Guess] = {}
+
+    @property
+    def is_raft(self) -> bool:
+        """Whether it aims, and the messages so far are those of a Raft."""
+        return self.aims and self._reader.is_raft
+
+    def give_way(self) -> None:
+        """Note that the program has sent a status."""
+        self.aims = False
+        self.latest.clear()
+
+    def begin_life(self, node: int) -> None:
+        """Forget what a node was before its start."""
+        self._nodes[node] = Guess(node)
+        self.latest.pop(node, None)
+
+    def sent(self, sent: Sent, dest: int) -> None:
+        """Read a message from one node to another, while it `aims`."""
+        self._reader.read(sent, dest)
+        if sent.purpose:
+            self._nodes[sent.sender].sent(sent, dest)
+            self._update(sent.sender)
+
+    def received(self, sent: Sent, dest: int) -> None:
+        """Take a message of Raft that arrives at a running node."""
+        if self.aims:
+            self._nodes[dest].received(sent)
+            self._update(dest)
+
+    def acknowledged(self, node: int) -> None:
+        """Note that a node has told a client of a success."""
+        self._nodes[node].acknowledged()
+        self._update(node)
+
+    def _update(self, node: int) -> None:
+        before, claim = self.latest.get(node), self._nodes[node].claim()
+        if claim != before and claim.role:
+            self.latest[node] = claim
+            # A first status may repeat a stored vote, but a first guess has just seen the vote being sent.
+            self.on_change(before or replace(claim, role="", vote=None, commit=0), claim)
 
 
 class HostGuess:

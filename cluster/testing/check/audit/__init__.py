@@ -8,7 +8,6 @@ rule only if every right Raft forbids it, and the messages prove it.
     trail         the way of a wrong value
     stall         what repeats while nothing advances
     inquiry       reads a journal, and passes its messages to the audit
-    dialect       how far the messages of a program can be trusted to mean what they seem to
     audit         passes each message to the checks
     elections     the checks of terms and votes
     replication   the checks of logs and commits

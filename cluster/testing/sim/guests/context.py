@@ -7,11 +7,11 @@ from functools import partial
 from typing import Final, NoReturn
 
 from cluster.emulator.status.guests import Mistake
+from cluster.external.maelstrom.inference.roles import Guesses
 from cluster.external.maelstrom.journal import Sent, Step
 from cluster.external.maelstrom.rules import Claim, Rules
 from cluster.external.maelstrom.wire import Envelope, guest_name, guest_numbers
 from cluster.testing.check.finding import Finding, Verdict
-from cluster.testing.sim.guests.guesses import Guesses
 from cluster.testing.sim.guests.outcome import GuestFailure, GuestOutcome, Note
 from cluster.testing.sim.guests.plan import GuestPlan
 from cluster.testing.sim.guests.processes import Processes
