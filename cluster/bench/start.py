@@ -30,7 +30,6 @@ from cluster.bench.peers.side import Product, started_s
 from cluster.bench.report import BenchReport, Ratio, median, quotient
 from cluster.client.api import Client
 from cluster.client.etcd import Gateway
-from cluster.client.types import ClientError
 from cluster.common.files.endpoints import Published
 from cluster.emulator.local import LocalCluster, end_cluster_of
 from cluster.emulator.spec import require_extra
@@ -160,11 +159,5 @@ def up(data_dir: Path, *flags: str) -> Path:
 
 def await_put(port: int) -> None:
     """Wait until a port of etcd has taken a put."""
-
-    def is_stored() -> bool:
-        with contextlib.suppress(ClientError):  # it does not listen yet, or has no leader
-            Gateway([port]).put(_KEY.encode(), _VALUE.encode())
-            return True
-        return False
-
+    is_stored = partial(Gateway([port]).try_put, _KEY.encode(), _VALUE.encode())
     wait_until(is_stored, f"port {port} does not accept puts")

@@ -1,13 +1,14 @@
-"""A client of etcd's HTTP gateway. The members of PySyncObj answer the same requests."""
+"""The client of etcd's JSON gateway, for loads, tests and benchmarks. The members of PySyncObj answer the same requests."""
 
 from __future__ import annotations
 
 import contextlib
 import http.client
 import json
+import math
 import threading
 from base64 import b64decode, b64encode
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from typing import Any, Final
 
@@ -38,45 +39,34 @@ _BALLAST_KEYS: Final = 2 * _OPERATIONS_MAX
 """So an expensive transaction makes every member read up to 128 * 256 = 32,768 keys."""
 
 
-def post(
-    connection: http.client.HTTPConnection, path: str, body: dict[str, Any]
-) -> dict[str, Any] | None:
-    """Send a request; None if it failed or took too long."""
-    try:
-        connection.request("POST", path, json.dumps(body))
-        response = connection.getresponse()
-        content = response.read()
-    except OSError, http.client.HTTPException:
-        return None
-    if response.status != 200:
-        return None
-    document: dict[str, Any] = json.loads(content)
-    return document
-
-
 class Connections:
     """Keeps connections between requests. Under a fault, each new one makes a proxy list the machine's sockets."""
 
-    def __init__(self, kept_s: float = 0) -> None:
+    def __init__(self, kept_s: float = math.inf) -> None:
         self._kept_s = kept_s
-        self._idle: dict[int, list[tuple[float, http.client.HTTPConnection]]] = {}
-        """By port, with the time until which each may be used."""
+        self._idle: dict[str, list[tuple[float, http.client.HTTPConnection]]] = {}
+        """By address, with the time until which each may be used."""
 
-    def post(
-        self, port: int, path: str, body: dict[str, Any], timeout_s: float
-    ) -> dict[str, Any] | None:
-        """As the function `post`, from any thread. Raises OSError if nothing was sent."""
-        until_s, link = self._take(port, timeout_s)
-        with contextlib.ExitStack() as closing:
-            closing.callback(link.close)
-            answer = post(link, path, body)
-            if answer is not None and link.sock and clock.monotonic() < until_s:
-                self._idle[port].append((until_s, link))
-                closing.pop_all()
+    def post(self, address: str, path: str, body: object, timeout_s: float) -> dict[str, Any]:
+        """Send a request to HOST:PORT, from any thread. Raises OSError if nothing was sent, or `IndefiniteError`."""
+        until_s, link = self._take(address, timeout_s)
+        try:
+            link.request("POST", path, json.dumps(body).encode())
+            response = link.getresponse()
+            answer: dict[str, Any] = json.loads(response.read())
+        except (OSError, ValueError, http.client.HTTPException) as error:
+            link.close()
+            raise IndefiniteError(str(error)) from None
+        if response.status == 200 and link.sock and clock.monotonic() < until_s:
+            self._idle[address].append((until_s, link))
+        else:
+            link.close()
+        if response.status != 200:
+            raise IndefiniteError(answer.get("message", response.reason))
         return answer
 
-    def _take(self, port: int, timeout_s: float) -> tuple[float, http.client.HTTPConnection]:
-        idle = self._idle.setdefault(port, [])
+    def _take(self, address: str, timeout_s: float) -> tuple[float, http.client.HTTPConnection]:
+        idle = self._idle.setdefault(address, [])
         with contextlib.suppress(IndexError):
             while True:
                 until_s, link = idle.pop()
@@ -84,7 +74,7 @@ class Connections:
                     link.sock.settimeout(timeout_s)
                     return until_s, link
                 link.close()
-        link = http.client.HTTPConnection(HOST, port, timeout_s)
+        link = http.client.HTTPConnection(address, timeout=timeout_s)
         link.connect()
         return clock.monotonic() + self._kept_s, link
 
@@ -115,7 +105,7 @@ class Gateway:
     timeout_s: float = field(default=TIMEOUT_S, kw_only=True)
     expensive_percent: int = field(default=0, kw_only=True)
     """For at most this share of the time, one write is under way with true comparisons that are slow to apply."""
-    connections: Connections = field(default_factory=Connections, kw_only=True)
+    connections: Connections = field(default_factory=lambda: Connections(0), kw_only=True)
     _expense: _Expense = field(default_factory=_Expense, kw_only=True)
 
     def member(self) -> Gateway:
@@ -135,15 +125,22 @@ class Gateway:
         target = self._target
         if self.takes_turns:
             self._target = (target + 1) % len(self.ports)
+        address = f"{HOST}:{self.ports[target]}"
         try:
-            answer = self.connections.post(self.ports[target], f"/v3/{path}", body, self.timeout_s)
-        except OSError as error:
+            return self.connections.post(address, f"/v3/{path}", body, self.timeout_s)
+        except (OSError, IndefiniteError) as error:
             self._target = (target + 1) % len(self.ports)
+            if isinstance(error, IndefiniteError):
+                raise IndefiniteError("no answer") from None
             raise DefiniteError(f"not connected: {error}") from None
-        if answer is None:
-            self._target = (target + 1) % len(self.ports)
-            raise IndefiniteError("no answer")
-        return answer
+
+    def try_put(self, key: bytes, value: bytes) -> bool:
+        """Set a key, and tell whether the write was acknowledged."""
+        try:
+            self.ask("kv/put", key=key, value=value)
+        except ClientError:
+            return False
+        return True
 
     def put(self, key: bytes, value: bytes) -> Outcome:
         """Set a key."""
@@ -162,12 +159,7 @@ class Gateway:
     def range(self, query: Range) -> RangeResult:
         """Read several keys."""
         answer = self.ask("kv/range", key=query.start, range_end=query.end)
-        items = tuple(
-            KeyValue(
-                b64decode(item["key"]), b64decode(item.get("value", "")), 0, 0, int(item["version"])
-            )
-            for item in answer.get("kvs", ())
-        )
+        items = tuple(item_of(x, KeyValue) for x in answer.get("kvs", ()))
         return RangeResult((int(answer["header"]["revision"]),), items, more=False)
 
     def batch(self, operations: Sequence[Operation]) -> Outcome:
@@ -232,3 +224,9 @@ class Gateway:
 def encoded(**fields: bytes) -> dict[str, str]:
     """Return fields of bytes as the gateway expects them."""
     return {name: b64encode(value).decode() for name, value in fields.items()}
+
+
+def item_of[T: KeyValue](fields: Mapping[str, Any], kind: type[T]) -> T:
+    """Decode a key of an answer. The gateway leaves out fields that are empty or 0."""
+    numbers = (int(fields.get(x, 0)) for x in ("create_revision", "mod_revision", "version"))
+    return kind(b64decode(fields["key"]), b64decode(fields.get("value", "")), *numbers)

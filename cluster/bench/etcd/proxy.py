@@ -2,21 +2,18 @@
 
 from __future__ import annotations
 
-import contextlib
-import http.client
 import time
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
 from cluster.bench.children import wait_until
+from cluster.bench.etcd.puts import puts_per_s
 from cluster.bench.harness import Results, Say, by_turns, medians_of, with_rounds
 from cluster.bench.peers.side import started_s
 from cluster.bench.peers.speed import EtcdSide, compared_etcd
 from cluster.bench.report import judge, limit, quotient
 from cluster.bench.start import await_put, scratch, up
-from cluster.client.etcd import TIMEOUT_S, post
-from cluster.common.files.endpoints import HOST
 from cluster.testing.kinds.server.layout import read_layout
 
 
@@ -45,15 +42,8 @@ def measure_proxy(directory: Path, rounds: int, seconds: float, say: Say) -> Res
 
 
 def _rates(side: EtcdSide, seconds: float) -> dict[str, float]:
-    link = http.client.HTTPConnection(HOST, side.ports[side.leader() - 1], TIMEOUT_S)
-    began, puts = time.monotonic(), 0
-    with contextlib.closing(link):
-        while (passed_s := time.monotonic() - began) < min(seconds, 1):
-            if post(link, "/v3/kv/put", {"key": "aw==", "value": "dg=="}) is None:
-                link.close()  # its next request connects again
-            else:
-                puts += 1
-    return {"single_puts_per_s": puts / passed_s, "puts_per_s": side.measure(seconds).ops_per_s}
+    single = puts_per_s(side, min(seconds, 1), [(b"k", b"v")])
+    return {"single_puts_per_s": single, "puts_per_s": side.measure(seconds).ops_per_s}
 
 
 def _added_by_up(directory: Path) -> float:

@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import base64
-import http.client
 import os
 import signal
 import time
@@ -13,13 +11,11 @@ from typing import Final
 from cluster.bench.children import wait_until
 from cluster.bench.failover.outage import WARM_S, Outage
 from cluster.bench.peers.side import STATUS, PeerSide, Product
-from cluster.client.etcd import post
-from cluster.common.files.endpoints import HOST
+from cluster.client.etcd import Connections, Gateway
 from cluster.emulator.load.probe import Probe
 
 REQUEST_TIMEOUT_S: Final = 0.25
 """As long as our client waits before it asks another node."""
-_KEY: Final = base64.b64encode(b"key").decode()
 
 
 class EtcdSide(PeerSide):
@@ -28,26 +24,13 @@ class EtcdSide(PeerSide):
     def __init__(self, program: Path, directory: Path) -> None:
         """Start it. Its files are in `directory` until `close`."""
         super().__init__(Product(program), directory)
-        self._links = [
-            http.client.HTTPConnection(HOST, port, REQUEST_TIMEOUT_S) for port in self.ports
-        ]
-        for link in self._links:
-            self._stack.callback(link.close)
-        self._target = 0
-
-    def _put(self, number: int) -> bool:
-        """Write on a persistent connection. After a failure, the next write goes to another member."""
-        link, value = self._links[self._target], base64.b64encode(b"%d" % number).decode()
-        if post(link, "/v3/kv/put", {"key": _KEY, "value": value}) is not None:
-            return True
-        link.close()  # its next request connects again
-        self._target = (self._target + 1) % len(self._links)
-        return False
+        self._gateway = Gateway(self.ports, timeout_s=REQUEST_TIMEOUT_S, connections=Connections())
+        self._stack.callback(self._gateway.connections.close)
 
     def measure(self, case: str) -> Outage:
         """As `OurSide.measure`, but without `stall`: etcd has no way to make a disk hang."""
         self.leader()
-        with Probe(self._put) as probe:
+        with Probe(lambda number: self._gateway.try_put(b"key", b"%d" % number)) as probe:
             return self._strike(case, probe)
 
     def _strike(self, case: str, probe: Probe) -> Outage:

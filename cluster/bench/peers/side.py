@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import http.client
 import json
 import re
 import sys
@@ -16,7 +15,8 @@ import psutil
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError, Resources, wait_until
 from cluster.bench.clusters import launched
 from cluster.bench.harness import temporary
-from cluster.client.etcd import TIMEOUT_S, post
+from cluster.client.etcd import TIMEOUT_S, Connections
+from cluster.client.types import ClientError
 from cluster.common.files.endpoints import HOST
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.kinds.server.layout import read_layout
@@ -121,6 +121,6 @@ class PeerSide(Resources):
     def _post(
         self, node: int, path: str, body: dict[str, Any], timeout_s: float
     ) -> dict[str, Any] | None:
-        link = http.client.HTTPConnection(HOST, self.ports[node - 1], timeout_s)
-        with contextlib.closing(link):
-            return post(link, path, body)
+        with contextlib.suppress(OSError, ClientError):
+            return Connections(0).post(f"{HOST}:{self.ports[node - 1]}", path, body, timeout_s)
+        return None

@@ -7,16 +7,14 @@ the target compacts the history. That would also take the history of a user's ke
 from __future__ import annotations
 
 import contextlib
-import http.client
-import json
 import threading
-from base64 import b64decode, b64encode
-from collections import deque
 from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from itertools import chain
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.client.etcd import Connections, encoded, item_of
 from cluster.client.types import ClientError, DefiniteError, IndefiniteError, prefix_end
 from cluster.common.files.network import read_machines
 from cluster.emulator.load.audit import PREFIX, SERIAL_BYTES
@@ -52,7 +50,7 @@ class EtcdTarget:
     def __init__(self, addresses: Sequence[str], *, run_dir: Path | None = None) -> None:
         self._run_dir, self._read_at_s = run_dir, 0.0
         self._hardware: Hardware | None = None
-        self._idle = {address: deque[http.client.HTTPConnection]() for address in addresses}
+        self._addresses, self._connections = addresses, Connections()
         self._leader = ""
         self._threads = ThreadPoolExecutor(CONNECTIONS_MAX)
         self._unanswered: dict[bytes, bytes] = {}
@@ -72,40 +70,37 @@ class EtcdTarget:
             self._make_room(self._find_leader(), self._marked_revision)
         if self._is_full:
             raise DefiniteError(_FULL)
-        span = {"key": _text(min(keys)), "range_end": _text(max(keys) + b"\0")}
-        leader = self._find_leader()
-        items = self._call(leader, "kv/range", {**span, "keys_only": bool(self._hardware)}).get(
-            "kvs", []
-        )
+        span, leader = encoded(key=min(keys), range_end=max(keys) + b"\0"), self._find_leader()
+        answer = self._call(leader, "kv/range", {**span, "keys_only": bool(self._hardware)})
+        items = answer.get("kvs", [])
         if self._hardware:
-            items += [
-                x for own in self._threads.map(self._if_applied, self._unanswered) for x in own
-            ]
-        found = {item.key: item for item in map(_item, items)}
+            items += chain.from_iterable(self._threads.map(self._if_applied, self._unanswered))
+        found = {item.key: item for item in (item_of(x, KeyValue) for x in items)}
         return [found.get(key) for key in keys]
 
     def close(self) -> None:
         """See `Target`."""
         self._threads.shutdown()
-        self._disconnect()
+        self._connections.close()
 
     def _if_applied(self, key: bytes) -> list[dict[str, str]]:
         """Return the key's item if its value begins with the unanswered serial."""
-        serial, name = self._unanswered[key], {"key": _text(key)}
-        before = (int.from_bytes(serial) - 1).to_bytes(
-            SERIAL_BYTES
-        ) + b"\xff"  # the rest of a value is text
+        serial, name = self._unanswered[key], encoded(key=key)
+        # The rest of a value is text.
+        before = (int.from_bytes(serial) - 1).to_bytes(SERIAL_BYTES) + b"\xff"
         bounds = {"GREATER": before, "LESS": prefix_end(serial)}
-        tests = [name | {"target": "VALUE", "result": x, "value": _text(bounds[x])} for x in bounds]
+        tests = [
+            name | {"target": "VALUE", "result": x, **encoded(value=bounds[x])} for x in bounds
+        ]
         txn = {"compare": tests, "success": [{"request_range": {**name, "keys_only": True}}]}
         answers = self._call(self._leader, "kv/txn", txn).get("responses", ())
-        return [x["response_range"]["kvs"][0] | {"value": _text(serial)} for x in answers]
+        return [x["response_range"]["kvs"][0] | encoded(value=serial) for x in answers]
 
     def _put(self, address: str, key: bytes, value: bytes) -> Outcome:
         if self._is_full:
             raise IndefiniteError(_FULL)  # see `_call`
         self._unanswered[key] = value[:SERIAL_BYTES]
-        answer = self._call(address, "kv/put", {"key": _text(key), "value": _text(value)})
+        answer = self._call(address, "kv/put", encoded(key=key, value=value))
         self._unanswered.pop(key, None)
         revision, old = int(answer["header"]["revision"]), 0
         with self._lock:
@@ -119,9 +114,7 @@ class EtcdTarget:
 
     def _make_room(self, address: str, revision: int) -> None:
         """Compact up to a revision, or find out whether the load may go on without that."""
-        spans = (
-            {"key": _text(a), "range_end": _text(b), "count_only": True} for a, b in _OTHER_KEYS
-        )
+        spans = ({**encoded(key=a, range_end=b), "count_only": True} for a, b in _OTHER_KEYS)
         if any(int(self._call(address, "kv/range", span).get("count", 0)) for span in spans):
             status = self._call(address, "maintenance/status", {})
             quota = max(0, int(status.get("dbSizeQuota", 0))) or QUOTA_BYTES
@@ -132,9 +125,9 @@ class EtcdTarget:
 
     def _find_leader(self) -> str:
         if not self._leader:
-            self._disconnect()  # a member may have restarted
+            self._connections.close()  # a member may have restarted
             claims, problem = [], "no member is the leader"
-            for address in self._idle:
+            for address in self._addresses:
                 try:
                     status = self._call(address, "maintenance/status", {}, STATUS_TIMEOUT_S)
                 except ClientError as error:
@@ -147,11 +140,6 @@ class EtcdTarget:
             self._leader = max(claims)[1]
         return self._leader
 
-    def _disconnect(self) -> None:
-        for idle in self._idle.values():
-            while idle:
-                idle.pop().close()
-
     def _call(self, address: str, path: str, body: object, timeout_s: float = TIMEOUT_S) -> Any:
         """Every failure counts as indefinite, so that the load reads its keys, which finds the leader."""
         if self._run_dir is not None and (now_s := monotonic()) >= self._read_at_s:
@@ -162,27 +150,6 @@ class EtcdTarget:
                 _TIMEOUT_FACTOR * timeout_s + max(hardware.round_trips.values(), default=0) / 1e9
             )
         try:
-            link = self._idle[address].pop()
-        except IndexError:
-            link = http.client.HTTPConnection(address, timeout=timeout_s)
-        try:
-            link.request("POST", f"/v3/{path}", json.dumps(body).encode())
-            link.sock.settimeout(timeout_s)
-            response = link.getresponse()
-            answer = json.loads(response.read())
-        except (OSError, ValueError, http.client.HTTPException) as error:
-            link.close()
+            return self._connections.post(address, f"/v3/{path}", body, timeout_s)
+        except (OSError, ClientError) as error:
             raise IndefiniteError(f"etcd at {address}: {error}") from None
-        self._idle[address].append(link)
-        if response.status != 200:
-            raise IndefiniteError(f"etcd at {address}: {answer.get('message', response.reason)}")
-        return answer
-
-
-def _text(raw: bytes) -> str:
-    return b64encode(raw).decode()
-
-
-def _item(item: dict[str, str]) -> KeyValue:
-    numbers = {name: int(item[name]) for name in ("create_revision", "mod_revision", "version")}
-    return KeyValue(b64decode(item["key"]), b64decode(item.get("value", "")), **numbers)

@@ -9,11 +9,9 @@ from __future__ import annotations
 import contextlib
 import http.client
 import json
-from base64 import b64decode
 from collections.abc import Mapping
-from typing import Any
 
-from cluster.client.etcd import Gateway, encoded
+from cluster.client.etcd import Gateway, encoded, item_of
 from cluster.client.types import ClientError, IndefiniteError
 from cluster.common.files.endpoints import HOST
 from node.kv import model
@@ -68,17 +66,11 @@ def _stream(member: Gateway, watch: Mapping[str, object], newest: int) -> list[m
                 result = json.loads(line).get("result", {})
                 if oldest := int(result.get("compact_revision", 0)):
                     raise model.RefusedError(model.Why.COMPACTED, oldest)
-                events += [
-                    model.KeyEvent(_item(x["kv"]), _item(x["prev_kv"]) if "prev_kv" in x else None)
-                    for x in result.get("events", ())
-                ]
+                for event in result.get("events", ()):
+                    previous = item_of(event["prev_kv"], model.Item) if "prev_kv" in event else None
+                    events.append(model.KeyEvent(item_of(event["kv"], model.Item), previous))
                 if events and events[-1].item.mod_revision >= newest:
                     break
     if not events:
         raise IndefiniteError("no answer")
     return events
-
-
-def _item(fields: Mapping[str, Any]) -> model.Item:
-    numbers = {x: int(fields.get(x, 0)) for x in ("create_revision", "mod_revision", "version")}
-    return model.Item(b64decode(fields["key"]), b64decode(fields.get("value", "")), **numbers)
