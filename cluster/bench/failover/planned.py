@@ -8,7 +8,6 @@ write is the usual time plus three of the longest round trips, each with a sync 
 from __future__ import annotations
 
 import contextlib
-import threading
 import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
@@ -93,15 +92,16 @@ class _Side:
         self.load = Load(KIB, per_s=operations_per_s(full.samples) / 2)
 
     def measure(self, case: str) -> _Round:
-        cluster, ending = self._cluster, threading.Event()
+        cluster = self._cluster
         self._lead(LEADER)
         with (
             SENDERS[self._api](cluster, self.load) as send,
             ThreadPoolExecutor(1) as pool,
             contextlib.ExitStack() as stack,
         ):
-            stack.callback(ending.set)
-            result = pool.submit(Traffic(send, self.load).until, ending)
+            traffic = Traffic(send, self.load)
+            stack.callback(traffic.stop)
+            running = pool.submit(traffic.run)
             time.sleep(_CALM_S)
             began_s = time.monotonic()
             if case == "transfer":
@@ -112,7 +112,8 @@ class _Side:
                 cluster.node.restart("all", rolling=True)
             calm_s = time.monotonic() + _CALM_S
             time.sleep(2 * _CALM_S)
-        samples, failed = result.result()
+        running.result()
+        samples, failed = traffic.samples, len(traffic.errors)
         if case == "clean stop":
             cluster.node.start(LEADER)
         before = [x.ms for x in samples if x.ended_s < began_s]

@@ -61,7 +61,7 @@ def run_load(
         problem = pool.submit(_host_problem, cluster.run_dir, warm_s, ending)
         try:
             from_s = time.monotonic() + warm_s
-            samples = Traffic(send, load).run(from_s, from_s + seconds)
+            samples = Traffic(send, load).measure(from_s, from_s + seconds)
         finally:
             ending.set()
         return Run(samples, _term(cluster.frame()) - term, problem.result())

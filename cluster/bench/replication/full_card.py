@@ -8,12 +8,11 @@ the clients should get 0.9 of C / 2.
 from __future__ import annotations
 
 import contextlib
-import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import replace
 from functools import partial
-from itertools import count
 from pathlib import Path
 from typing import Any, Final, Literal, NamedTuple
 
@@ -23,7 +22,7 @@ from cluster.bench.page import Columns, Section, table
 from cluster.bench.replication.emulated import emulated, run_load
 from cluster.bench.replication.hardware import SHARE_MIN
 from cluster.bench.replication.senders import LEADER, SENDERS
-from cluster.bench.replication.traffic import KEY_BYTES, Load, operations_per_s
+from cluster.bench.replication.traffic import KEY_BYTES, Load, Traffic, operations_per_s
 from cluster.bench.report import Ratio, judge, limit, quotient, rounded
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.limits import capacity
@@ -125,29 +124,20 @@ def _catch_up(
 @contextlib.contextmanager
 def _writing(cluster: LocalCluster) -> Iterator[Callable[[], int]]:
     """Write new keys, so that a snapshot has all values of the log. Give a function that counts the answers."""
-    answers: list[object] = []
-    ending, numbers = threading.Event(), count()
-
-    def put() -> None:
-        send(b"%0*d" % (KEY_BYTES, next(numbers)), done)
-
-    def done(error: object) -> None:
-        answers.append(error)
-        if error is None and not ending.is_set():
-            put()
 
     def acked() -> int:
-        for error in filter(None, answers):
-            raise ChildError(f"a put failed: {error}")
-        return len(answers)
+        if running.done():
+            running.result()
+        traffic.check()
+        return len(traffic.samples)
 
-    with SENDERS["native"](cluster, PUTS) as send:
+    with ThreadPoolExecutor(1) as pool, SENDERS["native"](cluster, PUTS) as send:
+        traffic = Traffic(send, replace(PUTS, keys=10**KEY_BYTES))
+        running = pool.submit(traffic.run)
         try:
-            for _ in range(PUTS.callers):
-                put()
             yield acked
         finally:
-            ending.set()
+            traffic.stop()
 
 
 def _drop_log(cluster: LocalCluster) -> float:

@@ -1,22 +1,21 @@
-"""One load generator for every system on emulated hardware. Each operation is a call of its own."""
+"""Runs the emulator's load against every system on emulated hardware. Each operation is a call of its own."""
 
 from __future__ import annotations
 
-import queue
-import threading
+import math
 import time
+from collections import deque
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from itertools import count
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
+from cluster.emulator.load import run
+from cluster.emulator.load.workload import Item, Workload
 
-Done = Callable[[object], None]
-"""Takes the error of an operation, or None. Any thread."""
-Send = Callable[[bytes, Done], None]
-"""Starts one operation on a key."""
+Send = Callable[[bytes], Any]
+"""Starts one operation on a key, and returns its future."""
 KEY_BYTES: Final = 8
 
 
@@ -49,67 +48,68 @@ class Sample(NamedTuple):
 
 
 class Traffic:
-    """One run of a load."""
+    """One run of a load. It is both the client and the observer of a `run.Load`."""
 
     def __init__(self, send: Send, load: Load) -> None:
-        self._send, self._load, self._numbers = send, load, count()
-        self._answers: queue.SimpleQueue[tuple[Sample, object]] = queue.SimpleQueue()
+        self.samples: list[Sample] = []
+        self.errors: list[Exception] = []
+        self._send, self._load, self._until_s = send, load, math.inf
+        self._unfinished = set(range(load.callers or 1))
+        self._sent, self._first_s = count(), 0.0
+        self._idle = deque[tuple[int, float]]()
+        """The callers that have their answer, and since when."""
+        items = (Item(load.key(number), b"") for number in count())
+        workload = Workload("a bench's keys", load.keys, 0, lambda _: items)
+        plan = run.LoadPlan(workload, load.callers or run.OUTSTANDING_MAX, rate=load.per_s or None)
+        self._loop = run.Load(self, plan, self)
+        self.stop = self._loop.stop
 
-    def run(self, from_s: float, until_s: float) -> list[Sample]:
+    def run(self) -> None:
+        """Begin now, and return after `stop` and the last answer. Raises `ChildError` if no answer comes."""
+        self._first_s = time.monotonic()
+        self._idle += ((caller, self._first_s) for caller in self._unfinished)
+        self._loop.run(self._check_progress)
+
+    def measure(self, from_s: float, until_s: float) -> list[Sample]:
         """Begin now, and return the operations that overlap a span. Raises `ChildError` if one fails.
 
-        Some later operations may still be under way on return.
+        All callers go on until the last one has passed the end, so that its operation gets no idle cluster.
         """
-        drive = self._paced if self._load.per_s else self._closed
-        return [x for x in drive(until_s) if x.ended_s > from_s and x.began_s < until_s]
+        self._until_s = until_s
+        self.run()
+        self.check()
+        return [x for x in self.samples if x.ended_s > from_s and x.began_s < until_s]
 
-    def until(self, ending: threading.Event) -> tuple[list[Sample], int]:
-        """Keep the fixed rate until `ending` is set. Return all operations, and how many of them have failed."""
-        first_s, total = time.monotonic(), 0
-        while not ending.wait((due_s := first_s + total / self._load.per_s) - time.monotonic()):
-            self._start(0, due_s)
-            total += 1
-        answers = [self._answer() for _ in range(total)]
-        return [sample for sample, _ in answers], sum(error is not None for _, error in answers)
+    def check(self) -> None:
+        """Raise `ChildError` if an operation has failed."""
+        if self.errors:
+            raise ChildError(f"an operation failed: {' '.join(str(self.errors[0]).split()):.200}")
 
-    def _paced(self, until_s: float) -> list[Sample]:
-        first_s, per_s = time.monotonic(), self._load.per_s
-        total = int((until_s - first_s) * per_s) + 1
-        for number in range(total):
-            due_s = first_s + number / per_s
-            time.sleep(max(0, due_s - time.monotonic()))
-            self._start(0, due_s)
-        return [self._next() for _ in range(total)]
+    def _check_progress(self, _seconds: float) -> None:
+        last_s = self.samples[-1].ended_s if self.samples else self._first_s
+        if time.monotonic() - last_s > ANSWER_TIMEOUT_S:
+            raise ChildError(f"no answer within {ANSWER_TIMEOUT_S:g} s")
 
-    def _closed(self, until_s: float) -> list[Sample]:
-        """All callers go on until the last one has passed the end, so that its operation gets no idle cluster."""
-        samples, unfinished = [], set(range(self._load.callers))
-        for caller in unfinished:
-            self._start(caller, time.monotonic())
-        while unfinished:
-            samples.append(sample := self._next())
-            if sample.ended_s >= until_s:
-                unfinished.discard(sample.caller)
-            self._start(sample.caller, sample.ended_s)
-        return samples
+    def put_nowait(self, key: bytes, _value: bytes, _timeout: float, /) -> Any:
+        """See `run.Writable`. The sender has the value, and may read instead."""
+        return self._send(key)
 
-    def _start(self, caller: int, due_s: float) -> None:
-        self._send(self._load.key(next(self._numbers)), partial(self._done, caller, due_s))
+    def submitted(self, key: bytes, value: bytes | None) -> tuple[int, float]:
+        """Return the caller of an operation, and when it was due."""
+        if self._load.per_s:
+            return 0, self._first_s + next(self._sent) / self._load.per_s
+        return self._idle.popleft()
 
-    def _done(self, caller: int, due_s: float, error: object) -> None:
-        self._answers.put((Sample(caller, due_s, time.monotonic()), error))
-
-    def _answer(self) -> tuple[Sample, object]:
-        try:
-            return self._answers.get(timeout=ANSWER_TIMEOUT_S)
-        except queue.Empty:
-            raise ChildError(f"no answer within {ANSWER_TIMEOUT_S:g} s") from None
-
-    def _next(self) -> Sample:
-        sample, error = self._answer()
-        if error is not None:
-            raise ChildError(f"an operation failed: {' '.join(str(error).split()):.200}")
-        return sample
+    def answered(self, operation: tuple[int, float], answer: object) -> None:
+        """Keep the sample. A measurement ends at its first error."""
+        self.samples.append(sample := Sample(*operation, time.monotonic()))
+        self._idle.append((sample.caller, sample.ended_s))
+        if isinstance(answer, Exception):
+            self.errors.append(answer)
+        if sample.ended_s >= self._until_s:
+            self._unfinished.discard(sample.caller)
+        if not self._unfinished or (self.errors and self._until_s < math.inf):
+            self.stop()
 
 
 def operations_per_s(samples: Sequence[Sample]) -> float:
