@@ -74,6 +74,12 @@ class Action:
     """The only API that has this fault of clients."""
     duration: Literal["limit", "pace", "delay"] = field(default="limit", kw_only=True)
     """What `--for` sets: when the fault ends at the latest, how fast it goes, or when it strikes."""
+    ends_node: bool = field(default=False, kw_only=True)
+    """Whether it ends the node's process, so that the node keeps only what its files hold."""
+    cuts_power: bool = field(default=False, kw_only=True)
+    """Whether the node can also lose unsynced data."""
+    is_outage: bool = field(default=False, kw_only=True)
+    """Whether a test of a user's program assumes that nobody sees the requests to the node meanwhile."""
 
     @property
     def word(self) -> str:
@@ -187,6 +193,9 @@ def _disk(
         asks=asks,
         options={"for_ms": None} if ends else own,
         counts="power cuts" if ends else counts,
+        ends_node=ends,
+        cuts_power=ends,
+        is_outage=fault == "powercut",
         simulation=sim,
     )
 
@@ -214,6 +223,7 @@ def _fault(
         key=key,
         options={"for_ms": FOR_MS, **options},
         counts=counts or usual[group],
+        ends_node=group == "file",
         simulation=sim,
     )
 
@@ -228,7 +238,7 @@ def _link(
 def _client(
     example: str, help: str, counts: str, api: str = "", /, **options: int | None
 ) -> Action:
-    """Declare a fault between clients and ports. Without `for_ms`, it happens once, at a running port."""
+    """Declare a fault between clients and gateways. Without `for_ms`, it happens once, at a running gateway."""
     lasts = bool(options.get("for_ms"))
     return Action(
         f"client-{example.split(maxsplit=1)[0]}",
@@ -278,6 +288,8 @@ _NODES_AND_DISKS: Final = (
         effect="SIGKILL: ends at once, with no warning; its log stays as it is on disk",
         options={"for_ms": None},
         counts="processes killed",
+        ends_node=True,
+        is_outage=True,
         simulation=Simulation({"crash": {}, "restore": {}, "wall-clock": {}}),
     ),
     Action(
@@ -291,6 +303,8 @@ _NODES_AND_DISKS: Final = (
         effect="SIGTERM: a clean stop; SIGKILL if it does not end in time",
         options={"for_ms": None},
         counts="processes stopped",
+        ends_node=True,
+        is_outage=True,
         simulation=_as("crash", differs=_UNCLEAN),
     ),
     Action(
@@ -314,6 +328,8 @@ _NODES_AND_DISKS: Final = (
         effect="SIGTERM, then a new process on the same log",
         options={"rolling": None},
         counts="processes restarted",
+        ends_node=True,
+        is_outage=True,
         simulation=Simulation(differs=_UNCLEAN),
     ),
     Action(
@@ -327,6 +343,7 @@ _NODES_AND_DISKS: Final = (
         effect="SIGSTOP: the process exists and does nothing",
         options={"for_ms": None},
         counts="processes frozen",
+        is_outage=True,
         simulation=_as("pause"),
     ),
     Action(
@@ -362,6 +379,7 @@ _NODES_AND_DISKS: Final = (
         key="n",
         effect="a new node gets the data and its vote; this one is removed",
         counts="nodes replaced",
+        ends_node=True,
         options={"logs": None},
         asks=True,
     ),
@@ -488,7 +506,7 @@ _NODES_AND_DISKS: Final = (
 
 _FURTHER_FAULTS: Final = (
     _fault("node throttle leader --share 10", "Give processes only a small share of the CPU.", "stops", share=20),
-    _fault("node crashloop follower --for 5s", "Kill nodes again and again, soon after each start.", "kills", every_ms=200, sim=Simulation(differs="a node stays down for 200 ms")),
+    replace(_fault("node crashloop follower --for 5s", "Kill nodes again and again, soon after each start.", "kills", every_ms=200, sim=Simulation(differs="a node stays down for 200 ms")), ends_node=True),
     _fault("node descriptors follower", "Prevent processes from opening more file descriptors.", "processes that ran out", sim=_NO_LIMITS),
     _fault("node memory follower", "Prevent processes from allocating more memory.", "processes that ran out", sim=_NO_LIMITS),
     _fault("node storm all --every 100ms", "Transfer the leadership among these nodes again and again.", "transfers", every_ms=200),
@@ -551,7 +569,7 @@ _CLIENTS: Final = (
     _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
     _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
     _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
-    # Faults of one API. The supervisor applies them, or a port finds the verb in `PortFaults.verbs`.
+    # Faults of one API. The supervisor applies them, or a gateway finds the verb in `PortFaults.verbs`.
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),
     replace(_client("compact all", "Compact the revisions that etcd's watches need next. With --for, they first get no events for that time.", "watches compacted", "etcd", for_ms=None), duration="delay"),
     _client("expire-lease all --key locks/", "Let etcd's leases expire now, in the whole cluster. Their keys are deleted.", "leases expired", "etcd", key=None),
@@ -565,3 +583,6 @@ _CLIENTS: Final = (
 ACTIONS: Final[tuple[Action, ...]] = (*_NODES_AND_DISKS, *_FURTHER_FAULTS, *_BY_HAND, *_CLIENTS)
 ACTIONS_BY_COMMAND: Final[Mapping[str, Action]] = {action.command: action for action in ACTIONS}
 ACTIONS_BY_NAME: Final[Mapping[str, Action]] = {action.name: action for action in ACTIONS}
+ENDING_NODES: Final = frozenset(action.name for action in ACTIONS if action.ends_node)
+POWER_CUTS: Final = frozenset(action.name for action in ACTIONS if action.cuts_power)
+OUTAGES: Final = frozenset(action.name for action in ACTIONS if action.is_outage)

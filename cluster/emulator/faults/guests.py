@@ -33,8 +33,7 @@ def effect_of(verb: Action, kind: NodeKind | None) -> str:
 
 def states_for(verb: Action, kind: NodeKind) -> frozenset[ProcessState]:
     """Return `Action.applies_to` for a kind of node. Own files can lose their power without the node's help."""
-    is_cut = verb.name in ("disk-powercut", "disk-torn")
-    return _UNSYNCED if is_cut and kind.has_own_files else verb.applies_to
+    return _UNSYNCED if verb.cuts_power and kind.has_own_files else verb.applies_to
 
 
 def refusal(action: Action | str, kind: NodeKind | None = None) -> str:

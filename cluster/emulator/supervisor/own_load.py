@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.common.exits import UsageError
+from cluster.emulator.faults.actions import POWER_CUTS
 from cluster.emulator.knobs.records import Layout, layout_of
 from cluster.emulator.status.knobs import AUDITED, Audit, Knobs, LoadFigures
 from cluster.emulator.supervisor.children.sidecars import Sidecar, launch_of
@@ -114,7 +115,7 @@ class OwnLoad:
         if (
             self._operations.spec.kind.has_own_files
         ):  # raftdeck does not know whether they are synced
-            self._may_have_lost |= not actions.isdisjoint(("disk-powercut", "disk-torn"))
+            self._may_have_lost |= not actions.isdisjoint(POWER_CUTS)
         for audit in report.audits:
             self._take_audit(audit)
         return report.stop

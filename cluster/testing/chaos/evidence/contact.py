@@ -12,11 +12,10 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.common.files.arrivals import DIRECT, SMALL_TALK, THAW_S
+from cluster.emulator.faults.actions import OUTAGES
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.record import Evidence
 
-_OUTAGES: Final = ("kill", "stop", "restart", "pause", "disk-powercut")
-"""Nobody sees the requests that go to the nodes of such a fault."""
 _ABSENT: Final = ("down", "frozen", "starting", "stale")
 _BUSY_S: Final = 0.5
 """A program with a request so shortly before an outage was at work. Only then can a late request be a retry."""
@@ -55,7 +54,7 @@ def _end_s(evidence: Evidence, fault: FaultTruth) -> float:
 def _noticed_until_s(evidence: Evidence, fault: FaultTruth, *, was_busy: bool) -> float:
     """A client that got no connection comes back later: if it doubles its pauses, within the length of the outage."""
     end_s = _end_s(evidence, fault)
-    if fault.action in _OUTAGES or fault.action.startswith("client-"):
+    if fault.action in OUTAGES or fault.action.startswith("client-"):
         later = (x for x in evidence.samples if x.at_s >= end_s)
         back = (x for x in later if all(x.states.get(node) not in _ABSENT for node in fault.nodes))
         end_s = next((x.at_s for x in back), end_s)
@@ -66,5 +65,5 @@ def _noticed_until_s(evidence: Evidence, fault: FaultTruth, *, was_busy: bool) -
 
 def _is_unreachable(evidence: Evidence, nodes: Iterable[int], at_s: float) -> bool:
     """A test may end with a request that it expects to be refused."""
-    outages = (x for x in evidence.faults.values() if x.action in _OUTAGES)
+    outages = (x for x in evidence.faults.values() if x.action in OUTAGES)
     return {node for x in outages if _end_s(evidence, x) > at_s for node in x.nodes} >= set(nodes)

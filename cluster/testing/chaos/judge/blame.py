@@ -18,6 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
 
+from cluster.emulator.faults.actions import ENDING_NODES
 from cluster.emulator.status.faults import CutTruth, FaultTruth, without_duration
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.workloads.last_reads import is_change
@@ -28,8 +29,6 @@ from cluster.testing.check.report.setting import node_of
 
 WARNED: Final = "warning"
 """The kind of event for a new warning in the output of a server."""
-_ENDING: Final = ("kill", "stop", "restart", "replace", "crashloop", "disk-powercut", "file-")
-"""After these faults, a node has only what its files hold."""
 _SPLITTING: Final = ("net-", "pause")
 """These lose data only through a failover, so they are blamed only for lost writes of their own time."""
 _OF_STATE: Final = (Topic.DATA, Topic.CONVERGENCE, Topic.OWN_JUDGE)
@@ -305,7 +304,7 @@ def _fits(evidence: Evidence, fault: FaultTruth, down_s: float, interval: _Inter
 
 
 def _ends_node(fault: FaultTruth) -> bool:
-    return bool(fault.own_files) or fault.action.startswith(_ENDING)
+    return bool(fault.own_files) or fault.action in ENDING_NODES
 
 
 def _losses(faults: Sequence[FaultTruth]) -> Iterator[tuple[FaultTruth, CutTruth]]:

@@ -11,18 +11,12 @@ import re
 from collections import Counter
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Annotated, Final
+from typing import Annotated
 
 import msgspec
 
 from cluster.common.names import NUMBERED
-from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.events import EXITED, Event
-from cluster.emulator.status.faults import FaultTruth
-
-_SEPARATING: Final = ("net-", "pause", "throttle", DECLARED)
-_ENDING: Final = ("kill", "stop", "restart", "crashloop", "disk-powercut", "disk-torn", "file-")
-"""How the names of verbs begin."""
 
 
 class CutOff(msgspec.Struct, frozen=True):
@@ -43,13 +37,6 @@ def check_cut_off(table: CutOff) -> None:
         re.compile(table.expect)
     except (re.error, OverflowError) as error:
         raise ValueError(f"cut_off.expect: is not a valid regular expression: {error}") from None
-
-
-def may_cut_off(fault: FaultTruth, node: int) -> bool:
-    """Tell whether a fault can take a node's peers away. A cut between two others may cost it its leader."""
-    if fault.action.startswith(_ENDING):
-        return any(other != node for other in fault.nodes)
-    return fault.action.startswith(_SEPARATING)
 
 
 def restart_mark(run_dir: Path, node: int) -> Path:

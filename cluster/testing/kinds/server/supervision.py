@@ -12,6 +12,8 @@ from typing import Final
 from cluster.common.exits import UnfitEnvironmentError
 from cluster.common.files.arrivals import PAUSED_FILE, THAW_S
 from cluster.common.files.endpoints import Published
+from cluster.emulator.faults.actions import ENDING_NODES
+from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.frames import ClusterFrame
@@ -21,7 +23,7 @@ from cluster.emulator.supervisor.children.processes import NodeProcess, NodeProg
 from cluster.emulator.supervisor.events import EventLog
 from cluster.emulator.supervisor.observe.observer import Observer
 from cluster.emulator.supervisor.supervision import Supervision
-from cluster.testing.kinds.server.cut_off import may_cut_off, restart_mark
+from cluster.testing.kinds.server.cut_off import restart_mark
 from cluster.testing.kinds.server.layout import reserved_layout
 from cluster.testing.kinds.server.starting import STATUS_S, last_lines, last_output, start_error
 from node.system import cluster_time
@@ -31,6 +33,15 @@ HINDERED_START_S: Final = 1.0
 """Most servers that cannot start say so within this time."""
 KAFKA_SELECT_S: Final = 10.0
 """A new topic must reach a real broker, and then the reader of its status. A busy JVM takes seconds."""
+_SEPARATING: Final = ("net-", "pause", "throttle", DECLARED)
+"""How the names of verbs begin."""
+
+
+def may_cut_off(fault: FaultTruth, node: int) -> bool:
+    """Tell whether a fault can take a node's peers away. A cut between two others may cost it its leader."""
+    if fault.action in ENDING_NODES:
+        return any(other != node for other in fault.nodes)
+    return fault.action.startswith(_SEPARATING)
 
 
 @contextlib.contextmanager

@@ -206,3 +206,12 @@ def test_a_kill_is_named_if_its_node_lacks_the_writes_of_its_downtime(added_ms, 
     samples = [Sample(2, {1: "down"}, []), Sample(5, {1: "follower"}, [])]
     evidence = Evidence(Scenario("t"), 1, faults={1: fault("kill", 1_000)}, samples=samples)
     assert ("`kill n1`" in blame(evidence, history, finding).cause) is is_named
+
+
+@pytest.mark.parametrize("action", ["disk-powercut", "disk-torn"])
+def test_a_power_cut_of_a_node_without_own_files_is_blamed_for_a_lost_write(action):
+    operations = add(1, 500), read([1], 3_000), read([], 5_000)
+    assert cause([fault(action, 4_000)], *operations) == (
+        f"The time of the damage points to `{action} n1` at 4.0 s:"
+        " the data was still right at 3.0 s, and wrong at 5.0 s."
+    )

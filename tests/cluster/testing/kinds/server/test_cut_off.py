@@ -7,8 +7,9 @@ import pytest
 from cluster.common.exits import UsageError
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.states import ProcessState
-from cluster.testing.kinds.server.cut_off import may_cut_off, restart_notes
+from cluster.testing.kinds.server.cut_off import restart_notes
 from cluster.testing.kinds.server.recipe import read_recipe
+from cluster.testing.kinds.server.supervision import may_cut_off
 from tests.support.servers import ask, servers, toy_recipe
 
 
