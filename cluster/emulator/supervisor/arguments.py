@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from dataclasses import dataclass, field
 from typing import Any, Final
 
 from cluster.common.exits import UsageError
@@ -11,6 +12,21 @@ ARGUMENT_LENGTH_MAX: Final = 1_024
 """Longest action or selector: four times the longest valid selector."""
 STEP_LENGTH_MAX: Final = 80
 """Longest name of a scenario's step."""
+
+
+@dataclass(frozen=True, slots=True)
+class ActionRequest:
+    """A verb, a selector of nodes, and options. `step` is the scenario's step that asked for it."""
+
+    action: str
+    selector: str
+    seed: int | None = None
+    step: str = ""
+    options: Mapping[str, Any] = field(default_factory=dict)
+    caller: int = field(default=0, kw_only=True)
+    """The pid of the process that asked. It may follow and stop its rolling restart."""
+    turn: str = field(default="", kw_only=True)
+    """The place of this restart in a rolling restart: "2 of 5"."""
 
 
 def integer(args: Mapping[str, Any], name: str, default: int | None) -> int | None:

@@ -66,12 +66,13 @@ from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.recording.schema import RecordedCommand
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.states import ProcessState
-from cluster.emulator.supervisor.arguments import integer, options, step, text
+from cluster.emulator.supervisor.arguments import ActionRequest, integer, options, step, text
 from cluster.emulator.supervisor.children.gateways import Gateways
 from cluster.emulator.supervisor.children.processes import NodeProcess, NodeProgram
 from cluster.emulator.supervisor.children.sidecars import sidecars_of
 from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.control import RESTARTED
+from cluster.emulator.supervisor.dispatch import Dispatcher
 from cluster.emulator.supervisor.events import EventLog, MessageEvents
 from cluster.emulator.supervisor.hosts.connection import connect
 from cluster.emulator.supervisor.hosts.homes import Hosts
@@ -85,7 +86,7 @@ from cluster.emulator.supervisor.observe.abandoned import AbandonedTransactions
 from cluster.emulator.supervisor.observe.messages import MessageCollector
 from cluster.emulator.supervisor.observe.observer import Observer
 from cluster.emulator.supervisor.observe.publisher import Publisher, recorder_of
-from cluster.emulator.supervisor.operations import ActionRequest, Operation, Operations
+from cluster.emulator.supervisor.operations import Operation, Operations
 from cluster.emulator.supervisor.run_files import RunFiles
 from cluster.emulator.supervisor.startup import (
     STOP_SIGNALS,
@@ -178,6 +179,7 @@ class Supervisor:
         )
         self._members = Members(spec, self._operations, self._add_node, self._remove_node)
         self._faults = Faults(self._operations, self._members, run_dir, PROCEDURES)
+        self._dispatcher = Dispatcher(self._operations, self._members, self._faults)
         self._abandoned = AbandonedTransactions(
             lambda: self._observer.frame(os.getpid()), self._faults.endpoints
         )
@@ -198,7 +200,7 @@ class Supervisor:
         self._publisher.on_frame = ports.see
         self._publisher.messages = self._messages.log
         self._sidecars = sidecars_of(spec, run_dir, self._events, starter)
-        self._tuning = Tuning(self._operations, self._members, run_dir, starter)
+        self._tuning = Tuning(self._dispatcher, self._members, run_dir, starter)
         self._poller = zmq.Poller()
         self._signals = -1
         self._lifelines: set[int] = set()
@@ -538,7 +540,7 @@ class Supervisor:
 
     def _act(self, request: ActionRequest) -> Operation:
         unix_ms = cluster_time.unix_ms()
-        outcome = yield from self._operations.act(request)
+        outcome = yield from self._dispatcher.act(request, self._tuning.roll)
         if (verb := ACTIONS_BY_NAME[request.action]).word != "show":
             line = verb.line(request.selector, verb.checked(request.options))
             nodes = self._spec.names.join(outcome["nodes"])

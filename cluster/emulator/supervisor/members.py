@@ -70,7 +70,7 @@ LOOK_S: Final = 0.1
 WAIT_S: Final = 100.0
 """How long a command waits for a change. The change goes on after that."""
 LINGER_S: Final = 1.0
-"""As in etcd, a removed member runs for this time, so that its port can answer the request that removed it."""
+"""As in etcd, a removed member runs for this time, so that its gateway can answer the request that removed it."""
 
 
 class Members:
@@ -95,12 +95,13 @@ class Members:
         """The step that has asked a node to leave; empty for a person."""
         self._hindrances: dict[int, str] = {}
         """Why a node could not leave, or (0) the change could not end, as last reported."""
-        operations.further |= {
+        self.verbs: Mapping[str, Callable[[int], Operation]] = {
             "remove": self.leave,
             "replace": self.replace,
             "promote": self.promote,
         }
-        operations.checks |= {
+        """The verbs that change the members, each for one node."""
+        self.checks: Mapping[str, Callable[[tuple[int, ...], Options], None]] = {
             "remove": lambda nodes, options: self.check(0, nodes, options),
             "replace": lambda nodes, options: self.check(
                 len(self._voters_of(nodes)), nodes, options

@@ -1,11 +1,9 @@
-"""Carries out requests to stop, start or break nodes, without blocking the supervisor.
+"""Process control: stops, starts and asks nodes, without blocking the supervisor.
 
 An operation is a generator. It starts an action, then yields until the action has taken effect or
 its deadline has passed. Its return value is the reply. The supervisor's loop runs one step of every
-operation per turn, so a slow stop does not delay the others. An operation on a node waits until the
-previous operation on that node has ended.
-
-A verb that is a fault is passed on to `cluster.emulator.supervisor.inject.faults`, which also ends it.
+operation per turn, so a slow stop does not delay the others. The faults (`inject`) are built from these
+operations, and `dispatch` chooses among both.
 """
 
 from __future__ import annotations
@@ -14,7 +12,7 @@ import contextlib
 import os
 import time
 from collections.abc import Callable, Generator, Iterable, Iterator, Mapping
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from functools import partial
 from typing import Any, Final
 
@@ -22,28 +20,14 @@ from cluster.common.exits import (
     CommandError,
     OperationFailedError,
     UnfitEnvironmentError,
-    UsageError,
 )
-from cluster.common.features import require
 from cluster.common.files.early_acks import end_early_acks
 from cluster.common.files.paths import DATA_LOCK_FILE, FileLock
 from cluster.common.files.sizes import load_allowance_s, reading_allowance_s, writing_allowance_ms
-from cluster.common.names import NUMBERED
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
-from cluster.emulator.faults.fault import with_peers
-from cluster.emulator.faults.guests import check_fits, states_for
-from cluster.emulator.faults.options import SELECTING, Options
-from cluster.emulator.kind.declared import DECLARED, declared_named, is_declared_for
 from cluster.emulator.kind.names import load_code
 from cluster.emulator.spec import KEEPERS_S, ClusterSpec
 from cluster.emulator.status.elections import TRANSFERS
 from cluster.emulator.status.events import EXITED, Cause
-from cluster.emulator.status.selectors import (
-    NoPartitionLeaderError,
-    Selection,
-    refuse_coordinators,
-    select,
-)
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.children.gateways import Gateways
 from cluster.emulator.supervisor.children.processes import NO_PLAN, NodeProcess, NodeProgram, Plan
@@ -55,7 +39,6 @@ from cluster.emulator.supervisor.supervision import Supervision
 from node.exits import NodeExit
 from node.faults.disk import RELEASE_SIGNAL
 from node.limits import EMULATED_DRAIN_NS_MAX
-from node.system.features import FEATURES
 
 Operation = Generator[None, None, Any]
 """A generator that yields while it waits, and returns the reply. Raises `CommandError` to refuse."""
@@ -70,28 +53,12 @@ START_TIMEOUT_S: Final = 30.0
 """Recovery of four full segments of 64 MiB takes less than 5 s on the slowest disk that was measured.
 
 More data gets more time, by `load_allowance_s`."""
-BUSY_TIMEOUT_S: Final = 60.0
 RELEASE_S: Final = 0.2
 """Time between two signals to a node that may wait in a stalled disk operation."""
 ANSWER_TIMEOUT_S: Final = 5.0
 """A node answers in about 1 ms; one that recovers from a stall may take a second."""
 SUCCESSOR_S: Final = 1.0
 """How long a rolling restart waits to learn who took over from a stopped leader. That takes one round trip."""
-
-
-@dataclass(frozen=True, slots=True)
-class ActionRequest:
-    """A verb, a selector of nodes, and options. `step` is the scenario's step that asked for it."""
-
-    action: str
-    selector: str
-    seed: int | None = None
-    step: str = ""
-    options: Mapping[str, Any] = field(default_factory=dict)
-    caller: int = field(default=0, kw_only=True)
-    """The pid of the process that asked. It may follow and stop its rolling restart."""
-    turn: str = field(default="", kw_only=True)
-    """The place of this restart in a rolling restart: "2 of 5"."""
 
 
 @dataclass(slots=True)
@@ -104,23 +71,12 @@ class Operations:
     observer: Observer
     events: EventLog
     ports: Gateways
-    further: dict[str, Callable[[int], Operation]] = field(default_factory=dict)
-    """Verbs for one node that are carried out elsewhere (`cluster.emulator.supervisor.members`)."""
-    checks: dict[str, Callable[[tuple[int, ...], Options], None]] = field(default_factory=dict)
-    """For some verbs, a check of all selected nodes together, before anything is done."""
-    faults: Callable[[Action, tuple[int, ...], ActionRequest], Operation] = field(init=False)
-    """Begins or heals a fault (`cluster.emulator.supervisor.inject.faults`)."""
-    roll: Callable[[tuple[int, ...], ActionRequest], Operation] = field(init=False)
-    """Restarts nodes one by one (`cluster.emulator.supervisor.rolling`)."""
     damaged: set[int] = field(default_factory=set)
     """Nodes whose files a fault has damaged, or is cutting. Only that fault may start or stop them."""
     program: NodeProgram | None = field(default=None, kw_only=True)
     """What the nodes run."""
     supervision: Supervision = field(init=False)
     """The part that depends on the kind of node."""
-    _busy: set[int] = field(default_factory=set)
-    _leaving: set[int] = field(default_factory=set)
-    """Nodes that wait for their removal. That may need their vote, so other verbs still work on them."""
     _plans: dict[int, Plan] = field(default_factory=dict)
     """The nodes that a command stops or restarts at this moment."""
     _held_ends: dict[int, bool] = field(default_factory=dict)
@@ -129,7 +85,6 @@ class Operations:
     def __post_init__(self) -> None:
         supervision = load_code(self.spec.kind.code.supervision)
         self.supervision = supervision(self.spec, self.ports.run_dir, self.processes, self.events)
-        self.checks[DECLARED] = self._check_declared
 
     # --- looking ----------------------------------------------------------------------
 
@@ -161,114 +116,11 @@ class Operations:
         if self.spec.kind.runs_raft:
             yield from until_replayed(self.fresh_frame, self.observer.groups_of)
 
-    # --- acting on a selection --------------------------------------------------------
-
-    def _select(self, request: ActionRequest, verb: Action) -> Operation:
-        """Return a frame and the selection in it. The partition of a new topic gets some time to elect."""
-        deadline = time.monotonic() + self.supervision.select_s
-        # Names need no status, and a fault must not wait for the end of the start that it is aimed at.
-        named = request.selector.split(",") if request.options.keys().isdisjoint(SELECTING) else []
-        starting = {self.spec.names(node) for node in self.processes if self.is_starting(node)}
-        while True:
-            if named and starting.issuperset(named):
-                frame = self.observer.newest_frame(os.getpid())
-            else:
-                frame = yield from self.fresh_frame()
-            able = tuple(n.node for n in frame.nodes if n.process.state in verb.applies_to)
-            if verb.name == DECLARED:
-                able = tuple(node for node in able if self._may_draw(request, node))
-            try:
-                return frame, select(request.selector, frame, candidates=able, seed=request.seed)
-            except NoPartitionLeaderError:
-                if time.monotonic() > deadline:
-                    raise
-            yield
-
-    def _may_draw(self, request: ActionRequest, node: int) -> bool:
-        """Tell whether chance may choose a node for a declared fault. A hidden fault needs `PART:random`."""
-        if "random" in map(str.strip, request.selector.lower().split(",")):
-            return is_declared_for(self.spec.declared, request.options["name"], node)
-        return self._has_fault(request.options, node)
-
-    def _has_fault(self, options: Options, node: int) -> bool:
-        """Tell whether the recipe of a node has a fault, even one that `Server.declared` hides."""
-        server = self.program.server if self.program else None
-        return server is not None and options["name"] in server.of_node(node).recipe.faults
-
-    def _check_declared(self, nodes: tuple[int, ...], options: Options) -> None:
-        if lacking := [x for x in nodes if not self._has_fault(options, x)]:
-            having = (
-                x for y in declared_named(self.spec.declared, str(options["name"])) for x in y.nodes
-            )
-            names = self.spec.names.join
-            raise UsageError(
-                f"the fault {options['name']} is declared for {names(having)}, but not for {names(lacking)}"
-            )
-
-    def act(self, request: ActionRequest) -> Operation:
-        """Run a verb on all selected nodes at the same time, or with `rolling` one by one."""
-        action, (verb, options) = request.action, _checked(self.spec, request)
-        if options.get("rolling"):
-            return (yield from self._roll(verb, request))
-        if action in self.checks:
-            yield from self.replayed()
-        frame, selection = yield from self._select(request, verb)
-        request = replace(request, options=with_peers(options, frame, request.seed))
-        needs_process = verb.group not in ("net", "clock", "client") and verb.word != "heal"
-        busy = self._leaving if action in self.further else self._busy if needs_process else set()
-        yield from _until(
-            lambda: busy.isdisjoint(selection.nodes),
-            BUSY_TIMEOUT_S,
-            "another operation is in progress",
-        )
-        states_of_intact = states_for(verb, self.spec.kind)
-        chosen = [
-            n
-            for n in selection.nodes
-            if n in self.processes
-            and self.processes[n].state
-            in (verb.applies_to if n in self.damaged else states_of_intact)
-        ]
-        skipped = [n for n in selection.nodes if n not in chosen]
-        if action == "lead" and len(chosen) > 1:
-            raise UsageError(f"lead: {request.selector!r} names several nodes")
-        if not chosen:
-            states = ", ".join(f"{self.spec.names(n)} is {self._state(n)}" for n in skipped)
-            raise OperationFailedError(f"{action}: {states}; nothing to do")
-        if busy is self._busy and (damaged := self.damaged.intersection(chosen)):
-            name = self.spec.names(min(damaged))
-            text = f"{action}: {name} has damaged files; first: raftdeck file heal {name}"
-            raise OperationFailedError(text)
-        if action in self.checks:
-            self.checks[action](tuple(chosen), options)
-        busy.update(chosen)
-        try:
-            with self.events.credited(chosen, request.step), self._planned(verb, chosen, request):
-                told, fault = yield from self._run(verb, tuple(chosen), request)
-        except CommandError as error:
-            if len(chosen) == 1 or verb.group == "net" or isinstance(error, UsageError):
-                raise
-            states = ", ".join(f"{self.spec.names(n)} is {self._state(n)}" for n in chosen)
-            raise CommandError(error.exit_code, f"{action}: {states}; {error}") from None
-        finally:
-            busy.difference_update(chosen)
-        outcome = self._outcome(action, selection, chosen, skipped)
-        if self.spec.apis:
-            self.ports.see(self.observer.newest_frame(os.getpid()))
-            told = [*told, *(yield from self.ports.settle())]
-        told = [*told, self.spec.kind.caveats.get(action, "")]
-        outcome["notes"] += [text for text in told if text]
-        return outcome | {"fault": fault}
+    # --- several nodes ----------------------------------------------------------------
 
     @contextlib.contextmanager
-    def _planned(self, verb: Action, nodes: list[int], request: ActionRequest) -> Iterator[None]:
-        """While the block runs, a stop or restart of the nodes is planned work. A fault ends their plans."""
-        plan = _plan_of(request)
-        plans = {} if plan is NO_PLAN else dict.fromkeys(nodes, plan)
-        if verb.counts and not plans:
-            for process in (self.processes[node] for node in nodes):
-                if process.alive or verb.group == "file":
-                    process.plan = NO_PLAN
+    def planned(self, plans: Mapping[int, Plan]) -> Iterator[None]:
+        """While the block runs, a stop or restart of these nodes is planned work."""
         self._plans |= plans
         try:
             yield
@@ -276,37 +128,8 @@ class Operations:
             for node in plans:
                 self._plans.pop(node, None)
 
-    def _roll(self, verb: Action, request: ActionRequest) -> Operation:
-        """Each restart is a request of its own, so other verbs work on the nodes meanwhile."""
-        _, selection = yield from self._select(request, verb)
-        notes = yield from self.roll(selection.nodes, request)
-        outcome = self._outcome(verb.name, selection, list(selection.nodes), [])
-        return outcome | {"notes": [*outcome["notes"], *notes], "fault": 0}
-
-    def _run(self, verb: Action, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
-        """Run a verb on the chosen nodes. Return lines for the user, and the number of the fault or 0."""
-        if verb.group == "disk" and not verb.counts and "disk-show" in self.spec.kind.verbs:
-            up = [node for node in nodes if self.processes[node].state is ProcessState.RUNNING]
-            told = yield from together([self.on_disk(node, {"kind": verb.word}) for node in up])
-            if verb.word == "heal":
-                yield from self.faults(verb, nodes, request)
-            return told, 0
-        if verb.counts or verb.ends_faults:
-            return (yield from self.faults(verb, nodes, request))
-        return (yield from self.on_each(verb.name, nodes)), 0
-
     def on_each(self, verb: str, nodes: Iterable[int]) -> Operation:
-        """Run a verb for one node on several at the same time, without those that have left."""
-        runs = {
-            "kill": self.kill,
-            "stop": self.stop,
-            "start": self.start,
-            "restart": self.restart,
-            "pause": self.pause,
-            "resume": self.resume,
-            "lead": self.lead,
-            **self.further,
-        }
+        """Run the method `verb` on several nodes at the same time, without those that have left."""
         chosen = [node for node in nodes if node in self.processes]
         if verb in ("stop", "restart") and self.spec.broker_session_ms:
             yield from together([self._prepare_stop(node) for node in chosen])
@@ -314,28 +137,18 @@ class Operations:
         while verb == "stop" and chosen[1:] and (last := self.supervision.stops_last(chosen, look)):
             yield from together([self.stop(x) for x in chosen if x not in last])
             chosen = last
-        return (yield from together([runs[verb](x) for x in chosen if x in self.processes]))
+        return (
+            yield from together([getattr(self, verb)(x) for x in chosen if x in self.processes])
+        )
 
     def _prepare_stop(self, node: int) -> Operation:
-        """Let a Kafka port store its records of `acks=1`, before any node stops."""
+        """Let a Kafka gateway store its records of `acks=1`, before any node stops."""
         process, deadline = self.processes[node], time.monotonic() + REPLICATE_S
         with contextlib.suppress(OSError):  # it stops all the same
             while process.state is ProcessState.RUNNING and time.monotonic() < deadline:
                 if end_early_acks(self.ports.run_dir, node):
                     return
                 yield
-
-    def _outcome(
-        self, action: str, selection: Selection, chosen: list[int], skipped: list[int]
-    ) -> dict[str, Any]:
-        notes = list(selection.notes)
-        notes += [f"{self.spec.names(node)} skipped: {self._state(node)}" for node in skipped]
-        states = {NUMBERED(node): self._state(node) for node in chosen}
-        return {"action": action, "nodes": chosen, "states": states, "notes": notes}
-
-    def _state(self, node: int) -> str:
-        process = self.processes.get(node)
-        return "removed" if process is None else process.state.value
 
     # --- one node ---------------------------------------------------------------------
 
@@ -344,7 +157,7 @@ class Operations:
         process = self.processes[node]
         life = process.starts
         process.kill()
-        yield from _until(
+        yield from until(
             lambda: not process.lives(life), KILL_TIMEOUT_S, f"{self.spec.names(node)} did not exit"
         )
 
@@ -523,7 +336,7 @@ class Operations:
             self.observer.look()
             return process.state is state or not process.alive
 
-        yield from _until(
+        yield from until(
             reached, FREEZE_TIMEOUT_S, f"{self.spec.names(node)} does not become {state.value}"
         )
         if not process.alive:
@@ -600,37 +413,7 @@ class Operations:
         return {"stopped": alive}
 
 
-def _plan_of(request: ActionRequest) -> Plan:
-    """Return the planned work that a request is; `NO_PLAN` for all other verbs."""
-    if request.action == "stop":
-        return Plan("stopped by a script" if request.step else "stopped by you", "starts again")
-    if request.action == "restart":
-        words = f"restarts ({request.turn})" if request.turn else "restarts"
-        return Plan(words, words, is_rolling=bool(request.turn))
-    return NO_PLAN
-
-
-def _checked(spec: ClusterSpec, request: ActionRequest) -> tuple[Action, Options]:
-    """Return the verb and its options, if this cluster has them. Raises `CommandError`."""
-    action = request.action
-    verb = ACTIONS_BY_NAME.get(action)
-    if verb is None:
-        raise UsageError(f"unknown action {action!r}; choose from: {', '.join(ACTIONS_BY_NAME)}")
-    if verb.group == "file" and verb.word != "heal" and spec.on:
-        spec.require_local(verb.command)
-    if verb.command in FEATURES:
-        require(verb.command)
-    options = verb.checked(request.options)
-    check_fits(verb, options, spec.kind)
-    if action == DECLARED:
-        declared_named(spec.declared, str(options["name"]))
-    if not spec.kafka:
-        for selector in (request.selector, *(options.get(name, "") for name in SELECTING)):
-            refuse_coordinators(str(selector))
-    return verb, options
-
-
-def _until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:
+def until(condition: Callable[[], bool], timeout_s: float, complaint: str) -> Operation:
     """Wait for a condition. `UnfitEnvironmentError` after the timeout."""
     deadline = time.monotonic() + timeout_s
     while not condition():

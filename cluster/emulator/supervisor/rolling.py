@@ -23,7 +23,9 @@ from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.readiness import lag_text
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import has_roles
-from cluster.emulator.supervisor.operations import ActionRequest, Operation, Operations, sleep
+from cluster.emulator.supervisor.arguments import ActionRequest
+from cluster.emulator.supervisor.dispatch import Dispatcher
+from cluster.emulator.supervisor.operations import Operation, Operations, sleep
 from node.status.metrics import LagSnapshot
 from wal.policy import fixed_changes
 
@@ -47,14 +49,14 @@ class Roll:
     shall_stop: bool = False
 
 
-def restart_again(operations: Operations, nodes: Collection[int], by: str) -> Operation:
+def restart_again(dispatcher: Dispatcher, nodes: Collection[int], by: str) -> Operation:
     """Restart nodes, the sick ones first. Return those that must keep running because others are sick."""
-    processes = operations.processes
+    operations, processes = dispatcher.operations, dispatcher.operations.processes
     healthy = (yield from operations.fresh_frame()).healthy()
     left = sorted(processes.keys() & nodes, key=lambda x: (processes[x].alive, x in healthy, x))
     while left and (yield from _may_restart(operations, left[0])):
         with contextlib.suppress(CommandError):  # the node's own event has the cause
-            yield from restart(operations, left.pop(0), by)
+            yield from restart(dispatcher, left.pop(0), by)
     return sorted(left)
 
 
@@ -73,14 +75,14 @@ def _may_restart(operations: Operations, node: int) -> Operation:
     return True
 
 
-def restart(operations: Operations, node: int, by: str, turn: str = "") -> Operation:
+def restart(dispatcher: Dispatcher, node: int, by: str, turn: str = "") -> Operation:
     """Restart one node for the step `by`."""
-    name = operations.spec.names(node)
-    yield from operations.act(ActionRequest("restart", name, step=by, turn=turn))
+    name = dispatcher.operations.spec.names(node)
+    yield from dispatcher.act(ActionRequest("restart", name, step=by, turn=turn))
 
 
 def roll(
-    operations: Operations,
+    dispatcher: Dispatcher,
     nodes: Collection[int],
     by: str,
     before: Callable[[int], object] = lambda _: None,
@@ -92,6 +94,7 @@ def roll(
     no further node stops, and the error names the rest.
     """
     left, done, progress = set(nodes), list[int](), progress or Roll()
+    operations = dispatcher.operations
     names, processes = operations.spec.names, operations.processes
     spared = set((yield from operations.fresh_frame()).learners()) - left
     try:
@@ -113,7 +116,7 @@ def roll(
                 break
             progress.step, progress.share = f"{names(node)} restarts ({turn})", len(done) / total
             before(node)
-            yield from restart(operations, node, by, turn)
+            yield from restart(dispatcher, node, by, turn)
             left.remove(node)
             done.append(node)
         if not left:

@@ -59,12 +59,13 @@ from cluster.emulator.status.knobs import STRETCHED, TUNED, Knobs
 from cluster.emulator.status.selectors import select
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.stretching import stretch_of
-from cluster.emulator.supervisor.arguments import integer, options, step
+from cluster.emulator.supervisor.arguments import ActionRequest, integer, options, step
 from cluster.emulator.supervisor.children.starter import Starter
+from cluster.emulator.supervisor.dispatch import Dispatcher
 from cluster.emulator.supervisor.engine_change import LEDGER, EngineChange
 from cluster.emulator.supervisor.members import Members
 from cluster.emulator.supervisor.observe.machine import MachineMeter
-from cluster.emulator.supervisor.operations import ActionRequest, Operation, Operations, sleep
+from cluster.emulator.supervisor.operations import Operation, sleep
 from cluster.emulator.supervisor.own_load import OwnLoad
 from cluster.emulator.supervisor.rolling import (
     HEALTHY_TIMEOUT_S,
@@ -98,9 +99,10 @@ class Tuning:
     """The knobs of one cluster. Main thread."""
 
     def __init__(
-        self, operations: Operations, members: Members, run_dir: Path, starter: Starter
+        self, dispatcher: Dispatcher, members: Members, run_dir: Path, starter: Starter
     ) -> None:
-        self._operations, self._members, self._run_dir = operations, members, run_dir
+        self._dispatcher, self._members, self._run_dir = dispatcher, members, run_dir
+        self._operations = operations = dispatcher.operations
         self._first = spec = operations.spec
         self._timers = self._first_timers = spec.timers_at(slow=False)
         """What the nodes are told. During a change, these are the timers that bridge it."""
@@ -110,7 +112,6 @@ class Tuning:
         )  # fmt: skip
         self._knobs = replace(with_policy(first, spec.wal), slow=spec.slow, engine=spec.engine)
         self._engines, self._times = EngineChange(operations, members), WriteTimes(operations)
-        self._run_dir = run_dir
         self._tempo = ""
         """See `NodeConfig.tempo`."""
         self._leader_nodes: tuple[int, ...] = ()
@@ -136,7 +137,6 @@ class Tuning:
         self._unmetered = ""
         self._tell_unmetered()
         operations.observer.with_knobs = self._with_knobs
-        operations.roll = self._roll
 
     @property
     def knobs(self) -> Knobs:
@@ -582,7 +582,7 @@ class Tuning:
             if self._rolls.get(caller) is progress:
                 del self._rolls[caller]
 
-    def _roll(self, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
+    def roll(self, nodes: tuple[int, ...], request: ActionRequest) -> Operation:
         """Carry out `node restart --rolling`. Two at once would stop two nodes."""
         if self._is_restarting:
             raise OperationFailedError("a rolling restart is in progress; try again after it")
@@ -591,7 +591,7 @@ class Tuning:
             with self._followed(request.caller) as progress:
                 yield from self._members.until_settled("the membership is changing")
                 warnings = check_roll((yield from self._operations.fresh_frame()), nodes)
-                lines = yield from roll(self._operations, nodes, request.step, progress=progress)
+                lines = yield from roll(self._dispatcher, nodes, request.step, progress=progress)
             return lines + warnings
         finally:
             self._is_restarting = False
@@ -630,7 +630,7 @@ class Tuning:
             )
             nodes = (*learners, *self._members.wanted)
             # A node needs the undo even if it only stops.
-            yield from roll(operations, nodes, by, lambda node: lives.pop(node, 0), progress)
+            yield from roll(self._dispatcher, nodes, by, lambda node: lives.pop(node, 0), progress)
         except CommandError as error:
             progress.step, progress.share = "a node has failed; restoring the earlier settings", 0.0
             old: dict[str, Any] = {
@@ -648,7 +648,7 @@ class Tuning:
                     f"; but the engine is now {old['engine']}. When all nodes are healthy, run:"
                     f" raftdeck tune --engine {old['engine']}"
                 )
-            if left := (yield from restart_again(operations, new, by)):
+            if left := (yield from restart_again(self._dispatcher, new, by)):
                 # While a delivery lasts, frames do not count the node as durable.
                 self._deliveries |= {node: self._deliver(node, 0) for node in left}
                 text += (

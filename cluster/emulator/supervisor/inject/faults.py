@@ -26,8 +26,9 @@ from cluster.emulator.faults.fault import DATA_OUTSIDE, ActiveFault
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.kind.names import load_code
 from cluster.emulator.status.faults import HOLD, FaultTruth
+from cluster.emulator.supervisor.arguments import ActionRequest
 from cluster.emulator.supervisor.members import Members
-from cluster.emulator.supervisor.operations import ActionRequest, Operation, Operations, together
+from cluster.emulator.supervisor.operations import Operation, Operations, together
 from cluster.external.proxy.client_rules import ClientRule, Tally
 from node.faults.rules import COUNTED_MAX, Rule, write_rules
 from node.raft.types import FOREVER, NodeId
@@ -61,14 +62,14 @@ class Running(ActiveFault):
     error: CommandError | None = None
     client_rule: ClientRule | None = field(default=None, kw_only=True)
     tally: Tally | None = field(default=None, kw_only=True)
-    """Where the ports count the strikes of `client_rule`."""
+    """Where the gateways count the strikes of `client_rule`."""
     step: str = field(default="", kw_only=True)
     """The scenario's step that asked for the fault. It also accounts for what the fault does later."""
     cut_off_s: float = field(default=math.inf, kw_only=True)
     """When the cluster goes down: the time (monotonic) from which a declared fault only runs its end."""
 
     def read_tally(self) -> None:
-        """Take the strikes that the ports have counted."""
+        """Take the strikes that the gateways have counted."""
         if self.tally is not None:
             with contextlib.suppress(FileNotFoundError):  # the run directory was removed
                 self.strikes["ports"] = self.tally.read()
@@ -149,7 +150,6 @@ class Faults:
         self._with_outside_data: set[int] = set()
         self._rules: list[Rule] = []
         self._injector: Injector = load_code(operations.spec.kind.code.injector)(operations)
-        operations.faults = self.carry_out
         operations.observer.faults = self.standing
         if operations.spec.hold:  # its first step writes the rules, before any node starts
             hold = ACTIONS_BY_NAME[HOLD]
@@ -368,12 +368,12 @@ class Faults:
         return self._injector.losing_power(node, ending)
 
     def share_client_rules(self) -> None:
-        """Send the ports the rules of all faults of clients."""
+        """Send the gateways the rules of all faults of clients."""
         rules = [fault.client_rule for fault, _ in self._running.values() if fault.client_rule]
         self._injector.share_client_rules(rules)
 
     def publish_client_rules(self) -> Operation:
-        """Send the rules, and wait until the running ports apply them. Return those that are late."""
+        """Send the rules, and wait until the running gateways apply them. Return those that are late."""
         self.share_client_rules()
         return (yield from self._injector.settle_client_rules())
 

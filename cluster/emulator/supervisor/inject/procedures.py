@@ -21,6 +21,7 @@ from cluster.common.exits import (
     UnsupportedFaultError,
     UsageError,
 )
+from cluster.emulator.faults.actions import POWER_CUTS
 from cluster.emulator.faults.guests import check_watchable
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.faults import CutTruth
@@ -67,7 +68,11 @@ def _processes(faults: Faults, fault: Running) -> list[NodeProcess]:
 
 def _once(faults: Faults, fault: Running) -> Operation:
     """Run a verb that needs no repair."""
-    told = yield from faults.operations.on_each(fault.verb.name, fault.nodes)
+    operations = faults.operations
+    if change := faults.members.verbs.get(fault.verb.name):
+        told = yield from together([change(x) for x in fault.nodes if x in operations.processes])
+    else:
+        told = yield from operations.on_each(fault.verb.name, fault.nodes)
     fault.notes += filter(None, told)
     fault.struck(len(fault.nodes))
 
@@ -403,8 +408,7 @@ PROCEDURES: Final[Mapping[str, Procedure]] = {
     "clock": _rules,
     "disk": _disk,
     "disk-flip": _flip,
-    "disk-torn": _down,
-    "disk-powercut": _down,
+    **dict.fromkeys(POWER_CUTS, _down),
     "file": announced(damage_files),
     "client": at_the_ports,
 }

@@ -28,7 +28,7 @@ def test_a_refusal_is_told_apart_from_silence(tmp_path, monkeypatch, answer, kin
     operations = Mock(spec=["observer", "events"], processes={1: Mock()})
     operations.spec, operations.asked = ClusterSpec("one", tmp_path, 1), Mock(side_effect=answer)
     (members := Mock(wanted=[1])).spec = operations.spec
-    knobs = tuning.Tuning(operations, members, tmp_path, Mock())
+    knobs = tuning.Tuning(Mock(operations=operations), members, tmp_path, Mock())
     next(change := knobs.tune({"options": {"sync_ms": 1}}))
     knobs.step()
     clock.monotonic = lambda: tuning.DELIVERY_TIMEOUT_S + 1
@@ -49,7 +49,7 @@ def restart_with(tmp_path, frames):
     operations.fresh_frame = fresh_frame
     members = Mock(wanted=[1, 2, 3], until_settled=lambda _: repeat(None))
     members.spec = operations.spec
-    knobs = tuning.Tuning(operations, members, tmp_path, Mock())
+    knobs = tuning.Tuning(Mock(operations=operations), members, tmp_path, Mock())
     return knobs.tune({"options": {"power_loss": True}, "restart": True}), operations
 
 

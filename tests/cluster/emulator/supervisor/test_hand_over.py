@@ -25,9 +25,7 @@ class Change:
         observer = SimpleNamespace(
             snapshots=lambda: [SimpleNamespace(node=n, dlog=x) for n, x in self.logs.items()]
         )
-        operations = SimpleNamespace(
-            further={}, checks={}, observer=observer, processes={1: self.first}
-        )
+        operations = SimpleNamespace(observer=observer, processes={1: self.first})
         spec = ClusterSpec("a", directory, 5, members=(1, 2, 3, 4, 5), leaving=(1,))
         self.members = Members(spec, operations, None, None)
 

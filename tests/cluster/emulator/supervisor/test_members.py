@@ -137,7 +137,7 @@ def test_a_node_joins_only_if_the_logs_go_on_or_may_stop(verb, given, monkeypatc
     monkeypatch.setattr("cluster.emulator.supervisor.log_guard.reports", lambda _: found)
     monkeypatch.setattr("cluster.emulator.supervisor.members.lost_quorum", lambda _: "")
     observer = SimpleNamespace(newest_frame=lambda _: frame)
-    operations = SimpleNamespace(further={}, checks={}, observer=observer, replayed=replayed)
+    operations = SimpleNamespace(observer=observer, replayed=replayed)
     spec = ClusterSpec("deck", "data", members=report.members)
     members = Members(spec, operations, None, None)
     changes = []
@@ -166,7 +166,7 @@ def test_the_only_records_stay_until_the_new_node_reports_on_logs(has_records, d
     snapshots = [SimpleNamespace(node=2, dlog=None), SimpleNamespace(node=1, dlog=report)]
     observer = SimpleNamespace(snapshots=lambda: snapshots)
     processes = {1: SimpleNamespace(state=ProcessState.RUNNING)}
-    operations = SimpleNamespace(further={}, checks={}, observer=observer, processes=processes)
+    operations = SimpleNamespace(observer=observer, processes=processes)
     members = Members(
         ClusterSpec("deck", "data", members=(1, 2), leaving=(1,)),
         operations,
@@ -188,7 +188,7 @@ def test_a_group_for_logs_that_begins_later_gets_the_learners():
         tell=lambda *request: told.append(request),
         poll=lambda: None,
     )
-    operations = SimpleNamespace(further={}, checks={}, observer=observer, processes={})
+    operations = SimpleNamespace(observer=observer, processes={})
     spec = ClusterSpec("deck", "data", members=(1, 2), learners=(2,))
     members = Members(spec, operations, None, None)
     members._settled = True

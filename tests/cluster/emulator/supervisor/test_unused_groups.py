@@ -40,8 +40,6 @@ class Growth:
         self.events = []
         events = SimpleNamespace(add=lambda _, text, **__: self.events.append(text))
         operations = SimpleNamespace(
-            further={},
-            checks={},
             processes={},
             observer=observer,
             events=events,
