@@ -16,7 +16,7 @@ import subprocess
 import sys
 import threading
 import time
-from collections.abc import Iterator, Set
+from collections.abc import Set
 from typing import Final
 
 from node.system import forks
@@ -164,17 +164,3 @@ def kill_at_exit(group: int) -> tuple[int, int]:
                 fcntl.fcntl(end, fcntl.F_SETSIG, signal.SIGKILL)
                 fcntl.fcntl(end, fcntl.F_SETFL, os.O_ASYNC)
     return first, second
-
-
-@contextlib.contextmanager
-def new_group() -> Iterator[int]:
-    """Yield a new process group that a child can join. Its leader is a shell that ends with the block.
-
-    So the group can be guarded before the child exists, and the child can call `setsid`, which a leader cannot.
-    """
-    command = ["/bin/sh", "-c", "read line"]
-    with subprocess.Popen(command, stdin=subprocess.PIPE, process_group=0) as leader:
-        try:
-            yield leader.pid
-        finally:
-            leader.kill()  # a forked child may keep the pipe open

@@ -1,8 +1,7 @@
-"""The host: the process that the supervisor starts in place of a node, with the guest as its child.
+"""The host: the wrapper of a user's program, which is called its guest.
 
-One loop waits for the guest's stdout, the sockets and the log. Towards the supervisor the host is a node like any
-other: it serves the admin lane and applies the faults of links and disks. It has a status only after the guest
-has answered `init`, so a node that counts as started can take requests.
+One loop waits for the guest's stdout, the sockets and the log. The host has a status only after the guest has
+answered `init`, so a node that counts as started can take requests.
 
 The host reports each mistake of its guest to the supervisor. It skips a wrong line, and ends with exit code 70
 if the guest cannot go on.
@@ -10,9 +9,7 @@ if the guest cannot go on.
 
 from __future__ import annotations
 
-import argparse
 import gc
-import os
 import selectors
 import signal
 import time
@@ -23,7 +20,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
 import msgspec
-import zmq
 
 from cluster.external.maelstrom.addresses import (
     INIT_CLIENT,
@@ -49,21 +45,18 @@ from cluster.external.maelstrom.wire import (
     envelope_of,
     is_client,
 )
-from cluster.external.tracer.host_disk import HostDisk, wants_watching
+from cluster.external.tracer.host_disk import wants_watching
+from cluster.external.wrapper import SIGNALS, Wrapper, run_wrapper
 from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
 from node.faults.rules import read_rules
-from node.hardware.notation import SETTINGS
 from node.status.log import log_snapshot
-from node.status.metrics import NodeSnapshot, WalSnapshot, plain
+from node.status.metrics import NodeSnapshot, WalSnapshot
 from node.storage.guard import read_end
 from node.system import cluster_time
-from node.system.machine import raise_descriptor_limit
-from node.system.orphans import die_with_parent
 from node.system.waiting import Wake
-from node.transport.admin import MESSAGE_BYTES_MAX, AdminError, AdminLane
-from node.transport.sockets import Socket, bind_router, has_message
+from node.transport.admin import AdminError
 from wal import CorruptLogError, WalError
 from wal.common.quantities import MS, SECOND
 
@@ -75,16 +68,15 @@ PEERS_WAIT_NS: Final = 20 * SECOND
 """How long `init` waits for the other hosts. 25 of them start within 5 s on two cores."""
 _LOOK_NS: Final = 500 * MS
 _STARTING_LOOK_NS: Final = 20 * MS
-_STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
 
 
-class Host:
-    """Everything that exists as long as the process. The kernel closes it all."""
+class Host(Wrapper):
+    """Passes the messages of a guest, and applies the faults of links."""
 
     def __init__(self, config: NodeConfig) -> None:
-        self._config = config
+        super().__init__(config)
         self._command = msgspec.json.decode(str(config.entry_options["command"]), type=Command)
-        self._started_ns = self._looked_ns = time.monotonic_ns()
+        self._looked_ns = self._started_ns
         self._life = time.time_ns()
         cluster_time.follow(config.run_dir)
         self._streams = Streams()
@@ -92,7 +84,6 @@ class Host:
         self._role = Role(config.node, self._network.numbers)
         self._claim: Claim | None = None
         self._told: Claim | None = None
-        self._disk = HostDisk(config)
         self._wal: WalService | None = None
         self._reports = Counter[str]()
         self._early: dict[str, bytearray] = {"peer": bytearray(), "client": bytearray()}
@@ -100,9 +91,8 @@ class Host:
         self._init_waited_ns: int | None = None
         self._silent_ns: int | None = 0 if config.entry_options["start"] == 1 else None
         """How long the first process has had requests and written nothing since `init_ok`; None once it has."""
-        self._is_stopping = self._has_child_news = False
+        self._has_child_news = False
         self._flood = FloodWatch(time.monotonic_ns)
-        self._token = 0
         self._wake = Wake()
         self._streams.watch(self._wake.fd, lambda _: self._wake.drain())
 
@@ -116,16 +106,16 @@ class Host:
         if wants_watching(config):
             disk.watch()
         signal.set_wakeup_fd(self._wake.write_fd, warn_on_full_buffer=False)
-        for number in (*_STOP_SIGNALS, signal.SIGCHLD):
+        for number in SIGNALS:
             signal.signal(number, self._signalled)
         try:
             self._program = Program(
-                self._command, disk.files, self._streams, self._from_guest, disk.start
+                self._command, disk, self._children, self._streams, self._from_guest
             )
             try:
                 self._run_turns()
             finally:
-                self._program.guard_children()
+                self._children.guard()
         except MistakeError as mistake:
             self._streams.flush()
             disk.faults.name_strikes()
@@ -142,11 +132,14 @@ class Host:
         return NodeExit.CLEAN
 
     def _run_turns(self) -> None:
-        network, streams, socket = self._network, self._streams, self._open_admin()
-        admin = self._admin
+        verbs = {"rules": self._rules, "fault": self._fault, "tune": self._tune, "hand": self._hand}
+        admin_fd = self._open_admin(verbs)
+        network, streams, admin = self._network, self._streams, self._admin
+        admin.serve_ring(network.faulty.ring, self._life)
+        streams.watch(admin_fd, lambda _: None)
         self._rules({}, 0)
         gc.freeze()
-        look_ns, is_asked, asking = 0, True, (self._admin_fd, selectors.EVENT_READ)
+        look_ns, is_asked, asking = 0, True, (admin_fd, selectors.EVENT_READ)
         while not self._is_stopping:
             due_ns = 0 if is_asked else min(look_ns, network.next_ns, admin.next_ns)
             events = streams.wait(max(0, due_ns - time.monotonic_ns()) / 1e9)
@@ -162,17 +155,16 @@ class Host:
                 look_ns = now + (_STARTING_LOOK_NS if self._early else _LOOK_NS)
                 self._look(now)
             streams.flush()
-            # Any use of a ZeroMQ socket may hide a waiting request from the selector (`node.transport.waiter`).
-            is_asked = (admin.report_notes() or is_asked) and has_message(socket)
+            is_asked = (admin.report_notes() or is_asked) and self._has_request()
 
-    def _signalled(self, number: int, _: object) -> None:
-        self._is_stopping |= number in _STOP_SIGNALS
+    def _signalled(self, number: int, _frame: object = None) -> None:
+        super()._signalled(number)
         self._has_child_news = True
 
     def _look(self, now: int) -> None:
         """Check the guest's processes, send `init`, and watch its deadline."""
         self._has_child_news = False
-        self._program.guard_children()
+        self._children.guard()
         self._program.check()
         try:
             self._flood.look(self._program.stdin.backlog)
@@ -238,7 +230,7 @@ class Host:
     def _take_init_reply(self, head: Head, message: Envelope) -> None:
         check_init_reply(message, head, was_asked=self._init_waited_ns is not None)
         self._role.changes_members = offers_changes(message)
-        self._program.guard_children()
+        self._children.guard()
         self._admit("peer")
         self._admit("client")
 
@@ -299,36 +291,17 @@ class Host:
             self._wal = WalService(self._config, self._disk.faults, self._wake)
         return self._wal
 
-    # ---- the admin lane ----------------------------------------------------------------------
+    # ---- the admin channel -------------------------------------------------------------------
 
-    def _open_admin(self) -> Socket:
-        socket = bind_router(
-            zmq.Context.instance(), self._config.endpoint("admin"), MESSAGE_BYTES_MAX
-        )
-        verbs = {
-            "status": self._status,
-            "rules": self._rules,
-            "fault": self._fault,
-            "tune": self._tune,
-            "hand": self._hand,
-        }
-        self._admin = AdminLane(socket, verbs)
-        self._admin.serve_ring(self._network.faulty.ring, self._life)
-        self._admin_fd = socket.fileno()
-        self._streams.watch(self._admin_fd, lambda _: None)
-        return socket
-
-    def _status(self, _: Mapping[str, Any], now: int) -> dict[str, Any]:
-        """Answer in the layout of `node.status.wire`."""
+    def _snapshot(self, now: int) -> NodeSnapshot:
         if self._early:
             raise AdminError("the program has not answered init yet")
         self._tell_progress()
         inferred = self._network.inferred
         group = inferred.guess.group(self._config.voters) if inferred else self._role.group()
-        own = NodeSnapshot(
-            node=self._config.node,
-            incarnation=int(self._config.entry_options["start"]),
-            pid=os.getpid(),
+        return replace(
+            self._blank,
+            groups=() if group is None else (group,),
             uptime_ns=max(0, now - self._started_ns),
             wal=self._wal_snapshot(),
             traffic=self._network.traffic(),
@@ -336,14 +309,6 @@ class Host:
             links=() if group is None else self._network.links(now),
             hardware=self._network.card.added_to(None) if self._network.card.is_used else None,
             is_inferred=inferred is not None and group is not None,
-        )
-        row = {} if group is None else plain(group)
-        self._token += 1
-        rows = {"names": list(row), "rows": [list(row.values())] if row else []}
-        return (
-            self._disk.report(own, now).encode()
-            | rows
-            | {"at_ns": now, "token": self._token, "since": 0}
         )
 
     def _wal_snapshot(self) -> WalSnapshot:
@@ -364,7 +329,7 @@ class Host:
 
     def _tune(self, args: Mapping[str, Any], now: int) -> bool:
         is_done = self._disk.tune(args, now)  # it checks the settings
-        self._config = replace(self._config, **{x: args[x] for x in SETTINGS if x in args})
+        self._config = self._disk.config
         self._network.card.follow(self._config.hardware)
         return is_done
 
@@ -383,17 +348,12 @@ class Host:
 
 def main() -> int:
     """Run a host until it stops, and return its exit code."""
-    parser = argparse.ArgumentParser(prog=f"python -P -m {__package__}")
-    parser.add_argument("--config", type=Path, required=True)
-    parser.add_argument("--parent-pid", type=int, required=True)
-    parser.add_argument("--lifeline-fd", type=int, help="not needed: the host is killed")
-    parsed = parser.parse_args()
-    if not die_with_parent(parsed.parent_pid):
-        return NodeExit.CLEAN
-    os.setsid()
-    raise_descriptor_limit()
+    return run_wrapper(__package__, _run)
+
+
+def _run(config: Path) -> int:
     try:
-        return Host(NodeConfig.load(parsed.config)).run()
+        return Host(NodeConfig.load(config)).run()
     except (StartError, WalError, OSError) as error:
         say(f"error: {error}")
         if isinstance(error, StartError):

@@ -1,9 +1,8 @@
 """The guest's own process: starts it, feeds its stdin, and says what is wrong if it fails.
 
-The guest is not in the host's process group: a wrapper's `kill 0` would look like a request to stop. Each of its
-groups is killed when the host ends, however that happens. The host looks for new groups twice a second, and the
-supervisor when the host ends. On Linux, only a session that is younger than that when its host is killed from outside
-can escape. Elsewhere a daemon can too, if its parent exits at once.
+Each process group of the guest is killed when the host ends, however that happens. The host looks for new groups twice
+a second, and the supervisor when the host ends. On Linux, only a session that is younger than that when its host is killed
+from outside can escape. Elsewhere a daemon can too, if its parent exits at once.
 """
 
 from __future__ import annotations
@@ -11,15 +10,13 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
-import signal
 import subprocess
 import sys
-from collections.abc import Callable
+from functools import partial
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 import msgspec
-import psutil
 
 from cluster.external.maelstrom.streams import OnLine, Stream, Streams
 from cluster.external.maelstrom.wire import (
@@ -29,8 +26,10 @@ from cluster.external.maelstrom.wire import (
     MistakeError,
     quoted,
 )
-from node.system.family import Family
-from node.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
+from node.system.guarded import Descendants, Start, describe_exit
+
+if TYPE_CHECKING:
+    from cluster.external.tracer.host_disk import HostDisk
 
 STOP_S: Final = 1.0
 """How long a guest may take to end after SIGTERM."""
@@ -40,9 +39,6 @@ _LAST_LINES: Final = 3
 _PIPE_BYTES: Final = 64 << 10
 _LAST_READS: Final = 16
 """Enough to empty the largest pipe. A child that goes on writing must not keep the host."""
-
-Start = Callable[..., "subprocess.Popen[bytes]"]
-"""`subprocess.Popen`, or what starts a watched program in its place."""
 
 
 class Command(msgspec.Struct, frozen=True):
@@ -59,29 +55,19 @@ class Program:
     """One running guest."""
 
     def __init__(
-        self,
-        command: Command,
-        files: Path,
-        streams: Streams,
-        on_line: OnLine,
-        start: Start = subprocess.Popen,
-    ) -> None:
-        """Start it. The caller leads its own session. Raises `MistakeError`."""
-        assert os.getsid(0) == os.getpid()
-        self._command = command
+        self, command: Command, disk: HostDisk, children: Descendants, streams: Streams, on_line: OnLine
+    ) -> None:  # fmt: skip
+        """Start it. Raises `MistakeError`."""
+        self._command, self._children = command, children
         self.excuse = ""
         """The error of the adapter for WASI, which also runs a program on real time; empty without one."""
-        self._family = Family(os.getpid(), psutil.pids())
-        self._groups = GroupGuard()
-        adopt_orphans()
         (its_stdin, stdin), (stdout, its_stdout) = os.pipe(), os.pipe()
         # With the node's log itself as stderr, a shell's `echo >/dev/stderr` would truncate it.
         self._stderr, its_stderr = os.pipe()
         try:
             pipes = its_stdin, its_stdout, its_stderr
-            self._process = spawn(
-                command, environment_of(command, files), pipes, self._groups, start
-            )
+            start = partial(children.start, start=disk.start)
+            self._process = spawn(command, environment_of(command, disk.files), pipes, start)
         finally:
             os.close(its_stdin)
             os.close(its_stdout)
@@ -99,21 +85,17 @@ class Program:
                 self.excuse = f"raftdeck's adapter failed, and not the program: {quoted(what)}"
             os.write(sys.stderr.fileno(), chunk)
 
-    def guard_children(self) -> None:
-        """Make sure that new process groups of the guest end with the host."""
-        self._groups.guard(self._family.groups())
-
     def check(self) -> None:
         """Raise `MistakeError` if the guest has ended, or its output can no longer be read."""
         if self.stdout.reader.is_overrun:
             raise overrun(self.stdout.reader)
-        if (code := reap_children().get(self._process.pid)) is None:
+        self._children.reap()
+        if (code := self._process.returncode) is None:
             return
-        self._process.returncode = code
         for _ in range(_LAST_READS):
             self.stdout.read()
             self.drain_stderr()
-        self._family.kill()
+        self._children.kill()
         raise ended(code, bytes(self.stdout.reader.rest))
 
     def missing_init(self) -> MistakeError:
@@ -129,10 +111,10 @@ class Program:
 
     def stop(self) -> None:
         """Ask all processes of the guest to end, and kill those that do not."""
-        self._family.terminate()
+        self._children.terminate()
         with contextlib.suppress(subprocess.TimeoutExpired):
             self._process.wait(STOP_S)
-        self._family.kill()
+        self._children.kill()
         self.drain_stderr()
 
 
@@ -146,25 +128,12 @@ def environment_of(command: Command, files: Path) -> dict[str, str]:
 
 
 def spawn(
-    command: Command,
-    environment: dict[str, str],
-    pipes: tuple[int, int, int],
-    guard: GroupGuard,
-    start: Start = subprocess.Popen,
+    command: Command, environment: dict[str, str], pipes: tuple[int, int, int], start: Start
 ) -> subprocess.Popen[bytes]:
-    """Start a guest on stdin, stdout and stderr, in a guarded process group. Raises `MistakeError`."""
+    """Start a guest on stdin, stdout and stderr. `start` must guard it. Raises `MistakeError`."""
+    streams = dict(zip(("stdin", "stdout", "stderr"), pipes, strict=True))
     try:
-        with new_group() as group:
-            guard.guard({group})
-            return start(
-                command.arguments,
-                stdin=pipes[0],
-                stdout=pipes[1],
-                stderr=pipes[2],
-                cwd=command.directory,
-                env=environment,
-                process_group=group,
-            )
+        return start(command.arguments, cwd=command.directory, env=environment, **streams)
     except OSError as error:
         raise MistakeError("start", _why_not_started(command.arguments[0], error)) from None
 
@@ -174,15 +143,10 @@ def ended(code: int, output: bytes = b"") -> MistakeError:
 
     `output` is the end of its stdout, which nobody else has seen.
     """
-    how = (
-        f"was ended by signal {-code} ({signal.strsignal(-code)})"
-        if code < 0
-        else f"exited with code {code}"
-    )
     advice = "" if code else "; a node must keep reading stdin until it is stopped"
     last = [quoted(line) for line in output.splitlines() if line.strip()][-_LAST_LINES:]
     shown = f"; its last output on stdout: {' '.join(last)}" if last else ""
-    return MistakeError("crash", f"{how}{advice}{shown}")
+    return MistakeError("crash", f"{describe_exit(code)}{advice}{shown}")
 
 
 def overrun(stdout: LineReader) -> MistakeError:

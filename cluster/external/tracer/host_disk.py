@@ -53,7 +53,7 @@ class HostDisk:
     def __init__(self, config: NodeConfig) -> None:
         self.faults = DiskFaults(config, OsFilesystem())
         self.files = config.data_dir / FILES
-        self._config = config
+        self.config = config
         self._board = self.faults.filesystem.board
         self._watched: Disk | None = None
         self._times, self._timed = RecentTimes(), 0
@@ -70,7 +70,7 @@ class HostDisk:
 
         self.files.mkdir(exist_ok=True, mode=0o700)
         self._board.usual_place = "wal"
-        self._watched = Disk(self.files, self._config.data_dir / JOURNAL, self._board)
+        self._watched = Disk(self.files, self.config.data_dir / JOURNAL, self._board)
 
     def start(self, command: Sequence[str], **options: Any) -> subprocess.Popen[bytes]:
         """Start a program, as `subprocess.Popen` does."""
@@ -83,16 +83,14 @@ class HostDisk:
                 say(f"raftdeck: the files are not watched: {error}")
                 self._watched.close()
                 self._watched = None
-        forget_unsynced(
-            self._config.data_dir
-        )  # the journal of an earlier life would miss its syncs
+        forget_unsynced(self.config.data_dir)  # the journal of an earlier life would miss its syncs
         return subprocess.Popen(command, **options)
 
     def close(self) -> None:
         """Store everything, after a clean stop."""
         if self._watched is not None:
             self._watched.close()
-        forget_unsynced(self._config.data_dir)
+        forget_unsynced(self.config.data_dir)
 
     def excuse(self) -> str:
         """Return how the watcher may have caused the end of the program; empty if it cannot have."""
@@ -130,10 +128,10 @@ class HostDisk:
         if type(delay_us) is not int or delay_us < 0:
             raise AdminError("tune: sync_delay_us must be an integer of 0 or more")
         try:
-            self._config = replace(self._config, **{x: args[x] for x in SETTINGS if x in args})
+            self.config = replace(self.config, **{x: args[x] for x in SETTINGS if x in args})
         except ConfigError as error:
             raise AdminError(f"tune: {error}") from None
-        self._board.emulate(self._config.hardware.disk(self._config.node))
+        self._board.emulate(self.config.hardware.disk(self.config.node))
         self._board.delay_syncs(delay_us)
         return True
 

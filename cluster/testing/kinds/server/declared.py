@@ -44,7 +44,7 @@ from cluster.testing.kinds.server.host.steps import RETRY_S, SET_UP_FILE, tail
 from cluster.testing.kinds.server.layout import read_layout
 from cluster.testing.kinds.server.placeholders import FILES, Filler, Server
 from node.raft.types import FOREVER
-from node.system.orphans import GroupGuard, new_group
+from node.system.guarded import guarded_process
 from wal.common.system.clock import monotonic
 
 _OUTPUT_BYTES: Final = 1 << 20
@@ -293,21 +293,13 @@ class _Target:
             code_file = stack.enter_context(
                 tempfile.NamedTemporaryFile(prefix="step-", suffix=".code", dir=self._run_dir)
             )
-            guard = stack.enter_context(contextlib.closing(GroupGuard()))
-            with new_group() as group:
-                guard.guard({group})
-                child = subprocess.Popen(
-                    ["/bin/sh", "-c", _KEEP_CODE, "sh", code_file.name, *words],
-                    stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT,
-                    cwd=self._spec.node_dir(self._node) / FILES, env=environment, process_group=group,
-                )  # fmt: skip
-            try:
+            with guarded_process(
+                ["/bin/sh", "-c", _KEEP_CODE, "sh", code_file.name, *words],
+                stdin=subprocess.DEVNULL, stdout=output, stderr=subprocess.STDOUT,
+                cwd=self._spec.node_dir(self._node) / FILES, env=environment,
+            ) as child:  # fmt: skip
                 while child.poll() is None and not is_late():
                     yield
                 has_ended = child.returncode is not None
-            finally:
-                with contextlib.suppress(ProcessLookupError, PermissionError):  # it is empty
-                    os.killpg(group, signal.SIGKILL)
-                child.wait()
             code = int(code_file.read() or 128 + signal.SIGKILL) if has_ended else None
             return code, tail(output, _OUTPUT_BYTES)

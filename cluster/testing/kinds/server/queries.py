@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
-import os
-import signal
 import subprocess
 import tempfile
 from typing import Final
@@ -22,7 +19,7 @@ from cluster.testing.kinds.server.host.steps import tail
 from cluster.testing.kinds.server.layout import read_layout
 from cluster.testing.kinds.server.placeholders import Filler, Server
 from node.config import NodeConfig
-from node.system.orphans import GroupGuard, new_group
+from node.system.guarded import guarded_process
 
 _OUTPUT_BYTES: Final = 1 << 20
 
@@ -63,20 +60,14 @@ def query(cluster: LocalCluster, node: int, call: Proof) -> str:
 
 def _output(words: list[str], filler: Filler, call: Proof) -> str:
     """Without `expect`, a warning on stderr must not become a part of the answer."""
-    with tempfile.TemporaryFile() as output, contextlib.closing(GroupGuard()) as guard:
-        with new_group() as group:
-            guard.guard({group})
-            child = subprocess.Popen(
-                words, stdin=subprocess.DEVNULL, stdout=output, stderr=output if call.expect else subprocess.DEVNULL,
-                cwd=filler.directory, env=environment_for(filler, call.env), process_group=group,
-            )  # fmt: skip
-        try:
-            if code := child.wait(call.timeout_s):
-                raise ValueError(f"exited with code {code}")
-        except subprocess.TimeoutExpired:
-            raise ValueError(f"has not ended after {call.timeout_s:g} s") from None
-        finally:
-            with contextlib.suppress(ProcessLookupError, PermissionError):  # it is empty
-                os.killpg(group, signal.SIGKILL)
-            child.wait()
+    with tempfile.TemporaryFile() as output:
+        with guarded_process(
+            words, stdin=subprocess.DEVNULL, stdout=output, stderr=output if call.expect else subprocess.DEVNULL,
+            cwd=filler.directory, env=environment_for(filler, call.env),
+        ) as child:  # fmt: skip
+            try:
+                if code := child.wait(call.timeout_s):
+                    raise ValueError(f"exited with code {code}")
+            except subprocess.TimeoutExpired:
+                raise ValueError(f"has not ended after {call.timeout_s:g} s") from None
         return tail(output, _OUTPUT_BYTES)

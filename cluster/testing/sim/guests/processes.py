@@ -60,7 +60,7 @@ from cluster.testing.sim.guests.adapters.runtimes import (
 from cluster.testing.sim.guests.own_files import OwnFiles, Watcher
 from cluster.testing.sim.guests.plan import GuestPlan
 from cluster.testing.sim.guests.stopwatch import Stopwatch
-from node.system.orphans import GroupGuard
+from node.system.guarded import guarded_process
 from node.system.processes import waits_for_stdin
 from node.system.waiting import READABLE, WRITABLE, poller
 
@@ -184,7 +184,7 @@ class Process:
         """What it wrote to stdout in the last step."""
         self.stderr = b""
         """The end of what it wrote there, since the caller last emptied this."""
-        self._command, self._reader, self._guard = command, LineReader(), GroupGuard()
+        self._command, self._reader = command, LineReader()
         self._adapter = ADAPTERS[command.adapter] if isinstance(command, AdaptedCommand) else None
         self.on_stderr: Callable[[bytes], None] = lambda _: None
         self._is_open = True
@@ -207,11 +207,13 @@ class Process:
                 ending.callback(os.close, fd)
             started.callback(os.close, stdin)
             started.callback(os.close, stdout)
-            ending.callback(self._guard.close)
             if isinstance(command, AdaptedCommand):
                 command = command.wrapped()
             start = subprocess.Popen if watcher is None else watcher.start
-            self._child = spawn(command, environment, (stdin, stdout, stderr), self._guard, start)
+            self._child = spawn(
+                command, environment, (stdin, stdout, stderr),
+                lambda words, **options: ending.enter_context(guarded_process(words, start, **options)),
+            )  # fmt: skip
             self._ending = ending.pop_all()
         self.pid = self._child.pid
         self._stopwatch = Stopwatch(self.pid)
@@ -273,12 +275,7 @@ class Process:
 
     def close(self) -> None:
         """Kill it and its children."""
-        if self._child.returncode is None:  # it may have left its group for one of its own
-            with contextlib.suppress(ProcessLookupError, PermissionError):
-                os.killpg(self._child.pid, signal.SIGKILL)
-        self._child.kill()
         self._ending.close()
-        self._child.wait()
         if self._watcher is not None:
             self._watcher.await_end()
 

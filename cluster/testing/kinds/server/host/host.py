@@ -1,19 +1,16 @@
-"""The host: the process that the supervisor starts in place of a node, with a real server as its children.
+"""The host: the wrapper of a real server.
 
-Towards the supervisor the host is a node like any other. One event loop serves the admin lane and the proxy, and a
-thread asks the server for its status, so a slow server delays neither. The host ends as soon as
-one command of the recipe ends.
+One event loop serves the admin channel and the proxy, and a thread asks the server for its status, so a slow server
+delays neither. The host ends as soon as one command of the recipe ends.
 """
 
 from __future__ import annotations
 
-import argparse
 import asyncio
 import contextlib
 import gc
 import json
 import os
-import signal
 import subprocess
 import threading
 import time
@@ -24,11 +21,11 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 import msgspec
-import zmq
 
 from cluster.common.exits import CommandError
 from cluster.common.names import NUMBERED
-from cluster.external.tracer.host_disk import HostDisk, wants_watching
+from cluster.external.tracer.host_disk import wants_watching
+from cluster.external.wrapper import SIGNALS, Wrapper, run_wrapper
 from cluster.testing.kinds.server.changes import steps_in_force, with_program
 from cluster.testing.kinds.server.host import probes
 from cluster.testing.kinds.server.host.client_listeners import port_taken
@@ -44,13 +41,8 @@ from cluster.testing.kinds.server.starting import STARTED
 from node.config import NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
-from node.status.metrics import NodeSnapshot, plain
-from node.status.wire import PEER_FIELDS
+from node.status.metrics import NodeSnapshot
 from node.system.connections import listening_ports
-from node.system.machine import raise_descriptor_limit
-from node.system.orphans import die_with_parent
-from node.transport.admin import MESSAGE_BYTES_MAX, AdminLane
-from node.transport.sockets import bind_router, has_message
 from wal.common.quantities import SECOND
 
 LOOK_S: Final = 0.5
@@ -68,30 +60,26 @@ class Reader(Protocol):
         """Add what the server says to `base`. This blocks, and raises OSError or ValueError if it says nothing."""
 
 
-class Host:
-    """Everything that exists as long as the process. The kernel closes it all."""
+class Host(Wrapper):
+    """Runs the commands of a recipe behind a proxy."""
 
     def __init__(self, config: NodeConfig) -> None:
+        super().__init__(config)
         server = msgspec.convert(json.loads(str(config.entry_options["server"])), Server)
         changes = steps_in_force(server, config.data_dir.parent, config.node)
         server = with_program(server, changes)
-        self._config, self._recipe = config, server.recipe
+        self._recipe = server.recipe
         self._layout = read_layout(config.data_dir.parent)
         self._filler = Filler(server, config, self._layout)
-        self._programs = Programs(self._filler)
+        self._programs = Programs(self._filler, self._children)
         self._starts = Starts(config, self._filler, changes)
         self._steps = Steps(config, self._filler, self._programs, self._starts)
-        self._disk = HostDisk(config)
         front = Uplink if self._filler.has_switch else Proxy
         self._proxy = front(config, self._layout, server.recipe.api or "")
-        self._started_ns = time.monotonic_ns()
-        self._blank = NodeSnapshot(config.node, int(config.entry_options["start"]), os.getpid(), 0)
         self._health = Health(self._blank, self._started_ns)
         self._failure: Exception | None = None
         self._news = asyncio.Event()
         self._timer: asyncio.TimerHandle | None = None
-        self._is_stopping = False
-        self._token = 0
 
     async def run(self) -> None:
         """Run the server until a stop is requested. Raises `ServerError` or OSError."""
@@ -102,11 +90,11 @@ class Host:
             raise
         finally:
             self._is_stopping = True
-            self._programs.kill()
+            self._children.kill()
 
     async def _run(self) -> None:
         config, programs, loop = self._config, self._programs, asyncio.get_running_loop()
-        for number in (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD):
+        for number in SIGNALS:
             loop.add_signal_handler(number, self._signalled, number)
         pid_file = config.run_dir / f"{NUMBERED(config.node)}.host.new"
         pid_file.write_text(f"{os.getpid()}\n")
@@ -114,7 +102,9 @@ class Host:
         await self._open_ports()
         if wants_watching(config):
             self._disk.watch()
-        self._open_admin()
+        verbs = {"fault": lambda args, _: self._disk.apply(args), "tune": self._tune}
+        loop.add_reader(self._open_admin(verbs | self._proxy.verbs), self._serve_admin)
+        self._serve_admin()
         programs.write_files()
         if await self._steps.prepare(
             lambda: self._is_stopping, self._first_to_end, self._disk.start
@@ -128,7 +118,7 @@ class Host:
                 raise self._error_of(ended)
             following.cancel()
         self._starts.leave()
-        programs.terminate()
+        self._children.terminate()
         while programs.look():  # the proxy goes on, because a leader hands over before it ends
             await self._await_news()
         self._disk.close()
@@ -191,8 +181,8 @@ class Host:
             await asyncio.wait_for(self._news.wait(), LOOK_S)
         self._news.clear()
 
-    def _signalled(self, number: int) -> None:
-        self._is_stopping |= number != signal.SIGCHLD
+    def _signalled(self, number: int, _frame: object = None) -> None:
+        super()._signalled(number)
         self._news.set()
 
     # ---- the reader's thread -----------------------------------------------------------------
@@ -233,16 +223,7 @@ class Host:
     def _uptime_ns(self) -> int:
         return time.monotonic_ns() - self._started_ns
 
-    # ---- the admin lane ----------------------------------------------------------------------
-
-    def _open_admin(self) -> None:
-        self._socket = bind_router(
-            zmq.Context.instance(), self._config.endpoint("admin"), MESSAGE_BYTES_MAX
-        )
-        verbs = {"status": self._status, "fault": self._fault, "tune": self._tune}
-        self._admin = AdminLane(self._socket, {**verbs, **self._proxy.verbs})
-        asyncio.get_running_loop().add_reader(self._socket.fileno(), self._serve_admin)
-        self._serve_admin()
+    # ---- the admin channel -------------------------------------------------------------------
 
     def _serve_admin(self) -> None:
         now = time.monotonic_ns()
@@ -251,19 +232,14 @@ class Host:
         self._admin.handle_ready(now)
         if self._timer is not None:
             self._timer.cancel()
-        # Any use of a ZeroMQ socket may hide a waiting request from the selector (`node.transport.waiter`).
-        wait_s = 0 if has_message(self._socket) else min(LOOK_S, (self._admin.next_ns - now) / 1e9)
+        wait_s = 0 if self._has_request() else min(LOOK_S, (self._admin.next_ns - now) / 1e9)
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._serve_admin)
 
     def _tune(self, args: Mapping[str, Any], now: int) -> bool:
         self._proxy.verbs["rules"]({}, now)  # it reads the cards and regions too
         return self._disk.tune(args, now)
 
-    def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:
-        return self._disk.apply(args)
-
-    def _status(self, _: Mapping[str, Any], now: int) -> dict[str, Any]:
-        """Answer in the layout of `node.status.wire`."""
+    def _snapshot(self, now: int) -> NodeSnapshot:
         reading = self._health.status(now)
         assert reading.server is not None
         server = replace(reading.server, has_roles=bool(self._recipe.api or self._recipe.role))
@@ -273,16 +249,9 @@ class Host:
         if self._is_stopping and not server.ready:  # nobody asks it any more
             server = replace(server, is_failing=False, problem="it is stopping")
         own = self._proxy.report(replace(reading, server=server), now)
-        own = self._disk.report(own, now)
-        rows = [
-            plain(replace(group, voters=group.voters or self._config.voters, settled=True))
-            | {"peers": [[getattr(peer, name) for name in PEER_FIELDS] for peer in group.peers]}
-            for group in own.groups
-        ]
-        self._token += 1
-        table = {"names": list(rows[0]) if rows else [], "rows": [[*x.values()] for x in rows]}
-        stamp = {"at_ns": now, "token": self._token, "since": 0}
-        return replace(own, groups=()).encode() | table | stamp
+        voters = self._config.voters
+        groups = (replace(x, voters=x.voters or voters, settled=True) for x in own.groups)
+        return replace(own, groups=tuple(groups))
 
 
 def _is_ready(reading: NodeSnapshot | str) -> bool:
@@ -300,18 +269,13 @@ async def _host(config: NodeConfig) -> None:
 
 def main() -> int:
     """Run a host until it stops, and return its exit code."""
-    parser = argparse.ArgumentParser(prog=f"python -P -m {__package__}")
-    parser.add_argument("--config", type=Path, required=True)
-    parser.add_argument("--parent-pid", type=int, required=True)
-    parser.add_argument("--lifeline-fd", type=int, help="not needed: the host is killed")
-    parsed = parser.parse_args()
-    if not die_with_parent(parsed.parent_pid):
-        return NodeExit.CLEAN
-    os.setsid()
-    raise_descriptor_limit()
+    return run_wrapper(__package__, _run)
+
+
+def _run(config: Path) -> int:
     _write(f"{STARTED}\n")
     try:
-        asyncio.new_event_loop().run_until_complete(_host(NodeConfig.load(parsed.config)))
+        asyncio.new_event_loop().run_until_complete(_host(NodeConfig.load(config)))
     except (ServerError, StartError, CommandError, OSError) as error:
         _write("\n")  # the server may have left a line unfinished
         say(f"raftdeck: {error}")

@@ -1,4 +1,4 @@
-"""The processes of one real server. They end with their host, as a guest's do (`cluster.external.maelstrom.program`)."""
+"""The processes of one real server. They end with their host."""
 
 from __future__ import annotations
 
@@ -7,20 +7,17 @@ import ipaddress
 import os
 import signal
 import subprocess
-import threading
 from collections.abc import Mapping
 from typing import Final
 
 import psutil
 
-from cluster.external.maelstrom.program import Start
 from cluster.testing.kinds.server.placeholders import Filler
 from cluster.testing.kinds.server.recipe import Command, Words
 from node.exits import NodeExit
 from node.identity import write_atomically
 from node.system.connections import OpenSocket, listeners, socket_owners
-from node.system.family import Family
-from node.system.orphans import GroupGuard, adopt_orphans, new_group, reap_children
+from node.system.guarded import Descendants, Start, describe_exit
 
 PROBE_TIMEOUT_S: Final = 10.0
 """Enough for a tool that starts a JVM."""
@@ -37,17 +34,10 @@ class ServerError(Exception):
 
 
 class Programs:
-    """Starts, guards and reaps the commands of a recipe. `output` and the checks are for the reader's thread."""
+    """Starts and checks the commands of a recipe. `output` and the checks are for the reader's thread."""
 
-    def __init__(self, filler: Filler) -> None:
-        assert os.getsid(0) == os.getpid()
-        self._filler = filler
-        self._family, self._guard = Family(os.getpid(), psutil.pids()), GroupGuard()
-        self._children: dict[int, subprocess.Popen[bytes]] = {}
-        self._lock = threading.Lock()
-        self._probing = threading.Lock()
-        """While a probe waits for its own exit code, nobody else may reap it."""
-        adopt_orphans()
+    def __init__(self, filler: Filler, children: Descendants) -> None:
+        self._filler, self._children = filler, children
 
     def write_files(self) -> None:
         """Write the files of the recipe."""
@@ -67,13 +57,11 @@ class Programs:
         self, step: Command, start: Start = subprocess.Popen, *, output: int | None = None
     ) -> subprocess.Popen[bytes]:
         """Start a command, which writes to the descriptor `output`, or else to the node's log. Raises `ServerError`."""
-        child = self._spawn(step.command, step.env, output, start)
-        self._children[child.pid] = child
-        return child
+        return self._spawn(step.command, step.env, output, start)
 
     def output(self, command: Words) -> str:
         """Run a probe, and return its output. Raises ValueError if it fails, and TimeoutError."""
-        with self._probing, self._spawn(command, {}, subprocess.PIPE) as child:
+        with self._children.waiting, self._spawn(command, {}, subprocess.PIPE) as child:
             try:
                 text = child.communicate(timeout=PROBE_TIMEOUT_S)[0].decode(errors="replace")
             except subprocess.TimeoutExpired:
@@ -95,48 +83,22 @@ class Programs:
         words = filler.words(command)
         environment = environment_for(filler, variables)
         try:
-            with self._lock, new_group() as group:
-                self._guard.guard({group, *self._family.groups()})
-                return start(
-                    words,
-                    stdout=stdout,
-                    stderr=subprocess.STDOUT,
-                    cwd=filler.directory,
-                    env=environment,
-                    process_group=group,
-                )
+            return self._children.start(
+                words, start, stdout=stdout, stderr=subprocess.STDOUT, cwd=filler.directory, env=environment
+            )  # fmt: skip
         except (OSError, ValueError) as error:
             raise ServerError(f"{words[0]} cannot be started: {error}") from None
 
     def look(self) -> bool:
         """Reap what has ended, and guard new process groups. Tell whether any process is left."""
-        self._children = {pid: one for pid, one in self._children.items() if one.poll() is None}
-        if self._probing.acquire(blocking=False):
-            for pid, code in reap_children().items():
-                if pid in self._children:
-                    self._children.pop(pid).returncode = code
-            self._probing.release()
-        with self._lock:
-            self._guard.guard(groups := self._family.groups())
-        return bool(groups)
-
-    def terminate(self) -> None:
-        """Ask every process to end."""
-        with self._lock:
-            self._family.terminate()
-
-    def kill(self) -> None:
-        """End every process now."""
-        with self._lock:
-            self._family.kill()
+        self._children.reap()
+        return self._children.guard()
 
     def check_owners(self) -> None:
         """Raise `ServerError` if the process behind a port is not ours, or hides its sockets. Only Linux tells."""
         ports = {pair.inner for pair in self._filler.ports.values()}
         for _ in range(_OWNER_LOOKS):
-            with self._lock:
-                members = self._family.attached()
-            owners = socket_owners(members, "TCP").pids
+            owners = socket_owners(self._children.pids(), "TCP").pids
             if not (ports := {x for x in ports if owners.get(OpenSocket("TCP", x, 0)) == 0}):
                 return
         raise ServerError(
@@ -147,10 +109,8 @@ class Programs:
 
     def check_loopback(self) -> None:
         """Raise `ServerError` if other machines can connect to a process."""
-        with self._lock:
-            members = self._family.attached()
-            self._guard.guard(self._family.groups())  # a fault may follow the readiness at once
-        for pid in members:
+        self._children.guard()  # a fault may follow the readiness at once
+        for pid in self._children.pids():
             with contextlib.suppress(psutil.Error):  # it has ended
                 for address, port in listeners(pid):
                     if not is_loopback(address):
@@ -181,7 +141,4 @@ def is_loopback(address: str) -> bool:
 def describe_end(child: subprocess.Popen[bytes]) -> str:
     """Say how a command has ended."""
     assert isinstance(child.args, list)
-    name, code = os.path.basename(child.args[0]), child.returncode
-    if code < 0:
-        return f"{name} was ended by signal {-code} ({signal.strsignal(-code)})"
-    return f"{name} exited with code {code}"
+    return f"{os.path.basename(child.args[0])} {describe_exit(child.returncode)}"

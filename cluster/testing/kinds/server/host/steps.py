@@ -17,7 +17,6 @@ from typing import IO, Final, Literal
 
 from cluster.common.names import NUMBERED
 from cluster.emulator.kind.parts import part_named
-from cluster.external.maelstrom.program import Start
 from cluster.testing.kinds.server.host.programs import Programs, ServerError, describe_end
 from cluster.testing.kinds.server.host.starts import SHOWN_BYTES, Starts
 from cluster.testing.kinds.server.placeholders import Filler
@@ -25,6 +24,7 @@ from cluster.testing.kinds.server.recipe import FIRST, Command
 from node.config import NodeConfig
 from node.identity import write_atomically
 from node.system.connections import listening_ports
+from node.system.guarded import Start
 
 SET_UP_FILE: Final = "SET_UP"
 """In the node's directory, once every `[[setup]]` has succeeded."""
