@@ -256,8 +256,7 @@ def _digest() -> str:
     """Hash the lock and everything that is copied into the environment."""
     project = _pyproject()
     package = repr((project["build-system"], project["project"], project["tool"]["hatch"]))
-    places = project["tool"]["hatch"]["build"]["targets"]["wheel"]["force-include"]
-    copied = [path for place in places for path in sorted(ROOT.glob(place + "/*.py"))]
+    copied = sorted(ROOT.glob("dashboard/public/*.py"))
     contents = [path.read_bytes() for path in (LOCK, *copied)]
     return hashlib.sha256(b"\0".join([package.encode(), *contents])).hexdigest()
 

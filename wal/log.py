@@ -343,7 +343,8 @@ class Log:
     def change_policy(self, policy: SyncPolicy) -> AppendHandle:
         """Use another policy, also for queued records. The handle says when all earlier appends are durable.
 
-        Raises ValueError for a change outside `wal.policy.LIVE_FIELDS`, and what `append` raises.
+        Only `commit`, the `gather_` and `job_` fields, `queue_bytes_max` and `fill_step_bytes` can change.
+        Raises ValueError for any other change, and what `append` raises.
         """
         if not isinstance(policy, SyncPolicy):
             raise wrong_type("policy", "a SyncPolicy", policy)

@@ -70,7 +70,7 @@ _GATHER_US_MAX: Final = 10_000_000
 
 @dataclass(frozen=True, slots=True)
 class SyncPolicy:
-    """The settings of a log. `wal.policy` documents each."""
+    """The settings of a log."""
 
     segment_bytes: int = 64 << 20
     """A segment ends near this size. A larger single record gets its own segment."""

@@ -145,7 +145,7 @@ def scratch(directory: Path) -> Iterator[None]:
 
 
 _raftdeck: Final = partial(
-    run_python, "-c", "import sys; from dashboard.entry import main; sys.exit(main())"
+    run_python, "-c", "import sys; from raftdeck.__main__ import main; sys.exit(main())"
 )
 """Runs what the installed command runs, also in a checkout that is not installed."""
 

@@ -102,7 +102,7 @@ class ClientFuture(Call, Generic[T]):
             except BaseException:  # a callback's bug or sys.exit() must not end the client's thread
                 import logging
 
-                log = logging.getLogger("cluster.client.api")
+                log = logging.getLogger("raftdeck")
                 log.exception("a callback of a client future failed")
 
     def _wait(self, timeout: float | None) -> Completion:

@@ -462,7 +462,7 @@ class LocalCluster:
         """Apply a verb to nodes or their disks: `act("kill", "leader")`, `act("disk-full", "n2")`.
 
         This is the untyped form of `cluster.disk.full("n2")`; docs/reference/faults.md has the verbs and selectors.
-        `seed` decides random choices. `options` are named as in `cluster.emulator.faults.options`. Returns when the verb
+        `seed` decides random choices. `options` are the keywords of the verb's method. Returns when the verb
         has taken effect. Raises `CommandError`.
         """
         args: dict[str, Any] = {"action": verb, "selector": selector, "caller": os.getpid()}

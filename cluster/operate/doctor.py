@@ -7,15 +7,13 @@ where it can be tried.
 
 from __future__ import annotations
 
-import json
 import os
 import platform
 import statistics
-import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from typing import Any, Final, Literal
@@ -29,7 +27,6 @@ from cluster.common.files.paths import (
     run_dir_of,
     run_root,
 )
-from cluster.emulator.supervisor.children.environment import module_environment
 from cluster.external.switch.support import obstacle
 from cluster.external.tracer import support
 from node.engines import go_program
@@ -39,7 +36,6 @@ from node.system.orphans import kernel_ends_orphans
 from node.system.sockets import temporary_directory
 from node.system.waiting import readable
 from wal.common import extras
-from wal.common.installation import PACKAGES, ROOT
 from wal.common.system.sync import datasync, sync
 
 DOCTOR_SCHEMA: Final = "raftdeck.doctor/1"
@@ -118,41 +114,6 @@ def _packets(name: str, _: Path) -> Diagnosis:
     if found := obstacle():
         return Diagnosis(name, "unusual", f"no --network packets: {found.reason}", found.remedy)
     return Diagnosis(name, "fit", "real servers can get network namespaces of their own")
-
-
-def _packages(name: str, _: Path) -> Diagnosis:
-    """Start a child as nodes are started, and ask where it finds the four packages."""
-    program = (
-        "import importlib.util, json, sys; print(json.dumps({n: (s.origin if (s :="
-        " importlib.util.find_spec(n)) else None) for n in sys.argv[1:]}))"
-    )
-    answer = subprocess.run(
-        [sys.executable, "-P", "-c", program, *PACKAGES],
-        env=module_environment(),
-        cwd="/",
-        capture_output=True,
-        check=True,
-        timeout=30,
-    )
-    return judge_packages(name, ROOT, json.loads(answer.stdout))
-
-
-def judge_packages(name: str, root: Path, origins: Mapping[str, str | None]) -> Diagnosis:
-    """Compare the places of the packages with the place of this one."""
-    for package, origin in origins.items():
-        if origin is None:
-            return Diagnosis(
-                name, "unfit", f"package {package!r} is not found", "install raftdeck again"
-            )
-        if Path(origin).resolve().parent.parent != root:
-            return Diagnosis(
-                name,
-                "unfit",
-                f"package {package!r} comes from {origin}, not from {root}",
-                "another distribution uses that name: install raftdeck in an environment of its"
-                " own (pipx, uv tool), and look at PYTHONPATH",
-            )
-    return Diagnosis(name, "fit", f"all four from {root}")
 
 
 def _libraries(name: str, _: Path) -> Diagnosis:
@@ -347,7 +308,6 @@ CHECKS: Final[dict[str, Callable[[str, Path], Diagnosis]]] = {
     "features": _features,
     "power cuts": _power_cuts,
     "packets": _packets,
-    "packages": _packages,
     "libraries": _libraries,
     "versions": _versions,
     "engine badger": _badger,

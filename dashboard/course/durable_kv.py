@@ -5,17 +5,17 @@ durable; only then is it visible and acknowledged. Opening the store replays the
 is much larger than the dictionary, the store logs the whole dictionary again and trims the old
 records. A crash during this is harmless, because every replay gives the same store.
 
-    from wal import OsFilesystem
+    from raftdeck import OsFilesystem
     with DurableKV(OsFilesystem(), "./store") as store:
         store.put(b"greeting", b"hello")        # durable when it returns
         store.put_many({b"a": b"1", b"b": b"2"})  # all or none, one sync
 
 From the command line:
 
-    python -m dashboard.course.durable_kv put ./store greeting hello
-    python -m dashboard.course.durable_kv get ./store greeting
-    python -m dashboard.course.durable_kv write ./store        # until it is killed; prints acknowledged numbers
-    python -m dashboard.course.durable_kv check ./store 1234   # are all keys up to 1234 there?
+    python durable_kv.py put ./store greeting hello
+    python durable_kv.py get ./store greeting
+    python durable_kv.py write ./store        # until it is killed; prints acknowledged numbers
+    python durable_kv.py check ./store 1234   # are all keys up to 1234 there?
 
 A record is: u8 operation (1 put, 2 delete) · u32 key length · key · value. All operations of one
 call are one append, so a crash keeps all or none of them.

@@ -18,6 +18,7 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Mapping
 from contextlib import closing
 from itertools import pairwise, product
+from pathlib import Path
 from typing import Annotated, Any, Final, Literal, get_type_hints
 
 import msgspec
@@ -37,11 +38,11 @@ from dashboard.course import (
     write_experiments,
 )
 from dashboard.course.example_experiments import slow_write, spread
-from dashboard.course.lab import PATIENCE_S, SOURCE, Lab
+from dashboard.course.lab import PATIENCE_S, SOURCE, SOURCE_PATH, Lab
 from node.dlog.ids import Snowflake, SparseCounter, document_id
 from node.raft.types import NodeId
 from node.system import cluster_time, features
-from wal.common.installation import PACKAGES, ROOT
+from wal.common.installation import PACKAGES, PREFIX, ROOT
 
 OUTAGE_S: Final = 5.0
 """How long `outage` waits for a write at least."""
@@ -210,6 +211,11 @@ def copy_source(lab: Lab) -> Iterator[str]:
     """Copy raftdeck into the lab. All later commands of the lesson run this copy."""
     for package in PACKAGES:
         shutil.copytree(ROOT / package, lab.directory / SOURCE / package, dirs_exist_ok=True)
+    if PREFIX and not (link := lab.directory / SOURCE_PATH / ROOT.name).exists():
+        for path in ROOT.glob("*.py"):
+            shutil.copy(path, lab.directory / SOURCE)
+        link.parent.mkdir()
+        link.symlink_to(Path("..", SOURCE))
     yield f"raftdeck was copied to {lab.directory / SOURCE}"
 
 

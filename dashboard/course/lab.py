@@ -51,6 +51,8 @@ PATIENCE_S: Final = 30.0
 """How long the lab waits for something that must happen. It is no measure of speed."""
 SOURCE: Final = "source"
 """If the lab has a directory of this name, commands run the copy of raftdeck that is in it."""
+SOURCE_PATH: Final = ".path" if PREFIX else SOURCE
+"""Where Python finds that copy. With a wheel, it has a link `raftdeck` to `SOURCE`, so lessons name the same files."""
 CLUSTER: Final = "cluster"
 STEP: Final = "lesson"
 """The cause of the events that a lesson makes. Only those of a person are "by you"."""
@@ -343,7 +345,7 @@ class Lab(Closing):
         self, words: list[str], directory: Path, output: int | None, errors: int | None
     ) -> Iterator[subprocess.Popen[str]]:
         """Start a command. By default it means this lab's cluster, and a bench writes into this lab."""
-        environment = module_environment([self.directory / SOURCE]) | {
+        environment = module_environment([self.directory / SOURCE_PATH]) | {
             "RAFTDECK_CLUSTER": self.name,
             "RAFTDECK_NAME": self.name,
             "RAFTDECK_DATA": str(self.directory / CLUSTER),

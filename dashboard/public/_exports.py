@@ -1,6 +1,7 @@
 """The names that `raftdeck` exports, by task, in the order of docs/reference/python/.
 
-A row is a module and its names. "New=Old" exports a name that has another meaning here under a new one.
+A row is a module, as the checkout calls it, and its names.
+"New=Old" exports a name that has another meaning here under a new one.
 After a change, run `python -m scripts.reference` and `scripts/setup`.
 """
 

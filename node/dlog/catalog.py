@@ -46,7 +46,7 @@ class Partition(msgspec.Struct, frozen=True, omit_defaults=True):
 
 
 class Segments(msgspec.Struct, frozen=True):
-    """Kafka's rules for when a record may be compacted. `node.dlog.cleaner` applies them."""
+    """Kafka's rules for when a record may be compacted."""
 
     size: Natural
     time_ms: Natural

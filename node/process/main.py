@@ -47,6 +47,7 @@ from wal import (
     TornTailError,
     WalError,
 )
+from wal.common.installation import PREFIX
 from wal.common.system.sync import sync
 from wal.compression import CODECS, require
 from wal.errors import what_to_check
@@ -235,17 +236,17 @@ class _Parser(argparse.ArgumentParser):
     """Exits with the node's own code for wrong usage, and not with argparse's 2."""
 
     def error(self, message: str) -> NoReturn:
-        raise StartError(NodeExit.USAGE, f"{message}; see: python -P -m node --help")
+        raise StartError(NodeExit.USAGE, f"{message}; see: {self.prog} --help")
 
 
 def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
     parser = _Parser(
-        prog="python -P -m node",
+        prog=f"python -P -m {PREFIX}node",
         description="One node of a raftdeck cluster. Started by the supervisor; to run a cluster,"
         " use `raftdeck up`.",
-        epilog="example: python -P -m node --config /path/to/n1/node.json",
+        epilog="example: %(prog)s --config /path/to/n1/node.json",
     )
-    parser.add_argument("--config", type=Path, required=True, help="JSON file (node.config)")
+    parser.add_argument("--config", type=Path, required=True, help="JSON file with the settings")
     parser.add_argument("--parent-pid", type=int, help="exit when this process is not the parent")
     parser.add_argument("--lifeline-fd", type=int, help="stop at end of file on this descriptor")
     parsed = parser.parse_args(arguments)

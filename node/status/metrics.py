@@ -197,13 +197,13 @@ BY_NAME: Final[Mapping[str, MetricSpec]] = {spec.name: spec for spec in CATALOGU
 
 def metric(name: str) -> MetricSpec:
     """Return a declared metric. An unknown name is a programming error (AssertionError)."""
-    assert name in BY_NAME, f"metric {name!r} is not in node.status.metrics.CATALOGUE"
+    assert name in BY_NAME, f"metric {name!r} is not in CATALOGUE"
     return BY_NAME[name]
 
 
 @dataclass(frozen=True, slots=True)
 class PeerSnapshot:
-    """What a leader knows about one peer. `state` is a `node.raft.progress.ProgressState` value."""
+    """What a leader knows about one peer. `state` is "probe", "replicate" or "compacted"."""
 
     node: int
     match: int
@@ -253,16 +253,15 @@ class LinkSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class GroupSnapshot:
-    """One Raft group on one node. `role` is a `node.raft.types.Role` value; 0 = none.
+    """One Raft group on one node. `role` is "follower", "pre_candidate", "candidate" or "leader". Among nodes, 0 means none.
 
     `log` holds the newest runs of equal terms in the log, oldest first: first index, term, first index,
     term, and so on. `start` is the compaction point. `timer_ns` is the time until the group's next
     deadline (an election, or for a leader the next heartbeat); -1 for a quiescent group. `votes` are the
     nodes that have voted for a candidate so far. `led_at_ns` is the uptime at which the node became
-    leader; -1 if it does not lead. `voters`, `outgoing` and `incoming` are those of
-    `node.raft.types.Membership`; `settled` says that they are committed for good (`Core.is_settled`).
-    `transfer` is the node that it hands over to. The `lost_` fields are a
-    `node.raft.cause.Cause`: why the node lost its last leader. For a leader, that is why it was elected.
+    leader; -1 if it does not lead. `voters`, `outgoing` and `incoming` are the group's membership, and
+    `settled` says that it is committed for good. `transfer` is the node that it hands over to. The `lost_`
+    fields say why the node lost its last leader. For a leader, that is why it was elected.
     """
 
     group: int

@@ -88,7 +88,7 @@ class ServerSnapshot:
     """None behind the proxy."""
 
     def reports(self, section: str, field: str) -> bool:
-        """Tell whether a metric of `node.status.metrics.CATALOGUE` has a true value."""
+        """Tell whether the metric of this name has a true value."""
         if section == "wal":
             return "wal" in self.known and field in WAL_FIELDS
         return (

@@ -17,10 +17,12 @@ from pathlib import Path
 
 from cluster.local import LocalCluster
 from cluster.spec import ClusterSpec
+
 from wal import SyncPolicy
 
 IS_FIRST = find_spec("cluster.dlog") is None
-MAIN = "dashboard.cli" if find_spec("dashboard.entry") is None else "dashboard.cli.main"
+HAS_MAIN = find_spec("dashboard.public") or find_spec("dashboard.entry")
+MAIN = "dashboard.cli.main" if HAS_MAIN else "dashboard.cli"
 SMALL = SyncPolicy(segment_bytes=64 << 10, fill_step_bytes=16 << 10)
 
 
@@ -170,6 +172,7 @@ def store_program_schedule():
     from cluster.sim.guests.processes import Processes, command_for
     from cluster.sim.guests.world import run_guest
     from cluster.sim.world.plan_file import encode_plan
+
     from dashboard.course.own_raft import REFERENCE
 
     plan = draw_guest_plan(4)

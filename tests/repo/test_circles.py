@@ -24,9 +24,8 @@ def product() -> dict[str, str]:
     for path in (path for package in PACKAGES for path in (ROOT / package).rglob("*.py")):
         parts = path.relative_to(ROOT).with_suffix("").parts
         name = ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
-        if name.startswith(("dashboard.entry", "dashboard.public")):
-            continue  # they are installed under second names, so their imports are relative
-        sources[name] = path.read_text(encoding="utf-8")
+        source, package = path.read_text(encoding="utf-8"), ".".join(parts[:-1])
+        sources[name] = source.replace("from .", f"from {package}.")
     return sources
 
 

@@ -79,7 +79,7 @@ def test_the_fast_checksum_is_loaded_at_its_first_use(tmp_path: Path) -> None:
 def test_the_program_collects_garbage_late_and_then_as_usual(tmp_path: Path) -> None:
     code = """
 import gc, sys
-from dashboard.entry import main
+from raftdeck.__main__ import main
 usual, sys.argv[1:] = gc.get_threshold(), ["--help"]
 main()
 print(gc.get_threshold() > usual, file=sys.stderr)

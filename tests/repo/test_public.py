@@ -99,12 +99,10 @@ def test_without_its_extra_warehouse_gives_the_hint(monkeypatch):
 
 
 @pytest.mark.long(1, core=True)
-def test_beside_a_foreign_cluster_the_program_runs_and_an_import_names_the_file(tmp_path: Path):
-    (tmp_path / "cluster.py").write_text("raise SystemExit('it was imported')\n")
+def test_the_program_imports_nothing_from_the_working_directory(tmp_path: Path):
+    for name in ("cluster", "click"):
+        (tmp_path / f"{name}.py").write_text("raise SystemExit('it was imported')\n")
     assert python("-m", "raftdeck", "--version", cwd=tmp_path).stdout.startswith("raftdeck ")
-    said = python("-c", "import raftdeck; print('lazy'); raftdeck.Client", cwd=tmp_path)
-    assert said.stdout == "lazy\n"
-    assert f"ImportError: {tmp_path}/cluster.py hides raftdeck's package" in said.stderr
 
 
 def test_the_signatures_of_the_faults_are_current():

@@ -219,7 +219,7 @@ class _ColdFile:
 
 
 class FaultFilesystem:
-    """A `wal.filesystem.TunableFilesystem` that adds faults to another file system."""
+    """A file system that adds faults to another one."""
 
     def __init__(self, inner: TunableFilesystem, board: FaultBoard) -> None:
         """Wrap `inner`. `board` holds the faults."""

@@ -57,7 +57,7 @@ _SETTLE_S: Final = 3
 _WARM_S: Final = 1.5
 """The supervisor needs this time to adapt the sampling of write traces to a new rate of writes."""
 _COMMANDS: Final = {"kv put": ("kv", "put", "key", "value"), "status": ("status",)}
-_PRINT_MODULES: Final = "import sys; from dashboard.entry import main; code = main(); print(*sys.modules); sys.exit(code)"
+_PRINT_MODULES: Final = "import sys; from raftdeck.__main__ import main; code = main(); print(*sys.modules); sys.exit(code)"
 
 
 @dataclass(frozen=True, slots=True)

@@ -20,6 +20,7 @@ from typing import Final
 from cluster.bench.children import ChildError, wait_until
 from cluster.emulator.supervisor.children.environment import module_environment
 from node.system.waiting import readable
+from wal.common.installation import PREFIX
 
 COLUMNS: Final = 120
 LINES: Final = 36
@@ -29,13 +30,13 @@ KEPT_BYTES: Final = 4_096
 """Enough for the last output of a process that failed."""
 CARRIED_BYTES: Final = 256
 """The beginning of a row may arrive in two reads."""
-_PROGRAM: Final = """
+_PROGRAM: Final = f"""
 import fcntl, sys, termios
-from node.system.orphans import die_with_parent
+from {PREFIX}node.system.orphans import die_with_parent
 fcntl.ioctl(0, termios.TIOCSCTTY, 0)
 if not die_with_parent(int(sys.argv.pop(1))):
     sys.exit(0)
-from dashboard.cli.main import main
+from {PREFIX}dashboard.cli.main import main
 sys.exit(main())
 """
 _STYLE: Final = rb"(?:\x1b\[[0-9;]*m)*"

@@ -32,6 +32,7 @@ from cluster.bench.report import median
 from cluster.bench.wal import bare as wal_bare
 from cluster.bench.wal.variants import IDENTITY, WriteCase, fresh_log, sustained
 from wal import Log, OsFilesystem, Record, RecordHeader, SyncPolicy, batch_record, recover
+from wal.common.installation import PREFIX
 from wal.frame import FramePrefix, frame_head, padding_for
 from wal.policy import Prepare
 from wal.segment import segment_name
@@ -272,11 +273,11 @@ def _reading_s(paths: Sequence[Path]) -> float:
     return wal_bare.read_and_checksum(paths)[0]
 
 
-_VERIFY: Final = """\
+_VERIFY: Final = f"""\
 import sys
-from wal import OsFilesystem
-from node.system.counters import peak_rss_bytes
-from wal.tools.survey import recovered
+from {PREFIX}wal import OsFilesystem
+from {PREFIX}node.system.counters import peak_rss_bytes
+from {PREFIX}wal.tools.survey import recovered
 try:
     recovered(OsFilesystem(), sys.argv[1])
 finally:

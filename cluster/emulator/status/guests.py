@@ -33,7 +33,7 @@ class StatusChange(msgspec.Struct, frozen=True):
 
 
 class Mistake(msgspec.Struct, frozen=True):
-    """A program has failed or broken the protocol. `kind` is a `cluster.external.maelstrom.wire.MistakeKind`."""
+    """A program has failed or broken the protocol. `kind` is one word for it, such as "crash" or "json"."""
 
     node: int
     unix_ms: int
@@ -65,7 +65,7 @@ class GuestReport(msgspec.Struct, frozen=True):
     used_links: tuple[tuple[int, int], ...] | None = None
     """Sender and receiver of the links between nodes on which a message was ever sent; None if unknown."""
     breaches: tuple[Breach, ...] = ()
-    """This and the following fields are those of `cluster.external.maelstrom.rules.Rules`."""
+    """This and the following fields come from checking the nodes' messages against Raft's rules."""
     latest: tuple[Claim, ...] = ()
     led_commit: int = 0
 

@@ -61,7 +61,7 @@ class Knobs:
     regions: str = ""
     round_trips: str = ""
     client_region: str = ""
-    """These five are the texts of `node.hardware.notation`."""
+    """These five are written as the options of `raftdeck tune` are."""
 
     @property
     def is_durable(self) -> bool:

@@ -26,10 +26,14 @@ CONTEXT: Final[dict[str, Any]] = {
 }
 
 
+_CLI: Final = __name__.removesuffix(".common.commands")
+
+
 class LazyVerb(NamedTuple):
     """Where a verb is, and its line in the help of its group."""
 
     module: str
+    """A name that begins with a dot is relative to `dashboard.cli`."""
     attribute: str
     help: str
     section: str = "Verbs"
@@ -91,14 +95,13 @@ class LazyGroup(_Documented, click.Group):
         found = self.verbs.get(cmd_name)
         if found is None:
             return super().get_command(ctx, cmd_name)
+        name = _CLI + found.module if found.module[0] == "." else found.module
         try:
-            module = importlib.import_module(found.module)
+            module = importlib.import_module(name)
         except ModuleNotFoundError as error:
-            if error.name != found.module:
+            if error.name != name:
                 raise
-            raise CommandError(
-                Exit.UNFIT, f"{cmd_name}: this installation has no {found.module}"
-            ) from None
+            raise CommandError(Exit.UNFIT, f"{cmd_name}: this installation has no {name}") from None
         command = getattr(module, found.attribute)
         assert isinstance(command, click.Command)
         return command

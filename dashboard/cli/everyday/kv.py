@@ -76,7 +76,7 @@ def lease_id(_ctx: click.Context, _param: click.Parameter, text: str | None) -> 
     "kv",
     example="raftdeck kv put colour blue",
     verbs={
-        name: LazyVerb("dashboard.cli.everyday.kv_store", name, text)
+        name: LazyVerb(".everyday.kv_store", name, text)
         for name, text in {
             "txn": "Compare and change keys at one revision.",
             "watch": "Print every change of some keys, in order.",

@@ -112,10 +112,8 @@ def _conversion_lines(document: Document) -> Iterator[str]:
     "cwal",
     example="raftdeck wal cwal verify log.cwal copy.cwal",
     verbs={
-        "verify": LazyVerb(
-            "dashboard.cli.repair.cwal", "cwal_verify", "Check the CRC of every entry."
-        ),
-        "dump": LazyVerb("dashboard.cli.repair.cwal", "cwal_dump", "Print one line per entry."),
+        "verify": LazyVerb(".repair.cwal", "cwal_verify", "Check the CRC of every entry."),
+        "dump": LazyVerb(".repair.cwal", "cwal_dump", "Print one line per entry."),
     },
 )
 def cwal() -> None:

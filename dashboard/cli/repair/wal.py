@@ -41,19 +41,13 @@ from wal.tools.show import Document, Shower, group_of, place_document
 from wal.tools.survey import Sight, Snapshot, recovered, walk
 
 VERBS: Final[Mapping[str, LazyVerb]] = {
-    "verify": LazyVerb("dashboard.cli.repair.wal", "verify", "Check every checksum of a log."),
-    "stat": LazyVerb(
-        "dashboard.cli.repair.wal", "stat", "Show the owner, the size and the groups."
-    ),
-    "dump": LazyVerb("dashboard.cli.repair.wal", "dump", "Print one line per frame."),
-    "tail": LazyVerb(
-        "dashboard.cli.repair.wal", "tail", "Print the newest frames, and follow new ones."
-    ),
-    "repair": LazyVerb("dashboard.cli.repair.wal", "repair_command", "Rebuild a damaged log."),
-    "convert": LazyVerb(
-        "dashboard.cli.repair.cwal", "convert", "Convert a log to a CWal file, or back."
-    ),
-    "cwal": LazyVerb("dashboard.cli.repair.cwal", "cwal", "Print and check CWal files."),
+    "verify": LazyVerb(".repair.wal", "verify", "Check every checksum of a log."),
+    "stat": LazyVerb(".repair.wal", "stat", "Show the owner, the size and the groups."),
+    "dump": LazyVerb(".repair.wal", "dump", "Print one line per frame."),
+    "tail": LazyVerb(".repair.wal", "tail", "Print the newest frames, and follow new ones."),
+    "repair": LazyVerb(".repair.wal", "repair_command", "Rebuild a damaged log."),
+    "convert": LazyVerb(".repair.cwal", "convert", "Convert a log to a CWal file, or back."),
+    "cwal": LazyVerb(".repair.cwal", "cwal", "Print and check CWal files."),
 }
 
 POLL_S: Final = 0.2

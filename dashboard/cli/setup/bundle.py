@@ -29,14 +29,13 @@ def bundle(file: Path | None, cluster: str | None, as_json: bool) -> None:
     from cluster.common.files.paths import default_data_dir
     from cluster.emulator.status.tables import aligned
     from cluster.operate.bundle import Part, collect, write
-    from cluster.operate.doctor import document
-    from dashboard.cli.setup.doctor import findings_for
+    from cluster.operate.doctor import document, examine
 
     data_dir = _data_dir(cluster)
     file = file or Path(time.strftime("raftdeck-bundle-%Y%m%d-%H%M%S.tar.gz"))
     check_output(file, BUNDLE)
     note(f"reading {data_dir}" if data_dir else "there is no cluster; reading only this machine")
-    parts = collect(data_dir, document(findings_for(data_dir or default_data_dir("deck"))))
+    parts = collect(data_dir, document(examine(data_dir or default_data_dir("deck"))))
     sizes = [None if part.content is None else len(part.content) for part in parts]
     rows = [(part.name, size, part.about) for part, size in zip(parts, sizes, strict=True)]
     cells = [[name, "–" if size is None else f"{size:,}", about] for name, size, about in rows]

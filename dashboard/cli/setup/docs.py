@@ -16,8 +16,7 @@ from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import verb
 from wal.common.installation import ROOT
 
-_PLACES: Final = (ROOT / "raftdeck" / "docs", ROOT / "docs")
-"""Where the manual is in an installed wheel (pyproject.toml), and in a checkout."""
+_MANUAL: Final = ROOT / "docs"
 _INDEX: Final = "README.md"
 _TEXTS: Final = (".md", ".py", ".toml", ".yml", ".json", ".go")
 _PICTURES: Final = (".svg", ".png")
@@ -38,10 +37,9 @@ _SUGGESTIONS_MAX: Final = 5
 
 
 def _directory() -> Path:
-    for place in _PLACES:
-        if (place / _INDEX).is_file():
-            return place
-    raise CommandError(Exit.UNFIT, f"the manual is not in {_PLACES[0]}; install raftdeck again")
+    if not (_MANUAL / _INDEX).is_file():
+        raise CommandError(Exit.UNFIT, f"the manual is not in {_MANUAL}; install raftdeck again")
+    return _MANUAL
 
 
 def _name(path: str) -> str:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 import click
 
@@ -12,21 +11,6 @@ from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.settings import setting_option
-from dashboard.entry.names import REMEDY, shared
-
-if TYPE_CHECKING:
-    from cluster.operate.doctor import Diagnosis
-
-
-def findings_for(data_dir: Path) -> list[Diagnosis]:
-    """Check this machine, and whether other distributions use the names of raftdeck's packages."""
-    from cluster.operate.doctor import Diagnosis, examine
-
-    if problems := shared():
-        names = Diagnosis("package names", "unusual", "; ".join(problems), REMEDY)
-    else:
-        names = Diagnosis("package names", "fit", "no other distribution uses them")
-    return [*examine(data_dir), names]
 
 
 @verb("doctor", example="raftdeck doctor\nraftdeck doctor --data /mnt/fast --json")
@@ -37,10 +21,10 @@ def doctor(ctx: click.Context, /, data: str | None, as_json: bool) -> None:
     """Check whether this machine can run clusters, and measure its disk. Exits with 4 if not."""
     from cluster.common.files.paths import default_data_dir
     from cluster.emulator.status.tables import aligned
-    from cluster.operate.doctor import document
+    from cluster.operate.doctor import document, examine
 
     data_dir = Path(data).expanduser().absolute() if data else default_data_dir("deck")
-    findings = findings_for(data_dir)
+    findings = examine(data_dir)
     answer = document(findings)
     if as_json:
         print_json(answer)

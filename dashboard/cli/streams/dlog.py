@@ -405,7 +405,7 @@ def ids(key: str, count: int, **options: Any) -> None:
 
 
 _LAB: Final = LazyVerb(
-    "dashboard.cli.measure.bench", "lab_command", "Destroy nodes, and count the lost records."
+    ".measure.bench", "lab_command", "Destroy nodes, and count the lost records."
 )
 
 

@@ -1,5 +1,4 @@
 import json
-import os
 import subprocess
 import sys
 from pathlib import Path
@@ -8,12 +7,10 @@ import pytest
 
 from cluster.common.files.paths import LOCK_FILE, make_private, run_dir_of, run_root
 from cluster.operate import doctor
-from cluster.operate.doctor import CHECKS, Diagnosis, document, examine, judge_packages
+from cluster.operate.doctor import CHECKS, Diagnosis, document, examine
 from dashboard.cli.main import main
 from node.system.sockets import SOCKET_PATH_BYTES_MAX
 from wal.common import extras
-
-ROOT = Path("/nowhere/raftdeck")
 
 
 def finding(name, data_dir):
@@ -54,28 +51,6 @@ def test_the_fsync_probe_reports_what_it_measured(tmp_path):
     found = finding("fsync", tmp_path)
     median = float(found.found.partition("median ")[2].partition(" ms")[0])
     assert 0 < median < 10_000
-
-
-def test_packages_of_another_distribution_are_named():
-    origins = {name: f"{ROOT}/{name}/__init__.py" for name in ("cluster", "node", "wal")}
-    assert judge_packages("packages", ROOT, origins).verdict == "fit"
-    clash = judge_packages("packages", ROOT, origins | {"node": "/else/node/__init__.py"})
-    assert clash.verdict == "unfit"
-    assert "'node' comes from /else/node/__init__.py" in clash.found
-    assert "environment of its own" in clash.remedy
-    assert judge_packages("packages", ROOT, {"wal": None}).verdict == "unfit"
-
-
-def test_a_module_search_path_that_hides_a_package_is_found(tmp_path, monkeypatch):
-    """A real clash: a `wal` package that PYTHONPATH puts before ours, in a child of its own."""
-    (tmp_path / "wal").mkdir()
-    (tmp_path / "wal" / "__init__.py").write_text("")
-    monkeypatch.setattr(
-        doctor, "module_environment", lambda: os.environ | {"PYTHONPATH": str(tmp_path)}
-    )
-    found = finding("packages", tmp_path)
-    assert found.verdict == "unfit"
-    assert str(tmp_path) in found.found or "is not found" in found.found
 
 
 def test_a_leftover_run_directory_is_shown(home, tmp_path):

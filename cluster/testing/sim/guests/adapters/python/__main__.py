@@ -10,7 +10,8 @@ import types
 
 if __name__ == "__main__":
     # This skips the packages above it: they need raftdeck's dependencies, and the program may have its own `cluster`.
-    name = "cluster.testing.sim.guests.adapters.python"
+    # So the modules of this package import each other relatively.
+    name = "raftdeck_adapter"
     package = sys.modules[name] = types.ModuleType(name)
     package.__path__ = [os.path.dirname(__file__)]
     importlib.import_module(f"{name}.lives").main()

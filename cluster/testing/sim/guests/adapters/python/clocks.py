@@ -6,15 +6,15 @@ import signal
 import time
 from typing import Any, Final
 
-from cluster.testing.sim.guests.adapters.python.errors import guarded
-from cluster.testing.sim.guests.adapters.python.lockstep import MS
-from cluster.testing.sim.guests.adapters.python.patching import (
+from .errors import guarded
+from .lockstep import MS
+from .patching import (
     Function,
     checked_seconds,
     patch,
     stand_in,
 )
-from cluster.testing.sim.guests.adapters.python.scheduler import scheduler
+from .scheduler import scheduler
 
 EPOCH_NS: Final = 1_700_000_000_000 * MS
 UPTIME_NS: Final = 1_000_000 * MS

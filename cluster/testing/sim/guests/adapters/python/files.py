@@ -11,10 +11,10 @@ import sys
 from os import read, write
 from typing import Any
 
-from cluster.testing.sim.guests.adapters.python.errors import guarded
-from cluster.testing.sim.guests.adapters.python.lockstep import lockstep
-from cluster.testing.sim.guests.adapters.python.patching import checked_seconds, patch
-from cluster.testing.sim.guests.adapters.python.scheduler import scheduler
+from .errors import guarded
+from .lockstep import lockstep
+from .patching import checked_seconds, patch
+from .scheduler import scheduler
 
 
 def is_stdin(file: Any) -> bool:

@@ -13,19 +13,19 @@ import sys
 import types
 from collections.abc import Iterator
 
-from cluster.testing.sim.guests.adapters.python.clocks import replace_clocks
-from cluster.testing.sim.guests.adapters.python.errors import check, fail_with
-from cluster.testing.sim.guests.adapters.python.files import replace_files
-from cluster.testing.sim.guests.adapters.python.lockstep import DONE, lockstep
-from cluster.testing.sim.guests.adapters.python.patching import Function, patch
-from cluster.testing.sim.guests.adapters.python.randomness import replace_randomness
-from cluster.testing.sim.guests.adapters.python.real_waits import watch_real_waits
-from cluster.testing.sim.guests.adapters.python.refusals import (
+from .clocks import replace_clocks
+from .errors import check, fail_with
+from .files import replace_files
+from .lockstep import DONE, lockstep
+from .patching import Function, patch
+from .randomness import replace_randomness
+from .real_waits import watch_real_waits
+from .refusals import (
     OtherLoopError,
     refuse,
     watch_program,
 )
-from cluster.testing.sim.guests.adapters.python.threads import (
+from .threads import (
     has_other_threads,
     join_threads,
     replace_asyncio,

@@ -9,7 +9,7 @@ from os import _exit, write
 from signal import getitimer, setitimer
 from typing import Final
 
-from cluster.testing.sim.guests.adapters.python.refusals import LONG_STEP_S
+from .refusals import LONG_STEP_S
 
 MS: Final = 1_000_000
 POLLS_MAX: Final = 100_000

@@ -8,7 +8,7 @@ import types
 from collections.abc import Callable
 from typing import Any
 
-from cluster.testing.sim.guests.adapters.python.errors import guarded
+from .errors import guarded
 
 Function = Callable[..., Any]
 

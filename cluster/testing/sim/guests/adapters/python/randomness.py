@@ -6,7 +6,7 @@ import os
 from collections.abc import Callable
 from typing import Any, Final
 
-from cluster.testing.sim.guests.adapters.python.patching import patch
+from .patching import patch
 
 PID_MIN: Final = 1 << 23  # above every real process id
 

@@ -11,8 +11,8 @@ import sys
 from os import write
 from typing import Any, Final
 
-from cluster.testing.sim.guests.adapters.python.refusals import location
-from cluster.testing.sim.guests.adapters.python.threads import has_other_threads
+from .refusals import location
+from .threads import has_other_threads
 
 _WAITED: Final = "\nraftdeck: waited on real time:\n{}raftdeck: other threads could not run.\n"  # see processes.py
 _POINTERS_BEFORE_SLEEP: Final = 12

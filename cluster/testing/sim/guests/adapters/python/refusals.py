@@ -10,7 +10,7 @@ from os import _exit, write
 from signal import setitimer
 from typing import Any, Final, NoReturn
 
-from cluster.testing.sim.guests.adapters.python.patching import Function, patch
+from .patching import Function, patch
 
 LONG_STEP_S: Final = 2
 BUSY: Final = "It is busy here:"

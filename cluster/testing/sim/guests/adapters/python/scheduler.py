@@ -8,9 +8,9 @@ import sys
 from collections import deque
 from typing import Any, Final, NoReturn
 
-from cluster.testing.sim.guests.adapters.python.lockstep import LOOKS_MAX, MS, lockstep
-from cluster.testing.sim.guests.adapters.python.patching import Function
-from cluster.testing.sim.guests.adapters.python.refusals import THREADS, refuse
+from .lockstep import LOOKS_MAX, MS, lockstep
+from .patching import Function
+from .refusals import THREADS, refuse
 
 
 class Call:

@@ -10,13 +10,13 @@ import types
 from collections.abc import Iterator
 from typing import Any
 
-from cluster.testing.sim.guests.adapters.python.errors import guard_gevent
-from cluster.testing.sim.guests.adapters.python.files import Poll
-from cluster.testing.sim.guests.adapters.python.lockstep import lockstep
-from cluster.testing.sim.guests.adapters.python.patching import Function, patch, stand_in
-from cluster.testing.sim.guests.adapters.python.refusals import THREADS, refuse
-from cluster.testing.sim.guests.adapters.python.scheduler import scheduler
-from cluster.testing.sim.guests.adapters.python.waits import replace_waits
+from .errors import guard_gevent
+from .files import Poll
+from .lockstep import lockstep
+from .patching import Function, patch, stand_in
+from .refusals import THREADS, refuse
+from .scheduler import scheduler
+from .waits import replace_waits
 
 _jobs: set[Function] = set()
 """The unfinished jobs of the default executor."""

@@ -11,9 +11,9 @@ import sys
 from collections import deque
 from typing import Any, Final
 
-from cluster.testing.sim.guests.adapters.python.lockstep import lockstep
-from cluster.testing.sim.guests.adapters.python.patching import Function, checked_seconds, patch
-from cluster.testing.sim.guests.adapters.python.scheduler import Call, scheduler
+from .lockstep import lockstep
+from .patching import Function, checked_seconds, patch
+from .scheduler import Call, scheduler
 
 _STARVED_MS: Final = 1000
 _STARVED_STEPS: Final = 32

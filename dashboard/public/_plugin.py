@@ -5,7 +5,6 @@
             cluster.net.isolate("leader")
 
 pytest loads this module in every run, so it imports nothing of raftdeck before a test asks for the fixture.
-A project with its own module `cluster` can run all tests that do not ask for it.
 """
 
 from __future__ import annotations
@@ -19,8 +18,6 @@ from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
-
-from .names import REMEDY, hidden, shared
 
 if TYPE_CHECKING:
     from cluster.testing.fixture import Deck
@@ -126,9 +123,6 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     With `shared=True`, tests use the same cluster, which is emptied in between.
     With `real=True`, `.etcd` and `.kafka` run the real server.
     """
-    if problems := hidden() or shared():
-        text = f"the fixture `raftdeck` cannot work here: {'; '.join(problems)}; {REMEDY}"
-        pytest.fail(text, pytrace=False)
     from cluster.testing.chaos.evidence.record import REPORT
     from cluster.testing.chaos.report.result import in_brief
     from cluster.testing.fixture import Deck, cluster_has_passed
