@@ -65,7 +65,7 @@ def assemble(checkout: Path, package: Path) -> None:
     shutil.copy(checkout / "CHANGELOG.md", package)
 
 
-class OneName(BuildHookInterface[Any]):
+class OneName(BuildHookInterface):  # type: ignore[type-arg]  # they differ between hatchling's versions
     """Gives hatchling the files of the wheel."""
 
     def initialize(self, version: str, build_data: dict[str, Any]) -> None:

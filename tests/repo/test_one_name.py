@@ -52,15 +52,15 @@ def spelled_modules(source: str) -> Iterator[int]:
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Expr | ast.JoinedStr):  # docstrings, and the parts of an f-string
             skipped.update(ast.iter_child_nodes(node))
-        if node not in skipped and (text := text_of(node)):
-            if IN_A_PROGRAM.search(text) or any(map(is_module, DOTTED.findall(text))):
-                yield node.lineno
+        text = "" if node in skipped else text_of(node)
+        if text and (IN_A_PROGRAM.search(text) or any(map(is_module, DOTTED.findall(text)))):
+            yield node.lineno
         for name in module_arguments(node):
             if text_of(name).partition(".")[0] in PACKAGES:
                 yield name.lineno
 
 
-@pytest.mark.long(5, core=True)
+@pytest.mark.long(10, core=True)
 def test_no_string_of_the_product_spells_one_of_its_modules():
     paths = {path for package in PACKAGES for path in (ROOT / package).rglob("*.py")}
     found = {

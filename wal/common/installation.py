@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 PACKAGES: Final = ("cluster", "node", "wal", "dashboard")
-PREFIX: Final = __name__.removesuffix("wal.common.installation")
+PREFIX: Final = __name__.partition("wal.")[0]
 """What stands before the name of each package: "raftdeck." in a wheel, and nothing in a checkout."""
 ROOT: Final = Path(__file__).resolve().parents[2]
 """The directory that holds the packages."""
