@@ -6,15 +6,14 @@ import contextlib
 import os
 import threading
 from collections.abc import Callable, Iterator, Mapping
-from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
-from cluster.bench.replication.traffic import Load, Send
+from cluster.bench.replication.traffic import Done, Load, Send
 from cluster.client.dlog.admin import Admin
 from cluster.client.dlog.producer import Producer
-from cluster.client.types import ClientError, IndefiniteError
+from cluster.client.types import ClientError
 from cluster.emulator.local import LocalCluster
 
 LEADER: Final = 1
@@ -24,10 +23,15 @@ LOG: Final = "bench"
 @contextlib.contextmanager
 def _native(cluster: LocalCluster, load: Load) -> Iterator[Send]:
     value = os.urandom(load.value_bytes)
+
+    def send(key: bytes, done: Done) -> None:
+        future = client.get_nowait(key) if load.reads else client.put_nowait(key, value)
+        future.add_done_callback(lambda _: done(future.exception()))
+
     with cluster.client() as client:
         for number in range(load.keys if load.reads else 1):
             client.put(load.key(number), value)
-        yield client.get_nowait if load.reads else lambda key: client.put_nowait(key, value)
+        yield send
 
 
 @contextlib.contextmanager
@@ -52,10 +56,12 @@ def _etcd(cluster: LocalCluster, load: Load, others: tuple[int, ...] = ()) -> It
 
     value = os.urandom(load.value_bytes)
 
-    def send(key: bytes) -> Any:
+    def send(key: bytes, done: Done) -> None:
         if load.reads:
-            return stub.Range.future(rpc.RangeRequest(key=key))
-        return stub.Put.future(rpc.PutRequest(key=key, value=value))
+            future = stub.Range.future(rpc.RangeRequest(key=key))
+        else:
+            future = stub.Put.future(rpc.PutRequest(key=key, value=value))
+        future.add_done_callback(lambda _: done(future.exception()))
 
     with _channel(cluster, LEADER, *others) as channel:
         stub = rpc.KVStub(channel)
@@ -79,14 +85,13 @@ def move_etcd_leader(cluster: LocalCluster, leader: int, target: int = LEADER) -
 def _log(cluster: LocalCluster, load: Load) -> Iterator[Send]:
     value = os.urandom(load.value_bytes)
 
-    def send(key: bytes) -> Future[None]:
+    def send(key: bytes, done: Done) -> None:
         def answered(future: Any) -> None:
             outcome = future.exception() or receipt.outcomes()[0]
-            _settle(done, outcome if isinstance(outcome, ClientError) else None)
+            done(outcome if isinstance(outcome, ClientError) else None)
 
-        done, receipt = Future[None](), producer.send(value, key)
+        receipt = producer.send(value, key)
         receipt.futures[0].add_done_callback(answered)
-        return done
 
     _create_log(cluster)
     producer = Producer(cluster.endpoints(), LOG)
@@ -103,10 +108,8 @@ def _kafka(cluster: LocalCluster, load: Load) -> Iterator[Send]:
 
     value, ending = os.urandom(load.value_bytes), threading.Event()
 
-    def send(key: bytes) -> Future[None]:
-        done = Future[None]()
-        producer.produce(LOG, value, key, on_delivery=lambda error, _: _settle(done, error))
-        return done
+    def send(key: bytes, done: Done) -> None:
+        producer.produce(LOG, value, key, on_delivery=lambda error, _: done(error))
 
     def poll() -> None:
         while not ending.is_set():
@@ -123,13 +126,6 @@ def _kafka(cluster: LocalCluster, load: Load) -> Iterator[Send]:
         producer.purge()
         ending.set()
         poller.join()
-
-
-def _settle(done: Future[None], error: object) -> None:
-    if error is None:
-        done.set_result(None)
-    else:
-        done.set_exception(IndefiniteError(str(error)))
 
 
 def _create_log(cluster: LocalCluster) -> None:

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+import contextlib
 import math
 import time
 from collections import deque
 from collections.abc import Callable, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
+from functools import partial
 from itertools import count
-from typing import Any, Final, NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, ChildError
+from cluster.client.types import IndefiniteError
 from cluster.emulator.load import run
 from cluster.emulator.load.workload import Item, Workload
 
-Send = Callable[[bytes], Any]
-"""Starts one operation on a key, and returns its future."""
+Done = Callable[[object], object]
+"""Takes the error of an operation, or None. Any thread."""
+Send = Callable[[bytes, Done], None]
+"""Starts one operation on a key."""
 KEY_BYTES: Final = 8
 
 
@@ -47,6 +53,10 @@ class Sample(NamedTuple):
         return 1000 * (self.ended_s - self.began_s)
 
 
+class _MeasuredError(Exception):
+    """Ends a run without waiting for the operations after the measured span, which can take many seconds."""
+
+
 class Traffic:
     """One run of a load. It is both the client and the observer of a `run.Load`."""
 
@@ -58,6 +68,8 @@ class Traffic:
         self._sent, self._first_s = count(), 0.0
         self._idle = deque[tuple[int, float]]()
         """The callers that have their answer, and since when."""
+        self._answers = ThreadPoolExecutor(1)
+        """An answer starts the next operation. On a client's own thread, that could block, and would change its batches."""
         items = (Item(load.key(number), b"") for number in count())
         workload = Workload("a bench's keys", load.keys, 0, lambda _: items)
         plan = run.LoadPlan(workload, load.callers or run.OUTSTANDING_MAX, rate=load.per_s or None)
@@ -76,7 +88,8 @@ class Traffic:
         All callers go on until the last one has passed the end, so that its operation gets no idle cluster.
         """
         self._until_s = until_s
-        self.run()
+        with contextlib.suppress(_MeasuredError):
+            self.run()
         self.check()
         return [x for x in self.samples if x.ended_s > from_s and x.began_s < until_s]
 
@@ -85,14 +98,21 @@ class Traffic:
         if self.errors:
             raise ChildError(f"an operation failed: {' '.join(str(self.errors[0]).split()):.200}")
 
+    def _is_measured(self) -> bool:
+        return not self._unfinished or (bool(self.errors) and self._until_s < math.inf)
+
     def _check_progress(self, _seconds: float) -> None:
+        if self._is_measured():
+            raise _MeasuredError
         last_s = self.samples[-1].ended_s if self.samples else self._first_s
         if time.monotonic() - last_s > ANSWER_TIMEOUT_S:
             raise ChildError(f"no answer within {ANSWER_TIMEOUT_S:g} s")
 
-    def put_nowait(self, key: bytes, _value: bytes, _timeout: float, /) -> Any:
+    def put_nowait(self, key: bytes, _value: bytes, _timeout: float, /) -> Future[None]:
         """See `run.Writable`. The sender has the value, and may read instead."""
-        return self._send(key)
+        done = Future[None]()
+        self._send(key, partial(self._answers.submit, _settle, done))
+        return done
 
     def submitted(self, key: bytes, value: bytes | None) -> tuple[int, float]:
         """Return the caller of an operation, and when it was due."""
@@ -108,8 +128,15 @@ class Traffic:
             self.errors.append(answer)
         if sample.ended_s >= self._until_s:
             self._unfinished.discard(sample.caller)
-        if not self._unfinished or (self.errors and self._until_s < math.inf):
+        if self._is_measured():
             self.stop()
+
+
+def _settle(done: Future[None], error: object) -> None:
+    if error is None:
+        done.set_result(None)
+    else:
+        done.set_exception(IndefiniteError(str(error)))
 
 
 def operations_per_s(samples: Sequence[Sample]) -> float:

@@ -1,27 +1,22 @@
 """The benchmarks' traffic keeps its callers or its rate, and reports failures."""
 
 import time
-from concurrent.futures import ThreadPoolExecutor
 from itertools import pairwise
-from unittest.mock import Mock
 
 import pytest
 
 from cluster.bench.children import ChildError
 from cluster.bench.replication import traffic
 from cluster.bench.replication.traffic import Load, Traffic
-from cluster.client.types import IndefiniteError
 
 
-def measure(load, answer):
-    with ThreadPoolExecutor(1) as pool:
-        now_s = time.monotonic()
-        samples = Traffic(lambda key: pool.submit(answer, key), load).measure(now_s, now_s + 0.05)
-    return samples, now_s + 0.05
+def measure(load, error=None):
+    now_s = time.monotonic()
+    return Traffic(lambda _, done: done(error), load).measure(now_s, now_s + 0.2), now_s + 0.2
 
 
 def test_each_caller_waits_for_its_answer_and_goes_on_until_the_end():
-    samples, _ = measure(Load(1, callers=3), len)
+    samples, _ = measure(Load(1, callers=3))
     assert {x.caller for x in samples} == {0, 1, 2}
     for caller in range(3):
         own = [x for x in samples if x.caller == caller]
@@ -29,7 +24,7 @@ def test_each_caller_waits_for_its_answer_and_goes_on_until_the_end():
 
 
 def test_operations_at_a_fixed_rate_begin_when_they_are_due():
-    samples, until_s = measure(Load(1, per_s=1000), len)
+    samples, until_s = measure(Load(1, per_s=1000))
     for one, two in pairwise(samples):
         assert two.began_s - one.began_s == pytest.approx(0.001, abs=1e-6)
     assert all(x.began_s <= min(x.ended_s, until_s) for x in samples)
@@ -37,10 +32,10 @@ def test_operations_at_a_fixed_rate_begin_when_they_are_due():
 
 def test_a_failed_operation_ends_a_measurement():
     with pytest.raises(ChildError, match="an operation failed: no leader"):
-        measure(Load(1, callers=2), Mock(side_effect=IndefiniteError("no leader")))
+        measure(Load(1, callers=2), "no leader")
 
 
 def test_a_system_that_never_answers_ends_a_run(monkeypatch):
     monkeypatch.setattr(traffic, "ANSWER_TIMEOUT_S", 0)
     with pytest.raises(ChildError, match="no answer"):
-        Traffic(lambda _: Mock(), Load(1, callers=1)).run()
+        Traffic(lambda *_: None, Load(1, callers=1)).run()
