@@ -1,7 +1,7 @@
 """The names that `raftdeck` exports, by task, in the order of docs/reference/python/.
 
 A row is a module, as the checkout calls it, and its names.
-"New=Old" exports a name that has another meaning here under a new one.
+"Public=Internal" exports an object under another name than its module has for it.
 After a change, run `python -m scripts.reference` and `scripts/setup`.
 """
 
@@ -66,7 +66,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
             "cluster.emulator.status.traffic",
             "ClientFigures OperationFigures=Operations PacketRates",
         ),
-        ("cluster.emulator.status.catch_up", "CatchUp"),
+        ("cluster.emulator.status.catch_up", "WayBack=CatchUp"),
         ("cluster.emulator.status.emulation", "Emulation DeviceLoad"),
         ("node.hardware.machines", "Hardware"),
         ("node.hardware.use", "HardwareUse"),

@@ -91,7 +91,7 @@ from cluster.emulator.kind.parts import Part
 from cluster.emulator.knobs.typed import KnobValues
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
-from cluster.emulator.status.catch_up import CatchUp
+from cluster.emulator.status.catch_up import CatchUp as WayBack
 from cluster.emulator.status.emulation import DeviceLoad
 from cluster.emulator.status.emulation import Emulation
 from cluster.emulator.status.events import Event
@@ -509,7 +509,7 @@ __all__ = [
     "WalRecord",
     "WalSnapshot",
     "Warehouse",
-    "CatchUp",
+    "WayBack",
     "Why",
     "WorkloadClient",
     "WorkloadOperation",

@@ -33,7 +33,6 @@ from node.config import EntryOption, NodeConfig
 from node.exits import NodeExit
 from node.faults.fields import WATCH
 from node.system import cluster_time
-from wal.common.installation import PREFIX
 
 CRASH_LINES: Final = 8
 INIT_TIMEOUT_S: Final = 10.0
@@ -84,7 +83,7 @@ class NodeProgram:
     directory must not be able to choose code that raftdeck runs.
     """
 
-    module: str = f"{PREFIX}node"
+    module: str = DEFAULT_KIND.code.module
     """The module for `python -m`. The default is raftdeck's own node, whose name depends on the installation."""
     paths: tuple[str, ...] = ()
     """Directories that Python searches first for modules."""
