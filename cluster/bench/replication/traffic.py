@@ -9,7 +9,6 @@ from collections import deque
 from collections.abc import Callable, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from dataclasses import dataclass
-from functools import partial
 from itertools import count
 from typing import Final, NamedTuple
 
@@ -77,10 +76,11 @@ class Traffic:
         self.stop = self._loop.stop
 
     def run(self) -> None:
-        """Begin now, and return after `stop` and the last answer. Raises `ChildError` if no answer comes."""
+        """Begin now, and return after `stop` or a caller's error. Raises `ChildError` if no answer comes."""
         self._first_s = time.monotonic()
         self._idle += ((caller, self._first_s) for caller in self._unfinished)
-        self._loop.run(self._check_progress)
+        with contextlib.suppress(_MeasuredError):
+            self._loop.run(self._check_progress)
 
     def measure(self, from_s: float, until_s: float) -> list[Sample]:
         """Begin now, and return the operations that overlap a span. Raises `ChildError` if one fails.
@@ -88,8 +88,7 @@ class Traffic:
         All callers go on until the last one has passed the end, so that its operation gets no idle cluster.
         """
         self._until_s = until_s
-        with contextlib.suppress(_MeasuredError):
-            self.run()
+        self.run()
         self.check()
         return [x for x in self.samples if x.ended_s > from_s and x.began_s < until_s]
 
@@ -98,11 +97,8 @@ class Traffic:
         if self.errors:
             raise ChildError(f"an operation failed: {' '.join(str(self.errors[0]).split()):.200}")
 
-    def _is_measured(self) -> bool:
-        return not self._unfinished or (bool(self.errors) and self._until_s < math.inf)
-
     def _check_progress(self, _seconds: float) -> None:
-        if self._is_measured():
+        if not self._unfinished or (self.errors and self._load.callers):
             raise _MeasuredError
         last_s = self.samples[-1].ended_s if self.samples else self._first_s
         if time.monotonic() - last_s > ANSWER_TIMEOUT_S:
@@ -111,7 +107,7 @@ class Traffic:
     def put_nowait(self, key: bytes, _value: bytes, _timeout: float, /) -> Future[None]:
         """See `run.Writable`. The sender has the value, and may read instead."""
         done = Future[None]()
-        self._send(key, partial(self._answers.submit, _settle, done))
+        self._send(key, lambda error: self._answers.submit(_settle, done, error))
         return done
 
     def submitted(self, key: bytes, value: bytes | None) -> tuple[int, float]:
@@ -121,15 +117,13 @@ class Traffic:
         return self._idle.popleft()
 
     def answered(self, operation: tuple[int, float], answer: object) -> None:
-        """Keep the sample. A measurement ends at its first error."""
+        """Keep the sample, and let its caller go on."""
         self.samples.append(sample := Sample(*operation, time.monotonic()))
         self._idle.append((sample.caller, sample.ended_s))
         if isinstance(answer, Exception):
             self.errors.append(answer)
         if sample.ended_s >= self._until_s:
             self._unfinished.discard(sample.caller)
-        if self._is_measured():
-            self.stop()
 
 
 def _settle(done: Future[None], error: object) -> None:
