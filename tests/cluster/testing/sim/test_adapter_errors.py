@@ -16,7 +16,7 @@ from tests.support.commands import call_raftdeck
 
 pytestmark = pytest.mark.process
 BEGIN = """import os, queue, select, sys, threading, time
-scheduler = sys.modules["cluster.testing.sim.guests.adapters.python.scheduler"].scheduler
+scheduler = sys.modules["raftdeck_adapter.scheduler"].scheduler
 def caught(job):
     try: job()
     except BaseException: pass
@@ -159,7 +159,7 @@ def test_a_campaign_ends_as_unknown_at_the_first_error_of_its_adapter():
         "for line in sys.stdin:\n"
         "    m = json.loads(line); body = m['body']\n"
         "    if body['type'] == 'echo':\n"
-        "        sys.modules['cluster.testing.sim.guests.adapters.python.scheduler'].scheduler._numbers = None\n"
+        "        sys.modules['raftdeck_adapter.scheduler'].scheduler._numbers = None\n"
         "        time.sleep(1)\n"
         "    reply = {'type': 'init_ok', 'in_reply_to': body['msg_id']}\n"
         "    print(json.dumps({'src': m['dest'], 'dest': m['src'], 'body': reply}), flush=True)"
