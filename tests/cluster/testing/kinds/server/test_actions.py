@@ -54,4 +54,4 @@ def test_a_scenario_continues_and_passes_after_an_action_whose_node_was_killed(h
     assert (fatal.strikes, "the node has ended" in fatal.proof, tidy.strikes) == (0, True, 1)
     assert evidence.notes == ["an action had no effect: node fault n1 fatal"]
     assert judge_run(evidence, home, Budget()).judgement.verdict == "pass"
-    assert "declared" not in json.loads((home / "data/CLUSTER.json").read_text())
+    assert json.loads((home / "data/CLUSTER.json").read_text())["declared"] == []
