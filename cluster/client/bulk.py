@@ -7,7 +7,7 @@ and outcome, is applied at most once, and can fail alone. A bulk is not atomic;
 `node.kv.commands.batch` is. The results of gets stay as they arrived until the caller looks at them:
 most of the time of a single get goes into objects for its call, its future and its result.
 
-A `BulkPart` is the part of a bulk that is sent together. It waits in the queue of a lane like a
+A `BulkPart` is the part of a bulk that is sent together. It waits in the queue of a pipeline like a
 `Pending`. It is split if a request is full, or if only some of its entries must be sent again.
 """
 

@@ -9,7 +9,7 @@ After every event the caller must: call `poll(now)`, send the requests that it r
 `next_deadline()` at the latest.
 
 A key belongs to group CRC-32C(key) mod G. Each group has its own session, window and leader (see
-`lane`). Operations that are pending at the same time may be applied in any order.
+`pipeline`). Operations that are pending at the same time may be applied in any order.
 
 Four requests are in flight. While answers are slow, as from a distant quorum, up to 32 leave at even intervals.
 """
@@ -22,8 +22,8 @@ from typing import Final, cast
 
 from cluster.client.bulk import Bulk, BulkPart, Listed
 from cluster.client.gather import Gather
-from cluster.client.lane import Lane
 from cluster.client.pace import NEVER
+from cluster.client.pipeline import Pipeline
 from cluster.client.request import Pending, Waiting, WriteFlight
 from cluster.client.shared import Shared
 from cluster.client.types import (
@@ -39,7 +39,7 @@ from cluster.client.types import (
     ReadMode,
     Ticket,
 )
-from cluster.client.waits import WaitLane, wait_ns
+from cluster.client.waits import WaitPipeline, wait_ns
 from node.kv.commands import Operation
 from node.limits import CLUSTER_ID_BYTES, KEY_BYTES_MAX, QUERY_BYTES_MAX
 from node.raft.types import NO_NODE, Buffer, GroupId, NodeId
@@ -50,8 +50,8 @@ _EXPIRY_GRAIN_NS: Final = 5_000_000
 """Deadlines are exact to 5 ms, because each search for late operations visits all pending ones."""
 _ONLY_GROUP: Final = GroupId(0)
 NEEDS_ONE_GROUP: Final = "transactions, watches, leases and proofs need a cluster with one group"
-_LANES_MIN: Final = 1_024
-"""So many lanes are always kept: about 1 MB."""
+_PIPELINES_MIN: Final = 1_024
+"""So many pipelines are always kept: about 1 MB."""
 
 
 def group_of(key: bytes, groups: int) -> GroupId:
@@ -83,14 +83,14 @@ class ClientCore:
         assert nodes
         self._config = ClientConfig() if config is None else config
         self._groups = groups
-        self._shared: Shared[Lane] = Shared(
+        self._shared: Shared[Pipeline] = Shared(
             cluster_id, sorted(nodes), self._config, first, nonce=nonce
         )
-        self._lanes: dict[tuple[GroupId, NodeId, ReadMode], Lane] = {}
-        self._wait_lanes: dict[tuple[NodeId, ReadMode], Lane] = {}
-        self._lanes_max = _LANES_MIN
-        """With so many lanes, idle ones are forgotten (`_forget_ages`)."""
-        self._active: dict[Lane, None] = {}
+        self._pipelines: dict[tuple[GroupId, NodeId, ReadMode], Pipeline] = {}
+        self._wait_pipelines: dict[tuple[NodeId, ReadMode], Pipeline] = {}
+        self._pipelines_max = _PIPELINES_MIN
+        """With so many pipelines, idle ones are forgotten (`_forget_ages`)."""
+        self._active: dict[Pipeline, None] = {}
         self._take_ticket = cast("Callable[[], Ticket]", itertools.count(1).__next__)
         self._expire_at = NEVER
         self.completions: Final[Sequence[Completion]] = self._shared.completions
@@ -137,7 +137,7 @@ class ClientCore:
         self._admit(1, deadline)
         ticket = self._take_ticket()
         pending = Pending(ticket, operation, now, deadline)
-        self._submit(self._lane(group, leader or NO_NODE), pending)
+        self._submit(self._pipeline(group, leader or NO_NODE), pending)
         return ticket
 
     def submit_bulk(
@@ -161,9 +161,9 @@ class ClientCore:
         self._admit(len(listed), deadline)
         bulk = Bulk(self._take_ticket(), listed, now, deadline)
         if self._groups == 1:
-            self._submit(self._lane(_ONLY_GROUP, *reader), BulkPart(bulk, range(len(listed))))
+            self._submit(self._pipeline(_ONLY_GROUP, *reader), BulkPart(bulk, range(len(listed))))
         for group, own in places.items():
-            self._submit(self._lane(group, *reader), BulkPart(bulk, own))
+            self._submit(self._pipeline(group, *reader), BulkPart(bulk, own))
         return bulk.ticket
 
     def submit_read(
@@ -187,10 +187,12 @@ class ClientCore:
         pending = Pending(self._take_ticket(), query, now, deadline)
         if isinstance(query, Get):
             group = group_of(query.key, self._groups)
-            self._submit(self._lane(group, *reader), pending)
+            self._submit(self._pipeline(group, *reader), pending)
         elif self._groups == 1:
-            lane = self._wait_lane(reader) if waits_ns else self._lane(_ONLY_GROUP, *reader)
-            self._submit(lane, pending)
+            pipeline = (
+                self._wait_pipeline(reader) if waits_ns else self._pipeline(_ONLY_GROUP, *reader)
+            )
+            self._submit(pipeline, pending)
         elif isinstance(query, ModelQuery):
             raise DefiniteError(NEEDS_ONE_GROUP)
         else:
@@ -198,7 +200,7 @@ class ClientCore:
             for number in range(self._groups):
                 part = Pending(pending.ticket, query, now, deadline)
                 part.gather = gather
-                self._submit(self._lane(GroupId(number), *reader), part)
+                self._submit(self._pipeline(GroupId(number), *reader), part)
         return pending.ticket
 
     def _reader(self, node: NodeId | None, mode: ReadMode | None) -> tuple[NodeId, ReadMode]:
@@ -239,47 +241,51 @@ class ClientCore:
         if deadline < self._expire_at:  # noqa: PLR1730 - `min` is a call, and this runs for every put
             self._expire_at = deadline
 
-    def _lane(
+    def _pipeline(
         self, group: GroupId, pinned: NodeId = NO_NODE, mode: ReadMode = LINEARIZABLE
-    ) -> Lane:
-        lane = self._lanes.get((group, pinned, mode))
-        if lane is None:
-            if mode.max_age_ms and len(self._lanes) >= self._lanes_max:
+    ) -> Pipeline:
+        pipeline = self._pipelines.get((group, pinned, mode))
+        if pipeline is None:
+            if mode.max_age_ms and len(self._pipelines) >= self._pipelines_max:
                 self._forget_ages()
-            lane = self._lanes[group, pinned, mode] = Lane(self._shared, group, pinned, mode)
-        return lane
+            pipeline = self._pipelines[group, pinned, mode] = Pipeline(
+                self._shared, group, pinned, mode
+            )
+        return pipeline
 
-    def _wait_lane(self, reader: tuple[NodeId, ReadMode]) -> Lane:
-        if reader not in self._wait_lanes:
-            if len(self._wait_lanes) >= _LANES_MIN:
-                self._wait_lanes = {k: x for k, x in self._wait_lanes.items() if x in self._active}
-            self._wait_lanes[reader] = WaitLane(self._shared, _ONLY_GROUP, *reader)
-        return self._wait_lanes[reader]
+    def _wait_pipeline(self, reader: tuple[NodeId, ReadMode]) -> Pipeline:
+        if reader not in self._wait_pipelines:
+            if len(self._wait_pipelines) >= _PIPELINES_MIN:
+                self._wait_pipelines = {
+                    k: x for k, x in self._wait_pipelines.items() if x in self._active
+                }
+            self._wait_pipelines[reader] = WaitPipeline(self._shared, _ONLY_GROUP, *reader)
+        return self._wait_pipelines[reader]
 
     def _forget_ages(self) -> None:
-        """Forget idle lanes of reads with a maximum age: callers may choose a new age for each read."""
-        self._lanes = {
-            key: lane
-            for key, lane in self._lanes.items()
-            if lane in self._active or not key[2].max_age_ms
+        """Forget idle pipelines of reads with a maximum age: callers may choose a new age for each read."""
+        self._pipelines = {
+            key: pipeline
+            for key, pipeline in self._pipelines.items()
+            if pipeline in self._active or not key[2].max_age_ms
         }
-        self._lanes_max = max(_LANES_MIN, 2 * len(self._lanes))
+        self._pipelines_max = max(_PIPELINES_MIN, 2 * len(self._pipelines))
 
-    def _submit(self, lane: Lane, waiting: Waiting) -> None:
-        self._active[lane] = None
-        lane.submit(waiting)
+    def _submit(self, pipeline: Pipeline, waiting: Waiting) -> None:
+        self._active[pipeline] = None
+        pipeline.submit(waiting)
 
     # --- the driver -------------------------------------------------------------------
 
     def poll(self, now: int) -> list[Outgoing]:
         """Return the requests to send now, in order."""
         if now >= self._expire_at:
-            earliest = min((lane.expire(now) for lane in self._active), default=NEVER)
+            earliest = min((pipeline.expire(now) for pipeline in self._active), default=NEVER)
             self._expire_at = max(earliest, now + _EXPIRY_GRAIN_NS)
-        for lane in list(self._active):
-            lane.poll(now)
-            if lane.idle:
-                del self._active[lane]
+        for pipeline in list(self._active):
+            pipeline.poll(now)
+            if pipeline.idle:
+                del self._active[pipeline]
         outgoing = self._shared.outgoing
         self._shared.outgoing = []
         return outgoing
@@ -300,19 +306,19 @@ class ClientCore:
         if found is None or found[1].attempts[request_id].node != node:
             self.unexpected += 1
             return
-        lane, flight = found
+        pipeline, flight = found
         self.origins[node] = reply.origin
-        if is_unreachable and not lane.is_aimed(flight):
-            lane.not_sent(flight, request_id, now)
+        if is_unreachable and not pipeline.is_aimed(flight):
+            pipeline.not_sent(flight, request_id, now)
         else:
-            lane.answered(flight, request_id, reply, now)
+            pipeline.answered(flight, request_id, reply, now)
 
     def not_sent(self, outgoing: Outgoing, now: int) -> None:
         """Report that a request from the last poll could not be sent. It certainly never left."""
         found = self._shared.requests.get(outgoing.request_id)
         if found is not None:
-            lane, flight = found
-            lane.not_sent(flight, outgoing.request_id, now)
+            pipeline, flight = found
+            pipeline.not_sent(flight, outgoing.request_id, now)
 
     def stamps(self, outgoing: Outgoing) -> Iterator[tuple[Ticket, int, int]]:
         """Yield (ticket, session, sequence number) of the single writes in a request from the last poll."""
@@ -322,8 +328,8 @@ class ClientCore:
 
     def peer_lost(self, node: NodeId, now: int) -> None:
         """Report a broken connection. Requests to that node are unanswered, but it may have applied them."""
-        for lane in (*self._lanes.values(), *self._wait_lanes.values()):
-            lane.peer_lost(node, now)
+        for pipeline in (*self._pipelines.values(), *self._wait_pipelines.values()):
+            pipeline.peer_lost(node, now)
 
     def take_completions(self) -> list[Completion]:
         """Return the operations completed since the last call. Each ticket appears once."""
@@ -334,16 +340,16 @@ class ClientCore:
     def next_deadline(self) -> int | None:
         """Return when to poll next if nothing happens before; None: never. Call this right after a poll."""
         event = self._expire_at if self._shared.pending else NEVER
-        for lane in self._active:
-            event = min(event, lane.next_event())
+        for pipeline in self._active:
+            event = min(event, pipeline.next_event())
         return None if event == NEVER else event
 
     def close_sessions(self) -> None:
         """Close all sessions, so that the nodes can delete their answers. The next polls send this."""
-        for lane in self._lanes.values():
-            lane.close_session()
-            if not lane.idle:
-                self._active[lane] = None
+        for pipeline in self._pipelines.values():
+            pipeline.close_session()
+            if not pipeline.idle:
+                self._active[pipeline] = None
 
     @property
     def idle(self) -> bool:
@@ -352,8 +358,8 @@ class ClientCore:
 
     def abandon(self, reason: str) -> None:
         """Fail everything that is pending, with a DefiniteError where that is certain."""
-        for lane in list(self._active):
-            lane.abandon(reason)
+        for pipeline in list(self._active):
+            pipeline.abandon(reason)
         self._active.clear()
 
 

@@ -1,10 +1,10 @@
-"""Decides when a lane may send more requests than its usual window has. Without I/O; in ns.
+"""Decides when a pipeline may send more requests than its usual window has. Without I/O; in ns.
 
 Where the processor is the limit, a few large requests are fastest. But with a distant or slow quorum, an operation that
 finds the window full would wait for a large part of a round trip. So while answers take longer than the processor
 explains, further requests leave at even intervals. The limits of bytes and sequence numbers in flight stay.
 
-One large request makes slow cards and disks take turns, so the lane divides its writes if their size explains the time.
+One large request makes slow cards and disks take turns, so the pipeline divides its writes if their size explains the time.
 On a disk with slow syncs, that would only add syncs. A *probe* tells the two apart: one write that travels alone.
 """
 
@@ -32,7 +32,7 @@ _SIZE_FACTOR: Final = 3
 
 
 class Pace:
-    """The answer times of one lane's reads, or of its writes. 0 is unknown."""
+    """The answer times of one pipeline's reads, or of its writes. 0 is unknown."""
 
     __slots__ = ("_fastest_ns", "is_probed", "latency_ns", "probe", "service_ns")
 

@@ -1,4 +1,4 @@
-"""Requests of one lane and their retries, without I/O.
+"""Requests of one pipeline and their retries, without I/O.
 
 A request keeps its operations and bytes until it is done. A retry sends the same bytes with a new
 request id. A request is *in doubt* while an attempt has no answer, or after an attempt was answered
@@ -97,7 +97,7 @@ class Flight(ABC):
         self.current = 0
         """The attempt whose answer is awaited; 0: none, the request waits to be sent."""
         self.number = 0
-        """Orders the requests of a lane by their age."""
+        """Orders the requests of a pipeline by their age."""
         self.sent_at = self.timeout_at = 0
         self.silences = 0
         self.lost = False

@@ -3,7 +3,7 @@
 Theory of operation. A route has a known leader or guesses one. A node that refuses a request
 (NOT_LEADER) may name the leader in its answer: that is a *hint*. A hint may also name a node that
 joined the cluster later. All routes remember it. Without a hint, the route tries the nodes in turn.
-A guess is *confirmed* by the first answer that only a leader gives. Until then the lane has only one
+A guess is *confirmed* by the first answer that only a leader gives. Until then the pipeline has only one
 request in flight, so that it does not send a full window to every node during the search.
 
 Consecutive failures double the wait, up to a maximum. In the search, several attempts count as one

@@ -1,4 +1,4 @@
-"""What the lanes of one client share: its requests, its output, and the numbers that it uses once."""
+"""What the pipelines of one client share: its requests, its output, and the numbers that it uses once."""
 
 from __future__ import annotations
 
@@ -10,11 +10,11 @@ from cluster.client.types import ClientConfig, Completion, Outgoing
 from node.kv.commands import SESSION_NONCE
 from node.raft.types import NodeId
 
-LaneT = TypeVar("LaneT")
+PipelineT = TypeVar("PipelineT")
 
 
-class Shared(Generic[LaneT]):
-    """The state that all lanes of one core share."""
+class Shared(Generic[PipelineT]):
+    """The state that all pipelines of one core share."""
 
     __slots__ = (
         "allowance_ns",
@@ -53,7 +53,7 @@ class Shared(Generic[LaneT]):
         """See `Connections.allowance_ns`."""
         self.round_trips: Mapping[NodeId, int] = {}
         """See `Connections.round_trips`."""
-        self.requests: dict[int, tuple[LaneT, Flight]] = {}
+        self.requests: dict[int, tuple[PipelineT, Flight]] = {}
         """Every unanswered attempt, by request id."""
         self.outgoing: list[Outgoing] = []
         self.completions: list[Completion] = []

@@ -1,4 +1,4 @@
-"""The lane of the reads that a node may park (`ReadEvents.wait_ms`). Without I/O.
+"""The pipeline of the reads that a node may park (`ReadEvents.wait_ms`). Without I/O.
 
 A node answers them in any order and at any time. So each is a request of its own, and they share neither a
 window nor a route with other requests.
@@ -8,14 +8,14 @@ from __future__ import annotations
 
 from typing import Final
 
-from cluster.client.lane import Lane
+from cluster.client.pipeline import Pipeline
 from cluster.client.request import Attempt, Flight, Pending, ReadFlight
 from cluster.client.types import ModelQuery
 from node.kv.model import waiting_query
 from wal.common.quantities import MS
 
 WAITS_MAX: Final = 1_024
-"""Parked reads of one lane: a quarter of what a node keeps. Further ones wait at the client."""
+"""Parked reads of one pipeline: a quarter of what a node keeps. Further ones wait at the client."""
 _SENT_PER_MS: Final = 16
 """The queue of a socket holds only 64 messages."""
 
@@ -26,20 +26,20 @@ def wait_ns(subject: object) -> int:
     return query.wait_ms * MS if query else 0
 
 
-class WaitLane(Lane):
-    """A `Lane` in which the silence of a node counts only after the wait of the query."""
+class WaitPipeline(Pipeline):
+    """A `Pipeline` in which the silence of a node counts only after the wait of the query."""
 
     _room = 0
     _refill_at = 0
 
     def poll(self, now: int) -> None:
-        """See `Lane.poll`."""
+        """See `Pipeline.poll`."""
         if now >= self._refill_at:
             self._room, self._refill_at = _SENT_PER_MS, now + MS
         super().poll(now)
 
     def next_event(self) -> int:
-        """See `Lane.next_event`."""
+        """See `Pipeline.next_event`."""
         event = super().next_event()
         return event if self._room else min(event, self._refill_at)
 

@@ -1,4 +1,4 @@
-"""The reads, or the writes, that a lane has under way. Without I/O. A reply costs the same however many there are."""
+"""The reads, or the writes, that a pipeline has under way. Without I/O. A reply costs the same however many there are."""
 
 from __future__ import annotations
 

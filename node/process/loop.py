@@ -146,7 +146,7 @@ class NodeProcess:
             member = member_of(config, self._life)
             self._node = assemble(member, stored_groups(recovered), self._ports())
             self._store.tracer = self._transport.tracer = self._node.meter.tracer
-            self._node.note_in(self._transport.ring)
+            self._node.note_in(self._transport.message_trace)
             self._node.limit_batches(config.wal.writes_per_sync)
             slow = self._transport.faulty.slow_down
             self.tuner: Tuner = Tuner(
@@ -294,7 +294,7 @@ class NodeProcess:
                 store.await_writes(awaited=awaits_disk)
             clients.end_turn()
             self._release_at = transport.release()
-            if transport.ring.next_ns != FOREVER and admin.report_notes():
+            if transport.message_trace.next_ns != FOREVER and admin.report_notes():
                 waiter.touched(("admin",))
             if node.detector.peers != self._peers or transport.dialers != self._dialers:
                 self._follow_members()
@@ -425,7 +425,7 @@ class NodeProcess:
             self.tuner,
         )
         lane = AdminVerbs(self._lanes["admin"], parts, source, self.request_stop).lane
-        lane.serve_ring(self._transport.ring, self._life)
+        lane.serve_ring(self._transport.message_trace, self._life)
         return lane
 
     def _make_waiter(self) -> Waiter[str]:

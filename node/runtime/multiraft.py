@@ -175,16 +175,16 @@ class MultiRaft:
         self._retimed: tuple[_Change[CoreConfig], _Change[PolicyConfig]] | None = None
         """See `change_timers`."""
         self._queue, self._measures_queue = SyncQueue(), False
-        self._ring = MessageTrace(clock.now_ns)
+        self._message_trace = MessageTrace(clock.now_ns)
         """Nobody reads this one; see `note_in`."""
         self.dropped = 0
         """Dropped messages: Appends that a slow disk could not take, and replies that waited for it."""
 
-    def note_in(self, ring: MessageTrace) -> None:
-        """Note syncs, and what the cores remark, in the ring that has the node's messages."""
-        self._ring = ring
+    def note_in(self, message_trace: MessageTrace) -> None:
+        """Note syncs, and what the cores remark, in the trace of the node's messages."""
+        self._message_trace = message_trace
         for group in self.groups.values():
-            group.core.remark_in(ring.remarks)
+            group.core.remark_in(message_trace.remarks)
 
     def limit_batches(self, writes_max: int) -> None:
         """Put at most so many writes of clients into each new batch; 0: no limit."""
@@ -233,7 +233,7 @@ class MultiRaft:
             core.use_timeouts(self.detector.timeouts)
             core.trust_first_voters(is_known=False)
             core.note_queue(self._queue.wait_ns, now)
-            core.remark_in(self._ring.remarks)
+            core.remark_in(self._message_trace.remarks)
             self._configure(group, now)
         return self.groups.get(number)
 
@@ -324,7 +324,7 @@ class MultiRaft:
         if not self._in_flight:
             return False
         stored = self._in_flight[0]
-        if stored.messages or stored is not self._in_flight[-1] or self._ring.watched:
+        if stored.messages or stored is not self._in_flight[-1] or self._message_trace.watched:
             return True
         for number, token in stored.tokens:
             core = self.groups[number].core
@@ -399,8 +399,8 @@ class MultiRaft:
         detector = self.detector
         if self._backpressure.has_lagging:
             self._backpressure.look(now)
-        if self._ring.remarks.waiting:
-            self._ring.take_remarks()
+        if self._message_trace.remarks.waiting:
+            self._message_trace.take_remarks()
         if self.compactor is not None:
             self.compactor.step(now, apply_ns)
         if has_quiescent or detector.quiescent:
@@ -549,7 +549,7 @@ class MultiRaft:
         assert stored.number == done.number, "storage requests complete in order"
         for number, token in stored.tokens:
             group = self.groups[number]
-            if self._ring.watched:
+            if self._message_trace.watched:
                 self._note_sync(group.core, token)
             group.core.persisted(token, now)
             self._awake[number] = group
@@ -565,8 +565,8 @@ class MultiRaft:
         state, known = token.hard_state, core.durable_hard_state
         if (state.term, state.vote) != (known.term, known.vote):
             fields |= {"term": state.term, "vote": state.vote}
-        self._ring.take_remarks()
-        self._ring.did("sync", core.config.group, fields)
+        self._message_trace.take_remarks()
+        self._message_trace.did("sync", core.config.group, fields)
 
     def _store_and_send(self, now: int) -> None:
         """Write to the log first, then send. The write only queues, but makes new batches readable."""

@@ -1,7 +1,7 @@
 """`MessageTrace`: a node's bounded record of its messages, until the supervisor has taken them.
 
 Votes, rejections and transfers are rare, and always noted. Appends, heartbeats, syncs, commits and reads are noted
-only while somebody watches. A ring that fills up refuses the frequent notes first, and counts what it refused in a
+only while somebody watches. A message trace that fills up refuses the frequent notes first, and counts what it refused in a
 note of its own. A note holds no bytes of entries. `cluster.emulator.status.message_log` joins the notes of all nodes.
 
 Votes and rejections are reported in the same turn, so they survive a kill. A reader watches by renewing a lease of 3 s.
@@ -35,7 +35,7 @@ from wal.common.quantities import MS
 NOTES_MAX: Final = 4096
 """About 2 MB."""
 FREQUENT_MAX: Final = 1024
-"""A ring with this many notes takes only rare ones."""
+"""A message trace with this many notes takes only rare ones."""
 BATCH_MAX: Final = 256
 NOTE_NS: Final = 400_000
 """Pause after a report, for each of its notes. So a node reports at most 2,500 notes a second."""
@@ -239,7 +239,7 @@ class MessageTrace:
     # ---- reports ---------------------------------------------------------------------------
 
     def report(self, life: int, send: Callable[[Report], bool]) -> bool:
-        """Offer the oldest notes to `send`. They stay in the ring unless it returns True, which this returns."""
+        """Offer the oldest notes to `send`. They stay in the message trace unless it returns True, which this returns."""
         self._look()
         now, notes = self._true_ns(), self._notes
         taken = list(islice(notes, BATCH_MAX))

@@ -186,7 +186,7 @@ class AdminLane:
         self._standing: _Standing | None = None
         """Only the newest one is kept, because a node has one supervisor."""
         self._turned_ns = 0
-        self._ring: MessageTrace | None = None
+        self._message_trace: MessageTrace | None = None
         self._life = 0
         self._reader = b""
         """Who asked for the notes last."""
@@ -205,36 +205,40 @@ class AdminLane:
     @property
     def next_ns(self) -> int:
         """When the standing request gets its next reply, or notes are due; `FOREVER` if neither."""
-        notes_ns = self._ring.next_ns if self._ring and self._reader else FOREVER
+        notes_ns = self._message_trace.next_ns if self._message_trace and self._reader else FOREVER
         if self._standing is None:
             return notes_ns
         interval = self._standing.interval_ns
         status_ns = (self._turned_ns // interval + 1) * interval
         return status_ns if notes_ns == FOREVER else min(notes_ns, status_ns)
 
-    def serve_ring(self, ring: MessageTrace, life: int) -> None:
-        """Add the verb `messages`, for the ring of the process `life`."""
+    def serve_ring(self, message_trace: MessageTrace, life: int) -> None:
+        """Add the verb `messages`, for the message trace of the process `life`."""
 
         def watch(args: Mapping[str, Any], _: int) -> bool:
             watch_ns = args.get("watch_ns", 0)
             if type(watch_ns) is not int:
                 raise AdminError("messages: `watch_ns` must be an integer")
-            ring.watch(watch_ns)
+            message_trace.watch(watch_ns)
             return True
 
-        self._ring, self._life, self._verbs["messages"] = ring, life, watch
+        self._message_trace, self._life, self._verbs["messages"] = message_trace, life, watch
 
     def report_notes(self, *, last: bool = False) -> bool:
-        """Send the ring's notes if they are due, and tell whether they were. Call this after every turn.
+        """Send the message trace's notes if they are due, and tell whether they were. Call this after every turn.
 
         `last`: the process ends, so all notes are due.
         """
-        ring = self._ring
-        if ring is None or not self._reader or ring.next_ns == FOREVER:
+        message_trace = self._message_trace
+        if message_trace is None or not self._reader or message_trace.next_ns == FOREVER:
             return False
-        if not last and time.monotonic_ns() < ring.next_ns:
+        if not last and time.monotonic_ns() < message_trace.next_ns:
             return False
-        while ring.report(self._life, self._send_report) and last and ring.next_ns != FOREVER:
+        while (
+            message_trace.report(self._life, self._send_report)
+            and last
+            and message_trace.next_ns != FOREVER
+        ):
             pass
         return True
 

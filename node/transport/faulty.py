@@ -28,7 +28,7 @@ class _Frame(NamedTuple):
     message: Message
     parts: Sequence[Buffer]
     number: int = 0
-    """Its number in the ring; 0 if it has none."""
+    """Its number in the message trace; 0 if it has none."""
     is_delivered: bool = False
     """Whether a person has delivered it. If a fault then delays it, the hold does not catch it again."""
 
@@ -62,7 +62,7 @@ class FaultyLinks:
         For a message that `is_paced`, `send` applies the limits of the bandwidth.
         """
         self.rules = rules
-        self.ring = MessageTrace(rules.true_ns)
+        self.message_trace = MessageTrace(rules.true_ns)
         self.latency_ns = 0
         """How long every message takes, without any fault."""
         self.is_holding = False
@@ -84,7 +84,7 @@ class FaultyLinks:
 
     def _note_mode(self) -> None:
         self.takes_all = self.is_holding or self.latency_ns > 0
-        self.ring.watch_always(always=self.takes_all)
+        self.message_trace.watch_always(always=self.takes_all)
 
     def slow_down(self, latency_ns: int) -> None:
         """Let every message take this long. Those under way do not take longer, so none is overtaken."""
@@ -140,9 +140,9 @@ class FaultyLinks:
             if self.is_holding and not frame.is_delivered:
                 self._hold(frame)
             elif cuts := self.rules.late_cuts(message.to, kind_of(message), queued.transit):
-                self.ring.update(frame.number, "dropped", faults=cuts)
+                self.message_trace.update(frame.number, "dropped", faults=cuts)
             else:
-                self.ring.update(frame.number, "left")
+                self.message_trace.update(frame.number, "left")
                 self._leave(frame)
 
     # ---- by hand -----------------------------------------------------------------------------
@@ -166,7 +166,7 @@ class FaultyLinks:
             return ""
         self._held.remove(number)
         if verb == "drop":
-            self.ring.update(number, "dropped", "by hand")
+            self.message_trace.update(number, "dropped", "by hand")
         else:
             self._route(frame._replace(is_delivered=True), 0)
         return ""
@@ -215,7 +215,7 @@ class FaultyLinks:
 
     def _leave(self, frame: _Frame) -> None:
         if self._send(frame.message, frame.parts) is False:
-            self.ring.update(frame.number, "lost", NO_ROUTE)
+            self.message_trace.update(frame.number, "lost", NO_ROUTE)
 
     def _noted(
         self,
@@ -226,11 +226,11 @@ class FaultyLinks:
         why: str = "",
         duplicate: bool = False,
     ) -> _Frame:
-        """Note a frame's state in the ring. Return the frame with its number."""
+        """Note a frame's state in the message trace. Return the frame with its number."""
         if frame.number:
-            self.ring.update(frame.number, state, why, faults)
+            self.message_trace.update(frame.number, state, why, faults)
             return frame
-        number = self.ring.sent(frame.message, state, faults, why=why, duplicate=duplicate)
+        number = self.message_trace.sent(frame.message, state, faults, why=why, duplicate=duplicate)
         return frame._replace(number=number)
 
 

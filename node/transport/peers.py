@@ -132,7 +132,7 @@ class PeerTransport:
             rules, self._send_frame_of, can_send=self._can_send, is_paced=self._is_paced
         )
         self.is_crossing: IsCrossing = self._is_crossing
-        self.ring = self.faulty.ring
+        self.message_trace = self.faulty.message_trace
         self.tracer = WriteTracer()
         self._credentials = credentials or {}
         self._now_ns = now_ns
@@ -218,11 +218,15 @@ class PeerTransport:
         """Send each message to its peer. The module text explains the lanes."""
         control: dict[NodeId, list[Message]] = {}
         disturbed, takes_all = self.faulty.rules.links, self.faulty.takes_all
-        ring = self.ring
+        message_trace = self.message_trace
         if self.tracer.open:
             self.tracer.handed(messages)
-        chosen = () if takes_all else ring.chosen(messages)
-        noted = {id(m): ring.sent(m) for m in chosen if m.to not in disturbed} if chosen else {}
+        chosen = () if takes_all else message_trace.chosen(messages)
+        noted = (
+            {id(m): message_trace.sent(m) for m in chosen if m.to not in disturbed}
+            if chosen
+            else {}
+        )
         for message in messages:
             if takes_all or message.to in disturbed:
                 # The frame has no number, so that duplicates and late frames reach Raft itself.
@@ -230,7 +234,7 @@ class PeerTransport:
             elif isinstance(message, Bulk):
                 parts = encode_bulk(self._me, message, next(self._numbers))
                 if not self._send_frame_of(message, parts):
-                    ring.update(noted.get(id(message), 0), "lost", NO_ROUTE)
+                    message_trace.update(noted.get(id(message), 0), "lost", NO_ROUTE)
             else:
                 control.setdefault(message.to, []).append(message)
         for peer, queued in control.items():
@@ -243,7 +247,7 @@ class PeerTransport:
                         self.tracer.left(message, is_far=is_far)
                 if not self._send("control", peer, [frame]):
                     for message in some:
-                        ring.update(noted.get(id(message), 0), "lost", NO_ROUTE)
+                        message_trace.update(noted.get(id(message), 0), "lost", NO_ROUTE)
 
     def receive(self, lanes: Collection[str] = PEER_LANES) -> list[Message]:
         """Receive from the named lanes, control first, up to a limit of frames and bytes for each."""
@@ -264,7 +268,7 @@ class PeerTransport:
                 if inbox.has_more:
                     self.unread.append(name)
         if messages:
-            self.ring.received(messages)
+            self.message_trace.received(messages)
             if self.tracer.stride:
                 self.tracer.received(messages)
         return messages

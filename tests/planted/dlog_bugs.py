@@ -41,7 +41,7 @@ BUGS: dict[str, Edit] = {
     "a returning node serves excluded records": (Storage.batch, "self._find(partition, epoch, offset)", "next(filter(None, (self._find(partition, each, offset) for each in range(epoch + 1))), None)"),
     "a new sequencer forgets the producers": (Sequencer._run, "self._producers.states()", "()"),
     "a duplicate is answered before its quorum": (Sequencer.append, "if flight is None", "if True"),
-    "a timeout counts as a refusal": (writer._Lane._send, " and reply.problem.is_definite", ""),
+    "a timeout counts as a refusal": (writer._Pipeline._send, " and reply.problem.is_definite", ""),
     "compaction keeps the oldest record": (cleaner._Keys.without_older, "reversed(", "("),
     "nobody takes over from a removed node": (Repair._check, "with_substitutes(each.head.copyset, host.members, epoch.placement.replication.n)", "each.head.copyset"),
 }  # fmt: skip

@@ -149,10 +149,10 @@ class MirrorReader:
         This ends where no copy has a valid entry: at the end of the longest copy if there is no damage.
         `stop` then describes the copy that has most. A copy that ends earlier is damaged too.
         """
-        lanes = {path: _Lane(file) for path, file in self._files.items()}
+        cursors = {path: _Cursor(file) for path, file in self._files.items()}
         offset = 0
         while True:
-            found = {path: lane.at(offset) for path, lane in lanes.items()}
+            found = {path: cursor.at(offset) for path, cursor in cursors.items()}
             whole = [data for data in found.values() if not isinstance(data, str)]
             if not whole:
                 break
@@ -174,7 +174,7 @@ class MirrorReader:
             offset += entry_size(len(best))
         longest = max(self._files.values(), key=lambda file: file.size())
         for _ in read_entries(longest, stop, start=offset, empties="damage"):
-            raise AssertionError("an entry that a lane did not see")
+            raise AssertionError("an entry that a cursor did not see")
 
     def _note(self, path: str, offset: int, reason: str) -> None:
         self.damaged += 1
@@ -182,7 +182,7 @@ class MirrorReader:
             self.damages.append(CopyDamage(path, offset, reason))
 
 
-class _Lane:
+class _Cursor:
     """One copy. Its entries are read at offsets that all copies decide together."""
 
     def __init__(self, file: ReadFile) -> None:

@@ -1,8 +1,8 @@
 """The producer without I/O: sends records to their partitions, in order and at most once.
 
-Each partition has a lane with up to five batches in flight. Records that come meanwhile gather to the next
-batch. After a failure, the lane sends all its batches again, and the sequencer recognises the duplicates.
-When a lane gives up, everything in it fails. So the log never has a record without those that waited before it.
+Each partition has a pipeline with up to five batches in flight. Records that come meanwhile gather to the next
+batch. After a failure, the pipeline sends all its batches again, and the sequencer recognises the duplicates.
+When a pipeline gives up, everything in it fails. So the log never has a record without those that waited before it.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ RECORD_OVERHEAD_BYTES: Final = BATCH_BYTES // RECORDS_MAX
 """It counts for each record and header. So `BATCH_BYTES` also limits the number of records."""
 SLOW_NS: Final = 50 * MS
 SHARE_BYTES_MIN: Final = 8 << 10
-"""While answers are slow, a lane divides its records among its five batches, down to this size. One large batch
+"""While answers are slow, a pipeline divides its records among its five batches, down to this size. One large batch
 would pass the sequencer's downlink, its uplink and the disks in turn, and leave two of them idle."""
 _SPACED_BYTES_MAX: Final = 64 << 10
 """With a distant quorum, smaller batches leave at even intervals. After five in a row, records would wait for a whole round trip."""
@@ -111,10 +111,10 @@ class LogWriter:
         """The ids of the partitions to which it has sent a batch. The owner may clear it."""
         self.written: dict[int, int] = {}
         """By partition id, the offset of the newest acknowledged batch. The owner may clear it."""
-        self._lanes: dict[int, _Lane] = {}
+        self._pipelines: dict[int, _Pipeline] = {}
         self._turns = count(producer)
         self._held: list[_Piece] | None = None
-        """After a split or a merge, new records wait here until the old lanes are empty."""
+        """After a split or a merge, new records wait here until the old pipelines are empty."""
         self._returned: list[_Piece] = []
         self.idle = Signal()
 
@@ -131,7 +131,7 @@ class LogWriter:
         ranges = sorted((x.low, n) for n, x in enumerate(self.log.partitions) if not x.closed)
         any_one = ranges[next(self._turns) % len(ranges)][1]
         if chunk.partition is not None or len(ranges) == 1:
-            self._lane(any_one if chunk.partition is None else chunk.partition).add(piece)
+            self._pipeline(any_one if chunk.partition is None else chunk.partition).add(piece)
             return
         lows, shares = [low for low, _ in ranges], dict[int, list[int]]()
         for place in piece.places:
@@ -139,12 +139,12 @@ class LogWriter:
             number = any_one if key is None else ranges[bisect_right(lows, crc32c(key)) - 1][1]
             shares.setdefault(number, []).append(place)
         for number, places in shares.items():
-            self._lane(number).add(_Piece(chunk, places))
+            self._pipeline(number).add(_Piece(chunk, places))
 
-    def _lane(self, number: int) -> _Lane:
-        if number not in self._lanes:
-            self._lanes[number] = _Lane(self, number)
-        return self._lanes[number]
+    def _pipeline(self, number: int) -> _Pipeline:
+        if number not in self._pipelines:
+            self._pipelines[number] = _Pipeline(self, number)
+        return self._pipelines[number]
 
     def take_back(self, pieces: list[_Piece], log: LogSpec) -> None:
         """Take the records of a partition that has ended. Its successors in `log` get them."""
@@ -157,8 +157,8 @@ class LogWriter:
 
     async def _route_again(self) -> None:
         def are_empty() -> bool:
-            closed = (x for n, x in self._lanes.items() if self.log.partitions[n].closed)
-            return not any(lane.is_busy for lane in closed)
+            closed = (x for n, x in self._pipelines.items() if self.log.partitions[n].closed)
+            return not any(pipeline.is_busy for pipeline in closed)
 
         await self.router.loop.until(are_empty, self.idle)
         pieces, self._returned, self._held = [*self._returned, *(self._held or ())], [], None
@@ -166,7 +166,7 @@ class LogWriter:
             self._route(piece)
 
 
-class _Lane:
+class _Pipeline:
     def __init__(self, writer: LogWriter, number: int) -> None:
         self.is_busy = False
         self._writer, self._router, self._loop = writer, writer.router, writer.router.loop
@@ -256,7 +256,7 @@ class _Lane:
         self._loop.sleep(time).then(lambda _: self._changed.fire())
 
     def _share_bytes(self) -> int:
-        """Return one batch's share of all records in the lane."""
+        """Return one batch's share of all records in the pipeline."""
         size = sum(len(batch.request.payload) for batch in self._batches)
         for chunk, places in self._waiting:
             if size >= BATCHES_KEPT * BATCH_BYTES:
@@ -308,7 +308,7 @@ class _Lane:
         batch.answer.then(answered)
 
     async def _react(self, failure: Failed) -> None:
-        """Decide what follows a failure of the oldest batch. Mostly the lane just tries again."""
+        """Decide what follows a failure of the oldest batch. Mostly the pipeline just tries again."""
         if failure.log is not None and failure.log.partitions[self._number].closed:
             left = self._empty()
             for piece, in_doubt in left:

@@ -135,7 +135,7 @@ class Host(Wrapper):
         verbs = {"rules": self._rules, "fault": self._fault, "tune": self._tune, "hand": self._hand}
         admin_fd = self._open_admin(verbs)
         network, streams, admin = self._network, self._streams, self._admin
-        admin.serve_ring(network.faulty.ring, self._life)
+        admin.serve_ring(network.faulty.message_trace, self._life)
         streams.watch(admin_fd, lambda _: None)
         self._rules({}, 0)
         gc.freeze()

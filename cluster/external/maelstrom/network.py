@@ -100,7 +100,7 @@ class Network:
             FaultRules(config.node, time.monotonic_ns), self._leave, can_send=self._can_send
         )
         self.faulty.slow_down(SLOW_LATENCY_MS * MS if config.slow else 0)
-        self.faulty.ring.frequent_ns *= max(1, len(config.voters) ** 2 // _LINKS_PER_STEP)
+        self.faulty.message_trace.frequent_ns *= max(1, len(config.voters) ** 2 // _LINKS_PER_STEP)
         self.card = EmulatedNic(config.node, time.monotonic_ns)
         self.card.follow(config.hardware)
         self.counts = counts_of(map_counts(config.data_dir.parent), config.node)
@@ -212,15 +212,19 @@ class Network:
         self.counts[PEERS] |= 1 << peer
         if self.inferred is not None:
             self.inferred.sent(peer, kind, bytes(message.body))
-        faulty, ring = self.faulty, self.faulty.ring
+        faulty, message_trace = self.faulty, self.faulty.message_trace
         if faulty.takes_all or peer in faulty.rules.links:
             me = NodeId(self._config.node)
             faulty.take(GuestMessage(_NO_GROUP, me, NodeId(peer), _NO_TERM, (line,), kind), (line,))
             return
         faulty.release()  # the messages of a fault that has just ended go first
-        number = ring.passed("sent", kind, peer, _fields(message)) if ring.watched else 0
+        number = (
+            message_trace.passed("sent", kind, peer, _fields(message))
+            if message_trace.watched
+            else 0
+        )
         if not self._put_stamped(peer, line):
-            ring.update(number, "lost", NO_ROUTE)
+            message_trace.update(number, "lost", NO_ROUTE)
 
     def _put_stamped(self, peer: int, line: bytes) -> bool:
         card, stream, now = self.card, self._peer(peer), time.monotonic_ns()
@@ -316,7 +320,9 @@ class Network:
         sent_ns, line = stamped.split(b" ", 1)
         self._count_in(line, "data")
         sender = int(line[line.rindex(b":") + 1 : -1]) % _SENDERS  # `id` is the last field
-        noted = _noted(line) if self.faulty.ring.watched else None  # cheaper for many at once
+        noted = (
+            _noted(line) if self.faulty.message_trace.watched else None
+        )  # cheaper for many at once
         arrive = partial(self._arrive, sender, line, noted)
         if b"+" in sent_ns:
             sent_ns, took_ns = sent_ns.split(b"+")
@@ -327,9 +333,9 @@ class Network:
         self, sender: int, line: bytes, noted: tuple[str, dict[str, object]] | None
     ) -> None:
         self._heard_ns[sender] = time.monotonic_ns()
-        if (ring := self.faulty.ring).watched:
+        if (message_trace := self.faulty.message_trace).watched:
             kind, fields = noted or _noted(line)
-            ring.passed("received", kind, sender, fields)
+            message_trace.passed("received", kind, sender, fields)
         if self.inferred is not None:
             self.inferred.received(sender, line)
         self._deliver(line, "peer")
@@ -370,11 +376,11 @@ class Network:
 
     def note(self, message: Envelope, head: Head) -> None:
         """Record a message that uses no link between two nodes, if somebody watches."""
-        if self.faulty.ring.watched:
+        if self.faulty.message_trace.watched:
             is_received = message.dest == self.name
             fields = {"from": message.src[:40]} if is_received else {"to": message.dest[:40]}
             fields["json"] = excerpt(bytes(message.body))
-            self.faulty.ring.did(head.kind, 0, fields, routine=True)
+            self.faulty.message_trace.did(head.kind, 0, fields, routine=True)
 
     def _count_in(self, line: bytes, lane: str) -> None:
         traffic = self._traffic[lane]

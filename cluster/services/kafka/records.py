@@ -66,7 +66,7 @@ _REFUSALS: Final = {
     Problem.BAD_REQUEST: errors.InvalidRecordError,
 }
 _GAPS: Final = (Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER)
-_LANES_MAX: Final = 4_096
+_PIPELINES_MAX: Final = 4_096
 """For each connection. A cluster has fewer partitions, but a client may name any."""
 
 
@@ -101,7 +101,7 @@ class _Attempt(NamedTuple):
     place: Later[Reply]
 
 
-class _Lane:
+class _Pipeline:
     """The batches of one connection for one partition."""
 
     def __init__(self) -> None:
@@ -131,7 +131,7 @@ class Records:
     def __init__(self, admin: Admin, topics: Topics, backlogs: Backlogs) -> None:
         self._admin, self._topics, self._backlogs = admin, topics, backlogs
         self._leaders = Leaders(admin.session, topics)
-        self._lanes: dict[tuple[str, int], _Lane] = {}
+        self._pipelines: dict[tuple[str, int], _Pipeline] = {}
         """By topic and partition. They belong to the thread of the session."""
 
     def begin(self, request: Any, error_code: int = 0) -> Future[Fields]:
@@ -204,18 +204,21 @@ class Records:
         response["responses"] = [{"name": x, "partition_responses": y} for x, y in topics.items()]
         return response | {EARLY: early}
 
-    def _lane(self, batch: _Batch) -> _Lane:
-        key, lanes = (batch.topic, batch.number), self._lanes
-        lane = lanes.pop(key, None) or _Lane()
-        while len(lanes) >= _LANES_MAX and lanes[oldest := next(iter(lanes))].ended.done:
-            del lanes[oldest]
-        lanes[key] = lane
-        return lane
+    def _pipeline(self, batch: _Batch) -> _Pipeline:
+        key, pipelines = (batch.topic, batch.number), self._pipelines
+        pipeline = pipelines.pop(key, None) or _Pipeline()
+        while (
+            len(pipelines) >= _PIPELINES_MAX
+            and pipelines[oldest := next(iter(pipelines))].ended.done
+        ):
+            del pipelines[oldest]
+        pipelines[key] = pipeline
+        return pipeline
 
     async def _finish(self, batch: _Batch, *, timeout: int, acks: int) -> Fields:
-        lane, work, ahead = self._lane(batch), batch.work, None
-        last_sent, last_ended = lane.sent, lane.ended
-        sent, ended = lane.sent, lane.ended = Later[None](), Later[None]()
+        pipeline, work, ahead = self._pipeline(batch), batch.work, None
+        last_sent, last_ended = pipeline.sent, pipeline.ended
+        sent, ended = pipeline.sent, pipeline.ended = Later[None](), Later[None]()
         await last_sent
         if isinstance(work, Append):
             try:
@@ -223,28 +226,28 @@ class Records:
                     work = await self._in_transaction(work)
                 await self._admit(batch, work, timeout, acks)
                 # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
-                if acks and work.origin.producer and lane.is_smooth:
-                    wait = timeout * (1 + len(lane.ahead))
-                    lane.ahead.append(ahead := self._attempt(work, batch.records, wait))
+                if acks and work.origin.producer and pipeline.is_smooth:
+                    wait = timeout * (1 + len(pipeline.ahead))
+                    pipeline.ahead.append(ahead := self._attempt(work, batch.records, wait))
                     sent.set(None)
                 await last_ended
                 partition = work.partition
                 if work.is_early:
                     work = await self._append_early(work, batch.records, timeout)
                 else:
-                    work = await self._append(lane, work, batch.records, timeout, ahead)
+                    work = await self._append(pipeline, work, batch.records, timeout, ahead)
                 if acks == -1 and batch.log is not None:
                     await self._leaders.replicated(batch.log, partition, timeout)
             except ClientError as error:
                 work = _refusal(error)
         await last_ended
-        code, lane.failure = work.get("error_code"), None
+        code, pipeline.failure = work.get("error_code"), None
         if code and batch.successor and issubclass(errors.for_code(code), errors.RetriableError):
-            lane.failure = _Failure(batch.successor, code)
+            pipeline.failure = _Failure(batch.successor, code)
         if ahead is not None:
-            lane.ahead.remove(ahead)
+            pipeline.ahead.remove(ahead)
         # A new batch must not overtake those that went ahead in vain, and wait for their next attempt.
-        lane.is_smooth = not code and (lane.is_smooth or not lane.ahead)
+        pipeline.is_smooth = not code and (pipeline.is_smooth or not pipeline.ahead)
         sent.set(None)
         ended.set(None)
         return work
@@ -288,19 +291,24 @@ class Records:
         )
 
     async def _append(
-        self, lane: _Lane, request: Append, records: int, timeout: int, ahead: _Attempt | None
+        self,
+        pipeline: _Pipeline,
+        request: Append,
+        records: int,
+        timeout: int,
+        ahead: _Attempt | None,
     ) -> Fields:
-        """Store the oldest batch of a lane. `ahead` is its first attempt, if that is under way."""
+        """Store the oldest batch of a pipeline. `ahead` is its first attempt, if that is under way."""
         router, has_id = self._admin.session.router, bool(request.origin.producer)
         loop, partition, in_doubt, pause = router.loop, request.partition, False, MS
         # A batch that comes a second time without its predecessor is a real gap.
-        missing = lane.failure
+        missing = pipeline.failure
         if missing and missing.successor != replace(request.origin, transaction=0):
             missing = None
         request, deadline = replace(request, is_next=not missing), loop.now + timeout
         attempt = ahead or self._attempt(request, records, timeout)
         while isinstance(reply := await attempt.appended, Failed):
-            lane.is_smooth = False
+            pipeline.is_smooth = False
             if not (in_doubt or reply.problem.is_definite):
                 in_doubt = True
                 request = replace(request, tried_from=router.reached.get(partition, 0))

@@ -6,7 +6,7 @@ import struct
 
 import pytest
 
-from cluster.client import lane as client_lane
+from cluster.client import pipeline as client_pipeline
 from cluster.client.types import (
     LINEARIZABLE,
     ClientConfig,
@@ -137,7 +137,7 @@ def test_acked_below_follows_the_oldest_unanswered_request():
 
 
 def test_a_stuck_request_holds_back_others_before_the_replicas_forget_it(monkeypatch):
-    monkeypatch.setattr(client_lane, "REPLIES_PER_SESSION_MAX", 8)
+    monkeypatch.setattr(client_pipeline, "REPLIES_PER_SESSION_MAX", 8)
     s = script(request_operations=2)
     s.machine = KeyValueMachine(SessionBounds(replies_per_session=8))
     s.open()
@@ -289,7 +289,7 @@ def test_a_leader_that_is_slow_but_steady_is_sent_no_copies_once_its_pace_is_kno
 def test_a_request_is_due_only_when_the_one_before_it_is_answered():
     # Four requests wait at once: the last is answered after 800 ms, 200 ms after the one before.
     s = opened(requests_in_flight=4, request_operations=1, request_timeout_ns=250 * MS)
-    s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE]._windows[False].pace.service_ns = MS
+    s.core._pipelines[GroupId(0), NodeId(0), LINEARIZABLE]._windows[False].pace.service_ns = MS
     assert copies_sent_to_a_steady_leader(s, service_ns=200 * MS, writes=4) == 0
 
 
@@ -305,9 +305,9 @@ def test_reads_do_not_teach_how_long_writes_take():
         s.now += 24 * MS
         assert s.poll() == []
         assert len(s.ok(write)) == 1
-    lane = s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE]
-    assert lane._windows[False].pace.service_ns > 90 * MS
-    assert lane._windows[True].pace.service_ns < 10 * MS
+    pipeline = s.core._pipelines[GroupId(0), NodeId(0), LINEARIZABLE]
+    assert pipeline._windows[False].pace.service_ns > 90 * MS
+    assert pipeline._windows[True].pace.service_ns < 10 * MS
 
 
 def test_after_a_lost_connection_the_next_node_is_asked_at_once():
@@ -359,7 +359,7 @@ def test_the_successor_of_a_dead_leader_is_found_soon_after_its_election(elected
     while (sent := s.poll_one()).node != successor or s.now < elected:
         hint = successor if s.now >= elected and sent.node != 1 else 0
         s.refuse(sent, Status.NOT_LEADER, leader=hint, term=2)
-        s.now = s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE].route.resume_at
+        s.now = s.core._pipelines[GroupId(0), NodeId(0), LINEARIZABLE].route.resume_at
     assert (s.now - elected) // MS <= 2 + elected_ms // 2
 
 
@@ -422,7 +422,7 @@ def test_two_nodes_that_name_each_other_make_no_busy_loop():
     for _ in range(30):
         sent = s.poll_one()
         s.refuse(sent, Status.NOT_LEADER, leader=3 - sent.node)
-        if not (s.core._lanes[GroupId(0), NodeId(0), LINEARIZABLE].route.resume_at <= s.now):
+        if not (s.core._pipelines[GroupId(0), NodeId(0), LINEARIZABLE].route.resume_at <= s.now):
             assert s.poll() == []
             s.sleep()
     assert s.now - started > SECOND

@@ -143,7 +143,7 @@ def test_a_client_forgets_the_ages_that_earlier_reads_allowed():
         s.read(Get(b"k"), mode=stale(age_ms / 1000))
         s.answer(s.poll_one(), [[1, None]])
         s.poll()
-    assert len(s.core._lanes) <= 1_024
+    assert len(s.core._pipelines) <= 1_024
 
 
 def test_follower_reads_leave_the_leader_once_and_stay_with_the_node_that_answers():

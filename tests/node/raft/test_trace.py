@@ -1,4 +1,4 @@
-"""The reasons that the core gives for its decisions, as they reach the ring."""
+"""The reasons that the core gives for its decisions, as they reach the message trace."""
 
 import pytest
 
@@ -10,15 +10,15 @@ from tests.node.raft.lone import make_node
 
 
 def notes_after(*messages, **state):
-    node, ring = make_node(**state), MessageTrace(lambda: 0)
-    node.core.remark_in(ring.remarks)
+    node, message_trace = make_node(**state), MessageTrace(lambda: 0)
+    node.core.remark_in(message_trace.remarks)
     for message in messages:
         node.core.step(message, START)
     ready = node.core.ready(START)
-    ring.take_remarks()
+    message_trace.take_remarks()
     for message in (*ready.send_now, *ready.send_after_sync):
-        ring.sent(message)
-    return ring.take_all()
+        message_trace.sent(message)
+    return message_trace.take_all()
 
 
 @pytest.mark.parametrize(
@@ -59,27 +59,27 @@ def test_discarded_entries_are_counted_by_term():
 
 def test_frequent_messages_are_noted_only_during_a_lease():
     now = [0]
-    ring = MessageTrace(lambda: now[0])
+    message_trace = MessageTrace(lambda: now[0])
     messages = [heartbeat((1, 2), 1), ack((1, 2), 1, 1), refusal((1, 2), 1, 1), vote((1, 2), 1)]
-    assert list(ring.chosen(messages)) == messages[2:]
-    ring.watch(10)
-    assert list(ring.chosen(messages)) == messages
+    assert list(message_trace.chosen(messages)) == messages[2:]
+    message_trace.watch(10)
+    assert list(message_trace.chosen(messages)) == messages
     now[0] = 10
-    ring.report(1, lambda _: True)
-    assert [bool(ring.sent(message)) for message in messages] == [False, False, True, True]
+    message_trace.report(1, lambda _: True)
+    assert [bool(message_trace.sent(message)) for message in messages] == [False, False, True, True]
 
 
 def test_a_full_ring_prefers_rare_messages_and_counts_the_rest():
-    ring = MessageTrace(lambda: 0)
-    ring.watch(10)
+    message_trace = MessageTrace(lambda: 0)
+    message_trace.watch(10)
     for _ in range(FREQUENT_MAX + 7):
-        ring.sent(heartbeat((1, 2), 1))
+        message_trace.sent(heartbeat((1, 2), 1))
     for _ in range(NOTES_MAX):
-        ring.sent(vote((1, 2), 1))
-    assert not ring.report(1, lambda _: False)
+        message_trace.sent(vote((1, 2), 1))
+    assert not message_trace.report(1, lambda _: False)
     reports = []
-    while ring.next_ns != FOREVER:
-        ring.report(1, lambda report: reports.append(report.notes) is None)
+    while message_trace.next_ns != FOREVER:
+        message_trace.report(1, lambda report: reports.append(report.notes) is None)
     assert max(map(len, reports)) == BATCH_MAX
     notes = [note for report in reports for note in report]
     votes = sum(note.kind == "Vote" for note in notes)

@@ -91,9 +91,9 @@ def test_a_leader_awaits_its_disk_once_a_follower_has_answered(three):
 
 
 def test_a_leader_awaits_its_disk_while_somebody_watches_its_messages(three):
-    ring = MessageTrace(three[1].clock.now_ns)
-    ring.watch_always(always=True)
-    three[1].multi.note_in(ring)
+    message_trace = MessageTrace(three[1].clock.now_ns)
+    message_trace.watch_always(always=True)
+    three[1].multi.note_in(message_trace)
     put_under_way(three)
     assert three[1].multi.awaits_disk
 

@@ -231,9 +231,9 @@ class GuestNode:
         """Most steps move the deadline back. The earlier event then stays, and sets the next one."""
         if self._wake_ns < FOREVER and (due_ns := self._clock.when(self._wake_ns)) < self._timer_ns:
             self._timer_ns = max(due_ns, self._heap.now)
-            self._heap.at(self._timer_ns, self._ring)
+            self._heap.at(self._timer_ns, self._message_trace)
 
-    def _ring(self) -> None:
+    def _message_trace(self) -> None:
         if self._heap.now == self._timer_ns:
             self._timer_ns = FOREVER
             if self._wake_ns > self._clock.now:

@@ -1,6 +1,6 @@
 """A world that keeps the record of its messages. It draws no random number, so a seed runs as without it.
 
-Each node has one ring for all its lives, which is emptied at once. So a simulated record has no gaps. A message
+Each node has one message trace for all its lives, which is emptied at once. So a simulated record has no gaps. A message
 counts as having left when it reaches its receiver's socket, because only then is its fate certain.
 """
 
@@ -33,9 +33,9 @@ class NotingWorld(World):
         self.network.on_fault = self.frame_hit
 
     def _new_ring(self) -> MessageTrace:
-        ring = MessageTrace(lambda: self.heap.now)
-        ring.watch_always(always=self._watched)
-        return ring
+        message_trace = MessageTrace(lambda: self.heap.now)
+        message_trace.watch_always(always=self._watched)
+        return message_trace
 
     def started(self, node: SimNode) -> None:
         """See `NodeWorld`."""

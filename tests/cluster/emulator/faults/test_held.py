@@ -28,7 +28,7 @@ def test_held_messages_leave_only_by_hand_and_the_rest_in_order_at_the_release()
     assert wire.left == [(9, 2)]
     wire.links.replace([])
     assert [frame for _, frame in wire.left] == [2, 0, 3, 2]
-    states = [note.state for note in wire.links.ring.take_all() if note.number == second]
+    states = [note.state for note in wire.links.message_trace.take_all() if note.number == second]
     assert (states, wire.rules.strikes) == (["held", "dropped"], {1: 5})
 
 
@@ -52,7 +52,7 @@ def test_the_number_of_held_messages_is_bounded():
     wire = Wire("net hold all")
     wire.send(HELD_MAX + 1, HELD_MAX + 1)
     assert len(numbers(wire)) == HELD_MAX
-    assert wire.links.ring.take_all()[-1].state == "dropped"
+    assert wire.links.message_trace.take_all()[-1].state == "dropped"
     assert "too many" in wire.links.by_hand("copy", numbers(wire)[0])
 
 
@@ -109,7 +109,7 @@ def test_the_record_names_a_hold_only_while_it_holds_the_message(line, fate):
     wire, log = Wire("net hold all", line), MessageLog({1: "hold", 2: "other"}.__getitem__)
 
     def fates():
-        log.take(1, Report(1, 0, wire.links.ring.take_all()))
+        log.take(1, Report(1, 0, wire.links.message_trace.take_all()))
         return [record.fate_text for record in log.since(0)[0]]
 
     wire.send(1, 1)

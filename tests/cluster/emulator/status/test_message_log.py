@@ -35,12 +35,12 @@ def told(log, node, until_ms, *notes, life=1):
 def test_every_type_of_message_has_words_and_is_rare_for_both_node_and_reader(kind, number):
     empty = {"batches": (), "parts": (), "content": b""}
     message = kind(**{field.name: empty.get(field.name, number) for field in fields(kind)})
-    ring = MessageTrace(lambda: 0)
-    is_rare = bool(ring.sent(message))
-    assert bool(ring.chosen([message])) == is_rare
-    ring.watch(10)
-    ring.sent(message)
-    record = told(MessageLog(), 1, 1, ring.take_all()[-1])[0]
+    message_trace = MessageTrace(lambda: 0)
+    is_rare = bool(message_trace.sent(message))
+    assert bool(message_trace.chosen([message])) == is_rare
+    message_trace.watch(10)
+    message_trace.sent(message)
+    record = told(MessageLog(), 1, 1, message_trace.take_all()[-1])[0]
     assert (record.kind, not record.family) == (kind.__name__, is_rare)
 
 

@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 from msgspec import structs
 
-from cluster.client.lane import Lane
+from cluster.client.pipeline import Lane
 from cluster.client.types import DefiniteError, GetResult
 from cluster.testing.check import judge as judges_of_models
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of, run_seed

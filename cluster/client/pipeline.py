@@ -74,7 +74,7 @@ _TRY_ELSEWHERE: Final = frozenset((Status.NOT_LEADER, Status.LEAD_LOST, Status.R
 _by_age: Final = attrgetter("number")
 
 
-class Lane:
+class Pipeline:
     """The requests of one group: writes and linearizable reads, or the reads of another `mode`.
 
     With `pinned`, only that node may answer. Then a write fails as soon as the node cannot take it.
@@ -98,7 +98,7 @@ class Lane:
 
     def __init__(
         self,
-        shared: Shared[Lane],
+        shared: Shared[Pipeline],
         group: GroupId,
         pinned: NodeId = NO_NODE,
         mode: ReadMode = LINEARIZABLE,
