@@ -31,8 +31,6 @@ from wal.errors import FrameError, OtherFormatError
 
 Buffer = bytes | bytearray | memoryview  # as in `wal.frame`, which would load the checksums
 
-CODEC_MASK: Final = 0x0F
-"""The bits of a header's flags that name the codec. All others are 0."""
 
 BODY_BYTES_MIN: Final = 256
 """A shorter body is stored uncompressed, because the saving would be smaller than a frame's header."""

@@ -227,18 +227,6 @@ def scaled(value: float | None, width: int) -> str:
     return "#" * width
 
 
-def scaled_bytes(value: float | None) -> str:
-    """Format bytes with a unit, in at most five characters."""
-    if value is None:
-        return UNKNOWN
-    for size, unit in ((1 << 30, "G"), (1 << 20, "M"), (1 << 10, "k")):
-        if value >= size:
-            return (
-                f"{value / size:.1f}{unit}" if value < size * 100 else f"{value / size:.0f}{unit}"
-            )
-    return f"{value:.0f}B"
-
-
 def _in_thousands(value: float) -> tuple[str, str]:
     """Return at most three characters of a number, and the decimal prefix that goes with them."""
     prefix = 0

@@ -8,7 +8,6 @@ import os
 import signal
 import termios
 import time
-from collections.abc import Callable
 from typing import Final
 
 from textual import events
@@ -44,16 +43,13 @@ class DeckApp(StyledApp[int]):
     CSS = deck_screen.CSS + modals.CSS
     AUTO_FOCUS = None
 
-    def __init__(
-        self, controller: Controller, look: Look, on_close: Callable[[], None] | None = None
-    ) -> None:
+    def __init__(self, controller: Controller, look: Look) -> None:
         super().__init__(look)
         self.controller = controller
         self._ticks = 0
         self._is_paint_due = False
         self._dialog: Dialog | None = None
         """The dialog that is on the screen."""
-        self._on_close = on_close
 
     # ---- life ------------------------------------------------------------------------------
 
@@ -93,8 +89,6 @@ class DeckApp(StyledApp[int]):
     def on_unmount(self) -> None:
         """Stop reading."""
         self.controller.stop_reading()
-        if self._on_close is not None:
-            self._on_close()
 
     # ---- time and keys ---------------------------------------------------------------------
 

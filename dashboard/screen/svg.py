@@ -44,11 +44,6 @@ def self_contained(svg: str) -> str:
     )
 
 
-def svg_of(rows: Sequence[Row], theme: str, title: str) -> str:
-    """Return a whole screen in a window with a title."""
-    return animation_of([rows], theme, title, hz=1)
-
-
 def animation_of(screens: Sequence[Sequence[Row]], theme: str, title: str, *, hz: float) -> str:
     """Return a window that shows `hz` of these screens in a second, and then begins again."""
     numbers = {row: n for n, row in enumerate(dict.fromkeys(x for rows in screens for x in rows))}

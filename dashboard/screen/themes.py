@@ -74,8 +74,3 @@ def style_of(theme: str, name: str) -> Style:
     for part in name.split():
         found += Style.parse(table.get(part, ""))
     return found
-
-
-def names_of(theme: str) -> frozenset[str]:
-    """Return the names a theme knows."""
-    return frozenset(_TABLES[theme])

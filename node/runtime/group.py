@@ -149,7 +149,6 @@ class GroupRuntime:
         self.core, self.policy = core, Policy(core)
         self.machine = machine
         self.applied = self.policy.applied = core.log.start.index
-        self.batches_proposed = 0
         self.entries_applied = 0
         self.entries_acked = 0
         self.bytes_applied = 0
@@ -394,7 +393,6 @@ class GroupRuntime:
         base = Index(core.log.last_index + 1)
         time_ms = self._leader_time_ms(now)
         core.propose(build_batch((self._group, core.term, base), time_ms, parts, self.compression))
-        self.batches_proposed += 1
         return base
 
     def _refusal(self, request: WriteRequest) -> Status | None:

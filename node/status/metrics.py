@@ -8,7 +8,7 @@ on the wire, frozen dataclasses on both sides of it. A test holds the two to eac
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, fields
 from operator import attrgetter
 from typing import Any, Final, Literal
@@ -191,14 +191,6 @@ CATALOGUE: Final[tuple[MetricSpec, ...]] = (
     MetricSpec("write_requests_total", "counter", "Write requests that the node has answered as the leader of a Raft group.", "writes", "requests"),
     MetricSpec("write_batches_total", "counter", "Raft batches that had those requests.", "writes", "batches"),
 )  # fmt: skip
-
-BY_NAME: Final[Mapping[str, MetricSpec]] = {spec.name: spec for spec in CATALOGUE}
-
-
-def metric(name: str) -> MetricSpec:
-    """Return a declared metric. An unknown name is a programming error (AssertionError)."""
-    assert name in BY_NAME, f"metric {name!r} is not in CATALOGUE"
-    return BY_NAME[name]
 
 
 @dataclass(frozen=True, slots=True)
@@ -577,41 +569,3 @@ def _parts(snapshot: NodeSnapshot, section: Section) -> Iterator[tuple[dict[str,
                 continue
             for peer in group.peers:
                 yield labels | {"peer": f"n{peer.node}"}, peer
-
-
-class Counters:
-    """Counters of one process by declared name. Main thread only.
-
-    Metrics with the label `lane` need that argument, and all others must not have it. A wrong call is a
-    programming error.
-    """
-
-    __slots__ = ("_values",)
-
-    def __init__(self) -> None:
-        self._values: dict[tuple[str, str], int] = {}
-
-    def add(self, name: str, amount: int = 1, *, lane: str = "") -> None:
-        """Add to a counter."""
-        key = (name, lane)
-        if key not in self._values:
-            spec = metric(name)
-            assert spec.kind == "counter", f"{name} is a {spec.kind}"
-            assert ("lane" in spec.labels) == bool(lane), f"{name}: lane {lane!r}"
-            self._values[key] = 0
-        self._values[key] += amount
-
-    def value(self, name: str, *, lane: str = "") -> int:
-        """Return a counter's value; 0 if it was never used."""
-        assert metric(name)
-        return self._values.get((name, lane), 0)
-
-    def traffic(self, lanes: tuple[str, ...]) -> TrafficSnapshot:
-        """Return the traffic part of a snapshot."""
-        own = {s.field: self.value(s.name) for s in CATALOGUE if s.section == "traffic"}
-        specs = [spec for spec in CATALOGUE if spec.section == "lane"]
-        parts = tuple(
-            LaneSnapshot(lane, **{s.field: self.value(s.name, lane=lane) for s in specs})
-            for lane in lanes
-        )
-        return TrafficSnapshot(lanes=parts, **own)

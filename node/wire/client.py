@@ -172,11 +172,6 @@ class WriteRequest(msgspec.Struct, frozen=True):
     client: bytes = b""
 
     @property
-    def lengths(self) -> Buffer:
-        """The length vector."""
-        return memoryview(self.body)[: 4 * self.count]
-
-    @property
     def entries(self) -> Buffer:
         """The entries end to end."""
         return memoryview(self.body)[4 * self.count :]

@@ -17,7 +17,7 @@ What was written is read back and compared by SHA-256 with what was meant, befor
 from __future__ import annotations
 
 import hashlib
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any, Final, Literal
 
@@ -25,7 +25,7 @@ from wal.arguments import as_path, as_paths
 from wal.compression import codec_of, decompress
 from wal.cwal.format import CwalEntry, CwalError, CwalStop, LeftoverError, entry_size
 from wal.cwal.reader import MirrorReader, read_file
-from wal.cwal.writer import CwalOptions, CwalWriter
+from wal.cwal.writer import CwalOptions, CwalWriter, directory_of
 from wal.errors import FrameError
 from wal.filesystem import Buffer, Filesystem, ReadFilesystem
 from wal.frame import (
@@ -170,7 +170,7 @@ def to_cwal(fs: Filesystem, directory: str, target: str, group: int | None = Non
         writer.abort()
     _check_copy(fs, partial, tally)
     fs.rename(partial, target)
-    fs.sync_dir(_parent(target))
+    fs.sync_dir(directory_of(target))
     return Conversion(shape, tally.entries, tally.bytes, tally.sha256)
 
 
@@ -208,24 +208,23 @@ def from_cwal(
     target: str,
     *,
     salvage: bool = False,
-    progress: Callable[[int], None] | None = None,
 ) -> Conversion:
     """Write the log that a CWal file, or its copies, contain into a new directory.
 
     A damaged or incomplete file is refused (CwalError). With `salvage`, everything before the damage is
-    used. `progress` gets the number of bytes read so far. Raises OSError.
+    used. Raises OSError.
     """
     paths, target = as_paths(paths), as_path("target", target)
     _check_free(fs, target)
     stop, tally = CwalStop(), _Tally()
-    with _Source(fs, paths, progress) as source:
+    with _Source(fs, paths) as source:
         first = next(source.entries(CwalStop()), None)
     identity = None if first is None else _identity_in(first.data)
     shape: LogContent = "entries" if identity is None else "records"
     if not salvage:
         _check_whole(fs, paths)
     partial = _partial(fs, target)
-    with _Source(fs, paths, progress) as source:
+    with _Source(fs, paths) as source:
         items = tally.watch((entry.data,) for entry in source.entries(stop))
         datas = (pieces[0] for pieces in items)
         if identity is None:
@@ -239,7 +238,7 @@ def from_cwal(
     if not (salvage and shape == "records"):
         _check_log(fs, partial, shape, tally)
     fs.rename(partial, target)
-    fs.sync_dir(_parent(target))
+    fs.sync_dir(directory_of(target))
     left_out = f"{stop.rest} bytes from byte {stop.offset}: {stop.reason}" if stop.reason else ""
     return Conversion(shape, tally.entries, tally.bytes, tally.sha256, left_out, damaged)
 
@@ -247,12 +246,9 @@ def from_cwal(
 class _Source:
     """A CWal file, or several copies of one. With a single file, empty entries are accepted."""
 
-    def __init__(
-        self, fs: ReadFilesystem, paths: Sequence[str], progress: Callable[[int], None] | None
-    ) -> None:
+    def __init__(self, fs: ReadFilesystem, paths: Sequence[str]) -> None:
         self._fs = fs
         self._paths = paths
-        self._progress = progress
         self._mirror = MirrorReader(fs, paths) if len(paths) > 1 else None
 
     def __enter__(self) -> _Source:
@@ -269,10 +265,7 @@ class _Source:
     def entries(self, stop: CwalStop) -> Iterator[CwalEntry]:
         mirror = self._mirror
         found = mirror.entries(stop) if mirror else read_file(self._fs, self._paths[0], stop)
-        for entry in found:
-            if self._progress is not None:
-                self._progress(entry.offset)
-            yield entry
+        yield from found
         if mirror is not None and mirror.differing:
             first = mirror.differing[0]
             raise CwalError(
@@ -284,7 +277,7 @@ class _Source:
 def _check_whole(fs: ReadFilesystem, paths: Sequence[str]) -> None:
     """Raise CwalError if a file is damaged, before anything is written."""
     stop = CwalStop()
-    with _Source(fs, paths, None) as source:
+    with _Source(fs, paths) as source:
         for _ in source.entries(stop):
             pass
     if stop.damaged:
@@ -389,8 +382,3 @@ def _partial(fs: ReadFilesystem, target: str) -> str:
             f"{partial}: left by a conversion that was interrupted; remove it first"
         )
     return partial
-
-
-def _parent(path: str) -> str:
-    head, _, _ = path.rpartition("/")
-    return head or ("/" if path.startswith("/") else ".")

@@ -85,11 +85,6 @@ class CwalStop:
 BLANK: Final = "only zeros up to the end of the file"
 
 
-def checksum(data: Buffer) -> int:
-    """Return the CRC-32 that CWal stores for an entry's data."""
-    return zlib.crc32(data)
-
-
 def encode_entry(data: Buffer) -> tuple[bytes, Buffer, bytes]:
     """Return the three pieces of an entry as they are in the file. `bytes` are not copied."""
     data = data if type(data) is bytes else as_stable("data", data)

@@ -103,7 +103,7 @@ class CwalWriter:
         try:
             for path in paths:
                 self._files[path] = fs.open(path, create=path in fresh)
-            for directory in sorted({_directory_of(path) for path in fresh}):
+            for directory in sorted({directory_of(path) for path in fresh}):
                 fs.sync_dir(directory)
             if not self._options.overwrite_every:
                 self._clean_ends()
@@ -248,7 +248,8 @@ class CwalWriter:
         self._files.clear()
 
 
-def _directory_of(path: str) -> str:
+def directory_of(path: str) -> str:
+    """Return the directory that contains a file."""
     head, _, _ = path.rpartition("/")
     return head or ("/" if path.startswith("/") else ".")
 

@@ -26,8 +26,6 @@ from cluster.bench.kubernetes.server import UNANSWERED, ApiServer
 from cluster.common.closing import Closing
 
 OBJECTS: Final = "/api/v1/namespaces/default/configmaps"
-KEY_PREFIX: Final = b"/registry/configmaps/default/"
-"""Where kube-apiserver stores these objects."""
 DATA_BYTES: Final = 4_096
 WRITERS: Final = 4
 WRITE_TIMEOUT_S: Final = 2

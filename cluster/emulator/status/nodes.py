@@ -18,7 +18,6 @@ FRESH_MS: Final = 2_000
 """A status older than this proves nothing: twice the slowest interval, which is 1 s."""
 SILENT_MS: Final = 1_000
 """If a peer has not heard a running node for this time, the node is cut off from it."""
-LOG_LINES_MAX: Final = 20
 
 
 @dataclass(frozen=True, slots=True)

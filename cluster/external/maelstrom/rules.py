@@ -224,11 +224,6 @@ class Rules:
         self._is_log_lost = False
         """Raft promises nothing about entries once a node has returned without its log."""
 
-    @property
-    def has_changed_voters(self) -> bool:
-        """Whether the statuses have named more than one set of voters."""
-        return len(self.electorates) > 1
-
     def take(self, claim: Claim) -> None:
         """Check one status, and add to `breaches`."""
         if (term := self._terms.get(claim.term)) is None:

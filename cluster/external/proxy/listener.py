@@ -23,7 +23,7 @@ import socket
 import struct
 import threading
 from collections import deque
-from collections.abc import Awaitable, Callable
+from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, Final
 
@@ -51,13 +51,6 @@ _TURNS_PER_S: Final = 200
 _SLOWING: Final = ("hang", "delay", "bandwidth")
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 """With this, closing a socket sends RST."""
-
-StreamHandler = Callable[[asyncio.StreamReader, asyncio.StreamWriter], Awaitable[None]]
-
-
-def streams(handler: StreamHandler, limit: int = MIB) -> Callable[[], asyncio.Protocol]:
-    """Return a protocol factory that runs a handler, as `asyncio.start_server` does."""
-    return lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(limit), handler)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True, eq=False)

@@ -25,7 +25,7 @@ import tarfile
 import time
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, suppress
-from dataclasses import dataclass, field
+from dataclasses import dataclass
 from functools import cached_property, partial
 from itertools import chain, count
 from pathlib import Path
@@ -74,8 +74,6 @@ class GroupState:
     group: int
     place: LogStart
     chunks: Iterator[bytes]
-    source: Source | None = field(default=None, kw_only=True, compare=False)
-    """Has the records and the archive that these keys refer to."""
 
 
 class Source(Protocol):
@@ -253,7 +251,7 @@ class Backup:
                 header, loaded = open_snapshot(self._open(member), member.name)
                 if (header.group, header.owner.cluster_id.hex()) != (group, self.spec.cluster_id):
                     raise self._damaged(f"{member.name} is not a snapshot of group {group}")
-            yield GroupState(group, loaded.place, self._checked(loaded.chunks), source=self)
+            yield GroupState(group, loaded.place, self._checked(loaded.chunks))
 
     def _checked(self, chunks: Iterator[bytes]) -> Iterator[bytes]:
         with self._errors():

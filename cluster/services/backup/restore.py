@@ -17,13 +17,11 @@ The directory is made beside its place, as `.NAME.PID.tmp`, and renamed when it 
 
 from __future__ import annotations
 
-import logging
 import secrets
 import shutil
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
-from itertools import chain
 from pathlib import Path
 
 from cluster.common.exits import UnfitEnvironmentError, UsageError
@@ -99,16 +97,15 @@ def losses_of(source: Source, spec: ClusterSpec) -> list[Loss]:
 
 
 def restore_cluster(source: Source, spec: ClusterSpec, *, show: Show = show_nothing) -> None:
-    """Create the data directory of a new cluster with all data of `source`. See `create_cluster`."""
-    _restore(source, source.states(), spec, show)
+    """Create the data directory of a new cluster with all data of `source`.
 
-
-def _restore(source: Source, states: Iterable[GroupState], spec: ClusterSpec, show: Show) -> None:
+    The directory must not exist, or be empty. After an error, nothing is left.
+    """
     show("writing the keys")
     with _new_directory(spec) as directory:
         own, logs = source.own, source.logs
         adapted = Adaptation(source.spec, spec, own, logs)
-        for state in states:
+        for state in source.states():
             chunks = own.changed(state.chunks, {} if state.group else adapted.changes)
             _write_group(spec, directory, replace(state, chunks=chunks))
         for state in adapted.partition_groups():
@@ -130,25 +127,6 @@ def _write_archive(directory: Path, logs: Logs) -> None:
             file.flush()
             sync(file.fileno())
     sync_path(directory)
-
-
-def create_cluster(spec: ClusterSpec, states: Iterable[GroupState]) -> None:
-    """Create the data directory of a new cluster. It must not exist, or be empty.
-
-    The states of a `Source` bring its records and archive along, and what is not kept is logged as a warning.
-    After an error, nothing is left.
-    """
-    states = iter(states)
-    first = next(states, None)
-    states = chain([first] if first else [], states)
-    if first and first.source:
-        _restore(first.source, states, spec, show_nothing)
-        for loss in losses_of(first.source, spec):
-            logging.getLogger(__name__).warning("not kept: %s", loss.text)
-        return
-    with _new_directory(spec) as directory:
-        for state in states:
-            _write_group(spec, directory, state)
 
 
 @contextmanager

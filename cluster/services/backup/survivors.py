@@ -296,7 +296,7 @@ class LostCluster(Closing):
                 with self._engine(group) as disk:
                     assert survivor.log is not None
                     machine = self._raft(survivor.node, survivor.log).machine(group, disk)
-                    yield GroupState(group, end, chunks_of(machine.freeze()), source=self)
+                    yield GroupState(group, end, chunks_of(machine.freeze()))
 
     @contextmanager
     def _engine(self, group: int) -> Iterator[EngineDirectory | None]:

@@ -95,11 +95,6 @@ class Backlogs:
         """Note an attempt to store any other batch."""
         self._of(request.partition).track(request, records, outcome)
 
-    def note_end(self, partition: int, end: int) -> None:
-        """Take the offset behind a stored batch that was not given to `track`."""
-        backlog = self._of(partition)
-        backlog.end = max(backlog.end, end)
-
     def end(self, partition: int) -> int:
         """Return the offset behind the acknowledged records, or 0. Any thread may call it."""
         backlog = self._backlogs.get(partition)

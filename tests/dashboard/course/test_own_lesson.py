@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.common.exits import CommandError, Exit
-from cluster.testing.chaos.plan.plan import spec_of
+from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.scenario import files as scenario
 from cluster.testing.chaos.scenario.script import ScenarioCluster
 from dashboard.cli.learn.lesson_commands import check_commands
@@ -48,7 +48,7 @@ def test_one_table_gives_a_lesson_and_a_scenario_the_same_cluster(keys, timers, 
     )
     lesson = load(written(tmp_path, LESSON + table))
     test = scenario.load(written(tmp_path, f'title = "T"\n{table}'))
-    for spec in (lesson.cluster.spec("a", tmp_path), spec_of(test, 1, tmp_path)):
+    for spec in (lesson.cluster.spec("a", tmp_path), Plan(scenario=test).spec(1, tmp_path)):
         assert (spec.groups, spec.wal.segment_bytes, spec.power_loss) == (2, 2 << 20, True)
         assert spec.timers == timers
     assert "writer = false is ignored" in test.changes

@@ -15,23 +15,17 @@ from dashboard.presenter.pages.cluster.page import cluster_rows
 from dashboard.presenter.pages.links import link_cell
 from dashboard.presenter.parts.nodes import node_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
-from dashboard.presenter.text import (
-    clip,
-    count,
-    decimal,
-    duration,
-    fit,
-    plain,
-    scaled,
-    scaled_bytes,
-    width_of,
-)
+from dashboard.presenter.text import clip, count, decimal, duration, fit, plain, scaled, width_of
 from dashboard.presenter.view import PAGES, Size, Slide, View
-from dashboard.screen.themes import names_of, style_of
+from dashboard.screen.themes import _TABLES, style_of
 from node.status.metrics import LinkSnapshot, MapSnapshot
 from tests.dashboard.presenter.page_data import BESIDE
 from tests.dashboard.scenes import SCENES, frames_of, parts_of, picture_of, view_of
 from tests.dashboard.scenes import frame_of as make_frame
+
+
+def names_of(theme):
+    return frozenset(_TABLES[theme])
 
 
 @pytest.mark.long(1, core=True)
@@ -128,7 +122,7 @@ def test_the_tile_and_the_table_tell_one_commit_index_whatever_the_history_kept(
 
 
 def test_numbers_never_lose_digits_silently():
-    assert count(None) == decimal(None) == scaled(None, 5) == scaled_bytes(None) == UNKNOWN
+    assert count(None) == decimal(None) == scaled(None, 5) == UNKNOWN
     for value in (0, 7, 999, 1000, 12_345, 999_999, 1_234_567, 987_654_321, 5_000_000_000):
         for width in (4, 5, 6, 7, 9):
             text = scaled(value, width)
@@ -140,7 +134,6 @@ def test_numbers_never_lose_digits_silently():
     assert duration(4_100) == "4.1 s"
     assert duration(252_000) == "4:12"
     assert duration(3_700_000) == "1:01:40"
-    assert scaled_bytes(52 << 20) == "52.0M"
 
 
 def test_a_cut_text_shows_that_it_was_cut():

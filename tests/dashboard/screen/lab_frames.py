@@ -6,7 +6,7 @@ from dataclasses import replace
 
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.knobs import Knobs, LoadFigures
-from dashboard.presenter.pages.lab.knobs import CONTROLS
+from dashboard.presenter.pages.lab.knobs import controls
 from dashboard.presenter.screen import compose, screen_text
 from dashboard.presenter.view import Size
 
@@ -41,7 +41,7 @@ def tuned(rig):
 
 
 def to(name):
-    return ["down"] * CONTROLS.index(name)
+    return ["down"] * controls(None).index(name)
 
 
 def show(rig, **fields):

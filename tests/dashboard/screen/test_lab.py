@@ -14,7 +14,7 @@ from cluster.emulator.status.events import Event
 from cluster.emulator.status.figures import Figures, amplification
 from cluster.emulator.status.knobs import TUNED
 from dashboard.presenter.pages.lab.effects import changes_of
-from dashboard.presenter.pages.lab.knobs import CONTROLS, controls
+from dashboard.presenter.pages.lab.knobs import controls
 from dashboard.presenter.pages.lab.page import lab_page
 from dashboard.presenter.text import plain, width_of
 from dashboard.presenter.view import PAGES, Size
@@ -160,7 +160,9 @@ def test_figures_are_compared_once_they_have_settled_and_until_a_fault(rig):
     assert "×" not in screen(rig)
     go_on(rig, 1, load=True, writes=8_000)
     assert re.search(r"200 → +8,000 ↑ 40×.*\n.*320 → +8.0 ms ↓ 40×", screen(rig))
-    assert all(KNOBS[name].label in screen(rig, (120, 36)) for name in CONTROLS if name != "power")
+    assert all(
+        KNOBS[name].label in screen(rig, (120, 36)) for name in controls(None) if name != "power"
+    )
     go_on(rig, 3, load=True, writes=10, event=("killed", "n1 killed"))
     assert "×" not in screen(rig)
     assert "writes/s 200 → 8,000  latency 320 → 8.0 ms" in screen(rig, (120, 36))

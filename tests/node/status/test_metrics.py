@@ -11,7 +11,6 @@ from node.status.disk import DiskSnapshot
 from node.status.metrics import (
     CATALOGUE,
     CompressionSnapshot,
-    Counters,
     GroupSnapshot,
     LaneSnapshot,
     LinkSnapshot,
@@ -21,7 +20,6 @@ from node.status.metrics import (
     TrafficSnapshot,
     WalSnapshot,
     WritesSnapshot,
-    metric,
     samples,
 )
 from tests.support.node_status import SNAPSHOT
@@ -110,7 +108,8 @@ def test_samples_carry_the_labels_that_were_declared():
     seen = list(samples(replace(SNAPSHOT, dlog=DlogSnapshot())))
     absent = {spec.name for spec in CATALOGUE} - {spec.name for spec, _, _ in seen}
     assert "raft_led_at_ns" in absent  # it is -1
-    assert all(metric(name).unknown is not None for name in absent)
+    by_name = {spec.name: spec for spec in CATALOGUE}
+    assert all(by_name[name].unknown is not None for name in absent)
     for spec, labels, _ in seen:
         assert tuple(labels) == spec.labels
     values = {spec.name: value for spec, _, value in seen}
@@ -147,31 +146,6 @@ def test_neighbouring_versions_understand_each_other():
     assert msgspec.convert(document, NodeSnapshot) == SNAPSHOT
     del document["loop_lag_p99_ns"]
     assert msgspec.convert(document, NodeSnapshot) == replace(SNAPSHOT, loop_lag_p99_ns=0)
-
-
-def test_an_unknown_metric_is_a_programming_error():
-    counters = Counters()
-    for wrong in (
-        lambda: metric("raft_mood"),
-        lambda: counters.add("frames_lost_total"),
-        lambda: counters.add("raft_term"),
-        lambda: counters.add("frames_dropped_total", lane="data"),
-        lambda: counters.add("lane_sent_bytes_total"),
-    ):
-        with pytest.raises(AssertionError):
-            wrong()
-
-
-def test_counters_become_the_traffic_section():
-    counters = Counters()
-    counters.add("client_requests_total")
-    counters.add("client_operations_acked_total", 40)
-    counters.add("lane_sent_bytes_total", 100, lane="data")
-    assert counters.traffic(("control", "data")) == TrafficSnapshot(
-        lanes=(LaneSnapshot("control"), LaneSnapshot("data", bytes_out=100)),
-        client_requests=1,
-        acks=40,
-    )
 
 
 def test_a_window_knows_the_exact_quantiles_of_its_last_values():

@@ -72,7 +72,7 @@ def test_requests_survive_the_wire():
 
 def test_bodies_of_two_requests_join_without_touching_an_entry():
     first, second = write_request(b"abc", b"de"), write_request(b"f")
-    lengths = bytes(first.lengths) + bytes(second.lengths)
+    lengths = b"".join(each.body[: 4 * each.count] for each in (first, second))
     assert struct.unpack("<3I", lengths) == (3, 2, 1)
     assert bytes(first.entries) + bytes(second.entries) == b"abcdef"
 

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from tests.wal.cwal.sample import bytes_of
 from tests.wal.support import cut_after, cut_power, lie
 from wal import ClosedLogError, DiskFullError, OsFilesystem, PoisonedLogError
-from wal.cwal.format import CHUNK_BYTES, CwalError, CwalStop, checksum, read_entries
+from wal.cwal.format import CHUNK_BYTES, CwalError, CwalStop, read_entries
 from wal.cwal.reader import MappedReader, MirrorReader, read_file
 from wal.cwal.writer import AsyncCwalWriter, CwalOptions, CwalWriter
 from wal.faults.memory_disk import MemoryDisk
@@ -55,7 +55,6 @@ def test_the_bytes_are_those_of_cwal(fs: MemoryDisk) -> None:
         "09 00 00 00 00 00 00 00 31 32 33 34 35 36 37 38 39 26 39 f4 cb"
         " 01 00 00 00 00 00 00 00 61 43 be b7 e8"
     )
-    assert checksum(b"123456789") == 0xCBF43926
 
 
 @pytest.mark.long(1, core=True)

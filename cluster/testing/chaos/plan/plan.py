@@ -85,11 +85,6 @@ def for_outside_clients(scenario: Scenario, given: Mapping[str, Any]) -> dict[st
     return {"server": server, "power_loss": not server or scenario.needs_power_loss, **ports}
 
 
-def spec_of(scenario: Scenario, seed: int, directory: Path) -> ClusterSpec:
-    """Return the cluster of a scenario that needs no fitting. See `Plan.spec`."""
-    return Plan(scenario=scenario).spec(seed, directory)
-
-
 def _settings_of(scenario: Scenario) -> dict[str, Any]:
     """Return the fields of `ClusterSpec` that a scenario chooses, as far as its kind of node has them."""
     wanted = scenario.cluster.settings() | {"power_loss": scenario.needs_power_loss}

@@ -20,19 +20,6 @@ def pieces_of(stream: BinaryIO) -> Iterator[str]:
         raise HistoryError(error.line, error.reason) from None
 
 
-def lines_of(pieces: Iterable[str]) -> Iterator[str]:
-    """Yield the lines of a text without their newlines."""
-    begun: list[str] = []
-    for piece in pieces:
-        first, *more = piece.split("\n")
-        begun.append(first)
-        if more:
-            yield "".join(begun)
-            begun = [more.pop()]
-            yield from more
-    yield "".join(begun)
-
-
 def numbered_lines(pieces: Iterable[str]) -> Iterator[tuple[int, str]]:
     """Yield the number and the text of each line that is not blank. Raises HistoryError."""
     try:

@@ -116,10 +116,6 @@ class Model(ABC):
         del action
         return f"finds {self.show(state)}"
 
-    def show_action(self, action: Action) -> str:
-        """Return an action as text."""
-        return " ".join([str(action[0]), *("nil" if a is None else repr(a) for a in action[1:])])
-
 
 class RegisterModel(Model):
     """A register with read, write and cas (write `new` if the value is `old`). It is nil at first."""

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
-from cluster.common.html.page import Element, element, render
+from cluster.common.html.page import Element, element
 from cluster.common.text import widths
 from cluster.testing.check.history import NEVER, Operation, Status
 from cluster.testing.check.linearizable.counterexample import Counterexample
@@ -60,11 +60,6 @@ class _Bar:
     place: int | None
     """Its number in the order; None if it is not in the order."""
     is_bad: bool
-
-
-def draw(example: Counterexample, name: str) -> str:
-    """Return the page for a counterexample. `name` is the name of the history."""
-    return render("counterexample.html", title=f"{name}: not linearizable", window=window(example))
 
 
 def window(example: Counterexample) -> Window:

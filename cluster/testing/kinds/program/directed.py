@@ -141,11 +141,6 @@ class Keys:
             self._proofs.setdefault(key, request)
 
 
-def new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -> str:
-    """Describe a status from `first` on that names a leader in a term which had none before."""
-    return _new_leader(statuses, first, names)[0]
-
-
 def _new_leader(statuses: Sequence[StatusChange], first: int, names: NodeNames) -> tuple[str, str]:
     """Return the description and the advice."""
     led = max((one.term for one in statuses[:first] if one.role == "leader"), default=-1)

@@ -162,11 +162,6 @@ class Recipe(msgspec.Struct, frozen=True):
         for table, steps in (("setup", self.setup), ("run", self.run), ("init", self.init)):
             yield from ((f"{table} {number}", step) for number, step in enumerate(steps, 1))
 
-    def commands(self) -> Iterator[tuple[str, Words]]:
-        """As `all_commands`, without the operator's actions."""
-        actions = tuple(f"faults.{name}." for name, one in self.faults.items() if one.action)
-        return (one for one in self.all_commands() if not one[0].startswith(actions))
-
     def all_commands(self) -> Iterator[tuple[str, Words]]:
         """Yield each command with its key."""
         yield from ((f"{place} command", step.command) for place, step in self.steps())

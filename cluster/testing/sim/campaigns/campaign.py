@@ -162,17 +162,6 @@ def run_seed(
     return outcome_of(World(plan_of(seed, profile, without), build))
 
 
-def trace_of(
-    seed: int,
-    build: Assemble = assemble,
-    *,
-    profile: Profile = DEFAULT_PROFILE,
-    without: Iterable[int] = (),
-) -> tuple[WorldResult | SeedFailure, str]:
-    """Run one seed with its trace."""
-    return traced(World(plan_of(seed, profile, without), build, tracing=True))
-
-
 def traced(world: World) -> tuple[WorldResult | SeedFailure, str]:
     """Run a world that keeps a trace."""
     outcome = outcome_of(world)
@@ -185,19 +174,16 @@ def traced(world: World) -> tuple[WorldResult | SeedFailure, str]:
 def run_campaign(
     seeds: Iterable[int],
     build: Assemble = assemble,
-    on_seed: Callable[[WorldResult | SeedFailure], object] | None = None,
     *,
     run: RunSeed = run_seed,
 ) -> Campaign:
-    """Run seeds and add up their results. `run` runs one seed; `on_seed` is called after each."""
+    """Run seeds and add up their results. `run` runs one seed."""
     campaign = Campaign()
     for seed in seeds:
         started = process_time()
         outcome = run(seed, build)
         campaign.cpu_s += process_time() - started
         campaign.add(outcome)
-        if on_seed is not None:
-            on_seed(outcome)
     return campaign
 
 

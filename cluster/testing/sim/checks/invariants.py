@@ -19,8 +19,8 @@ enough for two reasons. A batch is identified by (term, base index). And each ba
 on every node, so equal batches mean equal logs before them (Raft §5.3, by induction).
 
 Each rule names its source, with its checks below it. A violation raises `InvariantError`, which names the
-rule; `INVARIANTS` has the sources. "Raft" is the paper by Ongaro and Ousterhout (2014), "thesis" the one by
-Ongaro (2014), and "TLA+" refers to names in etcd-io/raft's `etcdraft.tla`.
+rule. "Raft" is the paper by Ongaro and Ousterhout (2014), "thesis" the one by Ongaro (2014), and "TLA+"
+refers to names in etcd-io/raft's `etcdraft.tla`.
 """
 
 from __future__ import annotations
@@ -29,9 +29,6 @@ from collections.abc import Iterator, Sequence
 from typing import Final
 
 from cluster.testing.sim.checks.promises import (
-    ACK_IS_DURABLE,
-    LEASE_IS_PROTECTED,
-    PROMISE_IS_DURABLE,
     PROMISES_A_TERM,
     PROMISES_NOTHING,
     check_ack,
@@ -403,32 +400,6 @@ def _is_recovered(seen: NodePicture, found: StoredLog) -> bool:
             break
         state.change(change)
     return state == found
-
-
-INVARIANTS: Final[dict[str, str]] = {
-    rule.name: rule.source
-    for rule in (
-        ELECTION_SAFETY,
-        LEADER_APPEND_ONLY,
-        LOG_MATCHING,
-        LEADER_COMPLETENESS,
-        STATE_MACHINE_SAFETY,
-        COMMIT_BY_OWN_TERM,
-        COMMIT_ON_A_QUORUM,
-        COMMITTED_IS_KEPT,
-        MONOTONIC_TERM,
-        ONE_VOTE_PER_TERM,
-        MONOTONIC_COMMIT,
-        ORDER_OF_INDEXES,
-        PROMISE_IS_DURABLE,
-        ACK_IS_DURABLE,
-        LEASE_IS_PROTECTED,
-        SNAPSHOT_IS_COMMITTED,
-        MEMBERSHIP_OF_THE_LOG,
-        RECOVERY,
-    )
-}
-"""Every rule that is checked here, with its source."""
 
 
 class GroupInvariants:

@@ -23,7 +23,7 @@ from node.raft.types import (
 
 
 class InvariantError(AssertionError):
-    """A property of the protocol is violated. `name` is a key of `INVARIANTS`."""
+    """A property of the protocol is violated. `name` is that of the rule."""
 
     def __init__(self, rule: Rule, detail: str) -> None:
         """Take the property and what was observed."""

@@ -142,13 +142,11 @@ def _timer_cells(frame: ClusterFrame) -> int:
     return (TIMER_WIDTH + 2) * (cells.is_slow(frame) and frame.kind.exposes_timers)
 
 
-def table_rows(
-    nodes: Sequence[Seen], width: int, *, with_past: bool = True, height: int = 1
-) -> tuple[Row, ...]:
+def table_rows(nodes: Sequence[Seen], width: int, *, height: int = 1) -> tuple[Row, ...]:
     """Return the titles, and `height` rows for each node. The last of them has its figures."""
     picture, frame, view = nodes[0].picture, nodes[0].frame, nodes[0].view
     plan = _plan(frame, view.group, width)
-    past = plan.past * with_past
+    past = plan.past
     step_ms = min(STEP_MS, WINDOW_MS // max(1, past))
     lanes = ThroughputLanes(picture, view.group, past, step_ms)
     part = _place(frame, columns.PART.title, columns.REGION.title) if _part_cells(frame) else ""

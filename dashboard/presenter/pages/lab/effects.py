@@ -331,11 +331,6 @@ def number(value: float) -> str:
     return f"{value:.1f}" if value >= 0.995 else f"{value:.2g}" if value >= 0.001 else "<0.001"
 
 
-def factor(figure: Figure, before: float | None, after: float | None) -> Span:
-    """Say by which factor a figure has risen or fallen, if its spread is unknown."""
-    return verdict(figure, compare(spread_of([before]), spread_of([after])), None)
-
-
 def verdict(figure: Figure, difference: Difference, machine: MachineLoad | None) -> Span:
     """Give a difference's factor, or one word for why it has none. Other programs may have caused a factor with "?"."""
     if difference.ratio is None:

@@ -76,9 +76,6 @@ def height_of(frame: ClusterFrame | None) -> int:
     return len(_lines(frame)) + 2
 
 
-CONTROLS: Final = controls(None)
-"""Those of a cluster with the default settings."""
-HEIGHT: Final = height_of(None)
 _LABEL_CELLS: Final = max(len(knob.label) for knob in KNOBS.values())
 _ARROW_CELLS: Final = 3
 _VALUE_X: Final = 2 + _LABEL_CELLS + _ARROW_CELLS

@@ -12,7 +12,7 @@ from cluster.emulator.status.events import Event
 from cluster.emulator.status.narrator import marks
 from dashboard.presenter.view import Size
 from dashboard.screen.film import Film as Screen
-from dashboard.screen.svg import svg_of
+from dashboard.screen.svg import animation_of
 from tests.cluster.emulator.recording.failover import BEGIN, failover
 
 SMALL = Film(60, 9)
@@ -93,5 +93,5 @@ def test_a_film_shows_control_characters_and_does_not_send_them(marked, theme):
 
 
 def test_a_picture_with_control_characters_is_well_formed_xml():
-    picture = ET.fromstring(svg_of([((HOSTILE, "text"),)], "dark", HOSTILE))
+    picture = ET.fromstring(animation_of([[((HOSTILE, "text"),)]], "dark", HOSTILE, hz=1))
     assert "".join(picture.itertext()).count("?]0;title??[2J?31m?") == 2

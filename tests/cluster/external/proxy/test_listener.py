@@ -11,7 +11,12 @@ import pytest
 from cluster.external.proxy.client_rules import ClientRule, Tally
 from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import QUEUED_BYTES_MAX, Listener, streams
+from cluster.external.proxy.listener import QUEUED_BYTES_MAX, Listener
+
+
+def streams(handler):
+    """Return a protocol factory that runs a handler, as `asyncio.start_server` does."""
+    return lambda: asyncio.StreamReaderProtocol(asyncio.StreamReader(1 << 20), handler)
 
 
 class Rig:

@@ -19,7 +19,12 @@ from cluster.common.files.known import how_to_begin
 from cluster.common.files.paths import default_data_dir
 from cluster.emulator.spec import ClusterSpec, load_spec
 from cluster.services.backup.archive import FORMAT, Backup, GroupState, write_backup
-from cluster.services.backup.restore import create_cluster, new_cluster, restore_cluster
+from cluster.services.backup.restore import (
+    _new_directory,
+    _write_group,
+    new_cluster,
+    restore_cluster,
+)
 from node.kv.commands import encode, encode_open_session, put
 from node.kv.machine import KeyValueMachine
 from node.raft.types import BatchMeta, Index, LogStart, Term
@@ -29,6 +34,12 @@ from wal.frame import batch_record
 
 GROUPS = 2
 KEYS = 20
+
+
+def create_cluster(spec, states):
+    with _new_directory(spec) as directory:
+        for state in states:
+            _write_group(spec, directory, state)
 
 
 def machine_of(group):

@@ -20,7 +20,7 @@ from cluster.client.dlog.errors import DataLossError
 from cluster.emulator.status.dlog import reports
 from cluster.services.backup import save as saving
 from cluster.services.backup.archive import Backup
-from cluster.services.backup.restore import create_cluster, new_cluster
+from cluster.services.backup.restore import losses_of, new_cluster, restore_cluster
 from cluster.services.schemas import subjects
 from cluster.services.sql.catalog import DIRECTORY, Catalog, View
 from cluster.services.sql.main import Work
@@ -370,10 +370,11 @@ def test_a_backup_without_records_lets_no_group_or_archive_skip(tmp_path):
 
 
 @pytest.mark.long(3)
-def test_the_states_of_a_backup_bring_its_records_along(original, tmp_path, caplog):
+def test_a_restored_backup_has_its_records_and_names_its_losses(original, tmp_path):
     backup = Backup(original / "backup")
-    create_cluster(new_cluster(backup.spec, "new", tmp_path / "new", 1), backup.states())
-    assert "not kept: the open transaction of bank" in caplog.text
+    spec = new_cluster(backup.spec, "new", tmp_path / "new", 1)
+    restore_cluster(backup, spec)
+    assert any("the open transaction of bank" in loss.text for loss in losses_of(backup, spec))
     assert_all_is_there(tmp_path / "new")
 
 

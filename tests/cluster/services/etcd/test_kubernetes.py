@@ -6,12 +6,16 @@ import time
 import pytest
 
 from cluster.bench.kubernetes.server import ApiServer
-from cluster.bench.kubernetes.traffic import KEY_PREFIX, Traffic, Write, flaws
+from cluster.bench.kubernetes.traffic import Traffic, Write, flaws
 from cluster.client.store import Store, with_prefix
 from dashboard.cli.main import main
 from node.kv.model import Select
 from tests.cluster.services.etcd.leaders import make_leader
 from tests.support.suites import sized
+
+KEY_PREFIX = b"/registry/configmaps/default/"
+"""Where kube-apiserver stores these objects."""
+
 
 pytestmark = [
     pytest.mark.process,

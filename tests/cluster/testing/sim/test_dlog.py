@@ -10,10 +10,11 @@ from dataclasses import replace
 import msgspec
 import pytest
 
-from cluster.testing.sim.campaigns.campaign import SeedFailure, run_seed, trace_of
+from cluster.testing.sim.campaigns.campaign import SeedFailure, run_seed
 from cluster.testing.sim.world.plan import draw_plan
 from cluster.testing.sim.world.world import World
 from node.dlog.sequencer import Sequencer
+from tests.cluster.testing.sim.traces import trace_of
 from tests.planted.dlog_bugs import PROFILES, planted
 from wal.common.quantities import SECOND
 

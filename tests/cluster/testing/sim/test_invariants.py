@@ -5,7 +5,8 @@ from pathlib import Path
 
 import pytest
 
-from cluster.testing.sim.checks.invariants import INVARIANTS, GroupInvariants
+from cluster.testing.sim.checks import invariants, promises
+from cluster.testing.sim.checks.invariants import GroupInvariants
 from cluster.testing.sim.checks.shadow_state import InvariantError, StoredLog
 from node.raft.core import Core
 from node.raft.log_view import LogView
@@ -391,4 +392,7 @@ def test_a_node_that_would_vote_while_a_lease_relies_on_it(stage: Stage) -> None
 
 def test_every_invariant_is_seen_red_in_this_file() -> None:
     source = Path(__file__).read_text(encoding="utf-8")
-    assert set(re.findall(r'with red\("([^"]+)"\)', source)) == set(INVARIANTS)
+    kind = type(invariants.ELECTION_SAFETY)
+    names = vars(invariants) | vars(promises)
+    rules = {each.name for each in names.values() if isinstance(each, kind)}
+    assert set(re.findall(r'with red\("([^"]+)"\)', source)) == rules

@@ -6,7 +6,8 @@ import sys
 
 import pytest
 
-from cluster.testing.sim.campaigns.campaign import run_seed, trace_of
+from cluster.testing.sim.campaigns.campaign import run_seed
+from tests.cluster.testing.sim.traces import trace_of
 from tests.support.suites import first_by_default, sized
 
 
@@ -32,7 +33,7 @@ def test_different_seeds_give_different_traces() -> None:
 
 DIGESTS = """
 import hashlib, sys
-from cluster.testing.sim.campaigns.campaign import trace_of
+from tests.cluster.testing.sim.traces import trace_of
 first, count = int(sys.argv[1]), int(sys.argv[2])
 for profile in ("lite", "swarm"):
     for seed in range(first, first + count):

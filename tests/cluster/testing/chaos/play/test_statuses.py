@@ -13,7 +13,7 @@ from cluster.testing.chaos.scenario.kinds import NemesisKind
 from cluster.testing.chaos.scenario.nemesis import aimed
 from cluster.testing.chaos.scenario.script import AimedStep, Nemesis, Scenario
 from cluster.testing.kinds.program.catching_up import catch_up
-from cluster.testing.kinds.program.directed import new_leader
+from cluster.testing.kinds.program.directed import _new_leader
 
 
 @pytest.mark.parametrize(
@@ -45,7 +45,7 @@ def test_only_a_follower_without_progress_fails_to_catch_up(commit_at, is_behind
 )
 def test_a_lone_candidate_neither_wins_nor_follows(role, term, leader, text):
     before = [StatusChange(1, 0, "leader", 3), StatusChange(2, 0, "candidate", 5)]
-    found = new_leader([*before, StatusChange(2, 0, role, term, leader=leader)], 2, NUMBERED)
+    found, _ = _new_leader([*before, StatusChange(2, 0, role, term, leader=leader)], 2, NUMBERED)
     assert found.partition(",")[0] == text
 
 
