@@ -12,8 +12,6 @@ import tokenize
 from pathlib import Path
 from typing import Any
 
-from hatchling.builders.hooks.plugin.interface import BuildHookInterface
-
 PACKAGES = ("cluster", "node", "wal", "dashboard")
 NAME = "raftdeck"
 _PUBLIC = "dashboard/public"
@@ -65,19 +63,25 @@ def assemble(checkout: Path, package: Path) -> None:
     shutil.copy(checkout / "CHANGELOG.md", package)
 
 
-class OneName(BuildHookInterface):  # type: ignore[type-arg]  # they differ between hatchling's versions
-    """Gives hatchling the files of the wheel."""
+def get_build_hook() -> type:
+    """Return the hook to hatchling. `scripts/test` imports this module with a Python that lacks hatchling."""
+    from hatchling.builders.hooks.plugin.interface import BuildHookInterface
 
-    def initialize(self, version: str, build_data: dict[str, Any]) -> None:
-        """`version` is "editable" or "standard"."""
-        self._scratch = tempfile.TemporaryDirectory(prefix="raftdeck-build-")
-        if version == "editable":
-            package = Path(self.root, _PUBLIC)
-        else:
-            package = Path(self._scratch.name, NAME)
-            assemble(Path(self.root), package)
-        build_data["force_include"][str(package)] = NAME
+    class OneName(BuildHookInterface):  # type: ignore[type-arg]  # they differ between hatchling's versions
+        """Gives hatchling the files of the wheel."""
 
-    def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
-        """Remove the copies."""
-        self._scratch.cleanup()
+        def initialize(self, version: str, build_data: dict[str, Any]) -> None:
+            """`version` is "editable" or "standard"."""
+            self._scratch = tempfile.TemporaryDirectory(prefix="raftdeck-build-")
+            if version == "editable":
+                package = Path(self.root, _PUBLIC)
+            else:
+                package = Path(self._scratch.name, NAME)
+                assemble(Path(self.root), package)
+            build_data["force_include"][str(package)] = NAME
+
+        def finalize(self, version: str, build_data: dict[str, Any], artifact_path: str) -> None:
+            """Remove the copies."""
+            self._scratch.cleanup()
+
+    return OneName
