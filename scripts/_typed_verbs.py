@@ -1,4 +1,4 @@
-"""Generates cluster/emulator/faults/typed_verbs.py from `cluster.emulator.faults.actions`. `python -m scripts.reference` writes it."""
+"""Generates cluster/emulator/faults/typed_verbs.py from `cluster.emulator.faults.table`. `python -m scripts.reference` writes it."""
 
 from __future__ import annotations
 
@@ -8,8 +8,8 @@ import sys
 from pathlib import Path
 from typing import Final, get_args
 
-from cluster.emulator.faults.actions import ACTIONS, Action, Group
 from cluster.emulator.faults.options import OPTIONS, Option
+from cluster.emulator.faults.table import ACTIONS, Action, Group
 from cluster.emulator.faults.verbs import keywords, signature_of
 
 PATH = Path(__file__).resolve().parents[1] / "cluster/emulator/faults/typed_verbs.py"
@@ -19,7 +19,7 @@ _ALIASES: Final = {"error": "ErrorName"}
 _HEAD = '''\
 """The signatures of the methods of `cluster.emulator.faults.verbs.Verbs`, for editors and type checkers.
 
-Generated from `cluster.emulator.faults.actions` by `python -m scripts.reference`. Do not edit.
+Generated from `cluster.emulator.faults.table` by `python -m scripts.reference`. Do not edit.
 """
 
 from collections.abc import Collection

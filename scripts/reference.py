@@ -14,8 +14,8 @@ from pathlib import Path
 import click
 
 from cluster.common.exits import Exit
-from cluster.emulator.faults.actions import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.emulator.faults.options import OPTIONS, Option
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_COMMAND, Action
 from cluster.emulator.knobs.table import KNOBS, Knob
 from cluster.emulator.status.knobs import Knobs
 from cluster.emulator.status.selectors import SELECTORS

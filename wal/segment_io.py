@@ -31,7 +31,7 @@ from wal.operations import (
 )
 from wal.policy import SyncPolicy
 from wal.segment import segment_number, spare_name
-from wal.zero_cost import ZeroCost
+from wal.zero_fill_cost import ZeroCost
 
 _PLAIN: Final = FileMode()
 

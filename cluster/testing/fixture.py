@@ -1,4 +1,4 @@
-"""Clusters for somebody's own tests and scripts. The pytest fixture `raftdeck` is a `Deck`."""
+"""Clusters for somebody's own tests and scripts. The pytest fixture `raftdeck` (`dashboard/public/_plugin.py`) is a `Deck`."""
 
 from __future__ import annotations
 

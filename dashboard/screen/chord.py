@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
-from cluster.emulator.faults.actions import Action
 from cluster.emulator.faults.guests import effect_of, states_for
+from cluster.emulator.faults.table import Action
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.node_list import lacks_wal
 from cluster.emulator.status.nodes import NodeFrame

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.common.names import NUMBERED, NodeNames
-from cluster.emulator.faults.actions import ACTIONS, Action
+from cluster.emulator.faults.table import ACTIONS, Action
 from cluster.emulator.kind.names import DEFAULT_KIND
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.emulator.status.frames import ClusterFrame

@@ -8,8 +8,8 @@ from functools import partial
 from typing import Final
 
 from cluster.common.exits import UsageError
-from cluster.emulator.faults.actions import Action
 from cluster.emulator.faults.guests import effect_of
+from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.knobs.joining import parse_add
 from dashboard.presenter.chrome.fault_menu import MORE_KEY, ChordView

@@ -6,8 +6,8 @@ from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from typing import Final
 
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.emulator.faults.guests import refusal
+from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
 from cluster.emulator.kind.protocol import Feature, NodeKind
 from cluster.emulator.status.faults import HOLD
 from dashboard.screen.keys import Key

@@ -8,8 +8,8 @@ from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final, NamedTuple, get_args
 
-from cluster.emulator.faults.actions import Action, Group
 from cluster.emulator.faults.guests import effect_of
+from cluster.emulator.faults.table import Action, Group
 from cluster.emulator.kind.declared import DECLARED, is_declared_for
 from cluster.emulator.knobs.table import KNOBS
 from cluster.emulator.status.narrator import clock_ms

@@ -17,8 +17,8 @@ from queue import SimpleQueue
 from typing import Any, Final, TypeVar
 
 from cluster.common.exits import NoClusterError
-from cluster.emulator.faults.actions import Action
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.knobs.table import KNOBS, Changes
 from cluster.emulator.local import LocalCluster

@@ -14,7 +14,7 @@ from functools import partial
 from typing import Final
 
 from cluster.common.exits import UsageError
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.knobs.table import KNOBS, Changes, Knob, Value, read_changes, with_watching
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.knobs import Knobs

@@ -13,9 +13,9 @@ from typing import Final, Protocol
 
 from cluster.common.exits import CommandError
 from cluster.common.names import NUMBERED, NodeNames
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.emulator.faults.outcome import outcome
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
 from cluster.emulator.knobs.table import Changes
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.events import Event

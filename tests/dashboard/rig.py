@@ -5,8 +5,8 @@ from __future__ import annotations
 from concurrent.futures import Future
 
 from cluster.common.exits import CommandError, Exit
-from cluster.emulator.faults.actions import ACTIONS
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.status.events import Event
 from dashboard.screen.controller import Controller

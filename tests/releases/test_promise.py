@@ -17,7 +17,7 @@ import click
 import pytest
 import raftdeck
 
-from cluster.emulator.faults.actions import ACTIONS_BY_COMMAND
+from cluster.emulator.faults.table import ACTIONS_BY_COMMAND
 from cluster.emulator.faults.verbs import Verbs, signature_of
 from dashboard.cli.main import raftdeck as root_command
 from tests.releases.history import HERE, RELEASES, ROOT, check_out, git, skip_without

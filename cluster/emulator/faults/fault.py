@@ -12,9 +12,9 @@ from typing import Any, Final, get_args
 
 from cluster.common.exits import UsageError
 from cluster.common.names import NUMBERED, NodeNames
-from cluster.emulator.faults.actions import Action
 from cluster.emulator.faults.options import SELECTING, Options, message_kinds
 from cluster.emulator.faults.shapes import between, halves, one_way, ring
+from cluster.emulator.faults.table import Action
 from cluster.emulator.status.faults import CutTruth, FaultTruth
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.selectors import select

@@ -1,12 +1,12 @@
-"""Checks the verbs of `cluster.emulator.faults.actions` against what a kind of node declares."""
+"""Checks the verbs of `cluster.emulator.faults.table` against what a kind of node declares."""
 
 from __future__ import annotations
 
 from typing import Final
 
 from cluster.common.exits import UnsupportedFaultError, UsageError
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.emulator.faults.options import Options
+from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
 from cluster.emulator.kind.names import load_kind
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.emulator.status.states import ProcessState

@@ -1,4 +1,4 @@
-"""The options of the verbs in `cluster.emulator.faults.actions`: their flags, types and limits.
+"""The options of the verbs in `cluster.emulator.faults.table`: their flags, types and limits.
 
 The command line, scenario files and Python read them with `Option.read`, and the supervisor checks them with it.
 """

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from cluster.common.names import NUMBERED, NodeNames
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 
 
 def outcome(result: ActionResult, names: NodeNames = NUMBERED) -> str:

@@ -1,4 +1,4 @@
-"""What a verb of `cluster.emulator.faults.actions` returns."""
+"""What a verb of `cluster.emulator.faults.table` returns."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """The signatures of the methods of `cluster.emulator.faults.verbs.Verbs`, for editors and type checkers.
 
-Generated from `cluster.emulator.faults.actions` by `python -m scripts.reference`. Do not edit.
+Generated from `cluster.emulator.faults.table` by `python -m scripts.reference`. Do not edit.
 """
 
 from collections.abc import Collection

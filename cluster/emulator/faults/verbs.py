@@ -1,4 +1,4 @@
-"""The verbs of `cluster.emulator.faults.actions` as methods: `cluster.net.delay("leader", by="50ms", seconds=2)`.
+"""The verbs of `cluster.emulator.faults.table` as methods: `cluster.net.delay("leader", by="50ms", seconds=2)`.
 
 `cluster.emulator.faults.typed_verbs` has their signatures, for editors and type checkers. The table of verbs is
 imported late, because most connections to a cluster cause no fault.
@@ -14,7 +14,7 @@ from cluster.common.text.suggestions import choices
 from cluster.emulator.faults.result import ActionResult
 
 if TYPE_CHECKING:
-    from cluster.emulator.faults.actions import Action, Group
+    from cluster.emulator.faults.table import Action, Group
 
 _Client_co = TypeVar("_Client_co", covariant=True)
 
@@ -31,7 +31,7 @@ class Verbs:
         self._act = act
 
     def __dir__(self) -> list[str]:
-        from cluster.emulator.faults.actions import ACTIONS
+        from cluster.emulator.faults.table import ACTIONS
 
         return [action.method for action in ACTIONS if action.group == self._group]
 
@@ -41,7 +41,7 @@ class Verbs:
             return self._method(word)
 
     def _method(self, word: str) -> Callable[..., ActionResult]:
-        from cluster.emulator.faults.actions import ACTIONS_BY_COMMAND
+        from cluster.emulator.faults.table import ACTIONS_BY_COMMAND
 
         verb = ACTIONS_BY_COMMAND.get(f"{self._group} {word.replace('_', '-')}")
         if verb is None:

@@ -90,7 +90,7 @@ class NodeKind:
     """Replaces this kind in a test whose workload a user's client carries."""
 
     verbs: frozenset[str] = frozenset()
-    """The names of the verbs that work (`cluster.emulator.faults.actions`). Every kind has those that only heal."""
+    """The names of the verbs that work (`cluster.emulator.faults.table`). Every kind has those that only heal."""
     knobs: frozenset[str] = frozenset()
     """The names of the knobs that work (`cluster.emulator.knobs.table`)."""
     settings: frozenset[str] = frozenset()

@@ -16,10 +16,10 @@ from typing import Any, Final
 from cluster.common.exits import CommandError, OperationFailedError, UsageError
 from cluster.common.features import require
 from cluster.common.names import NUMBERED
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.emulator.faults.fault import with_peers
 from cluster.emulator.faults.guests import check_fits, states_for
 from cluster.emulator.faults.options import SELECTING, Options
+from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
 from cluster.emulator.kind.declared import DECLARED, declared_named, is_declared_for
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.selectors import (

@@ -60,7 +60,7 @@ from cluster.common.files.paths import (
     frames_path,
 )
 from cluster.common.release import VERSION
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.names import load_code
 from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.recording.schema import RecordedCommand

@@ -11,7 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.common.exits import UsageError
-from cluster.emulator.faults.actions import POWER_CUTS
+from cluster.emulator.faults.table import POWER_CUTS
 from cluster.emulator.knobs.records import Layout, layout_of
 from cluster.emulator.status.knobs import AUDITED, Audit, Knobs, LoadFigures
 from cluster.emulator.supervisor.children.sidecars import Sidecar, launch_of

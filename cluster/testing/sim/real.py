@@ -1,6 +1,6 @@
 """Turns the faults of a simulated seed into a scenario, so that real processes can have them (`sim real`).
 
-`cluster.emulator.faults.actions` says which verb plays each kind. If the verb is only the closest one, its step says so.
+`cluster.emulator.faults.table` says which verb plays each kind. If the verb is only the closest one, its step says so.
 """
 
 from __future__ import annotations
@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.knobs.placement import pinned
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.sim.world.machines import Machines

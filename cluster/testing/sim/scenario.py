@@ -1,6 +1,6 @@
 """Plays a scenario file in the simulator (`raftdeck test --simulated`). The same seed gives the same run.
 
-Links and clocks get the rules of real nodes. For other faults, `cluster.emulator.faults.actions` names the simulator's
+Links and clocks get the rules of real nodes. For other faults, `cluster.emulator.faults.table` names the simulator's
 kind and how it differs. The clients are the simulator's own, because its oracle knows their operations.
 """
 

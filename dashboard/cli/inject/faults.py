@@ -1,4 +1,4 @@
-"""`raftdeck disk|net|clock|file|client VERB SELECTOR`, made from `cluster.emulator.faults.actions`; and `raftdeck faults`."""
+"""`raftdeck disk|net|clock|file|client VERB SELECTOR`, made from `cluster.emulator.faults.table`; and `raftdeck faults`."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from typing import Final
 
 import click
 
-from cluster.emulator.faults.actions import Group
+from cluster.emulator.faults.table import Group
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option, json_option

@@ -1,4 +1,4 @@
-"""`raftdeck node VERB SELECTOR`, made from `cluster.emulator.faults.actions`."""
+"""`raftdeck node VERB SELECTOR`, made from `cluster.emulator.faults.table`."""
 
 from __future__ import annotations
 
@@ -12,11 +12,11 @@ import click
 
 from cluster.common.exits import Exit
 from cluster.common.names import NUMBERED, NodeNames
-from cluster.emulator.faults.actions import ACTIONS, ACTIONS_BY_NAME, Action, Group
 from cluster.emulator.faults.apis import ERRORS, REQUESTS
 from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.faults.outcome import outcome
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, Action, Group
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.hosts import crowded_hosts
 from cluster.emulator.status.selectors import describe_selectors

@@ -15,8 +15,8 @@ import click
 
 from cluster.common.exits import CommandError, UsageError
 from cluster.common.text.suggestions import choices
-from cluster.emulator.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.emulator.faults.options import OPTIONS, SELECTING
+from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, Action
 from cluster.emulator.knobs.table import KNOBS, read_changes
 from cluster.emulator.status.conditions import parse_conditions
 from cluster.emulator.status.selectors import SELECTORS, is_selector

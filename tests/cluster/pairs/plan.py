@@ -3,7 +3,7 @@
 from dataclasses import dataclass
 from random import Random
 
-from cluster.emulator.faults.actions import ACTIONS, Action
+from cluster.emulator.faults.table import ACTIONS, Action
 
 HOUR_MS = 3_600_000
 LEFT_OUT = {

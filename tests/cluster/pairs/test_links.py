@@ -8,8 +8,8 @@ from random import Random
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
 from cluster.emulator.faults.fault import ActiveFault
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.testing.sim.scenario import _RuledNetwork
 from cluster.testing.sim.world.heap import EventHeap
 from cluster.testing.sim.world.network import LinkProfile

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from tests.cluster.pairs.plan import Pair, Plan, fault_of
 from tests.cluster.pairs.run import try_pairs, try_seed
 

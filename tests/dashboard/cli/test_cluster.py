@@ -439,7 +439,7 @@ NO_EVERYDAY_VERB_NEEDS = {
 }  # fmt: skip
 FRAMES, FAULTS, CLIENT = (
     "node.status.metrics",
-    "cluster.emulator.faults.actions",
+    "cluster.emulator.faults.table",
     "cluster.client.api",
 )
 

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS
 from cluster.emulator.faults.guests import refusal
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.guests import describe
 from cluster.emulator.status.messages import MessageRecord, filtered, fold

@@ -4,7 +4,7 @@ import re
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.testing.kinds.server import KIND
 from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.screen import Beside, compose, screen_text

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.recording.export import documents
 from cluster.emulator.status.rates import Seen, rates_of
 from cluster.emulator.status.tables import leaders_table, status_table

@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.status.figures import figure_lines
 from cluster.emulator.status.nodes import DiskRates
 from cluster.emulator.status.rates import Seen, rates_of

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS, Action
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS, Action
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.states import ProcessState
 from dashboard.presenter.chrome.keys import help_page

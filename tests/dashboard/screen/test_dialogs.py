@@ -4,7 +4,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
 from dashboard.screen.app import Look
 from tests.dashboard.pilot import run, send, shown, strips, until

@@ -5,8 +5,8 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.status.faults import FaultTruth
 from dashboard.presenter.chrome.fault_menu import menu_rows
 from dashboard.presenter.screen import Beside, compose, screen_text

@@ -4,7 +4,7 @@ import contextlib
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.common.screens import live_controller

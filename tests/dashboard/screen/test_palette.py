@@ -4,7 +4,7 @@ from dataclasses import replace
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.kind.declared import DECLARED, DeclaredFault
 from dashboard.cli.connect.serve_tab import READ_ONLY_REFUSED
 from dashboard.screen import palette

@@ -21,8 +21,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, ClassVar, Final
 
 from cluster.common.exits import CommandError, OperationFailedError, UnfitEnvironmentError
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Action
 from cluster.emulator.faults.fault import DATA_OUTSIDE, ActiveFault
+from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.kind.names import load_code
 from cluster.emulator.status.faults import HOLD, FaultTruth

@@ -21,8 +21,8 @@ from cluster.common.exits import (
     UnsupportedFaultError,
     UsageError,
 )
-from cluster.emulator.faults.actions import POWER_CUTS
 from cluster.emulator.faults.guests import check_watchable
+from cluster.emulator.faults.table import POWER_CUTS
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.faults import CutTruth
 from cluster.emulator.status.states import ProcessState

@@ -12,7 +12,7 @@ from collections.abc import Iterable
 from typing import Final
 
 from cluster.common.files.arrivals import DIRECT, SMALL_TALK, THAW_S
-from cluster.emulator.faults.actions import OUTAGES
+from cluster.emulator.faults.table import OUTAGES
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.record import Evidence
 

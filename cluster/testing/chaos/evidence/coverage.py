@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
-from cluster.emulator.faults.actions import Action
+from cluster.emulator.faults.table import Action
 from cluster.emulator.status.faults import FaultTruth, without_duration
 from cluster.testing.chaos.evidence.attempts import Attempt
 from cluster.testing.chaos.evidence.contact import has_met

@@ -19,7 +19,7 @@ from typing import Final
 
 from cluster.common.files.arrivals import THAW_S
 from cluster.common.names import NodeNames
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.attempts import Attempt

@@ -18,7 +18,7 @@ from dataclasses import replace
 from functools import partial
 from typing import Final, NamedTuple
 
-from cluster.emulator.faults.actions import ENDING_NODES
+from cluster.emulator.faults.table import ENDING_NODES
 from cluster.emulator.status.faults import CutTruth, FaultTruth, without_duration
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.workloads.last_reads import is_change

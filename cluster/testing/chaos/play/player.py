@@ -28,9 +28,9 @@ from cluster.common.exits import (
     UsageError,
 )
 from cluster.common.text.plain import printable
-from cluster.emulator.faults.actions import Action
 from cluster.emulator.faults.options import SELECTING, Options
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED, is_declared_for
 from cluster.emulator.knobs.joining import is_add, parse_add
 from cluster.emulator.knobs.steps import is_tune, parse_tune

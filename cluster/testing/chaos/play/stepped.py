@@ -11,9 +11,9 @@ from collections.abc import Iterator, Sequence
 from typing import Any
 
 from cluster.common.exits import OperationFailedError, UsageError
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
 from cluster.emulator.faults.fault import ActiveFault, with_peers
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.selectors import select

@@ -22,7 +22,7 @@ from cluster.common.html.axis import (
     round_step,
 )
 from cluster.common.html.page import Element, element
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.faults import without_duration
 from cluster.emulator.status.figures import new_values

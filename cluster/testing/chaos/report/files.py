@@ -17,7 +17,7 @@ from cluster.common.exits import UsageError
 from cluster.common.html.axis import Drawing
 from cluster.common.html.page import render
 from cluster.common.text.plain import printable
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME, Group
+from cluster.emulator.faults.table import ACTIONS_BY_NAME, Group
 from cluster.emulator.status.catch_up import outcome_text, phases_text
 from cluster.emulator.status.faults import without_duration
 from cluster.testing.chaos.evidence.played import played_scenario

@@ -7,8 +7,8 @@ from typing import NamedTuple
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import did_you_mean
-from cluster.emulator.faults.actions import ACTIONS_BY_COMMAND, Action
 from cluster.emulator.faults.options import OPTIONS, Options
+from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, Action
 from cluster.emulator.knobs.joining import is_add
 from cluster.emulator.knobs.steps import is_tune
 from node.faults.fields import FOR_MS_MAX

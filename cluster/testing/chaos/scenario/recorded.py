@@ -18,8 +18,8 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.common.exits import CommandError, InconclusiveError, UsageError
-from cluster.emulator.faults.actions import Action
 from cluster.emulator.faults.apis import api_of
+from cluster.emulator.faults.table import Action
 from cluster.emulator.knobs.joining import is_add
 from cluster.emulator.knobs.nodes import changes_to, with_policy
 from cluster.emulator.knobs.steps import tune_line

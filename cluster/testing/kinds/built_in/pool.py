@@ -22,7 +22,7 @@ from cluster.client.types import ClientError, Range
 from cluster.common.closing import Closing
 from cluster.common.exits import CommandError
 from cluster.emulator.built_in import KIND
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec, load_spec
 from cluster.emulator.status.dlog import reports

@@ -6,7 +6,7 @@ import time
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.emulator.faults.actions import Action
+from cluster.emulator.faults.table import Action
 from cluster.emulator.supervisor.inject.faults import Running
 from cluster.emulator.supervisor.operations import ANSWER_TIMEOUT_S, Operation, Operations
 from cluster.external.proxy.client_rules import ClientRule

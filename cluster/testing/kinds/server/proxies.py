@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import ClassVar, Final
 
 from cluster.common.exits import CommandError
-from cluster.emulator.faults.actions import Action
+from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.inject.faults import Injector, Procedure, Running

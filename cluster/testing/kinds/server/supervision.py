@@ -12,7 +12,7 @@ from typing import Final
 from cluster.common.exits import UnfitEnvironmentError
 from cluster.common.files.arrivals import PAUSED_FILE, THAW_S
 from cluster.common.files.endpoints import Published
-from cluster.emulator.faults.actions import ENDING_NODES
+from cluster.emulator.faults.table import ENDING_NODES
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.faults import FaultTruth

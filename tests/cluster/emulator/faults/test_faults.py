@@ -14,7 +14,7 @@ from raftdeck import ClusterSpec, LocalCluster
 
 from cluster.client.types import ClientError
 from cluster.common.exits import CommandError
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.kind.declared import DECLARED
 from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.presenter.pages.links import link_cell

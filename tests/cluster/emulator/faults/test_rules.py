@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from cluster.common.exits import CommandError
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from node.faults.rules import COUNTED_MAX, read_rules, write_rules
 from node.transport.faulty import HELD_BYTES_MAX
 from tests.cluster.emulator.faults.wire import FIVE, Wire, rules_of

@@ -7,7 +7,7 @@ from types import SimpleNamespace
 import pytest
 
 from cluster.common.exits import OperationFailedError
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.local import ACT_TIMEOUT_S
 from cluster.emulator.supervisor.inject import faults
 

@@ -11,7 +11,7 @@ import pytest
 
 from cluster.common.exits import UnavailableError
 from cluster.emulator.built_in.faults import BuiltInInjector
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.nodes import NodeFrame, ProcessTruth

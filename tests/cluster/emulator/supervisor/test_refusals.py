@@ -9,7 +9,7 @@ from contextlib import closing, contextmanager
 import pytest
 
 from cluster.common.exits import CommandError, NoClusterError, UnfitEnvironmentError
-from cluster.emulator.faults.actions import ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.states import ProcessState

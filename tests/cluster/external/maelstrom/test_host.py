@@ -9,8 +9,8 @@ import psutil
 import pytest
 
 from cluster.common.exits import CommandError, UsageError
-from cluster.emulator.faults.actions import ACTIONS
 from cluster.emulator.faults.guests import refusal
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec, prepare_data_dir
 from cluster.emulator.supervisor.children.processes import NodeProgram

@@ -8,8 +8,8 @@ import pytest
 from msgspec.structs import replace as changed
 
 from cluster.common.exits import UnsupportedFaultError, UsageError
-from cluster.emulator.faults.actions import ACTIONS, ACTIONS_BY_NAME
 from cluster.emulator.faults.guests import check_fits
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME
 from cluster.emulator.kind.names import load_code, load_kind, shipped_kinds
 from cluster.emulator.kind.protocol import Code, Feature
 from cluster.emulator.knobs.table import KNOBS

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from dashboard.presenter.chrome.fault_menu import key_at, menu_rows
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import Size

@@ -9,7 +9,7 @@ from xml.etree import ElementTree
 import pytest
 
 from cluster.common.exits import CommandError
-from cluster.emulator.faults.actions import ACTIONS
+from cluster.emulator.faults.table import ACTIONS
 from cluster.testing.chaos.scenario.checks import warnings
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import as_toml, load, names

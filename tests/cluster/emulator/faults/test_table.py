@@ -2,8 +2,8 @@ from unittest.mock import Mock
 
 import pytest
 
-from cluster.emulator.faults.actions import ACTIONS, ACTIONS_BY_NAME
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME
 from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.cli.inject.faults import client, clock, disk, file, net
 from dashboard.cli.inject.nodes import node
