@@ -16,7 +16,7 @@ pytestmark = pytest.mark.process
 PRELUDE = """
 import os, signal, subprocess, sys
 from pathlib import Path
-from cluster.common import outputs
+from cluster.external.workdir import outputs
 from cluster.common.files.paths import FileLock, Holder
 from node.system.orphans import GroupGuard, Watchdog
 from raftdeck import ClusterSpec, Deck, LocalCluster

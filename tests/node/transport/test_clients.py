@@ -19,6 +19,7 @@ from node.limits import (
     PEER_HIGH_WATER_MARK,
     REQUEST_BYTES_MAX,
     REQUESTS_BYTES_PER_TURN_MAX,
+    UNSENT_REPLIES_BYTES_MAX,
 )
 from node.raft.types import GroupId
 from node.transport.clients import ClientLane
@@ -257,7 +258,7 @@ def test_a_client_that_reads_nothing_loses_replies_and_costs_no_time_and_bounded
     while rig.lane.dropped == 0:
         rig.lane.reply(b"lazy", [b"x" * 50_000])
         count += 1
-        assert count < 20 * PEER_HIGH_WATER_MARK
+        assert count < UNSENT_REPLIES_BYTES_MAX // 50_000 + 2 * PEER_HIGH_WATER_MARK
     assert time.monotonic() - began < DEADLINE_S
     assert isinstance(rig.ask(encode_write_request(write_of(SESSION))), WriteReply)
 

@@ -374,7 +374,8 @@ def test_a_failure_is_stored_before_it_is_told(search, monkeypatch, tmp_path, ou
 @pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGTERM])
 def test_a_signal_after_a_verdict_waits_until_the_run_is_counted(search, monkeypatch, number):
     monkeypatch.setattr(
-        "cluster.testing.search.triage.last_words", lambda *_: signal.raise_signal(number) or ""
+        "cluster.testing.search.triage.crash_signature",
+        lambda *_: signal.raise_signal(number) or "",
     )
     before = signal.signal(signal.SIGINT, signal.default_int_handler)
     try:

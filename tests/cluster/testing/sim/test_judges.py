@@ -7,7 +7,7 @@ from unittest.mock import patch
 import pytest
 from msgspec import structs
 
-from cluster.client.pipeline import Lane
+from cluster.client.pipeline import Pipeline
 from cluster.client.types import DefiniteError, GetResult
 from cluster.testing.check import judge as judges_of_models
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of, run_seed
@@ -142,12 +142,12 @@ def test_an_operation_that_is_applied_twice_is_found_by_the_judge_of_sessions() 
 
 @pytest.mark.long(10, core=True)
 def test_a_client_that_calls_what_is_in_doubt_refused_is_found_by_the_judge_of_sessions() -> None:
-    complete = Lane._complete
+    complete = Pipeline._complete
 
-    def definite(self: Lane, waiting, result, error=None) -> None:
+    def definite(self: Pipeline, waiting, result, error=None) -> None:
         complete(self, waiting, result, error and DefiniteError(str(error)))
 
-    with patch.object(Lane, "_complete", definite):
+    with patch.object(Pipeline, "_complete", definite):
         failure = first_failure(range(1, SEEDS_MAX))
     assert failure.kind == "exactly-once"
     assert "refused and applied: session " in failure.text
