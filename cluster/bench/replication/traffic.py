@@ -64,7 +64,7 @@ class Traffic:
         self.errors: list[Exception] = []
         self._send, self._load, self._until_s = send, load, math.inf
         self._unfinished = set(range(load.callers or 1))
-        self._sent, self._first_s = count(), 0.0
+        self._sent, self._first_s, self._due_s = count(), 0.0, 0.0
         self._idle = deque[tuple[int, float]]()
         """The callers that have their answer, and since when."""
         self._answers = ThreadPoolExecutor(1)
@@ -100,6 +100,8 @@ class Traffic:
     def _check_progress(self, _seconds: float) -> None:
         if not self._unfinished or (self.errors and self._load.callers):
             raise _MeasuredError
+        if self._due_s >= self._until_s:
+            self.stop()  # operations that are still under way are the slowest, so the loop waits for them
         last_s = self.samples[-1].ended_s if self.samples else self._first_s
         if time.monotonic() - last_s > ANSWER_TIMEOUT_S:
             raise ChildError(f"no answer within {ANSWER_TIMEOUT_S:g} s")
@@ -113,7 +115,8 @@ class Traffic:
     def submitted(self, key: bytes, value: bytes | None) -> tuple[int, float]:
         """Return the caller of an operation, and when it was due."""
         if self._load.per_s:
-            return 0, self._first_s + next(self._sent) / self._load.per_s
+            self._due_s = self._first_s + next(self._sent) / self._load.per_s
+            return 0, self._due_s
         return self._idle.popleft()
 
     def answered(self, operation: tuple[int, float], answer: object) -> None:
@@ -122,7 +125,7 @@ class Traffic:
         self._idle.append((sample.caller, sample.ended_s))
         if isinstance(answer, Exception):
             self.errors.append(answer)
-        if sample.ended_s >= self._until_s:
+        if sample.ended_s >= self._until_s and not self._load.per_s:
             self._unfinished.discard(sample.caller)
 
 

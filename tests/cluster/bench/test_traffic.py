@@ -1,5 +1,6 @@
 """The benchmarks' traffic keeps its callers or its rate, and reports failures."""
 
+import threading
 import time
 from itertools import pairwise
 
@@ -28,6 +29,20 @@ def test_operations_at_a_fixed_rate_begin_when_they_are_due():
     for one, two in pairwise(samples):
         assert two.began_s - one.began_s == pytest.approx(0.001, abs=1e-6)
     assert all(x.began_s <= min(x.ended_s, until_s) for x in samples)
+
+
+def test_a_fixed_rate_waits_for_a_slow_operation_of_the_span():
+    def send(_key, done):
+        if timers:
+            done(None)
+        else:
+            timers.append(threading.Timer(0.6, done, (None,)))
+            timers[0].start()
+
+    timers, now_s = [], time.monotonic()
+    samples = Traffic(send, Load(1, per_s=200)).measure(now_s, now_s + 0.1)
+    timers[0].join()
+    assert max(x.ended_s - x.began_s for x in samples) >= 0.6
 
 
 def test_a_failed_operation_ends_a_measurement():
