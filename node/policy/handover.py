@@ -88,7 +88,7 @@ def _transfer(
     refusal = state.core.transfer(target, reason, now)
     if refusal is None and state.tenure.leadership.transfer is not before:
         peer = state.tenure.peers[target]
-        peer.transfer_lag_ns = peer.readiness.lag.ns
+        peer.transfer_times = state.core.timeouts.high, peer.readiness.lag.ns
     return refusal
 
 
@@ -97,10 +97,10 @@ def deadline_of(state: PolicyState, transfer: Transfer) -> int:
 
     While earlier writes make progress, it goes on: new ones would wait behind them even without a transfer.
     """
-    timeout_ns = state.core.timeouts.high
+    timeout_ns, lag_ns = state.tenure.peers[transfer.target].transfer_times
+    timeout_ns = max(timeout_ns, state.core.timeouts.high)
     if transfer.reason in URGENT:
         return transfer.began_at + timeout_ns
-    lag_ns = state.tenure.peers[transfer.target].transfer_lag_ns
     return timeout_ns + max(transfer.wait_until, max(transfer.began_at, transfer.moved_at) + lag_ns)
 
 

@@ -69,7 +69,9 @@ class Policy(PolicyState):
         if has_moved:
             self.is_preferred_unfit = False
             self.backoff.forgive(Reason.PREFERENCE, self.backoff.tried_at + config.transfer_ns)
-        if not has_moved or timers != self.core.config:
+        if (
+            not has_moved or timers != self.core.config
+        ):  # other preferred nodes alone restart no timer
             self.core.change_timers(timers, timeouts, now)
 
     def _before_quorum_check(self, now: int) -> None:

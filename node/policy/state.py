@@ -42,8 +42,8 @@ class Peer:
     progress: Progress
     readiness: Readiness = field(default_factory=Readiness)
     failed_transfers: int = 0
-    transfer_lag_ns: int = 0
-    """Its lag when the latest transfer to it began. It gets that much more time."""
+    transfer_times: tuple[int, int] = (0, 0)
+    """The election timeout and its lag when the latest transfer to it began. It gets at least both."""
     stuck_checks: int = 0
     """The quorum checks in a row at which it lacked entries, and had stored none."""
     match_before: Index = NO_INDEX

@@ -232,8 +232,7 @@ class Leadership:
         elif progress.state is ProgressState.REPLICATE:
             lags = message.commit < min(progress.match, commit)
             is_unconfirmed = progress.restarted and progress.match == self._log.last_index
-            is_outstanding = progress.match < progress.next - 1
-            if lags or is_unconfirmed or (is_outstanding and progress.is_stalled):
+            if lags or is_unconfirmed or progress.is_stalled:
                 self._send_append(message.sender, Index(progress.next - 1), (), commit)
             progress.mark_window()
 

@@ -137,9 +137,11 @@ class Operations:
         while verb == "stop" and chosen[1:] and (last := self.supervision.stops_last(chosen, look)):
             yield from together([self.stop(x) for x in chosen if x not in last])
             chosen = last
-        return (
-            yield from together([getattr(self, verb)(x) for x in chosen if x in self.processes])
-        )
+        run = {
+            "kill": self.kill, "stop": self.stop, "start": self.start, "restart": self.restart,
+            "pause": self.pause, "resume": self.resume, "lead": self.lead,
+        }[verb]  # fmt: skip
+        return (yield from together([run(x) for x in chosen if x in self.processes]))
 
     def _prepare_stop(self, node: int) -> Operation:
         """Let a Kafka gateway store its records of `acks=1`, before any node stops."""

@@ -19,8 +19,8 @@ from node.system import cluster_time
 from node.system.processes import Process, sees_another
 from node.transport.admission import has_socket
 
-_MODULE_SUFFIX: Final = ".emulator.supervisor.main"
-"""A supervisor from a checkout and one from a wheel must recognise each other."""
+_MODULE_SUFFIX: Final = ".supervisor.main"
+"""Supervisors from a checkout, from a wheel and of another release must recognise each other."""
 PREDECESSOR_S: Final = 15.0
 
 
