@@ -17,7 +17,7 @@ class NodeExit(IntEnum):
     GUEST_FAILED = 70
     """The user's program has ended or cannot go on (`cluster.external.maelstrom.host`)."""
     CALL_REFUSED = 71
-    """A watched server or program has ended after a system call that the watcher refuses, or an error of its adapter."""
+    """A watched server or program has ended after a system call that the tracer refuses, or an error of its adapter."""
     DECLARED_EXIT = 72
     """A server has ended with an exit code of its recipe's `[cut_off]`."""
     DATA_DIR_UNUSABLE = 73

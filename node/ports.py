@@ -1,6 +1,6 @@
 """The interfaces between a node's logic and its disk, network and clock.
 
-`runtime`, `multiraft` and the compaction call them. There are two implementations: in a real process
+The package `node.runtime` calls them. There are two implementations: in a real process
 (`node/process/loop.py`) and in the simulator (`cluster/testing/sim`). Only `LogStore.read` may wait for the disk.
 """
 
@@ -38,12 +38,12 @@ IsCrossing = Callable[[int, Flow], bool]
 
 @dataclass(slots=True)
 class Unsent:
-    """The bulk frames that wait in this node for its card or its links (`node.runtime.backpressure`)."""
+    """The bulk frames that wait in this node for its NIC or its links (`node.runtime.backpressure`)."""
 
     sizes: Counter[tuple[int, Flow]] = field(default_factory=Counter)
     """Bytes by peer and flow."""
     slow_peers: set[int] = field(default_factory=set)
-    """Their links carry less than another one, so a card that they share is not their limit."""
+    """Their links carry less than another one, so a NIC that they share is not their limit."""
 
 
 def never_crossing(_peer: int, _flow: Flow) -> bool:

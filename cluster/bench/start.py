@@ -158,6 +158,6 @@ def up(data_dir: Path, *flags: str) -> Path:
 
 
 def await_put(port: int) -> None:
-    """Wait until a port of etcd has taken a put."""
+    """Wait until an etcd gateway has taken a put."""
     is_stored = partial(Gateway([port]).try_put, _KEY.encode(), _VALUE.encode())
     wait_until(is_stored, f"port {port} does not accept puts")

@@ -577,7 +577,7 @@ class AsyncClient:
 
 
 def set_timeout(client: Client | AsyncClient, timeout_s: float) -> None:
-    """Change the default timeout of a running client and of its copies, for the ports."""
+    """Change the default timeout of a running client and of its copies, for the gateways."""
     client._engine.timeout_s = timeout_s
 
 

@@ -4,7 +4,7 @@ Where the processor is the limit, a few large requests are fastest. But with a d
 finds the window full would wait for a large part of a round trip. So while answers take longer than the processor
 explains, further requests leave at even intervals. The limits of bytes and sequence numbers in flight stay.
 
-One large request makes slow cards and disks take turns, so the pipeline divides its writes if their size explains the time.
+One large request makes slow NICs and disks take turns, so the pipeline divides its writes if their size explains the time.
 On a disk with slow syncs, that would only add syncs. A *probe* tells the two apart: one write that travels alone.
 """
 

@@ -139,7 +139,7 @@ class Deck:
             prelude_ms = 0 if isinstance(cluster, Borrowed) else PRELUDE_MS
             try:
                 run = Run(cluster, evidence, directory, prelude_ms=prelude_ms)
-            except InconclusiveError:  # the program needs a call that the watcher refuses
+            except InconclusiveError:  # the program needs a call that the tracer refuses
                 if bin is None or program is None or "power_loss" in settings:
                     raise
                 running.close()

@@ -103,7 +103,7 @@ def _raftdeck_pool(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster
 def _names_disk(code: CodeType | None) -> bool:
     """Tell whether a test uses `cluster.disk`, or a knob that slows the disk down.
 
-    A watcher cannot join a real server that runs, and would slow down every test that does not need it. A fault that this misses, such as one in a helper, is refused with the advice to pass `power_loss=True`.
+    A tracer cannot join a real server that runs, and would slow down every test that does not need it. A fault that this misses, such as one in a helper, is refused with the advice to pass `power_loss=True`.
     """
     if code is None:
         return False

@@ -61,7 +61,7 @@ _FIRST_GROUP: Final = GroupId(0)
 
 
 class DlogPorts(msgspec.Struct, frozen=True):
-    """What the distributed log needs in addition to the ports of Raft."""
+    """What the distributed log needs in addition to the interfaces of Raft."""
 
     storage: Callable[[], Storage | None]
     """Returns the storage, and creates it if there is none. None: the disk is too full for that."""

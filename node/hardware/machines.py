@@ -1,4 +1,4 @@
-"""`Hardware`: the disk, the network card and the region of every node. `node.hardware.notation` makes it from settings."""
+"""`Hardware`: the disk, the NIC and the region of every node. `node.hardware.notation` makes it from settings."""
 
 from __future__ import annotations
 

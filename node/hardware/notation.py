@@ -34,7 +34,7 @@ KNOWN_ROUND_TRIPS_MS: Final[Mapping[tuple[str, str], int]] = {
 """Pings between Google Cloud's us-east1, europe-west2, asia-northeast2 and us-west1, as the fantoch project published them."""
 KNOWN_REGIONS: Final = frozenset(name for ends in KNOWN_ROUND_TRIPS_MS for name in ends)
 RATE_MIN: Final = 10_000
-"""Bytes per second. Below this, the heartbeats of a small cluster fill a card."""
+"""Bytes per second. Below this, the heartbeats of a small cluster fill a NIC."""
 RATE_MAX: Final = 10**12
 IOPS_MAX: Final = 10**8
 SYNC_NS_MAX: Final = SECOND

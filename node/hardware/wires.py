@@ -1,4 +1,4 @@
-"""One direction of a network card that connections share, and the distance behind it. Pure; in ns.
+"""One direction of a NIC that connections share, and the distance behind it. Pure; in ns.
 
 Theory of operation. All connections with waiting messages get equal shares of the `Device`, as under fq_codel. So a
 heartbeat does not wait behind another connection's megabyte. Messages are not cut into packets: `_share` counts the
@@ -6,7 +6,7 @@ bytes that each waiting connection has got, and a message is complete when that 
 message therefore does not depend on its size.
 
 A receiver learns of a message only when its last byte has left the sender. Real packets would have arrived all the
-while. So a message may use the time in which the receiving card was idle since its first byte left.
+while. So a message may use the time in which the receiving NIC was idle since its first byte left.
 """
 
 from __future__ import annotations
@@ -27,7 +27,7 @@ SEGMENT_BYTES: Final = 1_448
 HEADERS_BYTES: Final = 52
 """Of IP and TCP with timestamps. With a segment, they fill a packet of 1,500 bytes."""
 EARLY_NS: Final = MS // 2
-"""epoll rounds a wait up to whole ms. A card finishes this much early, so that the mean error is 0."""
+"""epoll rounds a wait up to whole ms. A NIC finishes this much early, so that the mean error is 0."""
 WAITING_BYTES_MAX: Final = 256 << 20
 """The windows of Appends to 14 followers, at 16 MiB each, and some more."""
 CONNECTION_BYTES_MAX: Final = 64 << 20
@@ -57,7 +57,7 @@ class Transfer(Generic[T]):
     asked_ns: int = 0
     first_ns: int = 0
     last_ns: int = 0
-    """When its first and its last byte passed the card."""
+    """When its first and its last byte passed the NIC."""
 
 
 class SharedWire(Generic[T]):
@@ -129,7 +129,7 @@ class SharedWire(Generic[T]):
         self._lands_ns.clear()
 
     def discard(self, is_unwanted: Callable[[T], bool], now: int) -> list[Transfer[T]]:
-        """Remove and return such messages, unless they have passed the card."""
+        """Remove and return such messages, unless they have passed the NIC."""
         self._advance(now)
         marks, self._marks, removed = self._marks, [], list[Transfer[T]]()
         for mark in marks:
@@ -148,7 +148,7 @@ class SharedWire(Generic[T]):
         return removed
 
     def waiting(self, connection: Hashable) -> list[T]:
-        """Return the messages of a connection that have not passed the card."""
+        """Return the messages of a connection that have not passed the NIC."""
         return [one.content for one in self._queues.get(connection, ())]
 
     def queued(self) -> list[Transfer[T]]:

@@ -40,7 +40,7 @@ class Scope(IntEnum):
     NATIVE = 1
     """A range delete spares them."""
     ETCD = 2
-    """No read, compare or delete finds them. The port refuses a put before it reaches the log."""
+    """No read, compare or delete finds them. The gateway refuses a put before it reaches the log."""
     INTERNAL = 3
     """Like all other keys, and etcd's alarms do not block the request."""
 

@@ -5,8 +5,8 @@ time, so a mistake here can cost availability, but no write and no read. Start w
 
 * `state`: what the policy remembers
 * `handover`: the table of reasons for which a leader passes its role on
-* `next_leaders`, `preference`, `disk`: when each reason holds, and which node should lead then
-* `aside`: when a leader that cannot serve lets the others try without it
+* `successor`, `preference`, `disk`: when each reason holds, and which node should lead then
+* `abdication`: when a leader that cannot serve lets the others try without it
 * `members`: when the next step of a membership change is wise
 * `readiness`, `lag`: how far behind a node is
 """

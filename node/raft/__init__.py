@@ -7,7 +7,7 @@ Start with `core`, which maps figure 2 of the Raft paper to the code.
 * `all_roles`, `voter`: the rules for terms and votes, which hold in every role
 * `roles`: the table of roles and their transitions
 * `ready`: what the caller must do
-* `leadership`: what the leader sends to each follower, and when
+* `replication`: what the leader sends to each follower, and when
 * `log_matching`: whether a follower can take an Append, and where a conflict begins
 * `membership`, `quorum`: who votes, and what a majority is
 * `transfer`: how a leader passes its role on

@@ -2,7 +2,7 @@
 
 * Upon election, append an empty entry, which commits those of earlier terms (§8): `become_leader`.
 * Append the clients' commands to the log (§5.3): `propose`.
-* Send each follower what it lacks, and go back after a refusal (§5.3): `leadership.Leadership`.
+* Send each follower what it lacks, and go back after a refusal (§5.3): `replication.Leadership`.
 * Commit an entry of this term that a majority has stored (§5.3, §5.4.2): `advance_commit`.
 * Send heartbeats (§5.2), and step down if no majority answers (thesis §6.2): `tick`.
 * Answer a read after a majority has confirmed that we still lead (thesis §6.4): `start_read_round`.

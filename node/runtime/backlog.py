@@ -110,7 +110,7 @@ class Backlog:
         """Give the next turn to a client whose renewal of a lease waits. Return whether there is one.
 
         A request keeps its turn once more than its own size has passed it. Otherwise a client that
-        fills the card and keeps renewing, such as a gateway, would starve all others.
+        fills the NIC and keeps renewing, such as a gateway, would starve all others.
         """
         for client, queue in self.clients.items():
             for queued in queue:

@@ -5,10 +5,10 @@ Theory of operation
 **Small writes gather.** While the quorum's Appends wait to leave, a new batch would only wait behind them. So the writes
 stay in the backlog and share their headers, until they are an eighth of that queue.
 
-**A lagging follower gets time.** Connections have equal shares of a full card, so such a follower receives old entries
+**A lagging follower gets time.** Connections have equal shares of a full NIC, so such a follower receives old entries
 exactly as fast as new ones are written, and never catches up. Therefore new entries may keep the links busy for only two
 thirds of the time. A lighter load never pauses. A pause lasts only while old entries or a snapshot wait *here*, so the
-card stays full, and a follower that is slow by itself costs the others nothing. Meanwhile the leader proposes one batch
+NIC stays full, and a follower that is slow by itself costs the others nothing. Meanwhile the leader proposes one batch
 at a time, so that the pauses stay short and the clients take turns.
 
 Held writes are in no log yet, as if they had arrived later, so safety does not depend on any of this.
@@ -97,7 +97,7 @@ class Backpressure:
                 group.gathers_bytes = min(size // _BATCHES_QUEUED, _GATHERED_BYTES_MAX)
 
     def _is_slow(self, core: Core, peer: NodeId, unsent: Unsent, now: int) -> bool:
-        """Tell whether a follower's own link, card or disk limits it."""
+        """Tell whether a follower's own link, NIC or disk limits it."""
         assert core.leadership is not None
         group, progress = core.config.group, core.leadership.progress[peer]
         index, since = self._departed.get((group, peer), (NO_INDEX, now))

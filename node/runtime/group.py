@@ -1,7 +1,7 @@
 """One group on one node: drives the Raft core, applies committed batches and answers clients.
 
 A `GroupRuntime` has a core and a state machine, and knows which client waits for which batch. It
-uses no disk and no socket: `multiraft` takes its `Ready` once per turn and calls the ports.
+uses no disk and no socket: `multiraft` takes its `Ready` once per turn and calls the interfaces.
 Everything here runs on the node's main thread, or in the single thread of the simulator.
 """
 

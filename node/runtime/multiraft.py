@@ -12,7 +12,7 @@ Theory of operation
 Then snapshots, quiescence and the distributed log get their turn.
 
 Only active groups take part (`_awake`). A quiescent group (`node.raft.quiescence`) costs nothing
-per turn. `detector` sends the heartbeats of the node for them. A single put takes about three turns, most of
+per turn. `failure_detector` sends the heartbeats of the node for them. A single put takes about three turns, most of
 whose steps have nothing to do. So the turn tests an attribute of a part before it calls that part.
 
 Writes to the log complete in order. Messages in `send_after_sync` wait for the latest write, even

@@ -10,7 +10,7 @@ from wal.faults.emulated_disk import EmulatedDisk
 
 
 def with_disk_use(snapshot: NodeSnapshot, disk: EmulatedDisk) -> NodeSnapshot:
-    """Fill `hardware.disk`, and keep the counters of the card."""
+    """Fill `hardware.disk`, and keep the counters of the NIC."""
     if not disk.is_on:
         return snapshot
     return replace(snapshot, hardware=replace(snapshot.hardware or HardwareUse(), disk=disk.use()))

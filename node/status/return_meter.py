@@ -1,4 +1,4 @@
-"""Times a node's way back into its groups. It only watches, and decides nothing. Main thread.
+"""Times a node's catch-up with its groups. It only watches, and decides nothing. Main thread.
 
 Theory of operation
 -------------------

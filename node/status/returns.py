@@ -1,4 +1,4 @@
-"""What a node reports about its way back into its groups: the phases, and how far the present one is.
+"""What a node reports about its catch-up with its groups: the phases, and how far the present one is.
 
 A node answers no request until it has read its files. If that takes long, it keeps its report in `progress_path`.
 """

@@ -1,7 +1,7 @@
 """`MessageTrace`: a node's bounded record of its messages, until the supervisor has taken them.
 
 Votes, rejections and transfers are rare, and always noted. Appends, heartbeats, syncs, commits and reads are noted
-only while somebody watches. A message trace that fills up refuses the frequent notes first, and counts what it refused in a
+only while somebody watches. A trace that fills up refuses the frequent notes first, and counts what it refused in a
 note of its own. A note holds no bytes of entries. `cluster.emulator.status.message_log` joins the notes of all nodes.
 
 Votes and rejections are reported in the same turn, so they survive a kill. A reader watches by renewing a lease of 3 s.

@@ -33,7 +33,7 @@ from wal.common.quantities import MS
 
 _UNMETERED: Final = REGION_MARK + UNMETERED.encode()
 _SLOW_REPLY_NS: Final = 50 * MS
-"""With a fifth of the card, such a reply takes as long as a client waits."""
+"""With a fifth of the NIC, such a reply takes as long as a client waits."""
 
 
 class RequestSink(Protocol):
@@ -51,9 +51,9 @@ class ClientLane:
         self._socket = socket
         self._cluster_id = cluster_id
         self.card = EmulatedNic(0, time.monotonic_ns)
-        """A node replaces it with the card that its peers use too."""
+        """A node replaces it with the NIC that its peers use too."""
         self.arrived: deque[tuple[bytes, Sequence[Buffer]]] = deque()
-        """Requests that have passed the card, and wait for `receive`."""
+        """Requests that have passed the NIC, and wait for `receive`."""
         self.unsent = ReplyQueues(socket, self._forget)
         """While it has replies, the caller calls `send_unsent` when the socket has signalled or the retry is due."""
         self.requests = 0
@@ -119,7 +119,7 @@ class ClientLane:
         self.dropped += self.unsent.flush()
 
     def _repeats_slow_read(self, client: bytes, parts: Sequence[Buffer], size: int) -> bool:
-        """A client repeats a read whose large answer is still in the card. It accepts that first answer.
+        """A client repeats a read whose large answer is still in the NIC. It accepts that first answer.
 
         If this was another read with the same result, the client asks again.
         """

@@ -12,7 +12,7 @@ uses an identity twice, and drops the replies that are meant for another life.
 
 A client repeats a request after 250 ms. While the first attempt or its answer is still crossing a narrow link,
 the node drops such a copy, or refuses it in the name of another follower. The client accepts the late answer. This
-spares the links of this node; `retries` spares the leader's log, for direct clients too.
+spares the links of this node; `node.runtime.retries` spares the leader's log, for direct clients too.
 
 A direct client sees its connection break. Here the node tells it, with UNREACHABLE: for one request if there
 is no connection to the target, and with request id 0 when that connection breaks.

@@ -1,10 +1,10 @@
-"""Takes the frames between nodes through their emulated cards (`node.transport.nic`).
+"""Takes the frames between nodes through their emulated NICs (`node.transport.nic`).
 
     frame     its own lane    an empty part, a stamp, the parts of the frame
     notice    control lane    an empty part, a stamp of the type 255, and n times: u8 message type · u64 group
-    stamp     21 bytes        u32 sender · u8 message type (0: not bulk) · u64 group · u64 ns in the sender's card
+    stamp     21 bytes        u32 sender · u8 message type (0: not bulk) · u64 group · u64 ns in the sender's NIC
 
-Each lane to a peer is a connection with a fair share of the card. So heartbeats pass without a pacer, and frames stay
+Each lane to a peer is a connection with a fair share of the NIC. So heartbeats pass without a pacer, and frames stay
 whole. But a node repeats a message unless it knows that the message is still crossing, as real packets would show.
 So the end at which a frame waits tells the other end, in a *notice* that costs no emulated time.
 """
@@ -71,7 +71,7 @@ class MeteredLinks:
     ) -> None:
         """`send` puts a frame on a socket, if there is one for that peer."""
         self.arrived: deque[tuple[Sequence[Buffer], PeerLane]] = deque()
-        """The frames that have passed the card. The caller removes them."""
+        """The frames that have passed the NIC. The caller removes them."""
         self._card, self._rules, self._send = card, rules, send
         self._waiting: dict[_Key, deque[int]] = {}
         """For each bulk frame in either direction, from when on it is late."""
@@ -104,7 +104,7 @@ class MeteredLinks:
         return {x.group for x, until in self._slow_until.items() if x[:2] == own and now < until}
 
     def add_unsent(self, unsent: Unsent) -> None:
-        """Add the whole bulk frames that have not passed our card."""
+        """Add the whole bulk frames that have not passed our NIC."""
         for one in self._card.sent.queued():
             if type(frame := one.content) is _Frame and (key := frame.key).kind:
                 unsent.sizes[key.peer, (MESSAGE_TYPES[key.kind], key.group)] += frame.size

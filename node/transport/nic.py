@@ -1,6 +1,6 @@
-"""The emulated network card of a node or a guest, and its distance to peers and clients. Main thread.
+"""The emulated NIC of a node or a guest, and its distance to peers and clients. Main thread.
 
-The sender keeps a message for its own card and for the distance, and the receiver for its card. For a client, the
+The sender keeps a message for its own NIC and for the distance, and the receiver for its NIC. For a client, the
 node does both. Only durations travel between processes, so their clocks may differ.
 """
 
@@ -64,7 +64,7 @@ class EmulatedNic:
         distance_ns: int = 0,
         took_ns: int = 0,
     ) -> bool:
-        """Queue a message that has spent `took_ns` in its sender's card. Return False if too much waits."""
+        """Queue a message that has spent `took_ns` in its sender's NIC. Return False if too much waits."""
         now = self.clock()
         transfer = Transfer(connection, deliver, with_headers(size), distance_ns)
         is_queued = self.received.put(transfer, now, took_ns)
@@ -87,7 +87,7 @@ class EmulatedNic:
             time.sleep(_SOCKET_S)
 
     def added_to(self, use: HardwareUse | None) -> HardwareUse:
-        """Return a node's counters with those of the card."""
+        """Return a node's counters with those of the NIC."""
         now = self.clock()
         return replace(
             use or HardwareUse(), sent=self.sent.use(now), received=self.received.use(now)

@@ -40,7 +40,7 @@ _PARTS: Final = msgspec.msgpack.Decoder(list[memoryview])
 _OWN_LAG_NS_MAX: Final = 20 * MS
 """Our own lag does not stretch the peer's election timeout, so it may widen the window only a little."""
 _EQUAL_SHARE: Final = 0.85
-"""Links that share a full card differ by less."""
+"""Links that share a full NIC differ by less."""
 _FLOWS_MAX: Final = 8_192
 """Of one peer: Appends and snapshots of 2,048 groups, twice."""
 _JOINING_BYTES_MAX: Final = 4 * WAITING_BYTES_MAX

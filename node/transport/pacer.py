@@ -9,7 +9,7 @@ heartbeat by `QUEUE_NS`. Each *flow*, a type of message in one group, keeps its 
 On a busy machine, receipts are late although the link is idle. So each receipt tells the loop lag of its node,
 and the window allows for it. That is safe, because the same lag stretches the node's election timeout tenfold.
 
-The links of a node may share one card. A link must not take the queue of the others for its own latency, or each would
+The links of a node may share one NIC. A link must not take the queue of the others for its own latency, or each would
 add `QUEUE_NS` to it. And a link that carries more than the others aims at a shorter queue, so that their shares even out.
 
 The pacer sends nothing twice, because a connection loses bytes only when it breaks. Raft, snapshots and logs

@@ -8,8 +8,8 @@ The lanes are separate connections. So entries never delay a vote, and snapshots
 never block: a full queue drops the message and counts it, and Raft sends again. IMMEDIATE keeps a
 DEALER from queueing for a dead peer and delivering to its next incarnation. Frames of foreign
 clusters, of older incarnations, and those that were received before, are dropped and counted as
-well (see `lives`). On a link that may be narrow, large frames travel in pieces (see `paced`).
-On an emulated machine, every frame and piece then passes the network card (see `metered`).
+well (see `incarnations`). On a link that may be narrow, large frames travel in pieces (see `paced`).
+On an emulated machine, every frame and piece then passes the NIC (see `metered`).
 Each DEALER has a `Dialer`. The end of a control connection means that the peer is lost: over ipc the
 kernel closes a dead process's sockets at once.
 """
@@ -170,7 +170,7 @@ class PeerTransport:
         return tuple(sorted(self.metered.crossing_appends(peer).union(paced)))
 
     def unsent(self) -> Unsent:
-        """Return what waits for our card or for a narrow link."""
+        """Return what waits for our NIC or for a narrow link."""
         unsent = Unsent()
         self.paced.add_unsent(unsent)
         self.metered.add_unsent(unsent)
@@ -263,7 +263,7 @@ class PeerTransport:
                 lane.counters.bytes_in += inbox.size
                 for _, parts in inbox.messages:
                     messages += self._decode(parts, name)
-                    while arrived:  # before the next frame, which may have met no card
+                    while arrived:  # before the next frame, which may have met no NIC
                         messages += self._decode(*arrived.popleft())
                 if inbox.has_more:
                     self.unread.append(name)

@@ -99,7 +99,7 @@ class ReplyQueues:
         if client not in self.clients:
             self.clients[client], self._progress_at[client] = deque(), now
             self._moved_at, self.retry_at = now, min(self.retry_at, now + _RETRY_NS_MIN)
-        is_large_read = len(parts) == 2 and len(parts[1]) > _LARGE_BYTES  # see `client_wire`
+        is_large_read = len(parts) == 2 and len(parts[1]) > _LARGE_BYTES  # see `node.wire.client`
         if is_large_read and self.size > UNSENT_REPLIES_BYTES_BUSY:
             try:
                 parts = encode_refusal(decode_origin(parts[0]), Status.BUSY, BUSY_TEXT)

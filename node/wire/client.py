@@ -68,9 +68,9 @@ TARGET: Final = struct.Struct("<I")
 """The node that a relayed request is meant for. No header is so short."""
 REGION_MARK: Final = b"@"
 ON_NODE: Final = "."
-"""In place of a region: the client runs on the node's own machine, as a port of etcd's or Kafka's API does."""
+"""In place of a region: the client runs on the node's own machine, as an etcd or Kafka gateway does."""
 UNMETERED: Final = "!"
-"""In place of a region: the client only inspects the cluster, so it goes around the card, as a status request does."""
+"""In place of a region: the client only inspects the cluster, so it goes around the NIC, as a status request does."""
 _BLOCK_BYTES: Final = 8 << 10
 """ZeroMQ receives into shared blocks of this size. A write that waits for its commit must not keep a whole block."""
 _KIND_WRITE: Final = 1

@@ -18,7 +18,7 @@ again is known by it (0: not numbered, as in the simulator, which repeats frames
 
 A batch is checked whole here, its length vector included: what passes may be appended to the log
 and applied. The other way into a log, a leader's own `build_batch`, joins requests that
-`client_wire.decode_request` has checked likewise.
+`client.decode_request` has checked likewise.
 """
 
 from __future__ import annotations
@@ -119,7 +119,7 @@ class WireError(ValueError):
 
 
 class Sender(msgspec.Struct, eq=False, gc=False):
-    """The sender of a frame: cluster, node, and incarnation (the number of its life, see `lives`).
+    """The sender of a frame: cluster, node, and incarnation (the number of its life, see `node.transport.incarnations`).
 
     In a received frame, `number` is the frame's number in that incarnation; 0 if it has none.
     """

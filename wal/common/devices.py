@@ -4,9 +4,9 @@ Theory of operation. A `Device` serves one request at a time, in order. It keeps
 so a caller that wakes late delays only its own request, and errors do not add up. Distance and the time of a sync
 are latencies: they are added to the result, and do not occupy the device.
 
-Nodes, the simulator, the packet switch, the proxy and the watcher of disks all wait for the times computed here.
-Connections share a card in two ways. One process divides it among whole messages (`node.hardware.wires`). A real server's
-card is used by several processes, which take turns at booking packets or slices on it.
+Nodes, the simulator, the packet switch, the proxy and the tracer all wait for the times computed here.
+Connections share a NIC in two ways. One process divides it among whole messages (`node.hardware.wires`). A real server's
+NIC is used by several processes, which take turns at booking packets or slices on it.
 """
 
 from __future__ import annotations
@@ -76,7 +76,7 @@ class DeviceUse:
 
 
 class Device:
-    """A disk, or one direction of a card or a link. The caller provides any lock."""
+    """A disk, or one direction of a NIC or a link. The caller provides any lock."""
 
     __slots__ = ("_busy_ns", "_bytes", "_late_ns", "_waited_ns", "_waits", "free_ns")
 

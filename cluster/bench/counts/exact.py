@@ -1,4 +1,4 @@
-"""Counts that repeat exactly: the calls of three nodes on the simulator's ports, without faults or checks.
+"""Counts that repeat exactly: the calls of three nodes on the simulator's interfaces, without faults or checks.
 
     python -m cluster.bench.counts.exact            the child: prints the counts as JSON
     python -m cluster.bench.counts.exact --plain    the same cases without counting, for callgrind

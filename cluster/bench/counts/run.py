@@ -1,8 +1,8 @@
 """`bench counts`: what a request costs in calls. Exact counts show a change of 2 %, which timings cannot.
 
 nodes     a put, a batch, a read and an idle second, on three real nodes
-etcd      a put through the leader's etcd port
-kafka     a record through the leader's Kafka port
+etcd      a put through the leader's etcd gateway
+kafka     a record through the leader's Kafka gateway
 commands  the modules that `kv put` and `status` import
 exact     the cases of `nodes` in the simulator (`exact.py`)
 
@@ -187,7 +187,7 @@ class CountsBench(Bench):
 
 
 class _Roles:
-    """The processes to count: the leader, the followers, and the leader's port among `addresses`.
+    """The processes to count: the leader, the followers, and the leader's gateway among `addresses`.
 
     If a meter slowed down only one follower, that one would fall behind and handle several requests at once.
     """

@@ -1,7 +1,7 @@
 """`bench dlog --emulated`: the document's tables 8.2 and 8.6 and its pure coordinator, on emulated machines.
 
 Each machine is a thousandth of the document's host, an i3.8xlarge of AWS: 10 Gbit/s, and four disks that together
-write 720,000 blocks of 4 KiB a second. So the cards fill before the disks.
+write 720,000 blocks of 4 KiB a second. So the NICs fill before the disks.
 
 As in the document, there are ten partitions for each node, three copies and a write quorum of two. Every partition
 gets the same bytes, as with hashed keys. Each turn has a new log, because chance decides its copysets.
@@ -66,7 +66,7 @@ class Placing(NamedTuple):
     sequencer_stores: bool = True
 
     def bytes_per_s(self, nodes: int, sequencers: int) -> float:
-        """Return what the cards allow if the copies are spread evenly.
+        """Return what the NICs allow if the copies are spread evenly.
 
         A record enters at its sequencer, which sends every copy but its own. With a copyset for each record, it has
         one of its own only by chance.

@@ -16,7 +16,7 @@ _GOAL: Final = 0.6
 
 
 def measure_watcher(directory: Path, rounds: int, seconds: float, say: Say) -> Results:
-    """Measure both sides by turns. On a system without the watcher, the ratio is not measured."""
+    """Measure both sides by turns. On a system without the tracer, the ratio is not measured."""
     if why := refusal():
         say(f"watcher: {why}")
         return Results([], [judge(_RATIO, None, _GOAL)])

@@ -4,7 +4,7 @@ SMR is one cluster of n nodes. WAL is n clusters of one node, which never talk t
 code, clients and machines, and differ only in replication.
 
 Under full load, equal machines cannot give the paper's curves, because n logs write n times as much as one. A client
-that waits for each batch can. With a disk of D, a card of C and a sync of L, a batch of S bytes takes
+that waits for each batch can. With a disk of D, a NIC of C and a sync of L, a batch of S bytes takes
 
     SMR   L + S / D + n × S / C          to the leader, from there to all followers, and to their disks
     WAL   L + (S / D + S / C) / n        each log gets an equal part

@@ -1,4 +1,4 @@
-"""The rows of `bench replication` in which a leader's card is full: elections, catching up, and a slow follower.
+"""The rows of `bench replication` in which a leader's NIC is full: elections, catching up, and a slow follower.
 
 The goal of every row is no election. A node that catches up should get 0.8 of the capacity that new writes leave free,
 and the clients half of C / (n - 1). Its time runs from its first contact until it has caught up. Beside a slow follower,
@@ -53,7 +53,7 @@ class _Moment(NamedTuple):
 
 
 def _elections(directory: Path, seconds: float, say: Say, **settings: Any) -> Row:
-    """Fill the card of seven nodes' leader in each way, for an equal part of the time."""
+    """Fill the NIC of seven nodes' leader in each way, for an equal part of the time."""
     nodes, seconds, notes = 7, seconds or 12, []
     with emulated(directory, nodes, nic=CARD, **settings) as cluster:
         first = term = _term(cluster)
@@ -79,7 +79,7 @@ def _elections(directory: Path, seconds: float, say: Say, **settings: Any) -> Ro
 
 
 def _slow_follower(directory: Path, seconds: float, say: Say, **settings: Any) -> Row:
-    """One of two followers has a tenth of the card."""
+    """One of two followers has a tenth of the NIC."""
     nodes, seconds = 3, seconds or 10
     with emulated(directory, nodes, nic=f"{CARD};n3=200kB/s", **settings) as cluster:
         run = run_load(cluster, "native", PUTS, seconds)

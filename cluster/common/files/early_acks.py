@@ -1,6 +1,6 @@
-"""How many records a Kafka port has acknowledged before their write quorum (`cluster.services.kafka.backlog`).
+"""How many records a Kafka gateway has acknowledged before their write quorum (`cluster.services.kafka.backlog`).
 
-A port dies with its node, so it keeps these counts in the run directory. A report takes the lost records from
+A gateway dies with its node, so it keeps these counts in the run directory. A report takes the lost records from
 them, and the supervisor waits for them before a clean stop.
 
     nI.acks    u64 (1: the node is about to stop) · `Counts` as seven u64 …
@@ -32,7 +32,7 @@ class Counts(NamedTuple):
     partition: int
     producer: int
     pid: int
-    """Of the port; 0 after it has given the backlog up."""
+    """Of the gateway; 0 after it has given the backlog up."""
     taken: int = 0
     """So many may be acknowledged before they are stored."""
     stored: int = 0
@@ -43,7 +43,7 @@ class Counts(NamedTuple):
 
     @property
     def is_pending(self) -> bool:
-        """Whether the port still tries to store records that it may have acknowledged."""
+        """Whether the gateway still tries to store records that it may have acknowledged."""
         return self.taken > self.stored and self.pid > 0 and psutil.pid_exists(self.pid)
 
 
@@ -66,10 +66,10 @@ class Slot:
 
 
 class EarlyAcks:
-    """The file, as its port writes it. Methods raise OSError."""
+    """The file, as its gateway writes it. Methods raise OSError."""
 
     def __init__(self, run_dir: Path, node: int) -> None:
-        """Keep the counts of the port's earlier processes."""
+        """Keep the counts of the gateway's earlier processes."""
         self._file = os.open(_path(run_dir, node), os.O_RDWR | os.O_CREAT, 0o600)
         os.pwrite(self._file, _WORD.pack(0), 0)
         self._positions = count(os.fstat(self._file).st_size, _SLOT.size)
@@ -90,14 +90,14 @@ class EarlyAcks:
 
 
 def end_early_acks(run_dir: Path, node: int) -> bool:
-    """Make a port wait for the write quorum from now on. Tell whether nothing is pending. Raises OSError."""
+    """Make a gateway wait for the write quorum from now on. Tell whether nothing is pending. Raises OSError."""
     with _path(run_dir, node).open("r+b") as file:
         file.write(_WORD.pack(1))
     return not any(x.is_pending for x in _read(_path(run_dir, node)))
 
 
 def read_early_acks(run_dir: Path) -> list[Counts]:
-    """Return the counts of all ports. Raises OSError."""
+    """Return the counts of all gateways. Raises OSError."""
     return [counts for path in sorted(run_dir.glob("n*.acks")) for counts in _read(path)]
 
 

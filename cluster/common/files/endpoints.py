@@ -30,7 +30,7 @@ class Published(msgspec.Struct):
     ports: dict[int, int] = {}
     problem: str = ""
     late: tuple[int, ...] = ()
-    """The running nodes whose port does not listen yet."""
+    """The running nodes whose gateway does not listen yet."""
 
     @classmethod
     def read(cls, run_dir: Path, api: Api | Service | Literal["metrics"]) -> Published:
@@ -48,7 +48,7 @@ class Published(msgspec.Struct):
 
 
 class FirstClient:
-    """Tells `raftdeck run` of the first connection: it creates a file, and the port that gets a client removes it."""
+    """Tells `raftdeck run` of the first connection: it creates a file, and the gateway that gets a client removes it."""
 
     def __init__(self, run_dir: Path) -> None:
         self._path = run_dir / "awaits-client"

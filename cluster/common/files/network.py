@@ -30,7 +30,7 @@ def write_network(run_dir: Path, texts: Mapping[str, str] | None) -> None:
 
 
 def read_network(run_dir: Path) -> Hardware | None:
-    """Return the hardware of a running cluster; None if it has no card and no region."""
+    """Return the hardware of a running cluster; None if it has no NIC and no region."""
     hardware = read_machines(run_dir)
     return hardware if hardware and hardware.has_network else None
 

@@ -1,8 +1,8 @@
-"""The network cards of real servers, in shared memory.
+"""The NICs of real servers, in shared memory.
 
 A server's traffic passes several processes: its own proxy and those of its peers, or its listeners and the switch. All of
 them book time on the same `Device`. A connection books one packet or slice at a time, so connections take turns.
-It books the cards of both ends at once, so idle cards cost one transfer time.
+It books the NICs of both ends at once, so idle NICs cost one transfer time.
 
 There is no lock, because a node may be frozen. A lost update lets a slice pass early.
 """
@@ -21,7 +21,7 @@ from node.status.metrics import NodeSnapshot
 from wal.common.devices import Device, DeviceUse
 
 CLIENT: Final = 0
-"""In place of a node. A client's own card has no limit."""
+"""In place of a node. A client's own NIC has no limit."""
 
 
 class SharedDevice(Device):
@@ -44,28 +44,28 @@ for _place, _name in enumerate(Device.__slots__):
 
 @dataclass(frozen=True, slots=True)
 class Way:
-    """From one machine to another: the distance, and each card with its bytes per second."""
+    """From one machine to another: the distance, and each NIC with its bytes per second."""
 
     distance_ns: int
     cards: tuple[tuple[Device, int], ...] = ()
 
     @property
     def rate(self) -> int:
-        """That of the slower card; 0: no limit."""
+        """That of the slower NIC; 0: no limit."""
         return min((rate for _, rate in self.cards if rate), default=0)
 
     def book(self, ready_ns: int, size: int) -> int:
-        """Return when these bytes have passed the cards."""
+        """Return when these bytes have passed the NICs."""
         return max([ready_ns] + [card.carry(ready_ns, size, rate) for card, rate in self.cards])
 
     def delivered(self, asked_ns: int, due_ns: int, now: int) -> None:
-        """See `Device.delivered`. The first card counts it."""
+        """See `Device.delivered`. The first NIC counts it."""
         if self.cards:
             self.cards[0][0].delivered(asked_ns, due_ns, now)
 
 
 class SharedNics:
-    """The cards of all nodes, as one process uses them."""
+    """The NICs of all nodes, as one process uses them."""
 
     def __init__(self, run_dir: Path) -> None:
         self.hardware = read_network(run_dir)
@@ -100,7 +100,7 @@ class SharedNics:
         return self._ways[sender, receiver]
 
     def report(self, snapshot: NodeSnapshot, now: int) -> NodeSnapshot:
-        """Add the counters of a node's card to its status."""
+        """Add the counters of a node's NIC to its status."""
         if self.hardware is None:
             return snapshot
         sent, received = (

@@ -48,7 +48,7 @@ The run directory holds:
     paused  nI.restart                         empty; a real server is frozen; one has just exited on purpose
     addresses.json                             with --on: the hosts and the key
     awaits-client                              empty; exists until the command of raftdeck run connects
-    refusals                                   the users whom a port has refused (`cluster.common.files.refusals`)
+    refusals                                   the users whom a listener has refused (`cluster.common.files.refusals`)
     etcd.json  kafka.json  metrics.json        the ports of the gateways
     registry.json  flight.json                 the ports of the services
 

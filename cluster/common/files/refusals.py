@@ -1,4 +1,4 @@
-"""`RUN_DIR/refusals`: which users each port has refused. The ports append to it, and `raftdeck status` shows it."""
+"""`RUN_DIR/refusals`: which users each listener has refused. The listeners append to it, and `raftdeck status` shows it."""
 
 from __future__ import annotations
 

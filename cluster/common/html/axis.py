@@ -1,4 +1,4 @@
-"""The time axis that the charts of a page share, and the bars and labels of their lanes."""
+"""The time axis that the charts of a page share, and the bars and labels of their tracks."""
 
 from __future__ import annotations
 
@@ -69,12 +69,12 @@ class Axis:
 
 
 def label(text: str, lane: float) -> Element:
-    """Return the name of a lane."""
+    """Return the name of a track."""
     return element("text", "soft end", text, x=LEFT - 8, y=lane * LANE + 13)
 
 
 def lanes_of(spans: Iterable[tuple[float, float]]) -> list[int]:
-    """Give each span the first lane that is free at its beginning."""
+    """Give each span the first track that is free at its beginning."""
     ends: dict[int, float] = {}
     lanes = []
     for begin, end in spans:

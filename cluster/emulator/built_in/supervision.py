@@ -18,5 +18,5 @@ class BuiltInSupervision(Supervision):
     def occupy(
         cls, spec: ClusterSpec, run_dir: Path, program: NodeProgram  # noqa: ARG003
     ) -> contextlib.AbstractContextManager[object]:  # fmt: skip
-        """See `Supervision`. Kafka's ports need the cluster's timeline."""
+        """See `Supervision`. Kafka's gateways need the cluster's timeline."""
         return running_timeline(spec.data_dir) if spec.kafka else contextlib.nullcontext()

@@ -1,7 +1,7 @@
 """The requests and errors of etcd's and Kafka's API that a fault can name, spelt as their users know them.
 
 The supervisor and the command line check a fault without the libraries of these APIs. So the names stand here,
-and tests compare them with the ports.
+and tests compare them with the gateways.
 """
 
 from __future__ import annotations

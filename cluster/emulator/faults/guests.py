@@ -62,7 +62,7 @@ def check_fits(verb: Action, given: Options, kind: NodeKind) -> None:
 
 
 def check_watchable(what: str, kind: NodeKind) -> None:
-    """Raise `UnsupportedFaultError` if these nodes need the watcher of disks, and this system cannot run it."""
+    """Raise `UnsupportedFaultError` if these nodes need the tracer, and this system cannot run it."""
     if kind.needs_watcher:
         from cluster.external.tracer.support import refusal as why_not  # it makes a trial
 

@@ -1,6 +1,6 @@
 """The errors with which Kafka may answer each request, with the classic group protocol.
 
-A client treats most other errors as fatal. So a port logs each answer of its own that is not in this table, and the
+A client treats most other errors as fatal. So a gateway logs each answer of its own that is not in this table, and the
 tests fail on such a line. Kafka publishes no such table. The comparison with Kafka 4.3.2 fails if that gives an error
 which is missing here. Errors that it does not provoke, such as those of ACLs, quotas and disks, are from the
 coordinators, response classes and clients of Kafka 3.9.

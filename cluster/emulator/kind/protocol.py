@@ -118,7 +118,7 @@ class NodeKind:
     runs_raft: bool = False
     """There are Raft groups, so leaders are expected. Otherwise a node has a role only if it reports one."""
     needs_ports: bool = False
-    """The nodes speak etcd's and Kafka's APIs only through ports, which the supervisor starts."""
+    """The nodes speak etcd's and Kafka's APIs only through gateways, which the supervisor starts."""
     exposes_timers: bool = False
     """raftdeck can read the election timer, hold it, and let it expire."""
     reports_log: bool = False

@@ -64,7 +64,7 @@ def read_setting(name: str, given: object) -> str:
 
 
 def with_selected(changes: Mapping[str, Any], select: Callable[[str], Iterable[int]]) -> dict[str, Any]:  # fmt: skip
-    """Replace selectors such as `leader` by the nodes that they mean now. A region's disk and card stay the region's."""
+    """Replace selectors such as `leader` by the nodes that they mean now. A region's disk and NIC stay the region's."""
     found = dict(changes)
     for name in filter(changes.get, _BY_NODE):
         clauses = {}
@@ -144,7 +144,7 @@ def with_hardware(given: Mapping[str, Any], stored: ClusterSpec | None = None) -
 
 
 def fitted_spec(spec: ClusterSpec, stored: ClusterSpec | None) -> ClusterSpec:
-    """Complete the settings of a cluster that starts: places, default timers, and a watcher. Raises `UsageError`."""
+    """Complete the settings of a cluster that starts: places, default timers, and a tracer. Raises `UsageError`."""
     if not any(texts_of(spec).values()):
         return spec
     texts, members = merged(texts_of(NodeSettings()), texts_of(spec)), stored or spec

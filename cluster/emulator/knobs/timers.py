@@ -18,7 +18,7 @@ BEATS: Final = 3
 _VOTES: Final = 3
 """A default timeout has time for so many votes: a PreVote, the vote, and a margin."""
 _QUEUE_BYTES: Final = 64 << 10
-"""What a vote may find ahead of it, at a busy card and at a busy disk."""
+"""What a vote may find ahead of it, at a busy NIC and at a busy disk."""
 _STEP_MS: Final = 50
 OWN_TIMERS: Final = NodeSettings().timers
 
@@ -106,7 +106,7 @@ def answer_s(hardware: Hardware) -> float:
 
 
 def _queue_ns(hardware: Hardware) -> int:
-    """Return how long a message may wait at the slowest card and disk."""
+    """Return how long a message may wait at the slowest NIC and disk."""
     rates = (
         x for card in hardware.cards.values() for x in (card.out_bytes_per_s, card.in_bytes_per_s)
     )

@@ -64,7 +64,7 @@ class EtcdTarget:
         return self._threads.submit(self._put, self._find_leader(), key, value)
 
     def read(self, keys: Sequence[bytes], /) -> list[KeyValue | None]:
-        """See `Target`. All values would block an emulated card, so there it returns only the serials in doubt."""
+        """See `Target`. All values would block an emulated NIC, so there it returns only the serials in doubt."""
         self._leader = ""  # a read follows every change in the cluster
         if self._is_full:
             self._make_room(self._find_leader(), self._marked_revision)

@@ -137,7 +137,7 @@ class Shape(NamedTuple):
     read_percent: int = 0
     read_mode: str = ""
     is_metered: bool = False
-    """Whether disks or cards are emulated."""
+    """Whether disks or NICs are emulated."""
     is_poisson: bool = False
     placement: Placement = Placement()
 

@@ -1,4 +1,4 @@
-"""A node's way back into the cluster, and the words for it in events, `status`, reports and on the screen."""
+"""A node's catch-up with the cluster, and the words for it in events, `status`, reports and on the screen."""
 
 from __future__ import annotations
 

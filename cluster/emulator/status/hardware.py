@@ -25,7 +25,7 @@ _LABELS: Final = {"nic": "NIC", "round_trips": "round trips", "client_region": "
 
 
 def described(settings: object, names: NodeNames = NUMBERED) -> str:
-    """Return "disk 2MB/s,5ms, card 1MB/s" for anything with the five texts; empty without hardware."""
+    """Return "disk 2MB/s,5ms, NIC 1MB/s" for anything with the five texts; empty without hardware."""
     texts = texts_of(settings)
     texts |= {name: with_rate_units(texts[name]) for name in ("disk", "nic") if texts[name]}
     line = ", ".join(f"{_LABELS.get(name, name)} {text}" for name, text in texts.items() if text)

@@ -70,7 +70,7 @@ def quorum_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum
 def spread_limit(
     hardware: Hardware, nodes: Collection[int], leaders: Collection[int], copies: int
 ) -> Limit:
-    """Return the limit of groups or partitions that share the load evenly: n × D / r, if the cards allow it."""
+    """Return the limit of groups or partitions that share the load evenly: n × D / r, if the NICs allow it."""
     limits = [
         Limit(sum(capacity(hardware, node, device) for node in nodes) / copies, device, copies)
         for device in ("disk", "received")

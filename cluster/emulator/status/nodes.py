@@ -165,7 +165,7 @@ class NodeFrame:
 
     @property
     def disk(self) -> DiskSnapshot | None:
-        """What the watcher of its files has last reported."""
+        """What the tracer of its files has last reported."""
         return None if self.snapshot is None else self.snapshot.disk
 
     @property

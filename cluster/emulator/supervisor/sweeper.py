@@ -68,7 +68,7 @@ class Tuner(Protocol):
         """Make a change."""
 
     def without_limits(self, operation: Operation) -> Operation:
-        """Run an operation while emulated disks and cards have no limits."""
+        """Run an operation while emulated disks and NICs have no limits."""
 
 
 class Sweeper:
@@ -167,7 +167,7 @@ class Sweeper:
         self._update(state="ended", problem="; ".join(problems))
 
     def _tune(self, changes: Changes) -> Operation:
-        """New members need the writes of all earlier turns, which would take minutes through a slow card."""
+        """New members need the writes of all earlier turns, which would take minutes through a slow NIC."""
         knobs = self._tuner.knobs if "nodes" in changes else None
         if knobs and (knobs.disk or knobs.nic) and int(changes["nodes"]) > knobs.nodes:
             yield from self._apply({"load": False})

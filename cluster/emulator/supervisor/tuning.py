@@ -637,7 +637,7 @@ class Tuning:
                 name: x.of(before) for name, x in KNOBS.items() if x.part in ("log", "timers")
             }
             old["engine"] = self._engines.stored
-            # Without its watcher, a server has no emulated disk.
+            # Without its tracer, a server has no emulated disk.
             texts = texts_of(before if self._first.kind.needs_watcher else self.knobs)
             self._members.store_hardware(texts)
             self._adopt(self._knobs, with_texts(replace(self._knobs, **old), texts), by)

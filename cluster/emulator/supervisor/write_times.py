@@ -134,6 +134,6 @@ class WriteTimes:
         shortest = self._shortest
         if (
             self._operations.spec.hardware.has_network
-        ):  # the client's leg includes a card and a distance
+        ):  # the client's leg includes a NIC and a distance
             shortest = shortest._replace(client=float("inf"))
         self._typical = typical(paths, shortest) if paths else None

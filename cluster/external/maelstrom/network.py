@@ -5,8 +5,8 @@ forwarded under a client's name does not cross a partition. As for any node, the
 link (`node.transport.faulty`). The receiver adds the latency, so without emulated hardware a message on its way survives its sender.
 Between hosts, each line begins with the time of its sending, so a busy receiver does not lengthen the latency.
 Waking costs a host more than a message does. So with a long constant latency, it reads its peers only at intervals.
-On emulated hardware, a message also passes the cards (`node.transport.nic`), and its time is followed by `+` and the ns
-that it has spent in the sender's card.
+On emulated hardware, a message also passes the NICs (`node.transport.nic`), and its time is followed by `+` and the ns
+that it has spent in the sender's NIC.
 
 A guest may answer a client whose request went to another node. Clients are therefore connected to all hosts. A
 host that does not know a client's name sends the reply over all its client connections.

@@ -1,1 +1,1 @@
-"""The TCP proxy that applies faults to connections. Ports and the hosts of real servers share it."""
+"""The TCP proxy that applies faults to connections. Gateways and the hosts of real servers share it."""

@@ -1,9 +1,9 @@
-"""A fault between clients and ports, as the supervisor sends it to the ports, and the count of its strikes.
+"""A fault between clients and gateways, as the supervisor sends it to the gateways, and the count of its strikes.
 
-Theory of operation. Each port is a process, but "the next request" means one request on all ports together. So
-a fault has one *tally*: a file to which a port appends a byte for each strike. The kernel orders the appends,
-and the offset tells the port whether its strike is still within the limit. Nobody holds a lock, so a frozen
-port delays no other. The size of the file is the proof of the fault, even after the port was killed.
+Theory of operation. Each gateway is a process, but "the next request" means one request on all gateways together. So
+a fault has one *tally*: a file to which a gateway appends a byte for each strike. The kernel orders the appends,
+and the offset tells the gateway whether its strike is still within the limit. Nobody holds a lock, so a frozen
+gateway delays no other. The size of the file is the proof of the fault, even after the gateway was killed.
 """
 
 from __future__ import annotations
@@ -22,21 +22,21 @@ MARKER_KEY: Final = b"\0raftdeck/compact"
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ClientRule:
-    """What a fault of the group `client` does at the ports of its nodes. Each effect uses only some fields."""
+    """What a fault of the group `client` does at the gateways of its nodes. Each effect uses only some fields."""
 
     fault: int
     effect: str
     """The verb, as on the command line: "hang", "lose-reply"."""
     nodes: tuple[int, ...]
     api: str = ""
-    """Empty: the ports of all APIs."""
+    """Empty: the gateways of all APIs."""
     requests: tuple[str, ...] = ()
     """The kinds of requests that it affects."""
     error: str = ""
     """A name in `cluster.emulator.faults.apis`."""
     odds: int = 100
     times: int = 0
-    """Strikes at most, on all ports together; 0: no limit."""
+    """Strikes at most, on all gateways together; 0: no limit."""
     delay_ms: int = 0
     rate: int = 0
     """Bytes per second, for each connection and direction."""
@@ -67,7 +67,7 @@ def read_client_rules(run_dir: Path) -> list[ClientRule]:
 
 
 class Tally:
-    """The strikes of one fault. The supervisor creates and removes it, and the ports add to it."""
+    """The strikes of one fault. The supervisor creates and removes it, and the gateways add to it."""
 
     def __init__(self, run_dir: Path, fault: int, limit: int = 0) -> None:
         """A `limit` of 0 is none."""
@@ -100,5 +100,5 @@ class Tally:
         return 0 < self._limit == self.read()
 
     def remove(self) -> None:
-        """End the count. No port can strike after that, even if it still has the rule."""
+        """End the count. No gateway can strike after that, even if it still has the rule."""
         self._path.unlink(missing_ok=True)

@@ -1,4 +1,4 @@
-"""The faults between one port and its clients: what stands now, and what happens to each request.
+"""The faults between one gateway and its clients: what stands now, and what happens to each request.
 
 The listener applies the faults of connections. The server of an API asks `request` about each request, and puts
 what it can do to its streams into `verbs`. The supervisor begins and ends every fault.
@@ -16,7 +16,7 @@ from wal.faults.draws import Stream
 
 
 class PortFaults:
-    """The faults of one port. For one event loop."""
+    """The faults of one gateway. For one event loop."""
 
     def __init__(self, run_dir: Path, node: int, api: str = "etcd") -> None:
         """Begin without faults."""

@@ -1,4 +1,4 @@
-"""Decides whom a port on loopback serves: the cluster's owner, root, and the users of the setting `open_to`."""
+"""Decides whom a listener on loopback serves: the cluster's owner, root, and the users of the setting `open_to`."""
 
 from __future__ import annotations
 

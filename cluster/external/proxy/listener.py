@@ -1,4 +1,4 @@
-"""The listener of a port: it listens, hands each connection to a protocol, and applies the faults of connections.
+"""Listens on a TCP port, hands each connection to a protocol, and applies the faults of connections.
 
 Theory of operation. A `Connection` stands between the socket and the protocol of the API, and looks like the one
 to the other. While no fault stands, it only passes calls on. Under `hang`, `delay` and `bandwidth`, the bytes
@@ -11,8 +11,8 @@ Under `cut`, the listener still accepts a connection, and resets it at once. The
 then nobody could count it as the proof of the fault. A cut of one direction lets connections live until bytes come
 in that direction. So under a cut of replies, the server applies a request, and its client sees a reset.
 
-The proxy of a real server (`cluster.testing.kinds.server.host.proxy`) uses the same listener. Other nodes call there too, so the
-proxy chooses the `Shaper` of each queue itself.
+The proxy of a real server (`cluster.testing.kinds.server.host.proxy`) uses the same listener. Other nodes call there too,
+so the proxy chooses the `Shaper` of each queue itself.
 """
 
 from __future__ import annotations
@@ -47,7 +47,7 @@ _PIECE_BYTES: Final = 128
 _SLICES_PER_S: Final = 50
 """A narrow connection delivers its bytes in so many steps."""
 _TURNS_PER_S: Final = 200
-"""Of an emulated card. A heartbeat waits for one turn of each busy connection."""
+"""Of an emulated NIC. A heartbeat waits for one turn of each busy connection."""
 _SLOWING: Final = ("hang", "delay", "bandwidth")
 _NO_LINGER: Final = struct.pack("ii", 1, 0)
 """With this, closing a socket sends RST."""

@@ -1,6 +1,6 @@
-"""Takes packets through the emulated cards of both ends, and over the distance between them.
+"""Takes packets through the emulated NICs of both ends, and over the distance between them.
 
-Each flow has a queue of its own, and the flows take turns. A real sender's TCP waits while its own card is busy, and
+Each flow has a queue of its own, and the flows take turns. A real sender's TCP waits while its own NIC is busy, and
 loses nothing there. So the queue of a TCP flow holds a whole window. Other packets are dropped when theirs is full.
 """
 
@@ -81,7 +81,7 @@ class MeteredPackets:
             yield link, packet
 
     def discard(self, is_lost: Callable[[Link], bool]) -> None:
-        """Drop the packets that wait for a card on such links."""
+        """Drop the packets that wait for a NIC on such links."""
         for key in [key for key in self._flows if is_lost(key[0])]:
             flow = self._flows.pop(key)
             self.bytes -= flow.size + PACKET_BYTES * len(flow.packets)

@@ -48,7 +48,7 @@ Power = Literal["on", "failing", "off"]
 _PREFIX: Final = inet_aton(f"{SUBNET}0")[:3]
 _MULTICAST: Final = range(224, 240)
 _OFFLOAD_RATE_MIN: Final = 16_000_000
-"""On a slower card, a packet of 64 KiB would hold up the other flows for more than 4 ms."""
+"""On a slower NIC, a packet of 64 KiB would hold up the other flows for more than 4 ms."""
 _BURST_PACKETS: Final = 128
 """A few ms of work. Then the other nodes have their turn."""
 _FLAGS: Final = IP + 20 + 13
@@ -199,7 +199,7 @@ class Switch:
             self._count_drop(link[0])
 
     def deliver_due(self) -> None:
-        """Deliver the packets that faults and cards have let go."""
+        """Deliver the packets that faults and NICs have let go."""
         for link, packet in self.links.due():
             if not self._transmit(link, packet):
                 self._count_drop(link[0])

@@ -1,8 +1,8 @@
 """Makes network namespaces whose only interface leads to this process. It needs neither root nor `ip`.
 
 The interface is a TAP device with an MTU of 1,500 bytes. While a node's links have no fault, its kernel may hand
-over up to 64 KiB of TCP at once and leave out checksums, as with a network card that offloads this work. Under a
-fault or on a slow emulated card, the kernel cuts and sums the packets itself, so they are single packets.
+over up to 64 KiB of TCP at once and leave out checksums, as with a NIC that offloads this work. Under a
+fault or on a slow emulated NIC, the kernel cuts and sums the packets itself, so they are single packets.
 
 A TUN device would need no Ethernet, but it is point-to-point, and libraries for discovery skip it as they skip a VPN.
 Each kernel knows the hardware addresses of the others from the start, so no ARP delays a packet or outlasts a cut.

@@ -22,9 +22,9 @@ A hook sees each operation before it runs, and can build crash states on a copy:
 After any doubt about what was synced, a cut raises `DoubtError`. `support.refusal` says why a system cannot do this.
 
 A seccomp filter (`calls`, `launch`) stops the program before each write, sync and change of a name. A separate
-process, the *watcher* (`tracer`), reads the call (`operations`), and notes in a journal how to undo it (`recorder`,
+process, the `tracer`, reads the call (`operations`), and notes in a journal how to undo it (`recorder`,
 `journal`). A sync discards notes. A cut chooses among the rest (`outcomes`), and applies them (`undo`). So a change
-that the watcher misses survives, as it may on a real disk. Only a missed sync could blame a correct program.
+that the tracer misses survives, as it may on a real disk. Only a missed sync could blame a correct program.
 Stores into mapped files make no call; in the mode "mapped", `mappings` finds them by comparison.
 Data that the program keeps elsewhere survives too, and `outside` finds it.
 """

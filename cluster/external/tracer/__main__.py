@@ -1,4 +1,4 @@
-"""The watcher's process: `python -m cluster.external.tracer ROOT SIDE MODE SOCKET OWNER`. Only `cluster.external.tracer.disk` starts it."""
+"""The tracer's process: `python -m cluster.external.tracer ROOT SIDE MODE SOCKET OWNER`. Only `disk` starts it."""
 
 import signal
 import socket
@@ -13,7 +13,7 @@ from node.system.orphans import die_with_parent
 if __name__ == "__main__":
     root, side, mode, descriptor, owner = sys.argv[1:]
     for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP, signal.SIGQUIT):
-        signal.signal(number, signal.SIG_IGN)  # the program needs its watcher while it shuts down
+        signal.signal(number, signal.SIG_IGN)  # the program needs its tracer while it shuts down
     if die_with_parent(int(owner)):
         with socket.socket(fileno=int(descriptor)) as channel:
             Tracer(Path(root), Path(side), cast("Mode", mode), channel).run()

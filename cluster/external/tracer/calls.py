@@ -29,7 +29,7 @@ KERNEL_MIN: Final = (5, 3)
 """It brought `PTRACE_GET_SYSCALL_INFO`."""
 
 FOREIGN: Final = 0xFFFF
-"""What the filter tells the watcher about a call of another ABI. For other calls it tells their number."""
+"""What the filter tells the tracer about a call of another ABI. For other calls it tells their number."""
 
 _NUMBERS: Final[dict[str, tuple[int | None, int | None]]] = {  # x86-64, arm64
     "fsync": (74, 82), "fdatasync": (75, 83), "msync": (26, 227), "sync": (162, 81), "syncfs": (306, 267),
@@ -47,7 +47,7 @@ _NUMBERS: Final[dict[str, tuple[int | None, int | None]]] = {  # x86-64, arm64
 }  # fmt: skip
 
 ASYNCHRONOUS: Final = frozenset({"io_setup", "io_uring_setup", "io_uring_enter"})
-"""AIO and io_uring could sync unseen, so the watcher refuses them. Most programs fall back to the ordinary calls."""
+"""AIO and io_uring could sync unseen, so the tracer refuses them. Most programs fall back to the ordinary calls."""
 _REFUSED: Final = {"ioctl": errno.EOPNOTSUPP}
 """A clone has no undo. The filter answers as ext4 does."""
 

@@ -1,4 +1,4 @@
-"""A small file that the watcher and its owner both map: the watcher's figures and doubt, and the owner's wishes.
+"""A small file that the tracer and its owner both map: the tracer's figures and doubt, and the owner's wishes.
 
 Each field has one writer, and is one aligned word, so neither side ever waits for the other. A doubt is kept here,
 and not in the journal, because a full disk cannot refuse a store into this file.

@@ -1,4 +1,4 @@
-"""The owner's side of a watched directory: starts programs, answers the watcher's questions, and cuts the power."""
+"""The owner's side of a watched directory: starts programs, answers the tracer's questions, and cuts the power."""
 
 from __future__ import annotations
 
@@ -101,7 +101,7 @@ class Disk:
 
     @property
     def watcher_pid(self) -> int | None:
-        """The watcher's process, a child of this one in the same group. It lives from a `start` until `kill`."""
+        """The tracer's process, a child of this one in the same group. It lives from a `start` until `kill`."""
         watcher = self._watcher
         return watcher.pid if watcher is not None and watcher.is_alive else None
 
@@ -159,7 +159,7 @@ class Disk:
     def forget(self) -> None:
         """Let the directory count as synced as it is now, and end any doubt. No operation may run meanwhile.
 
-        After `pending().apply`, this completes a cut that keeps the watcher and the idle processes.
+        After `pending().apply`, this completes a cut that keeps the tracer and the idle processes.
         """
         with self._lock:
             if self._watcher is not None and self._watcher.is_alive:
@@ -188,7 +188,7 @@ class Disk:
 
 
 class _Watcher:
-    """One life of the watcher's process, and the threads that serve it."""
+    """One life of the tracer's process, and the threads that serve it."""
 
     def __init__(
         self, arguments: list[str | Path], side: Path, answer: Callable[[Question], Answer]
@@ -251,7 +251,7 @@ class _Watcher:
         self._questions.put(None)
 
     def _send(self, message: Seize | Answer | Forget) -> None:
-        with self._sending, contextlib.suppress(OSError):  # the watcher has ended
+        with self._sending, contextlib.suppress(OSError):  # the tracer has ended
             self._socket.sendall(channel.encode(message))
 
     def seize(self, pid: int) -> None:
@@ -276,7 +276,7 @@ class _Watcher:
 
 
 def _spawn_watcher(arguments: list[str | Path], side: Path, end: int) -> subprocess.Popen[bytes]:
-    held = journal.lock(side)  # the watcher inherits it
+    held = journal.lock(side)  # the tracer inherits it
     try:
         return subprocess.Popen(
             [sys.executable, "-Pm", __package__, *arguments, str(end), str(os.getpid())],

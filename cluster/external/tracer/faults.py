@@ -1,4 +1,4 @@
-"""Turns the faults and the emulated disk of a `FaultBoard` into answers for the watcher."""
+"""Turns the faults and the emulated disk of a `FaultBoard` into answers for the tracer."""
 
 from __future__ import annotations
 

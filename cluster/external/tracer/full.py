@@ -81,7 +81,7 @@ class FullDisk:
         return blocks._replace(holes=(*holes, range(end, span.stop)))
 
     def _is_limited(self) -> bool:
-        """The watcher does not tell whether a removal has succeeded, so look at its name afterwards."""
+        """The tracer does not tell whether a removal has succeeded, so look at its name afterwards."""
         fault, _ = self._board.tightest() or (None, 0)
         if fault is not self._fault:
             self._fault = fault

@@ -1,7 +1,7 @@
 """The disk of a host: the faults of `node.faults.disk`, for the own files of its program too. Both hosts use it.
 
-Theory of operation. In power-loss mode or on an emulated disk, the program runs under the watcher of `cluster.external.tracer`, which asks the same
-`FaultBoard` as the service `wal`. Otherwise the watcher's code is not even loaded. For a power cut, the host only
+Theory of operation. In power-loss mode or on an emulated disk, the program runs under the tracer, which asks the same
+`FaultBoard` as the service `wal`. Otherwise the tracer's code is not even loaded. For a power cut, the host only
 chooses the moment and ends itself. The journal outlives it, and a thread of the supervisor then undoes what was not
 synced, so a cut works in the same way on a node that is frozen or too busy to answer.
 """
@@ -93,7 +93,7 @@ class HostDisk:
         forget_unsynced(self.config.data_dir)
 
     def excuse(self) -> str:
-        """Return how the watcher may have caused the end of the program; empty if it cannot have."""
+        """Return how the tracer may have caused the end of the program; empty if it cannot have."""
         call = "" if self._watched is None else self._watched.figures().refused_call
         causes = "the emulated disk, " if self.faults.emulated.is_on else ""
         return call and (
@@ -112,7 +112,7 @@ class HostDisk:
         return answer
 
     def _offer_moment(self, operation: Operation) -> None:
-        """Let a waiting power cut strike before an operation, on a thread of the watcher."""
+        """Let a waiting power cut strike before an operation, on a thread of the tracer."""
         from cluster.external.tracer.records import SYNC_KINDS
 
         assert self._watched is not None
@@ -136,7 +136,7 @@ class HostDisk:
         return True
 
     def report(self, snapshot: NodeSnapshot, now: int) -> NodeSnapshot:
-        """Add the faults and the watcher's figures to a status. The log in `snapshot` counts if it has segments."""
+        """Add the faults and the tracer's figures to a status. The log in `snapshot` counts if it has segments."""
         state, snapshot = self.faults.state(), with_disk_use(snapshot, self.faults.emulated)
         wal = replace(
             snapshot.wal, faults=state.standing, fault_bites=state.bites,

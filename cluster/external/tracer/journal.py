@@ -1,6 +1,6 @@
-"""The notes of all changes that have not reached the disk, in memory and in a file that outlives the watcher.
+"""The notes of all changes that have not reached the disk, in memory and in a file that outlives the tracer.
 
-The side directory holds the file `journal`, the `control_block`, and in `removed/` each file that has lost a name, until that
+The side directory holds the file `journal`, the control block, and in `removed/` each file that has lost a name, until that
 change is durable. Nothing here is synced: like a page cache, it has no meaning after the machine has restarted.
 """
 
@@ -234,7 +234,7 @@ def _await_end(thread: int) -> None:
 
 
 def guess_end(root: Path, note: Note) -> Ended:
-    """Tell from the directory how a call ended that the watcher did not see to its end."""
+    """Tell from the directory how a call ended that the tracer did not see to its end."""
     operation = note.operation
     if operation.kind in DATA_KINDS:
         return Ended(size=operation.size)  # undoing a change that did not happen does no harm

@@ -1,6 +1,6 @@
 """Becomes a watched program: `python -IS launch.py SOCKET WATCHER SECCOMP COMMAND...`.
 
-It allows the watcher to trace it, says so on the socket, receives the filter, and installs it. If something fails, it
+It allows the tracer to trace it, says so on the socket, receives the filter, and installs it. If something fails, it
 sends "STEP ERRNO"; otherwise `exec` closes the socket. It imports little, because every start pays for that.
 """
 

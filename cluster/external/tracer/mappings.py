@@ -1,6 +1,6 @@
 """Finds the stores into shared mappings, which no system call announces.
 
-Theory of operation. From its first writable mapping on, the watcher keeps an *image* of a file's content. Before each
+Theory of operation. From its first writable mapping on, the tracer keeps an *image* of a file's content. Before each
 operation, and at the end, it compares the file with the image. Each page that differs becomes an unsynced write, whose
 old data is that of the image. A call that changes the file changes the image too.
 
@@ -35,7 +35,7 @@ SINGLE_PAGES_MAX: Final = 64
 """If more pages of a file differ, neighbours become one note, so that the journal stays short."""
 JOINED_BYTES_MAX: Final = 1 << 20
 _SWEEP_EVERY: Final = 32
-"""After so many comparisons, the watcher looks which files are still mapped. Reading the mappings is slow."""
+"""After so many comparisons, the tracer looks which files are still mapped. Reading the mappings is slow."""
 _ZEROS: Final = bytes(BLOCK_BYTES)
 _END: Final = 1 << 63
 
@@ -81,7 +81,7 @@ class _Page(NamedTuple):
 
 
 class _Image:
-    """The content of a file, as the watcher last saw it."""
+    """The content of a file, as the tracer last saw it."""
 
     def __init__(self, descriptor: int) -> None:
         self.descriptor = descriptor
@@ -143,7 +143,7 @@ def _runs(pages: list[_Page], borders: Set[int]) -> list[list[_Page]]:
 
 
 class Mappings:
-    """The mapped files that the watcher compares. Every method raises OSError if it cannot read one."""
+    """The mapped files that the tracer compares. Every method raises OSError if it cannot read one."""
 
     def __init__(self, root: str, files_max: int, on_untested: Callable[[str], None]) -> None:
         """`on_untested` gets the path of each file that is not compared, and may hold data."""

@@ -58,12 +58,12 @@ _NAMED: Final[dict[str, tuple[Kind, int | None, int]]] = {
 
 
 class Call(NamedTuple):
-    """An `operation`, and what the watcher needs to note it."""
+    """An `operation`, and what the tracer needs to note it."""
 
     operation: Operation
     """With a path that is absolute, it has no undo."""
     handle: str = ""
-    """Data: a path through which the watcher can read the file."""
+    """Data: a path through which the tracer can read the file."""
     length: int = 0
     """Data: the file's length."""
     files: tuple[Inode, ...] = ()

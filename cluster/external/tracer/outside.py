@@ -2,7 +2,7 @@
 
 Theory of operation. Programs also write logs and temporary files elsewhere, and neither a name nor a mode tells a log
 from a write-ahead log. What does is their use: a file is data if one life of the program writes it, and a later life
-reads it. So the watcher lists the outside files that get written, and asks inotify about them in the next life. It
+reads it. So the tracer lists the outside files that get written, and asks inotify about them in the next life. It
 does not stop the program for reads, which would be far too slow. Pid files, locks and caches are read back too, and
 are known by their names.
 
@@ -69,7 +69,7 @@ def watching_reads(side: Path, on_read: Callable[[str], None]) -> Iterator[None]
 
 
 def ask_for_uses(side: Path) -> None:
-    """Let the next watcher of this side directory list the uses."""
+    """Let the next tracer of this side directory list the uses."""
     (side / _USES).touch()
 
 
@@ -79,7 +79,7 @@ def uses(side: Path) -> set[str]:
 
 
 class Outside:
-    """The watcher's knowledge of outside files. Every method raises OSError if it cannot follow them."""
+    """The tracer's knowledge of outside files. Every method raises OSError if it cannot follow them."""
 
     def __init__(
         self, side: Path, on_data: Callable[[str], None], on_open: Callable[[int], None]

@@ -156,7 +156,7 @@ def cut(
 
 
 def _watched(root: Path, side: Path) -> Path:
-    """Return the directory as the watcher saw it. A symbolic link that has appeared since is not followed."""
+    """Return the directory as the tracer saw it. A symbolic link that has appeared since is not followed."""
     try:
         seen = (side / "root").readlink()
     except FileNotFoundError:

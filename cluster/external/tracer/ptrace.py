@@ -1,4 +1,4 @@
-"""Linux's ptrace, as far as the watcher needs it. Every function raises `ProcessLookupError` for a killed thread."""
+"""Linux's ptrace, as far as the tracer needs it. Every function raises `ProcessLookupError` for a killed thread."""
 
 from __future__ import annotations
 

@@ -34,7 +34,7 @@ from cluster.external.tracer.untested import Untested
 
 
 class Recorder:
-    """The watcher's bookkeeping. Every method raises OSError if the journal cannot be written."""
+    """The tracer's bookkeeping. Every method raises OSError if the journal cannot be written."""
 
     def __init__(
         self, root: Path, journal: Journal, control_block: ControlBlock, mappings: Mappings

@@ -1,4 +1,4 @@
-"""The values that the watcher writes into its journal, and exchanges with its owner."""
+"""The values that the tracer writes into its journal, and exchanges with its owner."""
 
 from __future__ import annotations
 
@@ -159,21 +159,21 @@ class Stored(msgspec.Struct):
 
 
 class Seize(msgspec.Struct):
-    """The owner asks the watcher to trace a process. It comes back with the `error`, or 0."""
+    """The owner asks the tracer to trace a process. It comes back with the `error`, or 0."""
 
     pid: int
     error: int = 0
 
 
 class Forget(msgspec.Struct):
-    """The owner asks the watcher to discard all notes. It comes back when that is done."""
+    """The owner asks the tracer to discard all notes. It comes back when that is done."""
 
 
 Topic = Literal["faults", "hook", "time", "faults after", "space"]
 
 
 class Question(msgspec.Struct):
-    """The watcher holds a thread, and asks its owner about the operation."""
+    """The tracer holds a thread, and asks its owner about the operation."""
 
     ticket: int
     operation: Operation

@@ -81,7 +81,7 @@ class TargetedFault:
         self._space = disk.space = FullDisk(self._board, self._root, unit="blocks")
 
     def decide(self, question: Question) -> Answer:
-        """Answer the watcher, while no other operation runs."""
+        """Answer the tracer, while no other operation runs."""
         operation, target = question.operation, self._target
         answer = Answer(question.ticket)
         if target and can_fail(operation):

@@ -1,4 +1,4 @@
-"""The watcher: a process with one thread that traces all processes of a program.
+"""The tracer: a process with one thread that traces all processes of a program.
 
 It is a process of its own, because any `waitpid` of its owner would take away the stops of ptrace. A call that is an
 operation passes three stations. While the disk has faults, the owner is asked about them. Then the call waits for its
@@ -6,9 +6,9 @@ operation passes three stations. While the disk has faults, the owner is asked a
 asked, and the call runs. A sync gives the turn back when it starts, unless there is a hook. On an emulated disk,
 a sync then waits, without the turn, until the owner says that its time is over. So does a write from time to time.
 
-When the owner closes the socket, the watcher kills the program and ends. When the watcher dies, the kernel does so.
+When the owner closes the socket, the tracer kills the program and ends. When the tracer dies, the kernel does so.
 
-A program can notice the watcher. A signal never makes a disk call fail with EINTR, but an ignored signal can interrupt
+A program can notice the tracer. A signal never makes a disk call fail with EINTR, but an ignored signal can interrupt
 `epoll_wait`, as under strace. A removed file that is not empty keeps one link until its removal is durable.
 """
 
@@ -58,7 +58,7 @@ from cluster.external.tracer.records import (
 from cluster.external.tracer.untested import Untested
 
 STOPS_AT_ONCE: Final = 64
-"""After so many stops, the watcher looks for messages of its owner."""
+"""After so many stops, the tracer looks for messages of its owner."""
 UNTOLD_BYTES_MAX: Final = 256 << 10
 """An emulated disk hears of buffered writes together, because a question for each would slow the program down."""
 _MAIL: Final = signal.SIGUSR1
@@ -94,7 +94,7 @@ def _signal_mail(descriptor: int) -> None:
 
 
 class Tracer:
-    """The state of the watcher's process."""
+    """The state of the tracer's process."""
 
     def __init__(self, root: Path, side: Path, mode: Mode, owner: socket.socket) -> None:
         self._root, self._side, self._mode, self._owner = root, side, mode, owner

@@ -1,6 +1,6 @@
 """Finds the scripts that a user's command names, and tells if one was saved in a way that breaks it.
 
-raftdeck reads a text file however it was saved (`text`). But a script is read by the kernel and its interpreter,
+raftdeck reads a text file however it was saved (`common.text.plain`). But a script is read by the kernel and its interpreter,
 which blame something else for Windows line ends, a byte order mark or UTF-16. So every launcher of a user's command
 calls `check_scripts`. It refuses only what cannot start, and warns of the rest.
 

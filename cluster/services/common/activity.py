@@ -13,11 +13,11 @@ from cluster.common.files.arrivals import SMALL_TALK, open_arrivals
 
 _RENEW_S: Final = 0.1
 _AHEAD_NS: Final = 300_000_000
-"""An open request is announced for so long, because a port that is killed or frozen cannot tell that it had one."""
+"""An open request is announced for so long, because a gateway that is killed or frozen cannot tell that it had one."""
 
 
 class Activity:
-    """The open requests and streams of one port. For one event loop."""
+    """The open requests and streams of one gateway. For one event loop."""
 
     def __init__(self, run_dir: Path, node: int) -> None:
         """Raises OSError."""

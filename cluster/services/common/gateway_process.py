@@ -1,11 +1,11 @@
-"""The process of a port.
+"""The process of a gateway.
 
     python -P -m cluster.services.API.gateway RUN_DIR SUPERVISOR_PID NODE DOWN_SINCE_NS
 
 A forker loads the imports of that module beforehand. So they must not create a thread, a ZeroMQ context or an
 object of gRPC.
 
-A port serves one node. It has no clean end: the supervisor kills it when its node ends, and stops it while its node
+A gateway serves one node. It has no clean end: the supervisor kills it when its node ends, and stops it while its node
 is frozen (`cluster.emulator.supervisor.children.gateways`).
 """
 
@@ -58,7 +58,7 @@ class GatewayProcess:
     numbers: dict[int, int]
     """The port of each node, also of a dead one."""
     down_since_ns: int = 0
-    """The Unix time at which this port's last process ended; 0 if this is the first since `up`."""
+    """The Unix time at which this gateway's last process ended; 0 if this is the first since `up`."""
 
 
 class Server(Protocol):
@@ -72,7 +72,7 @@ class Server(Protocol):
 
 
 def serve(api: Api, server_for: Callable[[GatewayProcess], Server]) -> NoReturn:
-    """Run as a port."""
+    """Run as a gateway."""
     node, link = int(sys.argv[3]), _Link(socket.socket(fileno=0))
     try:
         if die_with_parent(int(sys.argv[2])):
@@ -87,7 +87,7 @@ def serve(api: Api, server_for: Callable[[GatewayProcess], Server]) -> NoReturn:
 
 
 class _Link:
-    """The port's end of `cluster.emulator.supervisor.children.gateway_channel`."""
+    """The gateway's end of `cluster.emulator.supervisor.children.gateway_channel`."""
 
     _port: GatewayProcess
     _server: Server
@@ -157,7 +157,7 @@ class _Link:
             self._follow_distance(order.view.frame)
 
     def _follow_distance(self, frame: ClusterFrame) -> None:
-        """A client pays its distance at the listener, however many requests the port then sends to its node."""
+        """A client pays its distance at the listener, however many requests the gateway then sends to its node."""
         distance_ns, faults = frame.hardware.client_one_way_ns(self._port.node), self._port.faults
         way = Way(distance_ns) if distance_ns else None
         if faults.ways != (way, way):

@@ -1,6 +1,6 @@
 """Opens and probes the port of a service: a process beside the nodes, with one port for the whole cluster.
 
-Unlike the ports of etcd and Kafka, it does not share the fate of a node. It asks whichever nodes are alive.
+Unlike the gateways of etcd and Kafka, it does not share the fate of a node. It asks whichever nodes are alive.
 """
 
 from __future__ import annotations

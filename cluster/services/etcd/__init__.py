@@ -1,1 +1,1 @@
-"""etcd's API (docs/how-to/etcd.md). `gateway` forks the ports, and `server` puts one together."""
+"""etcd's API (docs/how-to/etcd.md). `gateway` runs one gateway, and `server` puts it together."""

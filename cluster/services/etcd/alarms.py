@@ -14,12 +14,12 @@ QUOTA_BYTES: Final = 2_048 * MIB
 
 
 class Alarms:
-    """Checks the writes of one port. Without `strict`, there is no quota."""
+    """Checks the writes of one gateway. Without `strict`, there is no quota."""
 
     def __init__(self, member: Member, *, strict: bool) -> None:
         self._member, self._strict = member, strict
         self._room = 0
-        """The port may write this many bytes before it asks its node for the size again."""
+        """The gateway may write this many bytes before it asks its node for the size again."""
 
     async def check(self, request: Write, size: int) -> None:
         """Raise `RefusedError` for a request of `size` bytes that etcd refuses."""

@@ -79,9 +79,9 @@ class Guard(Protocol):
 
 
 class Calls:
-    """The methods of one port. With `strict`, messages have etcd's size limit.
+    """The methods of one gateway. With `strict`, messages have etcd's size limit.
 
-    A learner serves only what etcd's learner serves, unless the port is its own client (`is_loopback`).
+    A learner serves only what etcd's learner serves, unless the gateway is its own client (`is_loopback`).
     """
 
     def __init__(self, member: Member, *, strict: bool, is_loopback: bool = False) -> None:

@@ -43,7 +43,7 @@ _WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
 
 
 def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Member) -> None:
-    """Let the faults of a port hit its calls and its watches."""
+    """Let the faults of a gateway hit its calls and its watches."""
 
     def around(call: Call, answer: Answer) -> Awaitable[Any]:
         is_health = call.method.service == HEALTH.full_name  # it has a method Watch, too

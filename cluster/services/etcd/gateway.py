@@ -1,4 +1,4 @@
-"""Runs one port of etcd's API (`cluster.services.common.gateway_process`). It keeps no state that matters."""
+"""Runs one gateway of etcd's API (`cluster.services.common.gateway_process`). It keeps no state that matters."""
 
 from __future__ import annotations
 

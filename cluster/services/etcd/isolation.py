@@ -1,6 +1,6 @@
 """Keeps raftdeck's own keys and leases (`node.kv.reserved`) from etcd's clients. `Member` applies it to every call.
 
-The node leaves the keys out of ranges and transactions, because it counts and limits them. The port does the rest.
+The node leaves the keys out of ranges and transactions, because it counts and limits them. The gateway does the rest.
 """
 
 from __future__ import annotations

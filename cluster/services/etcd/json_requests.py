@@ -1,7 +1,7 @@
 """Turns a JSON value into a request, as etcd's gateway does. Every function raises ValueError.
 
 By itself, protobuf's `json_format` would ignore an unknown name of an enumeration, and whatever is not base64. It also
-takes 30.0, "+30" or " 30" for an integer, which a port refuses.
+takes 30.0, "+30" or " 30" for an integer, which a gateway refuses.
 """
 
 from __future__ import annotations

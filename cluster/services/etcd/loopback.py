@@ -1,4 +1,4 @@
-"""The client that a port has of its own services, for health checks, locks and elections."""
+"""The client that a gateway has of its own services, for health checks, locks and elections."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ from cluster.services.etcd.messages import CallError
 from cluster.services.etcd.services import Services
 
 OWN_WATCH_ID: Final = -2
-"""Tells the port's own watches from those of clients, which count from 0."""
+"""Tells the gateway's own watches from those of clients, which count from 0."""
 
 
 class Loopback:

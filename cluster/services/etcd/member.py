@@ -1,7 +1,7 @@
-"""One node as a member of an etcd cluster: what a port of the gateway may do.
+"""One node as a member of an etcd cluster: what its gateway may do.
 
 The client of a member talks to its node alone (`Endpoints.via`). The node answers reads and watches itself. It
-relays a write to the leader, and acknowledges it when it has applied it. So a port behaves like a member of etcd
+relays a write to the leader, and acknowledges it when it has applied it. So a gateway behaves like a member of etcd
 whose process, disk and links are in the same state.
 """
 
@@ -55,7 +55,7 @@ class Member:
         self.forwarder = Forwarder(self.node, client)
         self.frame = frame
         self.revision = 0
-        """The highest revision that this port has reported."""
+        """The highest revision that this gateway has reported."""
         self._client = client
         self._cluster_id = int(frame.cluster_id[:16], 16)
         self._term, self._applied, self._timeout_s = 0, 0, 0.0

@@ -1,4 +1,4 @@
-"""The server behind one etcd port: gRPC and HTTP/1.1, behind one listener (ADR 30)."""
+"""The server behind one etcd gateway: gRPC and HTTP/1.1, behind one listener (ADR 30)."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class EtcdServer:
         site = Site(calls, own, member.node, run_dir)
         self._grpc_path = str(run_dir / f"n{member.node}.grpc")  # gRPC replaces a stale socket
         self._grpc: Any = None
-        # A node starts with an old or empty state. Like etcd, its port is silent until it has caught up.
+        # A node starts with an old or empty state. Like etcd, its gateway is silent until it has caught up.
         self._ready = asyncio.create_task(member.catch_up())
         self._listener = Listener(
             faults,
@@ -77,7 +77,7 @@ class EtcdServer:
         """Take the newest frame."""
         for task in (self._ready, self._watching):
             if task.done():
-                task.result()  # a bug must end the port, and not leave it or its watches silent
+                task.result()  # a bug must end the gateway, and not leave it or its watches silent
         self._member.see(frame)
 
     async def start(self, port: int) -> None:

@@ -1,4 +1,4 @@
-"""etcd's services for one port. The methods have the names of rpc.proto, and `calls` calls them."""
+"""etcd's services for one gateway. The methods have the names of rpc.proto, and `calls` calls them."""
 
 from __future__ import annotations
 
@@ -207,7 +207,7 @@ class Services:
         removal = asyncio.create_task(
             self._with_cluster(lambda cluster: cluster.act("remove", f"n{request.ID}"))
         )
-        # This port ends before the verb returns, so it answers as soon as its node is no member.
+        # This gateway ends before the verb returns, so it answers as soon as its node is no member.
         while is_own and not removal.done():
             await asyncio.wait([removal], timeout=_LOOK_S)
             if await self._has_left():

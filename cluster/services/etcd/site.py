@@ -1,4 +1,4 @@
-"""HTTP/1.1 on an etcd port: the probes, /version, /metrics, and the way to the JSON gateway.
+"""HTTP/1.1 at an etcd gateway: the probes, /version, /metrics, and the way to the JSON API.
 
 aiohttp is imported at the start, because an import at the first HTTP request made clients time out on a busy machine.
 """

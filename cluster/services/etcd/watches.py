@@ -1,4 +1,4 @@
-"""The watches of one port.
+"""The watches of one gateway.
 
 Theory of operation. A watch is only a range and the next revision that it needs. All *synced* watches share one
 read, which the node parks until it has an event for them. A watch that is behind reads by itself, and joins them
@@ -261,7 +261,7 @@ class Watches:
         self._recalls: set[asyncio.Task[None]] = set()
 
     def open(self) -> list[_Watch]:
-        """Return all watches of the port."""
+        """Return all watches of the gateway."""
         return [watch for stream in self.streams for watch in stream.watches.values()]
 
     def covers(self, watch: _Watch) -> bool:

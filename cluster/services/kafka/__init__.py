@@ -10,6 +10,6 @@
     transactions    transactions, producers
 
 `audit` logs errors that Kafka would not give.
-`tenures` fences deposed coordinators, and `faults` builds the responses of `client fail`. Only running rebalances
-and the heartbeats of members are in a port's memory alone; all else is in the cluster.
+`fencing` shuts out deposed coordinators, and `faults` builds the responses of `client fail`. Only running rebalances
+and the heartbeats of members are in a gateway's memory alone; all else is in the cluster.
 """

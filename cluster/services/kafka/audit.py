@@ -1,4 +1,4 @@
-"""Compares the answers of a port with the table of Kafka's errors."""
+"""Compares the answers of a gateway with the table of Kafka's errors."""
 
 from __future__ import annotations
 

@@ -1,8 +1,8 @@
 """`acks=1` and `acks=0`: the leader answers alone, and its records are lost with it.
 
-The port of the leader keeps each batch in the *backlog* of its partition until the batch has its write quorum. It
+The leader's gateway keeps each batch in the *backlog* of its partition until the batch has its write quorum. It
 answers as soon as the sequencer has given the batch an offset. If no sequencer does, because the broker is cut off,
-the port counts the offsets itself. It leaves room for the batches of other producers whose outcome is unknown.
+the gateway counts the offsets itself. It leaves room for the batches of other producers whose outcome is unknown.
 
 An acknowledged batch is stored at its offset, or not at all (`Append.at`). If batches before it were lost, a marker
 fills their offsets, and consumers skip it. If another write has taken its offset, the backlog is lost.
@@ -38,11 +38,11 @@ from wal.checksum import crc32c
 from wal.common.quantities import MS, SECOND
 
 BYTES_MAX: Final = 64 * MIB
-"""In all backlogs of a port. Beyond that, a batch waits for room."""
+"""In all backlogs of a gateway. Beyond that, a batch waits for room."""
 _BATCH_BYTES: Final = 1_024
 """What a batch counts beside its payload."""
 _STALL_NS, _CUT_OFF_NS = SECOND, 250 * MS
-"""After so long without an offset from a sequencer, the port counts by itself; sooner if it is cut off."""
+"""After so long without an offset from a sequencer, the gateway counts by itself; sooner if it is cut off."""
 _TICK_NS: Final = 20 * MS
 _OTHERS_MAX: Final = 1_024
 """Batches of other producers with an unknown outcome, for each partition."""
@@ -69,11 +69,11 @@ class _Held:
     offset: int | None = None
     may_be_stored: bool = False
     expected: int | None = None
-    """The offset that its attempts demand until it has one. So the port knows it even if the reply is lost."""
+    """The offset that its attempts demand until it has one. So the gateway knows it even if the reply is lost."""
 
 
 class Backlogs:
-    """Those of one port. Partitions are given by their ids."""
+    """Those of one gateway. Partitions are given by their ids."""
 
     def __init__(self, loop: Loop, leaders: Leaders, brokers: Brokers, acks: EarlyAcks) -> None:
         self.loop, self.leaders, self.brokers, self.acks = loop, leaders, brokers, acks
@@ -116,7 +116,7 @@ class _Backlog:
         self.changed, self.is_running = Signal(), False
         self.failure: m.Failed | None = None
         self.end = 0
-        """The next offset of the partition, as far as the port knows."""
+        """The next offset of the partition, as far as the gateway knows."""
         self._port, self._loop, self._partition = port, port.loop, partition
         self._producer = _new_producer()
         self._slot: Slot | None = None
@@ -172,7 +172,7 @@ class _Backlog:
             await loop.until(
                 lambda: held.offset is not None or self.failure, self.changed, _TICK_NS
             )
-            if loop.now - slept_at >= _CUT_OFF_NS:  # the port itself was frozen
+            if loop.now - slept_at >= _CUT_OFF_NS:  # the gateway itself was frozen
                 self._progress_at = loop.now
         if held.offset is not None and not self.failure:
             if self._take(held):
@@ -222,7 +222,7 @@ class _Backlog:
         fresh = list(takewhile(lambda x: x.offset is None, reversed(self._waiting)))
         if fresh and (first := fresh[-1]).may_be_stored:
             if first.expected is None or (released and not self.end):
-                return  # it may be stored, and the port cannot tell where
+                return  # it may be stored, and the gateway cannot tell where
             fresh.pop().offset = first.expected
             self.end = max(released, max(self.end + unsure, first.expected) + first.records)
         else:

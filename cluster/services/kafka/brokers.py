@@ -22,9 +22,9 @@ def scaled_ms(spec: ClusterSpec, kafkas_ms: int) -> int:
 
 
 class Brokers:
-    """The brokers as the port of one node sees them. Any thread may use it.
+    """The brokers as the gateway of one node sees them. Any thread may use it.
 
-    Ports share no memory. All get the same frame, and compute the same coordinator from it. While two of them
+    Gateways share no memory. All get the same frame, and compute the same coordinator from it. While two of them
     disagree, the generations of groups and the epochs of producers in the replicated map fence the old one.
     """
 
@@ -70,11 +70,11 @@ class Brokers:
         return coordinator(name, self.able, self.sessions)
 
     def coordinates(self, name: str) -> bool:
-        """Tell whether this port is the coordinator."""
+        """Tell whether this gateway is the coordinator."""
         return self.coordinator(name) == self.node
 
     def require(self, name: str) -> None:
-        """Raise `CodeError` unless this port is the coordinator."""
+        """Raise `CodeError` unless this gateway is the coordinator."""
         if not self.coordinates(name):
             raise CodeError(errors.NotCoordinatorError)
 

@@ -1,4 +1,4 @@
-"""Runs one port of Kafka's API (`cluster.services.common.gateway_process`)."""
+"""Runs one gateway of Kafka's API (`cluster.services.common.gateway_process`)."""
 
 from cluster.services.common.gateway_process import serve
 from cluster.services.kafka.server import KafkaServer

@@ -62,7 +62,7 @@ def _by_the_server(_request: Any) -> Fields:
 
 
 class Broker:
-    """What all connections of a port share."""
+    """What all connections of a gateway share."""
 
     def __init__(self, admin: Admin, node: int, spec: ClusterSpec) -> None:
         self.admin, self.brokers = admin, Brokers(node)

@@ -1,4 +1,4 @@
-"""The server behind one Kafka port.
+"""The server behind one Kafka gateway.
 
 As in Kafka, a connection has one request in work at a time. A thread does that work, so it may wait.
 Only Produce is read ahead, so that a producer does not wait for each sync in turn.
@@ -44,7 +44,7 @@ from node.process.memory import keep_freed_memory
 REQUEST_BYTES_MAX: Final = 100 * MIB
 """As in Kafka. A batch that is too large gets its error code, and does not end the connection."""
 CONNECTIONS_MAX: Final = 1_024
-"""On one port. Each may have a thread."""
+"""At one gateway. Each may have a thread."""
 AHEAD_MAX: Final = 3
 """Produce requests that may be in work when a connection begins another one."""
 TIMEOUT_S: Final = 3.0

@@ -1,4 +1,4 @@
-"""What a kind of node gives to the rooms of a test (`cluster.emulator.kind.protocol.Code.profile`)."""
+"""What a kind of node gives to the packages of a test (`cluster.emulator.kind.protocol.Code.profile`)."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from cluster.testing.chaos.scenario.script import Scenario
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class Profile:
-    """Each room loads only its own part. A kind subclasses the parts whose defaults do not fit."""
+    """Each package loads only its own part. A kind subclasses the parts whose defaults do not fit."""
 
     planner: Planner = field(default_factory=Planner)
     setup: Setup = field(default_factory=Setup)

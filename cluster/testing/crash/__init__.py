@@ -4,7 +4,7 @@
 for each operation, `judge` asks the user's check or the `rule`, and `blame` explains a failure
 with the files that `suspects` finds.
 
-For power cuts, the program runs once, under the watcher of `cluster.external.tracer`. Before each disk operation, `recording`
+For power cuts, the program runs once, under the tracer (`cluster.external.tracer`). Before each disk operation, `recording`
 freezes a copy of the directory. Then `search` builds states from these copies, as `outcomes` proposes them,
 at the program's own path, and runs the check there. `cause` explains a failure, and `cuts` gives the verdict.
 `aftermath` does the same with the runs that went on after a full disk or an error.

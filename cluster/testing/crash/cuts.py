@@ -285,7 +285,7 @@ def _has_completed_anything(recording: Recording) -> bool:
 
 
 def _may_need_refused_call(recording: Recording) -> str:
-    """Return the call that the watcher refused to a program which then ended with an error, or nothing."""
+    """Return the call that the tracer refused to a program which then ended with an error, or nothing."""
     return recording.figures.refused_call if recording.exit_code and recording.figures else ""
 
 

@@ -3,11 +3,11 @@
 Checks that disturb each other could accuse a right program, or pass a wrong one by reading each other's results. So:
 
 - Only a line of the shell runs here, never a function.
-- The check first runs twice under the watcher. A port or an outside file that both runs use would be shared.
+- The check first runs twice under the tracer. A port or an outside file that both runs use would be shared.
 - A worker has another path than the program had. So the files and the output must not contain that path, and nothing
   lies there while the workers run.
 - Only a pass counts. The search repeats every other state alone, at the program's path. If it passes there, the search
-  closes the workers and discards their passes too.
+  stops the workers and discards their passes too.
 """
 
 from __future__ import annotations

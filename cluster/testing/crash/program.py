@@ -1,4 +1,4 @@
-"""Starts the program under the watcher, in the same way for every fault."""
+"""Starts the program under the tracer, in the same way for every fault."""
 
 from __future__ import annotations
 
@@ -43,6 +43,6 @@ def start_program(
 
 
 def end_program(disk: Disk) -> None:
-    """Kill what still runs. An idle watcher serves the next run, which saves most of the time of a short one."""
+    """Kill what still runs. An idle tracer serves the next run, which saves most of the time of a short one."""
     if disk.is_running or disk.watcher_pid is None:
         disk.kill()

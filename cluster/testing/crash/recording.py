@@ -118,7 +118,7 @@ class _Sample:
 
 
 class Recorder:
-    """The hook of the watcher, and the loop that waits for the program."""
+    """The hook of the tracer, and the loop that waits for the program."""
 
     def __init__(
         self,

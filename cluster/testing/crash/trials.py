@@ -83,7 +83,7 @@ class Trials(Closing):
         self.errors = scratch.base / "trial-errors"
         """The error output of the last run."""
         self.side = scratch.base / "trial-side"
-        """The watcher's directory."""
+        """The tracer's directory."""
         self._disk = Disk(scratch.directory, self.side, mode="fast")
         self.original = scratch.base / "original"
         """What the setup has made."""

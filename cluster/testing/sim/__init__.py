@@ -3,7 +3,7 @@
 Theory of operation
 -------------------
 `world` builds a cluster from the code that real processes run: `node.assembly.assemble`, the turn loop,
-`WalStore`, the `wal` package and `cluster.client.core`. Only the ports are simulated:
+`WalStore`, the `wal` package and `cluster.client.core`. Only the interfaces of `node.ports` are simulated:
 
 * `heap`: a queue of events is the clock.
 * `network`: links lose, delay, duplicate and reorder messages.

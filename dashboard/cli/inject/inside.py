@@ -45,6 +45,6 @@ def execute(selector: str, command: tuple[str, ...], cluster: str | None) -> Non
     for text in chosen.notes:
         note(text)
     FirstClient(found.run_dir).announce()  # `raftdeck run` waits for its command's first contact
-    open_arrivals(found.run_dir)[chosen.nodes[0]] = time.monotonic_ns()  # no door sees its requests
+    open_arrivals(found.run_dir)[chosen.nodes[0]] = time.monotonic_ns()  # it passes no listener
     words = command_inside(found.run_dir, chosen.nodes[0], command)
     os.execv(words[0], words)  # the command takes over the terminal and its signals

@@ -1,8 +1,8 @@
-"""What each node wrote to its logs over time: a lane per node, with its kills, restarts and elections.
+"""What each node wrote to its logs over time: a track per node, with its kills, restarts and elections.
 
-Of real servers, the lanes may show packets or operations instead (`measure_of`).
+Of real servers, the tracks may show packets or operations instead (`measure_of`).
 
-All lanes have one scale. A lane is bright while its node leads, and a dashed line while it is dead or frozen.
+All tracks have one scale. A track is bright while its node leads, and a dashed line while it is dead or frozen.
 """
 
 from __future__ import annotations
@@ -42,7 +42,7 @@ def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[
 
 
 class Measure(NamedTuple):
-    """What the lanes show."""
+    """What the tracks show."""
 
     title: str
     of: Callable[[Sample, int], float | None]
@@ -89,17 +89,17 @@ class ThroughputLanes:
         return f"0 to {self.top:,.0f}{unit}" if unit else f"0 to {self.top / 1e6:g} MB/s"
 
     def bars(self, node: int) -> list[Span]:
-        """Return a node's lane in one row, without marks."""
+        """Return a node's track in one row, without marks."""
         return merged(self._lines(node, 1)[0])
 
     def rows(self, node: int, height: int) -> list[list[Span]]:
-        """Return a node's lane. The marks are in its lowest row, which has the name; a high lane adds words."""
+        """Return a node's track. The marks are in its lowest row, which has the name; a high track adds words."""
         lines = self._lines(node, height)
         _mark(lines[-1], self._marks.get(node, {}), _MARKS if height > 1 else {})
         return [merged(line) for line in lines]
 
     def _lines(self, node: int, height: int) -> list[list[Span]]:
-        top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the lanes
+        top = self.top * (1 + 1 / (8 * height - 1))  # an eighth of a row separates the tracks
         values = [self.measure.of(sample, node) for sample in self._samples]
         values = [value and min(value, self.top) for value in values]
         styles = ["good" if leader == node else "calm" for leader in self._leaders]

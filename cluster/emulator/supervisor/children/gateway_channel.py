@@ -1,9 +1,9 @@
-"""What the supervisor and the process of a port tell each other: lines of JSON on a pair of sockets.
+"""What the supervisor and the process of a gateway tell each other: lines of JSON on a pair of sockets.
 
-The port's socket is its stdin. The supervisor sends `Order`s, and the port answers each with a `Receipt`. The first
-order has a `View`, and its receipt says that the port listens.
+The gateway's socket is its stdin. The supervisor sends `Order`s, and the gateway answers each with a `Receipt`. The first
+order has a `View`, and its receipt says that the gateway listens.
 
-A port exits at the end of file. Both sides are the same installation, so the messages have no version.
+A gateway exits at the end of file. Both sides are the same installation, so the messages have no version.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ T = TypeVar("T")
 
 
 class View(msgspec.Struct, frozen=True):
-    """What a port knows of the cluster. `numbers` has the port of each node, also of a dead one."""
+    """What a gateway knows of the cluster. `numbers` has the port of each node, also of a dead one."""
 
     frame: ClusterFrame
     numbers: dict[int, int]
@@ -33,7 +33,7 @@ class Order(msgspec.Struct, frozen=True):
 
 
 class Receipt(msgspec.Struct, frozen=True):
-    """An order is in force, or `problem` says why the port cannot listen."""
+    """An order is in force, or `problem` says why the gateway cannot listen."""
 
     problem: str = ""
 

@@ -1,12 +1,12 @@
-"""The ports of etcd's and Kafka's APIs: one process for each node and API, which shares the fate of its node.
+"""The gateways of etcd's and Kafka's APIs: one process for each node and API, which shares the fate of its node.
 
-Theory of operation. In every turn of its loop, the supervisor makes each port match its node: the port gets a
+Theory of operation. In every turn of its loop, the supervisor makes each gateway match its node: the gateway gets a
 process while the node has one, and that process is stopped while the node's is. So no verb and no fault needs to
-know about ports. A verb only waits at its end until they match (`settle`).
+know about gateways. A verb only waits at its end until they match (`settle`).
 
-A port is a child like any other (`cluster.services.common.gateway_process`). On Linux the supervisor keeps its number bound, so that
-the kernel gives it to nobody while the node is dead. It sends a frame only when something has changed that matters
-to a port.
+A gateway is a child like any other (`cluster.services.common.gateway_process`). On Linux the supervisor keeps its port bound,
+so that the kernel gives it to nobody while the node is dead. It sends a frame only when something has changed that matters
+to a gateway.
 """
 
 from __future__ import annotations
@@ -48,13 +48,13 @@ from node.system.processes import is_frozen, set_soft_limit
 from node.system.sockets import CAN_RESERVE_PORTS
 
 SETTLE_S: Final = 10.0
-"""A port follows within milliseconds, but loading its code takes a second."""
+"""A gateway follows within milliseconds, but loading its code takes a second."""
 EAGER_S: Final = 2.0
-"""After a change, the ports want frequent frames for this time, because more changes usually follow."""
+"""After a change, the gateways want frequent frames for this time, because more changes usually follow."""
 
 
 class _Process:
-    """One process of a port."""
+    """One process of a gateway."""
 
     def __init__(self, child: Child, channel: socket.socket, life: int) -> None:
         self.child, self.channel, self.life = child, channel, life
@@ -124,7 +124,7 @@ class _Process:
 
 
 class _Port:
-    """The port of one node."""
+    """The gateway of one node."""
 
     def __init__(self, node: NodeProcess, number: int) -> None:
         self.node, self.number = node, number
@@ -171,7 +171,7 @@ class _Port:
         return process.listens and not process.open_orders
 
     def close(self) -> None:
-        """Give the port up."""
+        """End the gateway, and give its port up."""
         if self.process is not None:
             self.process.kill()
             self.process.child.end()
@@ -180,7 +180,7 @@ class _Port:
 
 
 class _Gateway:
-    """The ports of one API."""
+    """The gateways of one API."""
 
     def __init__(
         self, api: Api, first: int, run_dir: Path, events: EventLog, starter: Starter
@@ -195,13 +195,13 @@ class _Gateway:
         self._published = Published()
 
     def open(self) -> None:
-        """Begin to load the code, so that a port starts within milliseconds."""
+        """Begin to load the code, so that a gateway starts within milliseconds."""
         self._starter.preload(self._module, self._run_dir, self._variables)
 
     def step(
         self, nodes: Mapping[int, NodeProcess], frame: ClusterFrame, ready: Container[object]
     ) -> None:
-        """Make the ports match the nodes."""
+        """Make the gateways match the nodes."""
         for node in self.ports.keys() - nodes.keys():
             self.ports.pop(node).close()
         for node in nodes.keys() - self.ports.keys():
@@ -284,7 +284,7 @@ class _Gateway:
         node = port.node
         is_paused = node.state is ProcessState.FROZEN
         port.is_published |= is_paused
-        # A frozen port gets no views: at its thaw they would be old. It does get its faults.
+        # A frozen gateway gets no views: at its thaw they would be old. It does get its faults.
         is_behind = view is not process.view and not is_paused
         if process.unsent:
             pass
@@ -310,7 +310,7 @@ class _Gateway:
 
 
 class Gateways:
-    """All ports of one supervisor. Main thread."""
+    """All gateways of one supervisor. Main thread."""
 
     def __init__(
         self,
@@ -333,13 +333,13 @@ class Gateways:
         self._eager_until = 0.0
 
     def open(self) -> None:
-        """Prepare the start of the ports. `step` starts them."""
+        """Prepare the start of the gateways. `step` starts them."""
         for gateway in self._gateways:
             gateway.open()
 
     @property
     def failures(self) -> dict[str, str]:
-        """By API: why one of its ports did not start."""
+        """By API: why one of its gateways did not start."""
         return {api: port.failure for api, port in self._each() if port.failure}
 
     @property
@@ -350,14 +350,14 @@ class Gateways:
 
     @property
     def are_eager(self) -> bool:
-        """Whether the ports expect news, and so need frequent frames."""
+        """Whether the gateways expect news, and so need frequent frames."""
         return time.monotonic() < self._eager_until
 
     def see(self, frame: ClusterFrame) -> None:
-        """Take a frame. The ports get it if it has news for them.
+        """Take a frame. The gateways get it if it has news for them.
 
         A verb passes the newest statuses, and the regular frame after it may show an earlier instant. Such a frame
-        is passed over, or a port would forget a leader that it has already served with.
+        is passed over, or a gateway would forget a leader that it has already served with.
         """
         if not self._gateways:
             return
@@ -382,9 +382,9 @@ class Gateways:
             self._essence, self._frame = essence, replace(frame.slimmed(1), events=())
 
     def step(self, ready: Container[object] = (), learners: Container[int] = ()) -> None:
-        """Make the ports match the nodes. `ready` has the `descriptors` that are readable.
+        """Make the gateways match the nodes. `ready` has the `descriptors` that are readable.
 
-        `learners` are no brokers, so they have no Kafka port.
+        `learners` are no brokers, so they have no Kafka gateway.
         """
         if self._frame is not None:
             for gateway in self._gateways:
@@ -394,13 +394,13 @@ class Gateways:
                 gateway.step(nodes, self._frame, ready)
 
     def share(self, rules: Iterable[ClientRule]) -> None:
-        """Set the standing faults. A port that starts or thaws later gets them first. Then call `settle`."""
+        """Set the standing faults. A gateway that starts or thaws later gets them first. Then call `settle`."""
         standing = tuple(rules)
         for gateway in self._gateways:
             gateway.rules = standing
 
     def settle(self) -> Generator[None, None, list[str]]:
-        """Wait until every port matches its node, and has its view and faults. Return those that do not."""
+        """Wait until every gateway matches its node, and has its view and faults. Return those that do not."""
         deadline = time.monotonic() + SETTLE_S
         while self._gateways:
             yield  # the loop calls `step`
@@ -410,7 +410,7 @@ class Gateways:
         return []
 
     def close(self) -> None:
-        """End all ports."""
+        """End all gateways."""
         for _, port in self._each():
             port.close()
 
@@ -427,7 +427,7 @@ def _silent(api: Api, port: _Port) -> str:
 
 
 def _essence(part: NodeFrame) -> object:
-    """Return what a port must know of a node without delay."""
+    """Return what a gateway must know of a node without delay."""
     state, process = part.group(), part.process
     raft = state and (state.leader, state.term, state.voters, state.learners)
     is_full = part.snapshot and part.snapshot.wal.disk_full

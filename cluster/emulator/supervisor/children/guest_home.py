@@ -33,7 +33,7 @@ class GuestHome(LocalBackend):
         self._starts = 0
 
     def spawn(self) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         self._starts += 1
         options = {**self._config.entry_options, "start": self._starts}
         self._config = replace(self._config, entry_options=options)
@@ -46,7 +46,7 @@ class GuestHome(LocalBackend):
         self._used_at = 0.0
 
     def signal(self, number: signal.Signals) -> None:
-        """See `Home`. The host itself passes SIGTERM on."""
+        """See `ProcessBackend`. The host itself passes SIGTERM on."""
         if self.pid is None:
             return
         # The host has its own session before it starts the program, so these groups are never ours.
@@ -57,13 +57,13 @@ class GuestHome(LocalBackend):
             self._family.signal(number)
 
     def reap(self) -> int | None:
-        """See `Home`. It also kills the groups that were too young for the host to know."""
+        """See `ProcessBackend`. It also kills the groups that were too young for the host to know."""
         if (code := super().reap()) is not None:
             self._family.signal(signal.SIGKILL)
         return code
 
     def limit(self, kind: int, soft: int | None) -> None:
-        """See `Home`. A small program is far below any fixed limit of descriptors, so it gets its own."""
+        """See `ProcessBackend`. A small program is far below any fixed limit of descriptors, so it gets its own."""
         if self.pid is not None:
             usual = set_soft_limit(self.pid, kind)
             for pid in self._of_program(self._family.members()):
@@ -74,7 +74,7 @@ class GuestHome(LocalBackend):
                     set_soft_limit(pid, kind, wanted)
 
     def usage(self) -> Usage | None:
-        """See `Home`. CPU time and memory are those of the program with its children."""
+        """See `ProcessBackend`. CPU time and memory are those of the program with its children."""
         if (own := super().usage()) is None:
             return None
         if (now := time.monotonic()) >= self._used_at + MEASURE_INTERVAL_S:
@@ -89,7 +89,7 @@ class GuestHome(LocalBackend):
         return Usage(own.is_frozen, *self._used)
 
     def _of_program(self, pids: set[int]) -> Iterator[int]:
-        """Leave out the watcher of the disk, which alone shares the host's process group."""
+        """Leave out the tracer, which alone shares the host's process group."""
         for pid in pids:
             try:
                 group = os.getpgid(pid)

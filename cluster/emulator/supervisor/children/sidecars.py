@@ -1,4 +1,4 @@
-"""The processes beside the nodes and ports: the archiver, the exporter of metrics, the services, and the workload of guests.
+"""The processes beside the nodes and gateways: the archiver, the exporter of metrics, the services, and the workload of guests.
 
 Their output goes into the supervisor's log. Each calls `control.report_start`, for which `up` waits.
 """

@@ -1,1 +1,1 @@
-"""Nodes and simulator seeds on other hosts, through Ray (docs/how-to/hosts.md). Only this room imports Ray."""
+"""Nodes and simulator seeds on other hosts, through Ray (docs/how-to/hosts.md). Only this package imports Ray."""

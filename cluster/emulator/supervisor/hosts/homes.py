@@ -194,7 +194,7 @@ class Hosts:
 
 
 class RemoteHome:
-    """A `cluster.emulator.supervisor.children.process_backend.ProcessBackend` on another host. Its output is appended to the usual `node.log`."""
+    """A `ProcessBackend` on another host. Its output is appended to the usual `node.log`."""
 
     def __init__(self, hosts: Hosts, config: NodeConfig, host: str) -> None:
         self.log = NodeLog(config.data_dir / "node.log")
@@ -231,12 +231,12 @@ class RemoteHome:
         return self.is_lost or self._silent_s > SUSPECT_S
 
     def configure(self, settings: Mapping[str, Any]) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         self._config = replace(self._config, **settings)
         self._settings = settings
 
     def spawn(self) -> None:
-        """See `Home`. If the host cannot start it, the process ends at once, with the reason."""
+        """See `ProcessBackend`. If the host cannot start it, the process ends at once, with the reason."""
         self._shall_run, self.is_back = True, False
         write_atomically(self._config_path, self._config.to_json())
         self._config.data_dir.mkdir(exist_ok=True, mode=0o700)
@@ -247,22 +247,22 @@ class RemoteHome:
             self._order("spawn")
 
     def signal(self, number: signal.Signals) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         if number in (signal.SIGTERM, signal.SIGKILL):
             self._shall_run = self.is_back = False
         self._order("signal", number)
 
     def limit(self, kind: int, soft: int | None) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         self._order("limit", kind, soft)
 
     def usage(self) -> Usage | None:
-        """See `Home`. None also while the host has not carried out all orders."""
+        """See `ProcessBackend`. None also while the host has not carried out all orders."""
         with self._changed:
             return None if self._orders else self._usage
 
     def reap(self) -> int | None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         with self._changed:
             code, self._ended = self._ended, None
             if code is not None:
@@ -270,7 +270,7 @@ class RemoteHome:
             return code
 
     def share_rules(self, rules: Sequence[Rule]) -> bool:
-        """See `Home`. A host without a process, or whose keeper is missing or silent, gets them later."""
+        """See `ProcessBackend`. A host without a process, or whose keeper is missing or silent, gets them later."""
         self._hosts.rules = rules
         with self._changed:
             if self._shared != self._files():
@@ -279,7 +279,7 @@ class RemoteHome:
             return not self._is_alive or is_away or self._shared == self._files()
 
     def leave(self) -> None:
-        """See `Home`."""
+        """See `ProcessBackend`."""
         self._config_path.unlink(missing_ok=True)
         self.log.close()
         with self._changed:

@@ -1,4 +1,4 @@
-"""The procedures of the faults between clients and ports. The ports apply them: `cluster.external.proxy.faults`.
+"""The procedures of the faults between clients and gateways. The gateways apply them: `cluster.external.proxy.faults`.
 
 Leases, history, groups, transactions and partitions belong to the whole cluster. So the supervisor acts on them itself.
 """
@@ -45,7 +45,7 @@ def at_the_ports(faults: Faults, fault: Running) -> Operation:
 
 
 def _rule(faults: Faults, fault: Running) -> ClientRule:
-    """Return what the ports must do. Raises `UsageError` if the cluster lacks the API."""
+    """Return what the gateways must do. Raises `UsageError` if the cluster lacks the API."""
     given, verb, served = fault.given, fault.verb, faults.operations.spec.apis
     requests = str(given.get("requests", ""))
     wanted = apis_for(given, verb.api)
@@ -83,7 +83,7 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
 
 
 def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation:
-    """Give the ports the rule, and take it back at the end. They apply a verb without a duration at once."""
+    """Give the gateways the rule, and take it back at the end. They apply a verb without a duration at once."""
     try:
         fault.notes += yield from faults.publish_client_rules()
         if fault.verb.word in _STEPS:
@@ -98,7 +98,7 @@ def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation:
 
 
 def _compact(faults: Faults, fault: Running) -> Operation:
-    """The watches get nothing from now on. Compact what they miss, and then tell the ports the revision."""
+    """The watches get nothing from now on. Compact what they miss, and then tell the gateways the revision."""
 
     def compact(store: Store) -> int:
         from node.kv import model
@@ -271,4 +271,4 @@ _STEPS: Final[dict[str, Procedure]] = {
     "move-leader": _move_leaders,
     "rebalance": _rebalance,
 }
-"""The verbs that need more than a rule at the ports."""
+"""The verbs that need more than a rule at the gateways."""

@@ -89,7 +89,7 @@ def forget_earlier_run(node_dir: Path) -> str:
 
 
 def has_unwatched_files(node_dir: Path) -> bool:
-    """Tell whether a node has stored own files without a watcher."""
+    """Tell whether a node has stored own files without a tracer."""
     if (node_dir / JOURNAL).is_dir():
         return False
     return any(names for _, _, names in os.walk(node_dir / FILES))

@@ -1,4 +1,4 @@
-"""Completes what nodes report about their way back, and tells each end in one event.
+"""Completes what nodes report about their catch-up, and tells each end in one event.
 
 A node times its own phases (`node.status.return_meter`), so a slow supervisor does not change them. Only what it
 cannot see is added here: the time until its code begins to run, or from the end of a fault to the leader's first message.

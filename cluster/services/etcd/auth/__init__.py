@@ -1,1 +1,1 @@
-"""etcd's users, roles and tokens. They guard the etcd ports only (ADR 33)."""
+"""etcd's users, roles and tokens. They guard the etcd gateways only (ADR 33)."""

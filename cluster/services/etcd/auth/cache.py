@@ -1,9 +1,9 @@
-"""A port's copy of the accounts, which the map replicates as one versioned record (`model.Access`).
+"""A gateway's copy of the accounts, which the map replicates as one versioned record (`model.Access`).
 
-Theory of operation. A change must hold at all ports once it is acknowledged, but a read before every call would
-halve their speed. So the ports map one file of the run directory, with a byte for each version. A port sets that byte
+Theory of operation. A change must hold at all gateways once it is acknowledged, but a read before every call would
+halve their speed. So the gateways map one file of the run directory, with a byte for each version. A gateway sets that byte
 *before* it proposes to replace the version. A copy whose byte is clear is therefore the newest one. Otherwise the
-port asks its node, so a port that is cut off learns nothing that its node does not know.
+gateway asks its node, so a gateway that is cut off learns nothing that its node does not know.
 
 No byte is ever cleared, so no lock is needed. A byte that was set in vain only costs reads.
 """
@@ -51,7 +51,7 @@ class AccountCache:
         return not (self.accounts.secret or version == _UNREAD or self._marks[version % MARKS])
 
     def may_be_stale(self) -> bool:
-        """Tell whether a port has proposed newer accounts."""
+        """Tell whether a gateway has proposed newer accounts."""
         return self._version == _UNREAD or bool(self._marks[self._version % MARKS])
 
     async def without_quorum(self) -> Accounts:
@@ -67,7 +67,7 @@ class AccountCache:
 
     async def current(self, mode: ReadMode) -> Accounts:
         """Return the accounts. Read them only if they may have changed."""
-        # A port serves only after its node has caught up. Mostly the node has applied a change, too.
+        # A gateway serves only after its node has caught up. Mostly the node has applied a change, too.
         if self.may_be_stale():
             await self.read(LOCAL)
         if mode is not LOCAL and self.may_be_stale():

@@ -5,7 +5,7 @@ forgets it when it has not seen it for five minutes, and when its process ends. 
 and `auth disable` end it everywhere.
 
 A token names its user, its time of issue and the log index of its login, and is signed. So no token is stored, and a
-port only remembers when it last saw each one. All ports run on one machine, and share its clock.
+gateway only remembers when it last saw each one. All gateways run on one machine, and share its clock.
 """
 
 from __future__ import annotations
@@ -22,16 +22,16 @@ from node.system import cluster_time
 TTL_NS: Final = 300 * 10**9
 """etcd's `--auth-token-ttl`."""
 REMEMBERED_MAX: Final = 100_000
-"""About 25 MB. In five minutes, a port can check some 12,000 passwords."""
+"""About 25 MB. In five minutes, a gateway can check some 12,000 passwords."""
 
 
 class Tokens:
-    """The tokens at one port."""
+    """The tokens at one gateway."""
 
     def __init__(
         self, now_ns: Callable[[], int] = cluster_time.unix_ns, *, down_since_ns: int = 0
     ) -> None:
-        """`down_since_ns` is the Unix time at which the port's last process ended; 0 if there was none."""
+        """`down_since_ns` is the Unix time at which the gateway's last process ended; 0 if there was none."""
         self._now_ns = now_ns
         self._started_ns = now_ns()
         self._valid_from_ns = down_since_ns or self._started_ns
@@ -62,7 +62,7 @@ class Tokens:
         return user
 
     def expire(self) -> int:
-        """Refuse all tokens that exist now. Return how many of them this port has seen recently."""
+        """Refuse all tokens that exist now. Return how many of them this gateway has seen recently."""
         self._valid_from_ns = self._now_ns()
         count = sum(self._valid_from_ns - seen <= TTL_NS for seen in self._seen_ns.values())
         self._seen_ns.clear()

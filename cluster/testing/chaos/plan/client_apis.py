@@ -1,4 +1,4 @@
-"""Checks that a scenario's own cluster will have the ports that its faults of clients need."""
+"""Checks that a scenario's own cluster will have the gateways that its faults of clients need."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""The workload `log` through Kafka's ports, with kafka-python: transactional producers, and a consumer in a group."""
+"""The workload `log` through Kafka's gateways, with kafka-python: transactional producers, and a consumer in a group."""
 
 from __future__ import annotations
 

@@ -46,7 +46,7 @@ BANDS_MAX: Final = 100
 """With more faults, bands would cover the whole chart. Then only the timeline has the faults."""
 _TOOLTIP_LINES: Final = 10
 _MARKS_MAX: Final = 150
-"""In one lane, so that a mark is wide enough to point at."""
+"""In one track, so that a mark is wide enough to point at."""
 _SUPERVISOR: Final = "supervisor"
 _LINES: Final = ("first", "second", "third", "fourth", "fifth", "sixth")
 
@@ -239,7 +239,7 @@ class Charts:
                 yield from self._axis.caption(*span, names)
 
     def _nodes(self, top: float) -> Iterator[Element]:
-        """Draw a lane per node. A new node takes the lane of one that has left."""
+        """Draw a track per node. A new node takes the track of one that has left."""
         samples, names = self._evidence.samples, self._evidence.names
         lives: dict[int, list[tuple[float, float, str, int | None]]] = defaultdict(list)
         for sample, end in zip(

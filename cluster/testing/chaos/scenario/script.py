@@ -197,7 +197,7 @@ class Traffic(_Table, frozen=True):
     input: str = ""
     """The directory or file of the kind `files`; empty: Python's standard library."""
     api: Literal["raftdeck", "etcd", "kafka", "client"] = "raftdeck"
-    """With "etcd" or "kafka", the clients use the ports of that API, so the faults of clients hit them.
+    """With "etcd" or "kafka", the clients use the gateways of that API, so the faults of clients hit them.
 
     "client" chooses the lock, queue or bank of a user's client. `--client` sets it.
     """

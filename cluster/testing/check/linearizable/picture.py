@@ -1,6 +1,6 @@
 """Draws why a history is not linearizable: one HTML page without scripts or network, light and dark.
 
-Time runs to the right, with one lane per process. A bar is an operation from its invocation to its
+Time runs to the right, with one track per process. A bar is an operation from its invocation to its
 completion. An open end means that the client got no answer. The numbers are the longest order that
 explains its answers. Red marks what this order cannot explain.
 """
@@ -116,7 +116,7 @@ def _shown(example: Counterexample, places: dict[int, int]) -> list[Operation]:
 def _bars(
     shown: Sequence[Operation], example: Counterexample, places: dict[int, int]
 ) -> tuple[list[_Bar], list[str], int]:
-    """Place the operations: lanes by process, columns by event."""
+    """Place the operations: tracks by process, columns by event."""
     ends = [op.ret for op in shown if op.ret != NEVER]
     columns = {rank: n for n, rank in enumerate(sorted({op.call for op in shown} | set(ends)))}
     processes = sorted({str(op.process) for op in shown}, key=lambda name: (len(name), name))
@@ -145,7 +145,7 @@ def _chart(
 
 
 def _bar(bar: _Bar, column: int, left: int, space: int) -> Iterator[Element]:
-    """Draw one bar. Its text may continue after it, up to the next bar in its lane (`space`)."""
+    """Draw one bar. Its text may continue after it, up to the next bar in its track (`space`)."""
     x, y = left + bar.start * column + 2, _TOP + bar.lane * _LANE + 8
     width = max(column - 4, (bar.end - bar.start) * column - 4)
     kind = " bad" if bar.is_bad else " placed" if bar.place else ""

@@ -6,5 +6,5 @@
 * `timeline` and `cycle`: the drawings
 * `page`: the page of `check --html`
 
-A page has a bounded size: a few examples of each anomaly, and a fixed number of columns in each lane.
+A page has a bounded size: a few examples of each anomaly, and a fixed number of columns in each track.
 """

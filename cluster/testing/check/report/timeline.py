@@ -1,6 +1,6 @@
-"""Draws the lanes of a timeline: the faults, the operations by their outcome, and the anomalies.
+"""Draws the tracks of a timeline: the faults, the operations by their outcome, and the anomalies.
 
-Each function takes the number of its first lane, and returns its shapes and the number of the next free lane.
+Each function takes the number of its first track, and returns its shapes and the number of the next free track.
 """
 
 from __future__ import annotations
@@ -18,9 +18,9 @@ from cluster.testing.check.report.explanations import Explanation
 from cluster.testing.check.report.setting import Setting, node_of
 
 COLUMNS: Final = 174
-"""Six pixels each. A lane has at most three shapes per column, about 50 kB."""
+"""Six pixels each. A track has at most three shapes per column, about 50 kB."""
 LANES_MAX: Final = 12
-"""With more nodes or processes, all operations share one lane."""
+"""With more nodes or processes, all operations share one track."""
 FAULTS_MAX: Final = 2_000
 LEGEND: Final = {
     "done": "ok", "refused": "failed", "unsure": "outcome unknown", "culprit": "shows an anomaly",
@@ -32,11 +32,11 @@ _NAME_MAX: Final = 9
 
 
 class Lanes(NamedTuple):
-    """Some lanes of a timeline."""
+    """Some tracks of a timeline."""
 
     shapes: list[Element]
     bottom: float
-    """The number of the next free lane."""
+    """The number of the next free track."""
 
 
 def fault_lanes(setting: Setting) -> Lanes:
@@ -58,7 +58,7 @@ def fault_lanes(setting: Setting) -> Lanes:
 
 
 def operation_lanes(history: History, setting: Setting, top: float) -> Lanes:
-    """Draw a lane for each node, or else for each process. A column shows the shares of the outcomes.
+    """Draw a track for each node, or else for each process. A column shows the shares of the outcomes.
 
     The requests that follow the end of the axis share one column behind it.
     """
@@ -78,7 +78,7 @@ def operation_lanes(history: History, setting: Setting, top: float) -> Lanes:
 
 
 def anomaly_lanes(explanations: Sequence[Explanation], setting: Setting, top: float) -> Lanes:
-    """Draw a lane for each kind of anomaly, with a mark wherever one of its operations began."""
+    """Draw a track for each kind of anomaly, with a mark wherever one of its operations began."""
     shapes: list[Element] = []
     lane = top
     for one in explanations:

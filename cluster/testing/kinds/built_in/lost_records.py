@@ -26,7 +26,7 @@ _SHOWN_MAX: Final = 10
 
 
 def count_lost(cluster: LocalCluster, since_unix_ms: int) -> Finding | None:
-    """Return None if no port has acknowledged a record early. Raises `CommandError`, OSError."""
+    """Return None if no gateway has acknowledged a record early. Raises `CommandError`, OSError."""
 
     def read() -> list[Counts]:
         return [x for x in read_early_acks(cluster.run_dir) if x.unix_ms >= since_unix_ms]

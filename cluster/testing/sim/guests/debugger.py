@@ -49,7 +49,7 @@ class DebuggedProcesses(Processes):
             raise KeyboardInterrupt
 
     def begin_run(self, plan: GuestPlan) -> None:
-        """Find out in a silent run whether the files need a watcher, so that the user sees only one run."""
+        """Find out in a silent run whether the files need a tracer, so that the user sees only one run."""
         if plan.cuts_files:
             with Processes(self._plain_command) as trial:
                 run_guest(plan, trial)

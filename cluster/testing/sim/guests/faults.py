@@ -260,7 +260,7 @@ class GuestFaults:
             self.members.release(CUT_OFF)
         if kind is FaultKind.CLOCK_RATE:
             self._set_clocks(fault)
-        elif fault.types == ALL_TYPES:  # `Post` performs the others
+        elif fault.types == ALL_TYPES:  # `GuestNetwork` performs the others
             self._outages.begin(fault, self._victims(fault, None), at_end)
 
     def _record(self, note: str, fault: GuestFault) -> None:

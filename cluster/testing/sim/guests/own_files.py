@@ -1,8 +1,8 @@
 """The directories of a simulated node, and the power cuts of the files in them.
 
-The files are real, and the watcher of real processes follows them (docs/reference/crash-tests.md). So the model is
+The files are real, and the tracer of real processes follows them (docs/reference/crash-tests.md). So the model is
 the same, and every language and library is covered. A cut repeats from its seed, because it comes only while the
-program stands still: between two steps, or in the watcher's hook before a sync.
+program stands still: between two steps, or in the tracer's hook before a sync.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ if TYPE_CHECKING:
     from cluster.external.tracer.outcomes import Model
 
 _DYING_S: Final = 2.0
-"""A process that outlives its killed group for so long has left that group, and ends with the watcher."""
+"""A process that outlives its killed group for so long has left that group, and ends with the tracer."""
 _SYNCS_SHOWN: Final = 3
 
 
@@ -37,7 +37,7 @@ class Cut(NamedTuple):
 
 
 class Watcher:
-    """The watcher of one directory. It can hold the program before each sync, until `release`."""
+    """The tracer of one directory. It can hold the program before each sync, until `release`."""
 
     def __init__(self, root: Path, side: Path) -> None:
         from cluster.external.tracer.disk import Disk
@@ -113,7 +113,7 @@ class Watcher:
         self._disk.forget()
 
     def close(self) -> None:
-        """End the watcher, after the program."""
+        """End the tracer, after the program."""
         self._disk.close()
         os.close(self.bell)
         os.close(self._ringer)
@@ -164,16 +164,16 @@ class OwnFiles:
 
     @property
     def has_synced(self) -> bool:
-        """Whether the program has synced a file in this run. Where no watcher can tell, any file counts."""
+        """Whether the program has synced a file in this run. Where no tracer can tell, any file counts."""
         return (self.watcher.has_synced if self.watcher else bool(self._refusal)) and self.is_used
 
     @property
     def refused_call(self) -> str:
-        """A system call that the watcher has refused in this run, or nothing."""
+        """A system call that the tracer has refused in this run, or nothing."""
         return self.watcher.refused_call if self.watcher else ""
 
     def watch(self, version: int, *, stops_at_syncs: bool) -> None:
-        """Have a `watcher` for the next process, if this system allows one. See `GuestPlan.own_files_version`."""
+        """Have a tracer (`watcher`) for the next process, if this system allows one. See `GuestPlan.own_files_version`."""
         self._refusal = refusal() or ""
         if not self._refusal:
             self.watcher = self.watcher or Watcher(self.path, self._side)
@@ -199,7 +199,7 @@ class OwnFiles:
         _empty(self._scratch)
 
     def close(self) -> None:
-        """End the watcher. The caller removes the directories."""
+        """End the tracer. The caller removes the directories."""
         if self.watcher is not None:
             self.watcher.close()
 

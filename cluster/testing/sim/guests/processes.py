@@ -446,9 +446,9 @@ class Processes:
         self._cuts_files = self.is_watching = False
         self._files_version = 1
         self.has_missed_files = False
-        """Whether this run needs a watcher and has none, so that it must be repeated.
+        """Whether this run needs a tracer and has none, so that it must be repeated.
 
-        A watcher slows every step, so only a program that has shown files gets one.
+        A tracer slows every step, so only a program that has shown files gets one.
         """
 
     def __enter__(self) -> Self:

@@ -14,7 +14,7 @@ _SAMPLE_S: Final = 0.25
 _SLOWDOWN_MAX: Final = 100
 """With it, the wait for a disk that never answers also reaches a limit."""
 _WORKING: Final = (psutil.STATUS_RUNNING, psutil.STATUS_DISK_SLEEP, psutil.STATUS_TRACING_STOP)
-"""In the last state, a process waits for the watcher of its files."""
+"""In the last state, a process waits for the tracer of its files."""
 
 
 class Stopwatch:

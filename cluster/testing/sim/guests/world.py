@@ -340,7 +340,7 @@ def run_guest(plan: GuestPlan, processes: Processes, *, journal: bool = False) -
 
 
 def _look_elsewhere(run: Run, world: GuestWorld) -> None:
-    """Ask for a watcher if files beyond the power cuts may be the reason for a pass. It sees whether they are data."""
+    """Ask for a tracer if files beyond the power cuts may be the reason for a pass. It sees whether they are data."""
     processes, outcome = run.processes, run.outcome
     if not (outcome.failure or outcome.unknown) and processes.has_written_elsewhere():
         outcome.has_other_files = True

@@ -1,4 +1,4 @@
-"""The emulated disks and network cards of real nodes, with events on the heap in place of their waits."""
+"""The emulated disks and NICs of real nodes, with events on the heap in place of their waits."""
 
 from __future__ import annotations
 
@@ -64,7 +64,7 @@ class HeapDisk:
 
 
 class HeapCards:
-    """The cards of all nodes, and the distances. Clients have negative addresses, and no card."""
+    """The NICs of all nodes, and the distances. Clients have negative addresses, and no NIC."""
 
     def __init__(self, heap: EventHeap) -> None:
         self._heap, self._hardware = heap, Hardware()
@@ -80,14 +80,14 @@ class HeapCards:
             self._arm(node)
 
     def of(self, node: int) -> EmulatedNic:
-        """Return a node's card."""
+        """Return a node's NIC."""
         if node not in self._cards:
             self._cards[node] = EmulatedNic(node, lambda: self._heap.now)
             self._cards[node].follow(self._hardware)
         return self._cards[node]
 
     def carry(self, source: int, target: int, lane: str, size: int, then: Then) -> Delivery:
-        """Call `then` when `size` bytes have passed both cards and the distance. Return what waits in the sender's card."""
+        """Call `then` when `size` bytes have passed both NICs and the distance. Return what waits in the sender's NIC."""
         if min(source, target) < 0:
             distance_ns = self._hardware.client_one_way_ns(max(source, target))
         else:
@@ -127,7 +127,7 @@ class HeapCards:
         under_way[waiting] = size
 
     def unsent(self, node: int) -> Unsent:
-        """Return the whole bulk frames that wait in a node's card."""
+        """Return the whole bulk frames that wait in a node's NIC."""
         unsent, queued = Unsent(), {one.content for one in self.of(node).sent.queued()}
         for (_, target, flow), sizes in self._under_way.items():
             for waiting in queued.intersection(sizes):
@@ -139,7 +139,7 @@ class HeapCards:
         return any(map(self._under_way.get, ((node, peer, flow), (peer, node, flow))))
 
     def clear(self, node: int) -> None:
-        """Lose what waits in any card, from or for a process that has ended."""
+        """Lose what waits in any NIC, from or for a process that has ended."""
         self._under_way = {key: x for key, x in self._under_way.items() if node not in key[:2]}
         for wire in (self.of(node).sent, self.of(node).received):
             wire.discard(lambda _: True, self._heap.now)

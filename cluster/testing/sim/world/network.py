@@ -174,7 +174,7 @@ class Network:
         self._heap.at(at_ns, leave)
 
     def send_narrow(self, message: Message, frame: object, size: int) -> None:
-        """Send the frame of a message when its `size` bytes have passed the link and the cards. A narrow link paces bulk frames."""
+        """Send a message's frame when its `size` bytes have passed the link and the NICs. A narrow link paces bulk frames."""
         now, generation, is_bulk = self._heap.now, self._generation, isinstance(message, Bulk)
         wire = self._wire(message.sender, message.to, type(message))
 
@@ -207,7 +207,7 @@ class Network:
         return any(pacer.is_crossing(flow, self._heap.now) for pacer in pacers)
 
     def unsent(self, node: int) -> Unsent:
-        """Return what waits in a node's card. Narrow links do not count here."""
+        """Return what waits in a node's NIC. Narrow links do not count here."""
         return self.cards.unsent(node) if self.cards else Unsent()
 
     def disconnect(self, node: int) -> None:

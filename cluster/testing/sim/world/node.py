@@ -1,7 +1,7 @@
-"""One simulated node: the code of a real process with simulated ports.
+"""One simulated node: the code of a real process with simulated interfaces.
 
 `boot` opens a real `Log` on the node's disk and calls `node.assembly.assemble`. A turn runs shortly after
-something arrived, became durable or is due. Only the ports are replaced: the clock, the transport, the
+something arrived, became durable or is due. Only the interfaces are replaced: the clock, the transport, the
 replies, and the file system and driver below the log.
 """
 
@@ -396,7 +396,7 @@ class SimNode:
             self._wake()
 
     def change_hardware(self, hardware: Hardware) -> None:
-        """Use another disk and other regions, now and after a restart. The network has the card."""
+        """Use another disk and other regions, now and after a restart. The network has the NIC."""
         self._hardware, disk = hardware, hardware.disk(self.node)
         self._emulated.change(disk)
         self.disk.has_slow_zeros = disk.is_limited
@@ -577,7 +577,7 @@ class SimNode:
         if self.up and not self.paused and self.multi.service is not None:
             self.multi.service.note_leaving(nodes)
 
-    # ---- ports ---------------------------------------------------------------------------
+    # ---- interfaces ----------------------------------------------------------------------
 
     def send(self, messages: Sequence[Message]) -> None:
         """See `node.ports.Transport`."""

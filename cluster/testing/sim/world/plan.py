@@ -58,7 +58,7 @@ settings: a log whose settings and members change while group 0 lags. failover: 
 one leader after the other. policies: swarm or dlog, while the nodes change their sync policies.
 syncs: swarm or dlog, while syncs are switched off and on, members change and the power fails.
 timers: three nodes serve lease reads and lose their leader, while each changes its timers.
-hardware: one of the others on emulated disks, cards and regions, which may change."""
+hardware: one of the others on emulated disks, NICs and regions, which may change."""
 
 
 _SEGMENT_BYTES = 64 << 10

@@ -1,7 +1,7 @@
-"""A simulated cluster in which work takes time: each node has one processor and one network card.
+"""A simulated cluster in which work takes time: each node has one processor and one NIC.
 
 The nodes run their real code, under the usual invariants. A frame waits for the sender's processor, then for
-its network card, then travels, and then waits for the receiver's processor. One client keeps puts outstanding,
+its NIC, then travels, and then waits for the receiver's processor. One client keeps puts outstanding,
 and takes no time. There are no faults and no snapshots.
 """
 

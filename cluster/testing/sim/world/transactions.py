@@ -41,7 +41,7 @@ class TransactionUsers(MapUsers):
         super().__init__(world)
         self.history.has_markers = True
         self.lists = io.StringIO()
-        linger_ns = self._plan.seed % 2 * _LINGER_NS  # as a port of Kafka, or as our own client
+        linger_ns = self._plan.seed % 2 * _LINGER_NS  # as a Kafka gateway, or as our own client
         self._transactions = Transactions(
             self._router(), self._client.map_for(self._loop), 2 * SECOND, linger_ns=linger_ns
         )

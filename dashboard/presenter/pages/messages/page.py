@@ -94,7 +94,7 @@ def event_records(
 
 
 def _record_of(event: Event, names: NodeNames) -> MessageRecord:
-    """Put an event on its node's lane if its text is about that node, and else on none in particular."""
+    """Put an event on its node's track if its text is about that node, and else on none in particular."""
     name = (
         names(event.node) if event.node and event.text.startswith(f"{names(event.node)} ") else ""
     )
@@ -188,7 +188,7 @@ def _nothing(view: View) -> str:
 
 
 def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
-    """Return the three lines beside the heads of the lanes."""
+    """Return the three lines beside the heads of the tracks."""
     notes: list[Span] = []
     if is_held(frame := picture.frame):
         hidden = traffic.held - sum(line.records[0].fate == "held" for line in traffic.lines)
@@ -207,7 +207,7 @@ def _notes(picture: Picture, traffic: Traffic) -> list[Span]:
 
 
 def _heads(picture: Picture, view: View, lanes: Lanes) -> list[Row]:
-    """Return three rows: names, roles with terms, timers. Narrow lanes: names downwards, roles."""
+    """Return three rows: names, roles with terms, timers. Narrow tracks: names downwards, roles."""
     frame, pitch = picture.frame, lanes.pitch
     parts = {picture.names(part.node): part for part in frame.nodes} if frame else {}
     roles = standings(frame, view.group) if frame else {}

@@ -1,4 +1,4 @@
-"""A sequence diagram in text: a lane per participant, and a line per message with its label at the right.
+"""A sequence diagram in text: a track per participant, and a line per message with its label at the right.
 
     0:03.120   ●───>│───>│   n1→n2,n3 Vote term 2, last 1 of term 1
     0:03.620   │<───●    │   n2→n1 ✓ VoteReply term 2, granted
@@ -22,7 +22,7 @@ from cluster.emulator.status.symbols import event_sign
 from dashboard.presenter.text import Row, Span, clip, plain, printable, wrapped
 
 OTHERS: Final = "…"
-"""The lane of all participants for which there is no room."""
+"""The track of all participants for which there is no room."""
 LABEL_ROWS_MAX: Final = 3
 NAMES_MAX: Final = 3
 JOIN_US: Final = 250_000
@@ -54,7 +54,7 @@ class Lanes(NamedTuple):
 
     @property
     def width(self) -> int:
-        """The cells of all lanes."""
+        """The cells of all tracks."""
         return len(self.names) * self.pitch
 
     def x(self, name: str) -> int:
@@ -64,7 +64,7 @@ class Lanes(NamedTuple):
 
 
 def lanes_for(names: Sequence[str], width: int) -> Lanes:
-    """Return the lanes for a page of `width` cells. The labels keep at least half of it."""
+    """Return the tracks for a page of `width` cells. The labels keep at least half of it."""
     most = max(2, width // 2)
     if len(names) > most:
         names = (*names[: most - 1], OTHERS)

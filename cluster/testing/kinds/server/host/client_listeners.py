@@ -1,12 +1,12 @@
 """The listeners of a node on loopback, and what a `connect` meets there: a refusal, silence, or the server.
 
-Until the server listens behind a listener, the listener must refuse. But a server may open a port and ask a peer to call
-there at once, sooner than the proxy can notice. So the gate lets the first call hang, and looks. If the server
-listens by then, the call gets through. Otherwise the gate refuses for a while, and the caller learns it from its
+A listener must refuse until the server's port behind it is open. But a server may open a port and ask a peer to call
+there at once, sooner than the proxy can notice. So the SYN filter lets the first call hang, and looks. If the server
+listens by then, the call gets through. Otherwise the filter refuses for a while, and the caller learns it from its
 next SYN, a second later. etcd and Kafka retry by themselves, so their listeners always refuse at once.
 
-While a link of the node is cut, all its gates are shut, and let in only those whom the cut spares.
-On the packet switch only clients call here, so no gate is ever shut.
+While a link of the node is cut, all its filters are shut, and let in only those whom the cut spares.
+On the packet switch only clients call here, so no filter is ever shut.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class ClientListeners:
         self._guards: dict[SynFilter, Guard] = {}
         self._listeners: dict[SynFilter, Listener] = {}
         self._closed: dict[SynFilter, int] = {}
-        """The gates without a server behind them, with the port on which it will listen."""
+        """The SYN filters without a server behind them, with the port on which it will listen."""
         self._refuses_until: dict[SynFilter, float] = {}
         self._changed = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
@@ -94,7 +94,7 @@ class ClientListeners:
         self.start(self._keep())
 
     def report(self, snapshot: NodeSnapshot, now_ns: int, **fields: Any) -> NodeSnapshot:
-        """Add the card, any failure, and `fields` of `ServerSnapshot` to a status."""
+        """Add the NIC, any failure, and `fields` of `ServerSnapshot` to a status."""
         self._open_listeners()  # a server that is reported as ready must be reachable
         server = replace(snapshot.server or ServerSnapshot(), **fields)
         if self.failure is not None:
@@ -125,7 +125,7 @@ class ClientListeners:
                         await self._changed.wait()
 
     def read_rules(self) -> None:
-        """Apply the hardware and the faults of clients. Shut the gates for a cut, or let in those whose cut has ended."""
+        """Apply the hardware and the faults of clients. Shut the SYN filters for a cut, or let in those whose cut has ended."""
         self.cards.follow()
         self.faults.ways = self.cards.way(CLIENT, self._node), self.cards.way(self._node, CLIENT)
         self.faults.replace(read_client_rules(self._run_dir))  # this steers all connections

@@ -236,7 +236,7 @@ class Host(Wrapper):
         self._timer = asyncio.get_running_loop().call_later(wait_s, self._serve_admin)
 
     def _tune(self, args: Mapping[str, Any], now: int) -> bool:
-        self._proxy.verbs["rules"]({}, now)  # it reads the cards and regions too
+        self._proxy.verbs["rules"]({}, now)  # it reads the NICs and regions too
         return self._disk.tune(args, now)
 
     def _snapshot(self, now: int) -> NodeSnapshot:

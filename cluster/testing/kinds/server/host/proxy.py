@@ -7,9 +7,9 @@ it. Under a fault or on emulated hardware, a connection waits until its caller i
 a test expects or observes the requests of a user's program, which must not be mistaken for a node.
 
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
-would. A `connect` hangs during a cut (`listeners`).
+would. A `connect` hangs during a cut (`client_listeners`).
 
-It succeeds all the same on a system without gates, and at a node that was frozen before the cut. The server then
+It succeeds all the same on a system without SYN filters, and at a node that was frozen before the cut. The server then
 sees the connection only after the cut. A caller that waits for an answer times out, as it would have in `connect`.
 But one that hangs up at once has taken the success as its answer, so the cut proves nothing.
 

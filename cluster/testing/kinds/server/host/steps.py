@@ -130,7 +130,7 @@ class Steps:
     async def follow(self, is_ready: Callable[[], bool]) -> None:
         """Beside the running server: do the `[[init]]`, and tell the other hosts. Raises `ServerError` or OSError.
 
-        `is_ready` also opens the proxy's listeners to the ports that listen, so that whoever is told can connect.
+        `is_ready` also opens the proxy's listeners for the server's open ports, so that whoever is told can connect.
         """
         if self._recipe.init or self._recipe.after or self._filler.server.parts[1:]:
             ports = {pair.inner for pair in self._filler.ports.values()}

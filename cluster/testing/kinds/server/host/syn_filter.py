@@ -1,10 +1,10 @@
-"""The listening socket of a listener. On Linux it can let a `connect` hang, as a network does that loses packets.
+"""The socket on which a `Listener` accepts. On Linux it can let a `connect` hang, as a network does that loses packets.
 
 Theory of operation. The kernel completes `connect` before a listener knows who calls, and all callers share one
-address. So a *shut* gate drops every SYN: it demands a time to live that no packet has. The socket counts these
+address. So a *shut* filter drops every SYN: it demands a time to live that no packet has. The socket counts these
 drops, and the kernel lists the sockets that wait for an answer. The proxy finds their owners, and chooses whom to let in.
 
-Such a caller need not wait a second until it repeats its SYN. The gate connects *to* it, from the listener's own port,
+Such a caller need not wait a second until it repeats its SYN. The filter connects *to* it, from the listener's own port,
 and TCP joins the two attempts into one connection (simultaneous open, RFC 9293 §3.5). None of this needs root.
 """
 
@@ -102,14 +102,14 @@ class SynFilter:
 
 
 def leave_gate(connection: socket.socket) -> None:
-    """Undo what a connection has inherited if the gate was shut during its handshake."""
+    """Undo what a connection has inherited if the filter was shut during its handshake."""
     with contextlib.suppress(OSError):  # it was reset
         connection.setsockopt(socket.IPPROTO_IP, _IP_MINTTL, 0)
 
 
 @functools.cache
 def can_shut() -> bool:
-    """Try a gate once. Other systems lack a part of this, and so may a sandbox that imitates Linux."""
+    """Try a filter once. Other systems lack a part of this, and so may a sandbox that imitates Linux."""
     if not hasattr(socket, "AF_NETLINK"):
         return False
     with contextlib.suppress(OSError, struct.error), contextlib.ExitStack() as stack:

@@ -1,7 +1,7 @@
 """A host on the packet switch: it moves into its node's namespace, and keeps its listeners on loopback.
 
 The listeners are bound before the move, on the machine and in the clients' namespace. Every caller there is a client.
-Its connection goes on inside the node's namespace, so it does not pass the switch. The listener books the node's card.
+Its connection goes on inside the node's namespace, so it does not pass the switch. The listener books the node's NIC.
 """
 
 from __future__ import annotations
