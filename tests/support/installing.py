@@ -70,6 +70,13 @@ def copy_checkout(place: Path) -> Path:
     """Copy what an installation needs, including uncommitted changes."""
     for name in ("cluster", "node", "wal", "dashboard", "scripts", "docs"):
         shutil.copytree(ROOT / name, place / name, ignore=shutil.ignore_patterns("__pycache__"))
-    for name in ("README.md", "CHANGELOG.md", "LICENSE", "pyproject.toml", "requirements.lock"):
+    for name in (
+        "README.md",
+        "CHANGELOG.md",
+        "LICENSE",
+        "pyproject.toml",
+        "requirements.lock",
+        ".python-version",
+    ):
         shutil.copy(ROOT / name, place)
     return place

@@ -106,7 +106,10 @@ def test_the_model_notices_a_mistake_that_is_planted_in_the_watcher(mistake, dis
     module, right, wrong = MISTAKES[mistake]
     packages = tmp_path / "packages"
     shutil.copytree(ROOT / "cluster/external/tracer", packages / "cluster/external/tracer")
-    for name in ("node/__init__.py", "node/system", "wal", "tests"):
+    shutil.copytree(
+        ROOT / "wal", packages / "wal"
+    )  # its place tells the tracer where to import from
+    for name in ("cluster/__init__.py", "cluster/external/__init__.py", "node", "tests"):
         (packages / name).symlink_to(ROOT / name)
     source = packages / f"cluster/external/tracer/{module}.py"
     assert source.read_text().count(right) == 1

@@ -41,7 +41,7 @@ def clock(monkeypatch):
 
     clock = SimpleNamespace(now=0, run=lambda outcome: partial(run, outcome))
     for module in ("search.runs", "shrink.search", "sim.campaigns.shrink"):
-        monkeypatch.setattr(f"cluster.{module}.monotonic", lambda: clock.now)
+        monkeypatch.setattr(f"cluster.testing.{module}.monotonic", lambda: clock.now)
     return clock
 
 
