@@ -386,7 +386,8 @@ class MemoryDisk:
 
     def used(self) -> int:
         """Return the bytes of all files, also of removed ones that are still open."""
-        inodes = [*self.names.values(), *(handle.inode for handle in self.handles)]
+        handles = self.handles.copy()  # another thread may open or close a file
+        inodes = [*self.names.values(), *(handle.inode for handle in handles)]
         return sum(len(inode.content) for inode in {id(inode): inode for inode in inodes}.values())
 
     def read(self, path: str) -> bytes:
