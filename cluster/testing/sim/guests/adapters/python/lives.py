@@ -30,6 +30,7 @@ from .threads import (
     join_threads,
     replace_asyncio,
     replace_threads,
+    skip_idle_shutdown,
 )
 
 
@@ -150,3 +151,5 @@ def main() -> None:
         check(error)
         atexit.register(os._exit, 1)  # errors of gevent's shutdown would bury the traceback
         raise
+    finally:
+        skip_idle_shutdown()

@@ -77,6 +77,14 @@ def join_threads() -> None:
             others[0].join()
 
 
+def skip_idle_shutdown() -> None:
+    """Let a program without other threads end at once. From Python 3.13 on, gevent would first sleep for 2 ms."""
+    import threading
+
+    if not has_other_threads():
+        patch(threading, _shutdown=lambda: None)
+
+
 def reads_stdin(job: Any) -> bool:
     """Tell whether a job of an executor begins with a read of stdin."""
     if isinstance(job, functools.partial):
