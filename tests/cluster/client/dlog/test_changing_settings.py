@@ -105,7 +105,9 @@ def test_records_outlive_a_lost_catalog_and_keep_their_node(home, capsys, comman
         undo = re.search(r"raftdeck (kv put .*) -c ", capsys.readouterr().err)[1]
         cluster.wait_for(lambda x: [y.total for y in dlog.reports(x).values()] == [0], WAIT_S)
         cluster.wait_for(lambda x: "all logs are stopped" in str(dlog.troubles(x)), WAIT_S)
-        run(cluster, f"snapshot save {home}/backup")  # after a snapshot, no catalog is replayed
+        run(
+            cluster, f"snapshot save {home}/backup --accept-loss"
+        )  # after a snapshot, no catalog is replayed
         run(cluster, "node restart n1")
         cluster.wait_for(lambda x: "all logs are stopped" in str(dlog.troubles(x)), WAIT_S)
         assert main(["node", "replace", "n1", "-c", str(cluster.spec.data_dir)])

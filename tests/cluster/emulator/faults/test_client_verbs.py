@@ -100,7 +100,7 @@ def test_every_version_of_every_kafka_request_can_fail():
     broker = MagicMock()
     broker.metadata.answer.return_value = {"brokers": [], "topics": [{"name": "t"}]}
     broker.topics.name_of.return_value = "t"
-    connection = Connection(broker)
+    connection = Connection(broker, MagicMock())
     apis = connection._apis.values()
     assert {kind_of(api.request) for api in apis} == set(REQUESTS["kafka"])
     for api in apis:
