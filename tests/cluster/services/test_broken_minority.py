@@ -10,7 +10,7 @@ import confluent_kafka as confluent
 import pytest
 from kafka.protocol.consumer import OffsetCommitRequest
 from kafka.protocol.metadata import MetadataRequest
-from raftdeck import GroupConsumer
+from raftdeck import DefiniteError, GroupConsumer
 
 from cluster.client.dlog.errors import LogRefusedError, RebalancedError
 from cluster.emulator.status.brokers import BrokerSessions, coordinator
@@ -112,10 +112,11 @@ def test_a_group_consumer_reads_and_commits_every_partition(home, fault):
                 consumer.commit()
                 missing -= {x.partition for x in entries if int(x.value) == number}
 
-    def has_handed_over(_):
-        with suppress(LogRefusedError):  # until then, a full sequencer refuses
+    def has_handed_over(frame):
+        # Until then, a full sequencer refuses records, and a full leader of group 0 refuses commits.
+        with suppress(LogRefusedError, DefiniteError):
             serve(0)
-        return roles["leader"] not in leaders(admin, "log")
+        return roles["leader"] not in (*leaders(admin, "log"), frame.leader())
 
     with launched(home, dlog_groups=3) as (cluster, admin):
         admin.create("log", len(PARTITIONS))
