@@ -30,7 +30,7 @@ from node.raft.types import FOREVER
 from node.system.descriptors import shortage
 from node.system.lane_paths import lane_path
 from node.transport.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
-from node.transport.sockets import Dialer, receive_parts, wait_for_event
+from node.transport.sockets import Dialer, receive_parts, send_parts, wait_for_event
 from wal.common.system.clock import monotonic
 
 REQUEST_TIMEOUT_S = 10.0
@@ -120,8 +120,12 @@ class Control(Closing):
         return limits | ({"supervisor": self._supervisor} if self._supervisor else {})
 
     def _exchange(self, request: bytes, deadline: float, verb: str) -> Reply:
-        self._wait(zmq.POLLOUT, deadline, verb)
-        self._socket.send(request)
+        while True:
+            try:
+                send_parts(self._socket, [request])
+                break
+            except zmq.Again:  # as after a failed handshake
+                self._wait(zmq.POLLOUT, deadline, verb)
         while True:
             self._wait(zmq.POLLIN, deadline, verb)
             try:

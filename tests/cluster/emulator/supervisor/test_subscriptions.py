@@ -13,6 +13,7 @@ import zmq
 from cluster.common.exits import CommandError
 from cluster.common.files.paths import control_path, frames_path
 from cluster.emulator.supervisor.control import FRAME_AGE_S_MAX, FRAME_STAMP, Control, FrameStream
+from node.transport.sockets import has_room
 from tests.support.handshakes import fail_next_handshake
 from tests.support.waiting import until
 
@@ -85,3 +86,16 @@ def test_the_request_after_a_failed_handshake_fails_and_the_next_one_arrives(run
                 return socket.poll(0)
 
             until(has_arrived)
+
+
+@pytest.mark.timeout(60)
+def test_a_request_times_out_if_the_handshake_fails_just_before_it_is_sent(run_dir, monkeypatch):
+    with Control(run_dir) as control:
+        fail_next_handshake(control_path(run_dir))
+        until(lambda: not has_room(control._socket))
+        had_room = iter([True])
+        monkeypatch.setattr(
+            "cluster.emulator.supervisor.control.wait_for_event", lambda *_: next(had_room, False)
+        )
+        with pytest.raises(CommandError):
+            control.request("hello", timeout_s=0.01)
