@@ -25,6 +25,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.common.exits import UnfitEnvironmentError, UsageError
+from cluster.common.files.requests import Request
 from cluster.common.names import NodeNames
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.catch_up import CatchUp
@@ -38,6 +39,7 @@ from cluster.emulator.status.messages import GAP, MessageRecord, merged
 from cluster.emulator.status.symbols import are_roles_inferred, standings, without_guesses
 from cluster.testing.chaos.evidence.attempts import Attempt
 from cluster.testing.chaos.evidence.crash import CrashRecord
+from cluster.testing.chaos.evidence.exploration import ExplorationRecord
 from cluster.testing.chaos.evidence.stored_findings import stored_finding, told_rules
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import as_toml
@@ -223,6 +225,13 @@ class Evidence:
     """The broken rules of Raft that a failed step names, so that they need no finding of their own."""
     actions: list[str] = field(default_factory=list, kw_only=True)
     """The names of the declared faults that are an operator's actions."""
+    requests: list[Request] | None = field(default=None, kw_only=True)
+    """What the gateways got from a user's program; None if they did not record it."""
+    request_cuts: list[float] = field(default_factory=list, kw_only=True)
+    """When that record was full. It goes on only where a block of `explore` begins."""
+    exploration: ExplorationRecord | None = field(default=None, kw_only=True)
+    repeat: str = field(default="", kw_only=True)
+    """The line of the shell that repeats a test of pytest or of `raftdeck run`."""
 
     def is_action(self, command: str) -> bool:
         """Tell whether the command of a step, or the text of a fault, is an operator's action."""
