@@ -4,27 +4,25 @@ from __future__ import annotations
 
 from collections.abc import Iterator, ValuesView
 from itertools import islice
-from typing import Any, TypeVar
-
-_Value = TypeVar("_Value")
+from typing import Any
 
 
-class IndexedValues(ValuesView[_Value]):
+class IndexedValues[Value](ValuesView[Value]):
     """The values of a dictionary, with an index like a deque: fast at both ends."""
 
     __slots__ = ("_values",)
 
-    def __init__(self, mapping: dict[Any, _Value]) -> None:
+    def __init__(self, mapping: dict[Any, Value]) -> None:
         super().__init__(mapping)
         self._values = mapping.values()
 
-    def __iter__(self) -> Iterator[_Value]:
+    def __iter__(self) -> Iterator[Value]:
         return iter(self._values)
 
-    def __reversed__(self) -> Iterator[_Value]:
+    def __reversed__(self) -> Iterator[Value]:
         return reversed(self._values)
 
-    def __getitem__(self, index: int) -> _Value:
+    def __getitem__(self, index: int) -> Value:
         values, skip = (reversed(self), -index - 1) if index < 0 else (iter(self), index)
         for value in islice(values, skip, None):
             return value

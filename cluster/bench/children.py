@@ -10,7 +10,7 @@ import sys
 import time
 from collections.abc import Callable, Mapping
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.common.closing import Closing
 from cluster.common.files.endpoints import HOST
@@ -20,7 +20,6 @@ from node.system.waiting import readable
 ANSWER_TIMEOUT_S: Final = 60.0
 STOP_TIMEOUT_S: Final = 10.0
 POLL_S: Final = 0.02
-T = TypeVar("T")
 
 
 class ChildError(Exception):
@@ -44,7 +43,7 @@ def free_ports(count: int) -> list[int]:
         return [int(one.getsockname()[1]) for one in bound]
 
 
-def wait_until(look: Callable[[], T | None], trouble: str) -> T:
+def wait_until[T](look: Callable[[], T | None], trouble: str) -> T:
     """Poll until `look` returns a true value, and return it. Raises `ChildError(trouble)` after a minute."""
     deadline = time.monotonic() + ANSWER_TIMEOUT_S
     while not (found := look()):

@@ -11,7 +11,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
-from typing import Any, ClassVar, Final, TypeVar
+from typing import Any, ClassVar, Final
 
 import psutil
 
@@ -27,8 +27,6 @@ LEAST_S: Final = 1.0
 """In a full run, a rate is measured for so long in each round."""
 LEAST_ROUNDS: Final = 3
 """A verdict needs a median of so many rounds."""
-_Side = TypeVar("_Side")
-_Sample = TypeVar("_Sample")
 
 
 @dataclass(frozen=True, slots=True)
@@ -134,18 +132,18 @@ class Turns:
                 return
 
 
-def by_turns(
-    sides: Mapping[_Side, Callable[[], _Sample]],
+def by_turns[Side, Sample](
+    sides: Mapping[Side, Callable[[], Sample]],
     rounds: int | Turns,
     say: Say = lambda _: None,
-    show: Callable[[_Sample], str] | None = None,
-) -> dict[_Side, list[_Sample]]:
+    show: Callable[[Sample], str] | None = None,
+) -> dict[Side, list[Sample]]:
     """Measure the sides by turns (A B A B …), so that other load affects them alike. Return the samples of each.
 
     Each round ends with a line of progress, in which `show` describes each sample.
     """
     turns = Turns(rounds) if isinstance(rounds, int) else rounds
-    samples: dict[_Side, list[_Sample]] = {side: [] for side in sides}
+    samples: dict[Side, list[Sample]] = {side: [] for side in sides}
     for number in turns:
         for side, measure in sides.items():
             samples[side].append(measure())
@@ -156,9 +154,9 @@ def by_turns(
     return samples
 
 
-def repeated(
-    work: Callable[[], _Sample], least_s: float, seconds_of: Callable[[_Sample], float]
-) -> list[_Sample]:
+def repeated[Sample](
+    work: Callable[[], Sample], least_s: float, seconds_of: Callable[[Sample], float]
+) -> list[Sample]:
     """Do some work once, and then again until the times that it reports add up to `least_s`."""
     samples = [work()]
     left_s = least_s - seconds_of(samples[0])
@@ -187,7 +185,7 @@ def medians_of(samples: Sequence[Mapping[str, float | None]]) -> Row:
     return row
 
 
-def timed(work: Callable[..., _Sample], *arguments: object) -> tuple[float, _Sample]:
+def timed[Sample](work: Callable[..., Sample], *arguments: object) -> tuple[float, Sample]:
     """Return the seconds of a call, and its result."""
     began = time.perf_counter()
     result = work(*arguments)

@@ -23,7 +23,7 @@ import copy
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from sys import is_finalizing
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 from cluster.client.bulk import BulkResult, KeyList, OperationList, PutList
 from cluster.client.connections import Endpoints, check_endpoints, hardware_margin_s
@@ -99,10 +99,9 @@ def _ranged(query: Range) -> Range:
     return query
 
 
-Built = TypeVar("Built", Operation, PutList, OperationList, KeyList)
-
-
-def _definite(build: Callable[..., Built], *arguments: object) -> Built:
+def _definite[Built: (Operation, PutList, OperationList, KeyList)](
+    build: Callable[..., Built], *arguments: object
+) -> Built:
     """Build an operation. If it exceeds a limit, raise a DefiniteError."""
     try:
         return build(*arguments)

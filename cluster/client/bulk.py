@@ -17,7 +17,7 @@ from abc import ABC, abstractmethod
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from itertools import accumulate, chain, count
 from operator import itemgetter
-from typing import Any, Final, Generic, Self, TypeVar, final, overload
+from typing import Any, Final, Self, final, overload
 
 from cluster.client.types import ClientError, Completion, GetResult, Ticket
 from node.kv.commands import (
@@ -34,9 +34,6 @@ from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome, Outcomes
 from node.limits import KEY_BYTES_MAX
 
-T = TypeVar("T")
-R_co = TypeVar("R_co", covariant=True)
-
 BULK_OPERATIONS_MAX: Final = 1 << 16
 """Operations in one bulk: as many as a client can hold (`ClientConfig.pending_operations_max`)."""
 QUERY_BYTES: Final = 64
@@ -44,7 +41,7 @@ QUERY_BYTES: Final = 64
 _PUT: Final = int(Opcode.PUT)
 
 
-def _pick(items: Sequence[T], places: Sequence[int]) -> Sequence[T]:
+def _pick[T](items: Sequence[T], places: Sequence[int]) -> Sequence[T]:
     if isinstance(places, range):
         return items[places.start : places.stop]
     return [items[place] for place in places]
@@ -183,7 +180,7 @@ class GetResults(Collection[GetResult]):
             yield GetResult(revision, None if item is None else KeyValue(*item))
 
 
-class BulkResult(Sequence[R_co], Generic[R_co]):
+class BulkResult[R](Sequence[R]):
     """One result per operation, in the order of submission: an `Outcome`, or a `GetResult`.
 
     Reading the result of a failed operation raises its error. `errors` has all errors by position.
@@ -194,12 +191,12 @@ class BulkResult(Sequence[R_co], Generic[R_co]):
     def __init__(
         self,
         length: int,
-        chunks: Sequence[tuple[Sequence[int], Collection[R_co]]],
+        chunks: Sequence[tuple[Sequence[int], Collection[R]]],
         errors: Mapping[int, ClientError],
     ) -> None:
         self._length = length
         self._chunks = chunks
-        self._found: dict[int, R_co] | None = None
+        self._found: dict[int, R] | None = None
         self.errors = errors
 
     def check(self) -> Self:
@@ -212,12 +209,12 @@ class BulkResult(Sequence[R_co], Generic[R_co]):
         return self._length
 
     @overload
-    def __getitem__(self, place: int) -> R_co: ...
+    def __getitem__(self, place: int) -> R: ...
 
     @overload
-    def __getitem__(self, place: slice) -> list[R_co]: ...
+    def __getitem__(self, place: slice) -> list[R]: ...
 
-    def __getitem__(self, place: int | slice) -> R_co | list[R_co]:
+    def __getitem__(self, place: int | slice) -> R | list[R]:
         if isinstance(place, slice):
             return [self[position] for position in range(*place.indices(self._length))]
         position = place + self._length if place < 0 else place

@@ -5,7 +5,6 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from sys import is_finalizing
-from typing import Generic, TypeVar
 
 from cluster.client.bulk import Writes
 from cluster.client.engine import Call, Subject, on_client_thread
@@ -23,10 +22,8 @@ from cluster.common.closing import EXITING
 from node.kv.commands import Operation
 from wal.arguments import wrong_type
 
-T = TypeVar("T")
 
-
-class ClientFuture(Call, Generic[T]):
+class ClientFuture[T](Call):
     """The future result of one operation. It is done at the operation's deadline at the latest.
 
     It is a lighter `concurrent.futures.Future`, whose lock and condition cost more than the

@@ -3,17 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from typing import Generic, TypeVar
 
 from cluster.client.request import Flight
 from cluster.client.types import ClientConfig, Completion, Outgoing
 from node.kv.commands import SESSION_NONCE
 from node.raft.types import NodeId
 
-PipelineT = TypeVar("PipelineT")
 
-
-class Shared(Generic[PipelineT]):
+class Shared[PipelineT]:
     """The state that all pipelines of one core share."""
 
     __slots__ = (

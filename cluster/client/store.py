@@ -16,7 +16,7 @@ import secrets
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from dataclasses import dataclass, field
-from typing import Any, SupportsBytes, TypeVar
+from typing import Any, SupportsBytes
 
 import msgspec
 from msgspec.structs import astuple, replace
@@ -69,10 +69,8 @@ from node.kv.reserved import LEASE_IDS, Scope
 from node.wire.client import Status
 from wal.common.system.clock import monotonic
 
-T = TypeVar("T")
 
-
-def _finished(work: Coroutine[Any, Any, T]) -> T:
+def _finished[T](work: Coroutine[Any, Any, T]) -> T:
     """Run a coroutine of `paging` whose `ask` blocks the thread."""
     try:
         work.send(None)

@@ -13,12 +13,11 @@ import weakref
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Collection
 from types import TracebackType
-from typing import TYPE_CHECKING, Any, Final, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Self
 
 if TYPE_CHECKING:
     import zmq
 
-T = TypeVar("T")
 EXITING: Final = "Python is exiting, and has stopped the client's thread"
 
 
@@ -43,7 +42,7 @@ class Closing(ABC):
         self.close()
 
 
-async def off_loop(close: Callable[..., T], *arguments: object) -> T:
+async def off_loop[T](close: Callable[..., T], *arguments: object) -> T:
     """Run a function that blocks on a thread. While Python exits there are no new threads, so block the loop."""
     if not sys.is_finalizing() and threading.main_thread().is_alive():
         import asyncio

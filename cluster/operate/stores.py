@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.common.exits import CommandError
 from cluster.common.files.paths import FileLock, holder_of_data
@@ -29,7 +29,6 @@ from wal import OsFilesystem, Recovered, WalError
 from wal.segment import LOCK_NAME
 from wal.tools.survey import recovered
 
-T = TypeVar("T")
 _ATTEMPTS: Final = 3
 _DAMAGE: Final = (WalError, StartError, FileNotFoundError)
 _REBUILD: Final = "start the node; it rebuilds the engine from its snapshot and log"
@@ -91,7 +90,7 @@ def _check_node(
             yield _judged(name, engine_damage(spec.engine, node), "no damage found", _REBUILD)
 
 
-def _repeated(read: Callable[[], T]) -> T:
+def _repeated[T](read: Callable[[], T]) -> T:
     """A running node may replace a file while it is read. Real damage stays."""
     for _ in range(1, _ATTEMPTS):
         with contextlib.suppress(*_DAMAGE):

@@ -15,7 +15,7 @@ import threading
 from collections.abc import Callable, Generator, Iterator
 from dataclasses import replace
 from pathlib import Path
-from typing import Annotated, Final, TypeVar
+from typing import Annotated, Final
 
 from msgspec import Meta, Struct
 from msgspec.structs import asdict, force_setattr
@@ -61,8 +61,6 @@ COLUMNS: Final = 78
 DISK_BYTES: Final = 1 << 30
 """Six nodes with two segments of 64 MiB each fit. A bench in a lesson checks its own need."""
 LOOK_S: Final = 0.1
-
-_Result = TypeVar("_Result")
 
 
 class DisturbedError(Exception):
@@ -288,7 +286,7 @@ class Lab(Closing):
         is_met.missing = getattr(condition, "missing", None)  # type: ignore[attr-defined]  # for the error
         return self.cluster.wait_for(is_met, timeout_s or PATIENCE_S)
 
-    def answer(self, future: ClientFuture[_Result]) -> _Result:
+    def answer[Result](self, future: ClientFuture[Result]) -> Result:
         """Return the result of a client's request, but wait no longer than until `interrupt` or `disturb`."""
         is_done = threading.Event()
         future.add_done_callback(lambda _: is_done.set())

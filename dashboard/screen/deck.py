@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from typing import Literal, Protocol, TypeVar
+from typing import Literal, Protocol
 
 from cluster.common.names import NodeNames
 from cluster.emulator.kind.protocol import NodeKind
@@ -18,7 +18,6 @@ from dashboard.sources.timeline import Timeline
 
 Request = Literal["leave", "screenshot", "scenario", "theme", "redraw", "suspend"]
 """What only the app can do."""
-Part = TypeVar("Part")
 
 
 class Deck(Protocol):
@@ -61,7 +60,7 @@ class Deck(Protocol):
     def explain(self) -> tuple[tuple[str, str], ...]:
         """Return the words and signs that are on the screen now, with their meanings."""
 
-    def part(self, kind: type[Part]) -> Part:
+    def part[Part](self, kind: type[Part]) -> Part:
         """Return the part that keeps the state of time travel, faults or messages."""
 
     def say(self, text: str) -> None:

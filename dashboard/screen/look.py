@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from rich.segment import Segment
 from textual.color import Color
@@ -17,7 +17,6 @@ from dashboard.screen.terminal import TerminalApp
 from dashboard.screen.themes import BACKGROUNDS, THEMES, style_of
 
 TICK_S: Final = 0.1
-_Result = TypeVar("_Result")
 
 
 @dataclass(frozen=True, slots=True)
@@ -32,7 +31,7 @@ class Look:
     shots_dir: Path = Path()
 
 
-class StyledApp(TerminalApp[_Result], inherit_bindings=False):
+class StyledApp[Result](TerminalApp[Result], inherit_bindings=False):
     """An app with a `Look`, and without Textual's own keys and commands."""
 
     ENABLE_COMMAND_PALETTE = False

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from concurrent.futures import Future
 from pathlib import Path
 from queue import SimpleQueue
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.common.exits import NoClusterError
 from cluster.emulator.faults.result import ActionResult
@@ -30,8 +30,6 @@ from dashboard.screen.writer import LiveWriter
 
 CLOSE_S: Final = 1.0
 """How long a running verb may delay the end of the dashboard."""
-
-_Value = TypeVar("_Value")
 
 
 class LiveRunner:
@@ -98,12 +96,12 @@ class LiveRunner:
         self.writer.close()
         self._thread.join(CLOSE_S)
 
-    def _wish(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
+    def _wish[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
         self._on_change()
         return self._queued(what)
 
-    def _queued(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
-        future: Future[_Value] = Future()
+    def _queued[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
+        future: Future[Value] = Future()
         supervisor = supervisor_of(self._run_dir)
 
         def work() -> None:
@@ -116,10 +114,10 @@ class LiveRunner:
         self._wishes.put(work)
         return future
 
-    def _aside(self, what: Callable[[LocalCluster], _Value]) -> Future[_Value]:
+    def _aside[Value](self, what: Callable[[LocalCluster], Value]) -> Future[Value]:
         """Run a change of members in its own thread. It may wait for a quorum that a later verb restores."""
         self._on_change()
-        future: Future[_Value] = Future()
+        future: Future[Value] = Future()
         supervisor = supervisor_of(self._run_dir)
 
         def work() -> None:

@@ -18,7 +18,7 @@ import io
 import os
 import sys
 from collections.abc import Iterator
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from rich.console import RenderableType
 from textual.app import App
@@ -29,7 +29,6 @@ CHECK_S: Final = 0.5
 _OLD_MOUSE: Final = b"\x1b[M"
 """Begins a mouse report in the X10 encoding. Three raw bytes follow: button, column and row."""
 _NO_POSITION: Final = b"!!!"
-_Result = TypeVar("_Result")
 
 
 class KeyDecoder:
@@ -78,7 +77,7 @@ def _replaced(owner: object, name: str, value: object) -> Iterator[None]:
         setattr(owner, name, before)
 
 
-class TerminalApp(App[_Result]):
+class TerminalApp[Result](App[Result]):
     """An application that ends with its terminal, and has a `return_code` of 1 after every crash."""
 
     terminal_lost = False
@@ -86,7 +85,7 @@ class TerminalApp(App[_Result]):
     _terminal_fds: tuple[int, ...] = ()
     _has_panicked = False
 
-    def run(self, **options: Any) -> _Result | None:
+    def run(self, **options: Any) -> Result | None:
         """Run until the application or its terminal ends."""
         self._terminal_fds = tuple(filter(os.isatty, range(3))) if os.isatty(0) else ()
         for name in ("COLUMNS", "LINES") if self._terminal_fds else ():

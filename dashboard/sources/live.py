@@ -12,7 +12,7 @@ import time
 from bisect import bisect_right
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.common.exits import CommandError
 from cluster.common.files.paths import FileLock
@@ -37,8 +37,6 @@ SILENT_LOOKS: Final = 4
 RETRY_S: Final = 1.0
 """How often to look for a recording that does not exist yet."""
 NOT_RECORDED: Final = "nothing older is recorded"
-
-_T = TypeVar("_T")
 
 
 class LiveSource:
@@ -153,7 +151,7 @@ class LiveSource:
             self._looking_back.join()
         self._forget_recording()
 
-    def _ask(self, question: Callable[[Recording], _T], otherwise: _T) -> _T:
+    def _ask[T](self, question: Callable[[Recording], T], otherwise: T) -> T:
         """Ask the recording of the present run. Return `otherwise` if there is none."""
         latest = self.latest()
         if latest is None or not self._back_ms:

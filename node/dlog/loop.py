@@ -12,15 +12,13 @@ from collections.abc import Callable, Coroutine, Generator, Iterable, Iterator
 from functools import partial
 from heapq import heappop, heappush
 from itertools import count
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
 from node.raft.types import FOREVER
 from wal.common.quantities import MS, SECOND
 
-T = TypeVar("T")
-R = TypeVar("R", bound=Reply)
 Task = Coroutine[Any, Any, object]
 Replies = dict[int, Reply]
 """By node, in the order of their arrival."""
@@ -38,12 +36,12 @@ def patience(first: int = 250 * MS) -> Iterator[int]:
         first = min(2 * first, 4 * SECOND)
 
 
-def only(kind: type[R], replies: Replies) -> dict[int, R]:
+def only[R: Reply](kind: type[R], replies: Replies) -> dict[int, R]:
     """Return the replies of one kind."""
     return {node: reply for node, reply in replies.items() if isinstance(reply, kind)}
 
 
-class Later(Generic[T]):
+class Later[T]:
     """A value for which a coroutine can wait."""
 
     __slots__ = ("_callbacks", "done", "value")
@@ -259,7 +257,7 @@ class Loop:
             result.set(replies)
         return result
 
-    async def gather(self, tasks: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
+    async def gather[T](self, tasks: Iterable[Coroutine[Any, Any, T]]) -> list[T]:
         """Run coroutines at the same time. When all have ended, return their results or raise an error."""
         errors: list[Exception] = []
 

@@ -17,7 +17,7 @@ from collections.abc import Callable, Generator, Iterable, Iterator
 from heapq import merge
 from operator import itemgetter
 from pathlib import Path
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from node.engines.arguments import byte_changes
 from node.engines.memory import MemoryEngine
@@ -31,8 +31,6 @@ CATCH_UP_BYTES: Final = 4 * MIB
 RETRY_S: Final = 1.0
 FREE_BYTES_MIN: Final = MIB
 """With less free space, a failed write counts as a full disk, and no engine is created."""
-
-T = TypeVar("T")
 
 
 def has_space(directory: Path) -> bool:
@@ -49,7 +47,7 @@ def is_disk_full(error: Exception, directory: Path) -> bool:
     return any(text in str(error) for text in texts) or not has_space(directory)
 
 
-class Backlog(Generic[T]):
+class Backlog[T]:
     """Writes batches in order, and keeps those for which the disk has no space."""
 
     def __init__(self, directory: Path, write: Callable[[T], None]) -> None:

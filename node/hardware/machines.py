@@ -4,15 +4,13 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
-from typing import Final, TypeVar
+from typing import Final
 
 from wal.common.devices import Card, Disk, transfer_ns
 
 ALL: Final = "all"
 REGION: Final = "region:"
 """Begins the selector of a region."""
-
-_Device = TypeVar("_Device", Disk, Card)
 
 
 @dataclass(frozen=True, slots=True)
@@ -84,7 +82,9 @@ class Hardware:
         """Return how long a byte travels between a client and a node."""
         return self.round_trip_ns(region or self.client_region, self.region(node)) // 2
 
-    def _of(self, node: int, devices: Mapping[str, _Device], unlimited: _Device) -> _Device:
+    def _of[Device: (Disk, Card)](
+        self, node: int, devices: Mapping[str, Device], unlimited: Device
+    ) -> Device:
         selectors = (f"n{node}", REGION + self.region(node), ALL)
         return next((devices[x] for x in selectors if x in devices), unlimited)
 

@@ -18,7 +18,7 @@ from contextlib import contextmanager
 from fractions import Fraction
 from functools import lru_cache
 from itertools import product
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from node.hardware.machines import ALL, REGION, Hardware
 from wal.common.devices import Card, Disk
@@ -48,7 +48,6 @@ _NAME: Final = re.compile(rf"[a-z][a-z0-9_-]{{0,{NAME_LENGTH_MAX - 1}}}")
 _NODE: Final = re.compile(r"n[1-9][0-9]{0,8}")
 _RATE: Final = re.compile(r"([0-9][0-9_]*(?:\.[0-9]+)?)\s*([kKMGT]i?|[mgt](?=[bB]it)|)(B/s|B|[bB]its?/s|[bB]it|bps)")  # fmt: skip
 _TIME: Final = re.compile(r"[0-9.]+\s*(?:[muµμ]?s)")
-_Device = TypeVar("_Device", Disk, Card)
 
 
 def texts_of(settings: object) -> dict[str, Any]:
@@ -219,9 +218,9 @@ def _all_round_trips(
     return trips
 
 
-def _devices(
-    text: str, read: Callable[[str], _Device], regions: tuple[str, ...]
-) -> dict[str, _Device]:
+def _devices[Device: (Disk, Card)](
+    text: str, read: Callable[[str], Device], regions: tuple[str, ...]
+) -> dict[str, Device]:
     clauses = split_clauses(text)
     for selector in clauses:
         if selector.startswith(REGION):

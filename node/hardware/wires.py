@@ -16,7 +16,7 @@ from collections import Counter, deque
 from collections.abc import Callable, Hashable
 from dataclasses import dataclass
 from itertools import count
-from typing import Final, Generic, TypeVar
+from typing import Final
 
 from wal.common.devices import Device, DeviceUse, transfer_ns
 from wal.common.quantities import MS, SECOND
@@ -38,8 +38,6 @@ _MESSAGE_BYTES: Final = 512
 """The Python objects of one waiting message."""
 _GAPS_MAX: Final = 1_024
 
-T = TypeVar("T")
-
 
 def with_headers(size: int) -> int:
     """Return the bytes of the packets that carry `size` bytes over TCP."""
@@ -47,7 +45,7 @@ def with_headers(size: int) -> int:
 
 
 @dataclass(slots=True)
-class Transfer(Generic[T]):
+class Transfer[T]:
     """A message on a wire."""
 
     connection: Hashable
@@ -60,7 +58,7 @@ class Transfer(Generic[T]):
     """When its first and its last byte passed the NIC."""
 
 
-class SharedWire(Generic[T]):
+class SharedWire[T]:
     """Delivers the messages of each connection in order."""
 
     def __init__(self) -> None:

@@ -9,7 +9,7 @@ import os
 import select
 import selectors
 from collections.abc import Iterable
-from typing import Final, Protocol, TypeVar
+from typing import Final, Protocol
 
 _FD_SETSIZE: Final = 1024
 _DRAIN_BYTES: Final = 256
@@ -21,20 +21,19 @@ class _HasFileno(Protocol):
     def fileno(self) -> int: ...
 
 
-_File = TypeVar("_File", bound=int | _HasFileno)
-
-
-def readable(files: Iterable[_File], timeout_s: float | None) -> list[_File]:
+def readable[File: int | _HasFileno](files: Iterable[File], timeout_s: float | None) -> list[File]:
     """Wait up to `timeout_s` (None: without end). Return the files that have bytes or have ended."""
     return _ready(list(files), select.POLLIN, timeout_s)
 
 
-def writable(files: Iterable[_File], timeout_s: float | None) -> list[_File]:
+def writable[File: int | _HasFileno](files: Iterable[File], timeout_s: float | None) -> list[File]:
     """Wait up to `timeout_s` (None: without end). Return the files on which a write would not block."""
     return _ready(list(files), select.POLLOUT, timeout_s)
 
 
-def _ready(files: list[_File], event: int, timeout_s: float | None) -> list[_File]:
+def _ready[File: int | _HasFileno](
+    files: list[File], event: int, timeout_s: float | None
+) -> list[File]:
     """Use select(2) where it can be used: on macOS, poll(2) and kqueue do not support terminals."""
     timeout_s = None if timeout_s is None else max(0, timeout_s)
     numbers = [_number(file) for file in files]

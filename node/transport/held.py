@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import Final, Generic, NamedTuple, TypeVar
-
-T = TypeVar("T")
+from typing import Final, NamedTuple
 
 HELD_MAX: Final = 1_000
 """Held messages of one sender: far more than anybody delivers by hand."""
@@ -23,7 +21,7 @@ class Label(NamedTuple):
     size: int
 
 
-class HeldMessages(Generic[T]):
+class HeldMessages[T]:
     """The held messages of one sender, in the order in which they were added."""
 
     def __init__(self) -> None:

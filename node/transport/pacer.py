@@ -26,7 +26,7 @@ from collections import deque
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass
 from itertools import count
-from typing import Final, Generic, NamedTuple, TypeVar
+from typing import Final, NamedTuple
 
 from node.limits import KIB, MIB, PEER_HIGH_WATER_MARK
 from node.ports import Flow
@@ -51,8 +51,6 @@ _HALF_LIFE_NS: Final = 250 * MS
 """Of a window that is not measured. The link may have become narrow meanwhile."""
 _FRAME_BYTES: Final = 512
 """The Python objects of one waiting frame."""
-
-T = TypeVar("T")
 
 
 def flow_of(message: Message) -> Flow:
@@ -101,7 +99,7 @@ class Window:
 
 
 @dataclass(slots=True)
-class _Waiting(Generic[T]):
+class _Waiting[T]:
     content: T
     size: int
     term: int
@@ -110,7 +108,7 @@ class _Waiting(Generic[T]):
 
 
 @dataclass(frozen=True, slots=True)
-class Piece(Generic[T]):
+class Piece[T]:
     """The bytes from `start` to `end` of a frame of `size` bytes. Without a frame, it only asks for a receipt."""
 
     number: int
@@ -131,7 +129,7 @@ class _Sent(NamedTuple):
     at: int
 
 
-class Pacer(Generic[T]):
+class Pacer[T]:
     """The sending end of one link."""
 
     def __init__(

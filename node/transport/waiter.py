@@ -14,17 +14,14 @@ reports each socket that it has used (`touched`), and `wait` asks these sockets 
 from __future__ import annotations
 
 from collections.abc import Collection
-from typing import Generic, TypeVar
 
 import zmq
 
 from node.system.waiting import READABLE, read_poller
 from node.transport.sockets import Socket, has_message
 
-Name = TypeVar("Name")
 
-
-class Waiter(Generic[Name]):
+class Waiter[Name]:
     """Waits for named sockets and files in one thread. No other thread may use the sockets."""
 
     def __init__(self) -> None:

@@ -36,6 +36,8 @@ def _module(name: str) -> griffe.Module:
 
 def find(path: str) -> griffe.Object | None:
     """Return the definition behind a dotted path; None if it belongs to Python or a library."""
+    if "[" in path:  # a type parameter
+        return None
     module, _, name = path.rpartition(".")
     if module.partition(".")[0] not in PACKAGES or name in vars(
         builtins

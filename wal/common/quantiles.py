@@ -12,9 +12,7 @@ from bisect import bisect_left
 from collections import deque
 from collections.abc import Iterable
 from itertools import accumulate
-from typing import Final, TypeVar
-
-Number = TypeVar("Number", bound=float)
+from typing import Final
 
 _SLOT_NS: Final = 500_000_000
 _SLOTS: Final = 4
@@ -29,7 +27,7 @@ def nearest_rank(count: int, fraction: float) -> int:
     return max(1, math.ceil(round(fraction * count, 6)))  # 0.07 * 100 is 7.000000000000001
 
 
-def quantile(values: Iterable[Number], fraction: float) -> Number | None:
+def quantile[Number: float](values: Iterable[Number], fraction: float) -> Number | None:
     """Return a quantile of values in any order; None without values."""
     ordered = sorted(values)
     return ordered[nearest_rank(len(ordered), fraction) - 1] if ordered else None

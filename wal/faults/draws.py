@@ -7,12 +7,10 @@ link, all other streams stay the same. So a shrunk schedule still gives the same
 from __future__ import annotations
 
 from collections.abc import Sequence
-from typing import TypeVar
 
 from wal.checksum import crc32c
 
 _MASK = (1 << 64) - 1
-_T = TypeVar("_T")
 
 
 def draw(seed: int, stream: int, number: int) -> int:
@@ -58,11 +56,11 @@ class Stream:
         """Return True in `permille` of a thousand draws."""
         return self.bits() % 1000 < permille
 
-    def pick(self, choices: Sequence[_T]) -> _T:
+    def pick[T](self, choices: Sequence[T]) -> T:
         """Return one of the choices."""
         return choices[self.bits() % len(choices)]
 
-    def shuffled(self, items: Sequence[_T]) -> list[_T]:
+    def shuffled[T](self, items: Sequence[T]) -> list[T]:
         """Return the items in random order."""
         left = list(items)
         return [left.pop(self.below(len(left))) for _ in range(len(left))]

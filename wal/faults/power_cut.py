@@ -14,7 +14,7 @@ Synced data never changes. `wal.faults.memory_disk` and `wal.faults.power_loss` 
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -22,8 +22,6 @@ from wal.faults.draws import Stream
 
 SECTOR_BYTES: Final = 512
 """The unit that a disk writes completely or not at all."""
-
-_Change = TypeVar("_Change")
 
 
 class PowerCut(BaseException):
@@ -42,7 +40,7 @@ class Remains(msgspec.Struct, frozen=True):
     """Numbers of the sectors that reached the disk, in ascending order."""
 
 
-def surviving_names(changes: Sequence[_Change], draws: Stream) -> Sequence[_Change]:
+def surviving_names[Change](changes: Sequence[Change], draws: Stream) -> Sequence[Change]:
     """Draw how many of a directory's unsynced changes, which are in order, reach the disk."""
     return changes[: draws.below(len(changes) + 1)]
 

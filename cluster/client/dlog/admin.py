@@ -9,7 +9,7 @@ import time
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import replace as with_fields
 from functools import partial
-from typing import Any, Final, Self, SupportsIndex, TypeVar
+from typing import Any, Final, Self, SupportsIndex
 
 from msgspec.structs import replace
 
@@ -58,7 +58,6 @@ from node.kv.commands import OutcomeCode
 from wal.common.quantities import MS, SECOND
 from wal.common.system.clock import monotonic_ns
 
-R = TypeVar("R", bound=Reply)
 TIMEOUT_S: Final = 10.0
 _REMOVAL_NS: Final = SECOND
 """How long the removal of a log waits for a node to learn of it."""
@@ -456,7 +455,7 @@ class Admin(Closing):
         follow = partial(Follow, wait_ms=wait_ms, confirm=True)
         return self._ask(log, numbers, follow, Ends, wait_ms * MS)
 
-    def _ask(
+    def _ask[R: Reply](
         self,
         log: LogSpec,
         numbers: Iterable[int] | None,

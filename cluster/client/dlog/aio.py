@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable
-from typing import TYPE_CHECKING, Any, Concatenate, Generic, ParamSpec, Self, TypeVar
+from typing import TYPE_CHECKING, Any, Concatenate, Self
 
 from cluster.client.dlog.admin import Admin
 from cluster.client.dlog.consumer import Consumer
@@ -19,12 +19,8 @@ from cluster.common.closing import Closing, off_loop
 from node.dlog.records import Record
 from wal.common.system.clock import monotonic
 
-C = TypeVar("C", bound=Closing)
-T = TypeVar("T")
-P = ParamSpec("P")
 
-
-class _Wrapper(Generic[C]):
+class _Wrapper[C: Closing]:
     _kind: Callable[..., C]
     sync: C
 
@@ -46,7 +42,7 @@ class _Wrapper(Generic[C]):
         await off_loop(self.sync.__exit__, *error)
 
 
-def _threaded(
+def _threaded[**P, T](
     method: Callable[Concatenate[Any, P], T],
 ) -> Callable[Concatenate[Any, P], Awaitable[T]]:
     async def call(self: _Wrapper[Any], /, *arguments: P.args, **options: P.kwargs) -> T:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from typing import Any, TypeVar
+from typing import Any
 
 import msgspec
 
@@ -34,10 +34,9 @@ from node.kv.model import (
 from node.kv.reserved import Scope
 
 Subject = Operation | Get | Range | ModelQuery
-T = TypeVar("T")
 
 
-def decoded(item: KeyValue, kind: type[T], *, newest: int = 1) -> T:
+def decoded[T](item: KeyValue, kind: type[T], *, newest: int = 1) -> T:
     """Decode a JSON value. Raises `LogError`, because any client can write any key.
 
     It also refuses a value whose `format` is above `newest`.

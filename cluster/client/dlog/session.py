@@ -9,7 +9,7 @@ from collections import deque
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from sys import is_finalizing
-from typing import Any, Final, ParamSpec, TypeVar
+from typing import Any, Final
 
 from cluster.client.api import Client
 from cluster.client.connections import Connections, Endpoints
@@ -29,8 +29,6 @@ from wal.common.mutex import Mutex
 from wal.common.quantities import MS
 from wal.common.system.clock import monotonic_ns, time_ns
 
-T = TypeVar("T")
-P = ParamSpec("P")
 _MESSAGES_MAX: Final = 8_192
 """For each node: five batches for each of 1,024 partitions, with room. Producers limit the bytes."""
 _CONNECT_NS: Final = 20 * MS
@@ -52,7 +50,7 @@ class Session:
         self._thread = threading.Thread(target=self._run, name="raftdeck-dlog", daemon=True)
         self._thread.start()
 
-    def submit(self, work: Callable[[], Coroutine[Any, Any, T]]) -> Future[T]:
+    def submit[T](self, work: Callable[[], Coroutine[Any, Any, T]]) -> Future[T]:
         """Run a coroutine of `node.dlog.loop`. It cannot be cancelled. Raises DefiniteError after `close`."""
         if is_finalizing():
             raise DefiniteError(EXITING)
@@ -99,7 +97,7 @@ class Session:
 
         return Map(self._loop, submit, lambda: time_ns() // MS)
 
-    def run(
+    def run[**P, T](
         self, work: Callable[P, Coroutine[Any, Any, T]], /, *args: P.args, **kwargs: P.kwargs
     ) -> T:
         """As `submit`, but wait for the result."""

@@ -8,15 +8,13 @@ from __future__ import annotations
 
 from collections.abc import Callable, Collection
 from inspect import Parameter, Signature
-from typing import TYPE_CHECKING, Generic, TypeVar
+from typing import TYPE_CHECKING
 
 from cluster.common.text.suggestions import choices
 from cluster.emulator.faults.result import ActionResult
 
 if TYPE_CHECKING:
     from cluster.emulator.faults.table import Action, Group
-
-_Client_co = TypeVar("_Client_co", covariant=True)
 
 
 class Verbs:
@@ -65,16 +63,16 @@ class Verbs:
         return run
 
 
-class ConnectingVerbs(Verbs, Generic[_Client_co]):
+class ConnectingVerbs[Client](Verbs):
     """`cluster.client` has the verbs of its group, and `cluster.client()` connects."""
 
     def __init__(
-        self, group: Group, act: Callable[..., ActionResult], connect: Callable[..., _Client_co]
+        self, group: Group, act: Callable[..., ActionResult], connect: Callable[..., Client]
     ) -> None:
         super().__init__(group, act)
         self._connect = connect
 
-    def __call__(self, *, region: str = "") -> _Client_co:
+    def __call__(self, *, region: str = "") -> Client:
         """Return a new client of this cluster, which is in `region`. The caller closes it."""
         return self._connect(region=region) if region else self._connect()
 

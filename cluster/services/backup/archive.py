@@ -29,7 +29,7 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 from itertools import chain, count
 from pathlib import Path
-from typing import BinaryIO, Final, Protocol, TypeVar
+from typing import BinaryIO, Final, Protocol
 
 import msgspec
 
@@ -57,7 +57,6 @@ from wal.common.system.sync import sync
 from wal.errors import CorruptLogError, OtherFormatError
 from wal.filesystem import ReadFile
 
-T = TypeVar("T")
 FORMAT: Final = 2
 _MANIFEST: Final = "LOGS"
 _PART_BYTES: Final = 4 * MIB
@@ -224,7 +223,7 @@ class Backup:
         if crc != segment.crc:
             raise self._damaged(f"the CRC of {name} does not match")
 
-    def _unpacked(self, name: str, kind: type[T]) -> T:
+    def _unpacked[T](self, name: str, kind: type[T]) -> T:
         with self._errors():
             content = memoryview(b"".join(pieces_of(self._open(self._member(name)))))
             if content[:_CRC_BYTES] != _crc_of(name, content[_CRC_BYTES:]):

@@ -5,7 +5,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Generator, Iterator, Mapping
 from itertools import chain
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -19,7 +19,6 @@ from node.kv.records import HEAD, ITEMS
 from node.kv.state import State
 from node.runtime.compaction import CHUNK_BYTES
 
-T = TypeVar("T")
 Changes = dict[bytes, bytes | None]
 """New values by key. None deletes the key."""
 TRANSACTIONS: Final = b"/dlog/transactions/"
@@ -57,7 +56,7 @@ class OwnKeys:
         items = self._state.scan(prefix, prefix_end(prefix))
         return {bytes(item.key)[len(prefix) :]: bytes(item.value) for _, item in items}
 
-    def decoded(self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
+    def decoded[T](self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
         """Like `below`, for the values that are JSON of one type. A restore leaves the others as they are."""
         found = {}
         for key, value in self.below(prefix).items():

@@ -25,7 +25,7 @@ from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack
 from functools import partial
 from pathlib import Path
-from typing import BinaryIO, Final, TypeVar
+from typing import BinaryIO, Final
 
 from cluster.client.dlog.admin import Admin
 from cluster.client.dlog.errors import LogError
@@ -60,7 +60,6 @@ from node.storage.snapshots import open_snapshot
 from wal import LogIdentity, OsFilesystem, WalError
 from wal.common.quantities import MS, SECOND
 
-T = TypeVar("T")
 ASK_S: Final = 2.0
 """A healthy node answers in a ms."""
 LOOK_S: Final = 0.02
@@ -160,7 +159,7 @@ class _Nodes(Closing):
             groups[self.spec.groups + partition % self.spec.dlog_groups].append(partition)
         return groups
 
-    def _retried(self, group: int, attempt: Callable[[int], T]) -> T:
+    def _retried[T](self, group: int, attempt: Callable[[int], T]) -> T:
         """Repeat a step for a group. Its leader may end, or replace its snapshot."""
         self._deadline = time.monotonic() + self._timeout_s
         while True:

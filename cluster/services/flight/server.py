@@ -14,7 +14,7 @@ import time
 from collections.abc import Awaitable, Callable, Generator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import grpc
 import msgspec
@@ -39,7 +39,6 @@ from cluster.services.flight.reads import RECORDS, LogStream, Read, read_of
 from cluster.services.sql.catalog import DIRECTORY
 from node.system.orphans import die_with_parent
 
-T = TypeVar("T")
 _OPTIONS: Final = (
     ("grpc.max_receive_message_length", REQUEST_BYTES_MAX),
     ("grpc.max_concurrent_streams", 4 * READS.per_client),  # with those that wait for a slot
@@ -63,7 +62,7 @@ class _Call:
         self.held.callback(slots.release, self)
         await slots.take(self)
 
-    async def run(self, work: Callable[[], T]) -> T:
+    async def run[T](self, work: Callable[[], T]) -> T:
         return await asyncio.wrap_future(self._thread.submit(work))
 
     async def write(self, message: bytes) -> None:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from enum import IntEnum
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 from urllib.parse import parse_qsl, unquote
 
 import msgspec
@@ -16,7 +16,6 @@ from cluster.client.types import ClientError
 from cluster.services.schemas import subjects
 from cluster.services.schemas.subjects import Change, Registry, Rule, Schema
 
-T = TypeVar("T")
 LEVELS: Final = {
     direction.upper() + suffix: Rule(direction, bool(suffix))
     for direction in subjects.COMPATIBILITIES
@@ -81,7 +80,7 @@ class _Request:
         """`:*:` stands for all contexts, and `:.:` for the default one, which is the only one here."""
         return re.sub(r"^:[*.]:", "", self.query.get("subjectPrefix", ""))
 
-    def page(self, items: Sequence[T]) -> Sequence[T]:
+    def page[T](self, items: Sequence[T]) -> Sequence[T]:
         offset, limit = self.query.get("offset", "0"), self.query.get("limit", "-1")
         if not (_NUMBER.fullmatch(offset) and _NUMBER.fullmatch(limit)) or int(offset) < 0:
             raise RestError(

@@ -21,7 +21,7 @@ from collections import defaultdict
 from collections.abc import Sequence
 from itertools import pairwise
 from pathlib import Path
-from typing import Final, Literal, TypeVar, get_args
+from typing import Final, Literal, get_args
 
 import msgspec
 import psutil
@@ -37,7 +37,6 @@ from node.formats import encode_versioned
 from node.kv.model import Compare, Delete, KeyValue, Put, Step
 from node.system import forks
 
-T = TypeVar("T")
 Kind = Literal["int", "float", "text", "bool"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
 Columns = dict[str, Kind]
@@ -202,7 +201,7 @@ class Catalog:
         self._trims = root + TRIMS
         self._guards: list[Compare] = []
 
-    def _below(self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
+    def _below[T](self, prefix: bytes, kind: type[T]) -> dict[bytes, T]:
         return {
             key: decoded(item, kind, newest=FORMAT)
             for key, item in self._run(self._map.below, prefix).items()
@@ -220,7 +219,7 @@ class Catalog:
         """Return the archived logs, by `id_of`."""
         return {int(key): table for key, table in self._below(self._tables, Table).items()}
 
-    def _change_if(
+    def _change_if[T](
         self, key: bytes, old: T | None, kind: type[T], step: Step, guards: Sequence[Compare] = ()
     ) -> bool:
         """Take a step if a key still has the value `old`."""

@@ -9,10 +9,7 @@ from __future__ import annotations
 import threading
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, ParamSpec, TypeVar
-
-_P = ParamSpec("_P")
-_T = TypeVar("_T")
+from typing import Final
 
 _SHALLOW_LENGTH_MAX: Final = 6_000
 """Such a text has at most 3,000 levels, and 8 MiB hold 3,750."""
@@ -20,7 +17,9 @@ _STACK_BYTES: Final = 64 << 20
 _SIZING: Final = threading.Lock()
 
 
-def with_stack_for(query: str, call: Callable[_P, _T], *args: _P.args, **kwargs: _P.kwargs) -> _T:
+def with_stack_for[**P, T](
+    query: str, call: Callable[P, T], *args: P.args, **kwargs: P.kwargs
+) -> T:
     """Call a function that optimizes a query. For a long query, it runs in a thread with a large stack."""
     if len(query) <= _SHALLOW_LENGTH_MAX:
         return call(*args, **kwargs)

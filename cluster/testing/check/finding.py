@@ -15,19 +15,15 @@ from enum import StrEnum, auto
 from typing import (
     TYPE_CHECKING,
     Any,
-    Generic,
     NamedTuple,
     Protocol,
     TypedDict,
-    TypeVar,
     Unpack,
     cast,
 )
 
 from cluster.common.exits import Exit
 from cluster.testing.check.history import Operation
-
-_Value = TypeVar("_Value")
 
 if TYPE_CHECKING:
     from cluster.testing.check.linearizable.counterexample import Counterexample
@@ -160,13 +156,13 @@ def _as_json(known: KnownFacts) -> dict[str, Any]:
     return facts
 
 
-class _Fact(Generic[_Value]):
+class _Fact[Value]:
     """Reads one key of `Finding.facts` as a typed attribute."""
 
     def __init__(self, key: str) -> None:
         self._key = key
 
-    def __get__(self, finding: Finding | None, _: type) -> _Value | None:
+    def __get__(self, finding: Finding | None, _: type) -> Value | None:
         return None if finding is None else finding.facts.get(self._key)
 
 

@@ -11,11 +11,10 @@ import random
 import re
 from collections import Counter, deque
 from collections.abc import Hashable, Iterable, Iterator
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.external.tracer.records import SECTOR, Operation
 
-_T = TypeVar("_T")
 _NAMES_MAX: Final = 8
 """Among names with the same beginning and suffix. Further ones are taken for random, like those of `mkstemp`."""
 _NUMBER: Final = re.compile(r"[0-9a-f]*\d[0-9a-f]*(-[0-9a-f]{4,})*", re.IGNORECASE)
@@ -74,7 +73,7 @@ def _calls(kind: Hashable) -> Hashable:
     return tuple(action and action[0] for action in kind) if isinstance(kind, tuple) else kind
 
 
-def in_turns(groups: Iterable[Iterable[_T]]) -> Iterator[_T]:
+def in_turns[T](groups: Iterable[Iterable[T]]) -> Iterator[T]:
     """Yield the first item of each group, then the second of each, and so on. Items are taken only when needed."""
     waiting = deque(map(iter, groups))
     while waiting:

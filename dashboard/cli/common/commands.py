@@ -9,7 +9,7 @@ import importlib
 import os
 import re
 from collections.abc import Callable, Iterator, Mapping
-from typing import Any, Final, NamedTuple, TypeVar
+from typing import Any, Final, NamedTuple
 
 import click
 from click.shell_completion import CompletionItem
@@ -17,8 +17,6 @@ from click.shell_completion import CompletionItem
 from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.manual import reading_commands
 from dashboard.cli.common.running import State
-
-_Function = TypeVar("_Function", bound=Callable[..., Any])
 
 CONTEXT: Final[dict[str, Any]] = {
     "help_option_names": ["-h", "--help"],
@@ -296,7 +294,7 @@ def verb_group(
     )
 
 
-def _debug_option(function: _Function) -> _Function:
+def _debug_option[Function: Callable[..., Any]](function: Function) -> Function:
     def remember(ctx: click.Context, _: click.Parameter, value: bool) -> None:
         if value and (state := ctx.find_object(State)) is not None:
             state.debug = True

@@ -8,20 +8,19 @@ import signal
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future, wait
-from typing import Final, TypeVar
+from typing import Final
 
 from cluster.common.exits import CommandError
 from cluster.emulator.local import STEP_VARIABLE, LocalCluster
 from cluster.emulator.supervisor.control import Control
 
-T = TypeVar("T")
 LOOK_S: Final = 0.25
 _CONTINUES: Final = (
     "the supervisor completes the restarts; only stopping the cluster ends them: raftdeck down"
 )
 
 
-def follow(
+def follow[T](
     cluster: LocalCluster,
     change: Callable[[LocalCluster], T],
     look: Callable[[], object],
@@ -34,7 +33,7 @@ def follow(
     return result.result()
 
 
-def follow_roll(
+def follow_roll[T](
     cluster: LocalCluster,
     change: Callable[[LocalCluster], T],
     show: Callable[[str, float | None], object],
@@ -75,7 +74,7 @@ def follow_roll(
     return result.result()
 
 
-def _begin(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> Future[T]:
+def _begin[T](cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> Future[T]:
     """A connection belongs to one thread, so the change gets its own. An executor's thread would delay the exit."""
     result: Future[T] = Future()
 

@@ -6,7 +6,7 @@ import os
 import sys
 from collections.abc import Callable
 from random import Random
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 
@@ -31,7 +31,6 @@ from node.config import NODES_MAX
 if TYPE_CHECKING:
     from cluster.emulator.local import LocalCluster
 
-T = TypeVar("T")
 NEWS_S: Final = 3.0
 """Without a terminal, a change of the members tells so often how far it is."""
 _TO_CANCEL: Final = "To cancel adding a node: raftdeck node remove NODE"
@@ -94,7 +93,7 @@ def _command(action: Action) -> Verb:
     return verb(action.word, example=action.example)(act)
 
 
-def _carried_out(
+def _carried_out[T](
     cluster: LocalCluster, action: Action, options: Options, act: Callable[[LocalCluster], T]
 ) -> T:
     """Run a verb with its progress, and say what happens after Ctrl-C."""
@@ -164,7 +163,7 @@ def _parameter(action: Action, name: str) -> Decorator:
     return click.option(option.flag, name, metavar=option.kind, help=option.help + words + shown)
 
 
-def with_news(cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
+def with_news[T](cluster: LocalCluster, change: Callable[[LocalCluster], T]) -> T:
     """Run a change of the members, and tell how far it is. The change goes on if this is interrupted."""
     from cluster.emulator.status.tables import headline, obstacles
     from dashboard.cli.inject.following import follow

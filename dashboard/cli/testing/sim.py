@@ -12,7 +12,7 @@ from contextlib import nullcontext
 from dataclasses import asdict, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final
 
 import click
 from click.core import ParameterSource
@@ -36,7 +36,6 @@ if TYPE_CHECKING:
     from cluster.testing.sim.guests.plan import GuestPlan
     from cluster.testing.sim.world.world import World
 
-_Plan = TypeVar("_Plan", Plan, "GuestPlan")
 SEEDS: Final = 100
 KEPT_MAX: Final = 3
 """Failing seeds that are made smaller and kept; the others are only reported."""
@@ -475,7 +474,7 @@ def _world(story: str, profile: Profile, without: list[int], *, crash_points: bo
     return world
 
 
-def _without(plan: _Plan, without: list[int]) -> _Plan:
+def _without[PlanT: (Plan, GuestPlan)](plan: PlanT, without: list[int]) -> PlanT:
     if unknown := set(without) - {fault.number for fault in plan.faults}:
         raise CommandError(Exit.USAGE, f"--without: there is no fault {min(unknown)}")
     return replace(plan, faults=tuple(each for each in plan.faults if each.number not in without))
@@ -511,7 +510,7 @@ def _guest_plan(story: str, guest: GuestProfile) -> GuestPlan:
     return plan
 
 
-def _schedule(story: str, kind: type[_Plan]) -> _Plan:
+def _schedule[PlanT: (Plan, GuestPlan)](story: str, kind: type[PlanT]) -> PlanT:
     from cluster.common.text.plain import parse_json, read_text
     from cluster.testing.sim.world.plan_file import ScheduleError, decode_as
 

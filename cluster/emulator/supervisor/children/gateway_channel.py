@@ -8,14 +8,10 @@ A gateway exits at the end of file. Both sides are the same installation, so the
 
 from __future__ import annotations
 
-from typing import Generic, TypeVar
-
 import msgspec
 
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.external.proxy.client_rules import ClientRule
-
-T = TypeVar("T")
 
 
 class View(msgspec.Struct, frozen=True):
@@ -43,7 +39,7 @@ def line_of(message: Order | Receipt) -> bytes:
     return msgspec.json.encode(message) + b"\n"
 
 
-class Lines(Generic[T]):
+class Lines[T]:
     """Decodes the messages of one direction."""
 
     def __init__(self, kind: type[T]) -> None:

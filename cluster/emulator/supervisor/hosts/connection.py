@@ -12,7 +12,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import Future, wait
 from functools import partial
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 from cluster.common.exits import CommandError, UnfitEnvironmentError
 from cluster.emulator.spec import check_on, require_extra
@@ -25,7 +25,6 @@ RETRIES: Final = 5
 """How often Ray runs a task again after its worker has died."""
 WATCH_S: Final = 1.0
 """How often Ray is asked for its hosts."""
-_T = TypeVar("_T")
 
 
 def connect(on: str) -> Any:
@@ -68,9 +67,9 @@ def connect(on: str) -> Any:
     return ray
 
 
-def in_thread(function: Callable[[], _T]) -> Future[_T]:
+def in_thread[T](function: Callable[[], T]) -> Future[T]:
     """Call Ray in another thread, because without its head Ray ignores timeouts."""
-    done = Future[_T]()
+    done = Future[T]()
 
     def call() -> None:
         try:
@@ -82,7 +81,7 @@ def in_thread(function: Callable[[], _T]) -> Future[_T]:
     return done
 
 
-def within(seconds: float, function: Callable[[], _T]) -> _T:
+def within[T](seconds: float, function: Callable[[], T]) -> T:
     """Wait for the result of `in_thread`. Raises TimeoutError."""
     done = in_thread(function)
     if not wait([done], seconds).done:
@@ -144,9 +143,9 @@ class RayPool:
         self._watcher = threading.Thread(target=self._watch, name="hosts", daemon=True)
         self._watcher.start()
 
-    def submit(self, function: Callable[..., _T], /, *arguments: Any) -> Future[_T]:
+    def submit[T](self, function: Callable[..., T], /, *arguments: Any) -> Future[T]:
         """Begin a task. Its future raises `CommandError` if Ray cannot finish it."""
-        result = Future[_T]()
+        result = Future[T]()
         self._unfinished[result] = call = (function, *arguments)
         try:
             self._begin(result, call)
@@ -164,7 +163,7 @@ class RayPool:
         task = self._call.remote(code_digest(), *call).future()
         task.add_done_callback(partial(self._finish, result))
 
-    def _finish(self, result: Future[_T], task: Future[_T]) -> None:
+    def _finish[T](self, result: Future[T], task: Future[T]) -> None:
         if self._unfinished.pop(result, None) is None:
             return
         if (error := task.exception()) is None:
@@ -201,7 +200,7 @@ def pool_on(on: str, jobs: int | None = None) -> Iterator[RayPool | None]:
         yield pool
 
 
-def call_checked(digest: str, function: Callable[..., _T], *arguments: Any) -> _T:
+def call_checked[T](digest: str, function: Callable[..., T], *arguments: Any) -> T:
     """Run a function on a host, if that has the caller's code. Every task goes through this."""
     require_code(digest)
     return function(*arguments)

@@ -7,7 +7,7 @@ import re
 from base64 import urlsafe_b64encode
 from collections.abc import Callable, Iterable, Mapping
 from dataclasses import replace
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -37,8 +37,6 @@ _OF_NODES: Final = (
     "dir", "node", "name", "nodes", "majority", "replicas", "host", "cluster_id", "cluster_uuid",
     "replicas_majority", "index", "properties", "setting.kafka_partitions", "first.host",
 )  # fmt: skip
-
-T = TypeVar("T", bound=Command | File | Start)
 
 
 class Server(msgspec.Struct, frozen=True):
@@ -153,7 +151,7 @@ class Filler:
         """Give values to further placeholders."""
         self._values |= found
 
-    def own(self, parts: Iterable[T]) -> list[T]:
+    def own[T: Command | File | Start](self, parts: Iterable[T]) -> list[T]:
         """Return the commands or files of this node."""
         return [part for part in parts if part.on in ("all", self._place)]
 

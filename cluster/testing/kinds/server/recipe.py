@@ -6,7 +6,7 @@ import re
 import shlex
 from collections.abc import Iterator
 from pathlib import Path, PurePosixPath
-from typing import Annotated, Any, Final, Literal, TypeVar
+from typing import Annotated, Any, Final, Literal
 
 import msgspec
 
@@ -44,7 +44,6 @@ _NAME_PORTS: Final = f'ports: give 1 to {PORTS_MAX} different names, as in ["cli
 _READ_PORTS: Final = {"etcd": "peer", "kafka": "controller"}
 _NAME: Final = re.compile(r"[A-Za-z][\w-]{0,31}")
 
-T = TypeVar("T")
 Nodes = Literal["all", "first", "others"]
 Network = Literal["proxy", "packets"]
 Words = str | tuple[str, ...]
@@ -237,7 +236,7 @@ def recipe_of(document: dict[str, Any]) -> Recipe:
     return recipe
 
 
-def converted(table: object, kind: type[T], place: str) -> T:
+def converted[T](table: object, kind: type[T], place: str) -> T:
     """Turn a table into a struct. Raises ValueError, which names the key."""
     try:
         return msgspec.convert(prepared(table, kind, place), kind)

@@ -21,7 +21,7 @@ from multiprocessing import RawValue, parent_process
 from pathlib import Path
 from threading import Thread
 from time import monotonic, process_time
-from typing import Any, Final, Protocol, TypeVar
+from typing import Any, Final, Protocol
 
 from cluster.external.maelstrom.program import Command
 from cluster.testing.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of, plan_of
@@ -44,7 +44,6 @@ _SAVE_S: Final = 1.0
 _NOT_AMONG_SUMS: Final = (
     "failures", "coverage", "brought", "undecided", "why_undecided", "why_untested", "warnings", "exercised", "interrupted"
 )  # fmt: skip
-_T = TypeVar("_T")
 _is_over = c_bool(False)
 """In a worker, it is shared with the campaign. It has no lock, which a killed worker could keep for ever."""
 
@@ -54,7 +53,7 @@ class Pool(Protocol):
 
     size: int
 
-    def submit(self, function: Callable[..., _T], /, *arguments: Any) -> Future[_T]:
+    def submit[T](self, function: Callable[..., T], /, *arguments: Any) -> Future[T]:
         """Begin a task. The pool runs it again if its worker dies."""
 
 

@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass, fields, replace
 from time import monotonic
-from typing import Any, Final, Generic, TypeVar
+from typing import Any, Final
 
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.testing.sim.campaigns.interrupt import is_interrupted
@@ -28,15 +28,13 @@ RUNS_MAX: Final = 600
 SECONDS_MAX: Final = 60.0
 _AFTER_NS: Final = MS
 _NEVER: Final = 1 << 50
-_Plan = TypeVar("_Plan")
-_Item = TypeVar("_Item")
 
 
 @dataclass(frozen=True, slots=True)
-class Shrunk(Generic[_Plan]):
+class Shrunk[PlanT]:
     """The smallest plan that fails in the same way."""
 
-    plan: _Plan
+    plan: PlanT
     failure: SeedFailure
     runs: int
     """How many worlds were run."""
@@ -55,7 +53,7 @@ def operations_of(plan: Plan) -> list[tuple[int, int]]:
     return [each for each in every if each not in skipped]
 
 
-def minimal(items: Sequence[_Item], fails: Callable[[Sequence[_Item]], bool]) -> list[_Item]:
+def minimal[Item](items: Sequence[Item], fails: Callable[[Sequence[Item]], bool]) -> list[Item]:
     """Return a part of `items` that still fails, and from which no single item can be removed.
 
     `fails` is called with parts, in the order of the items. It was true for all of them.
@@ -80,24 +78,24 @@ class _Exhausted(Exception):
     """No more runs, no more time, or Ctrl-C."""
 
 
-class Search(Generic[_Plan]):
+class Search[PlanT]:
     """Holds the smallest plan so far."""
 
     def __init__(
         self,
-        plan: _Plan,
+        plan: PlanT,
         failure: SeedFailure,
-        run: Callable[[_Plan], object],
+        run: Callable[[PlanT], object],
         runs: int,
         seconds: float,
     ) -> None:
         """`run` returns a `SeedFailure` if a plan fails."""
-        self.plan: _Plan = plan
+        self.plan: PlanT = plan
         self.failure, self.runs = failure, 0
-        self._run: Callable[[_Plan], object] = run
+        self._run: Callable[[PlanT], object] = run
         self._runs_max, self._end_s = runs, monotonic() + seconds
 
-    def tries(self, plan: _Plan) -> bool:
+    def tries(self, plan: PlanT) -> bool:
         """Keep a plan if it fails as the first one did."""
         if plan == self.plan:
             return False
@@ -110,7 +108,7 @@ class Search(Generic[_Plan]):
         self.plan, self.failure = plan, outcome
         return True
 
-    def repeat(self, *passes: Callable[[Search[_Plan]], object]) -> Shrunk[_Plan]:
+    def repeat(self, *passes: Callable[[Search[PlanT]], object]) -> Shrunk[PlanT]:
         """Run the passes, until a whole round changes nothing."""
         before = None
         try:

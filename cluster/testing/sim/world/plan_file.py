@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import json
 import re
-from typing import Final, TypeVar
+from typing import Final
 
 import msgspec
 
@@ -29,7 +29,6 @@ GUEST_SCHEMA: Final = "raftdeck.guest-schedule/2"
 """Of a `GuestPlan`. It names no program, so a file cannot start one."""
 _GUEST_SCHEMA_1: Final = "raftdeck.guest-schedule/1"
 """It lacks some fields, whose defaults give the run that it always gave."""
-_Plan = TypeVar("_Plan")
 
 
 class ScheduleError(ValueError):
@@ -48,7 +47,7 @@ def decode_plan(text: str) -> Plan:
     return decode_as(Plan, text)
 
 
-def decode_as(kind: type[_Plan], text: str) -> _Plan:
+def decode_as[PlanT](kind: type[PlanT], text: str) -> PlanT:
     """As `decode_plan`, for a `Plan` or a `GuestPlan`."""
     try:
         document = parse_json(text, "schedule")
