@@ -25,7 +25,7 @@ from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.screen import Beside, compose, layout, screen_text
 from dashboard.presenter.view import MessageView, Page, Picture, Size, View
 from dashboard.screen.chord import choices_for
-from dashboard.screen.deck import Part, Request
+from dashboard.screen.deck import Request
 from dashboard.screen.dialogs import Dialog, Prompt, Question
 from dashboard.screen.event_list import EventList
 from dashboard.screen.faults import Faults
@@ -99,7 +99,7 @@ class Controller:
             self.travel.pause_at(span[0] if span else 0)
             self.view = replace(self.view, speed=1.0)
 
-    def part(self, kind: type[Part]) -> Part:
+    def part[Part](self, kind: type[Part]) -> Part:
         """Return the part that keeps the state of time travel, faults, knobs or messages."""
         return next(
             one
