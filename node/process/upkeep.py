@@ -95,7 +95,7 @@ class Upkeep:
         failure = compactor.last_failure
         assert failure is not None
         say(
-            f"the snapshot of group {failure.group} failed: {str(failure.error) or type(failure.error).__name__};"
+            f"the snapshot of group {failure.group} failed: {reason_of(failure.error)};"
             " no data is lost, but the log grows until a later attempt succeeds"
         )
 

@@ -61,6 +61,7 @@ from node.runtime.group import GroupRuntime
 from node.runtime.quorum_sync import QuorumSync
 from node.runtime.shortage import Shortage
 from node.sharing import FairShares
+from node.storage.transfer import reason_of
 
 _ALWAYS_DUE: Final = 1 << 62
 """More bytes than any state or log has."""
@@ -266,7 +267,7 @@ class Compactor:
         """Why a snapshot failed, until every such group has written one; else `LogStore.problem`."""
         if not self._retries or self.last_failure is None:
             return self._store.problem
-        return f"cannot write a snapshot: {self.last_failure.error}"
+        return f"cannot write a snapshot: {reason_of(self.last_failure.error)}"
 
     def writes(self, group: GroupId) -> bool:
         """Tell whether a snapshot of a group is being written now."""

@@ -208,7 +208,7 @@ def test_a_leader_that_cannot_read_its_snapshot_goes_on(story: Story) -> None:
         story.beat(4)
     assert reading.called
     assert story.transfer.fetched == 0
-    assert story.leader.multi.compactor.problem == "cannot write a snapshot: [Errno 5] bad sector"
+    assert story.leader.multi.compactor.problem == "cannot write a snapshot: bad sector"
     story.beat(4 + RETRY_NS_MIN // HEARTBEAT)
     assert not story.leader.multi.compactor.problem
     story.check()
@@ -356,3 +356,15 @@ def test_the_status_and_the_log_name_the_group_and_the_full_disk_in_plain_words(
     text = "cannot store the snapshot of n1 for group 2: the disk is full"
     assert story.transfer.problem(now) == text
     say.assert_called_once_with(f"{text}; the node tries again, with growing pauses")
+
+
+def test_the_log_says_in_plain_words_why_an_own_snapshot_failed():
+    error = OSError(errno.ENOSPC, "No space left on device", "/snap/1.tmp")
+    compactor = SimpleNamespace(
+        snapshots_failed=1, last_failure=SimpleNamespace(group=2, error=error)
+    )
+    node = SimpleNamespace(compactor=compactor)
+    upkeep = Upkeep(SimpleNamespace(groups=3, dlog_groups=0), node, None, None)
+    with patch("node.process.upkeep.say") as say:
+        upkeep._tell_failed_snapshots()
+    assert say.call_args.args[0].startswith("the snapshot of group 2 failed: the disk is full;")
