@@ -47,6 +47,7 @@ def main(run_dir: Path) -> None:
         contextlib.ExitStack() as cleanup,
     ):
         load = LiveLoad(target, lambda: _open_log(cluster, cleanup))
+        cleanup.callback(load.close)
         guard, stop = LoadGuard(cluster.spec.data_dir), ""
         sampled: list[tuple[int, int]] = []
         while True:

@@ -208,6 +208,7 @@ class LiveLoad:
         self._audits: list[Audit] = []
         self._problem = ""
         self._crash: Exception | None = None
+        self._is_closed = False
         threading.Thread(target=self._work, name="load", daemon=True).start()
 
     @property
@@ -230,6 +231,12 @@ class LiveLoad:
                 # Across an election, Poisson arrivals keep their places in the queue.
                 if self._sender is not None and self._arrivals is None:
                     self._sender.withdraw("the load has changed")
+
+    def close(self) -> None:
+        """Submit nothing more. The thread ends when the pending operations have ended."""
+        with self._changed:
+            self._is_closed = True
+            self.steer(Knobs(), self._epoch + 1)
 
     def take(self) -> tuple[LoadFigures, list[Audit]]:
         """Return the figures and the audits. `acked`, `reads`, `stale` and the audits are those since the last call."""
@@ -300,6 +307,8 @@ class LiveLoad:
                     not self._shape.writers and self._epoch == audited and not self._has_old_log()
                 ):
                     self._changed.wait()
+                if self._is_closed:
+                    return
                 shape, epoch = self._shape, self._epoch
             try:
                 target = self._target_of(shape)

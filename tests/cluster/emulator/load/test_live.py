@@ -1,6 +1,7 @@
 """The cluster's own load against a store whose answers the test gives."""
 
 import queue
+import threading
 from concurrent.futures import Future
 
 import pytest
@@ -10,6 +11,7 @@ from cluster.emulator.load import window
 from cluster.emulator.load.live import LiveLoad
 from cluster.emulator.status.knobs import Knobs
 from node.kv.outcomes import Outcome
+from tests.support.waiting import until
 
 
 class Store:
@@ -28,6 +30,16 @@ class Store:
         future.set_result(Outcome(0, 1))
         return value
 
+    def answer_until_the_end(self):
+        """Answer the pending puts until the thread of the load has ended."""
+
+        def has_ended():
+            while not self.puts.empty():
+                self.answer()
+            return all(thread.name != "load" for thread in threading.enumerate())
+
+        until(has_ended)
+
 
 def test_a_change_of_the_load_does_not_wait_for_a_thousand_naive_writes(monkeypatch):
     monkeypatch.setattr(window, "AHEAD_S", 1e9)
@@ -36,9 +48,20 @@ def test_a_change_of_the_load_does_not_wait_for_a_thousand_naive_writes(monkeypa
     store.answer()
     load.steer(Knobs(load=True, sync="naive", writers=1, value_bytes=32), 0)
     sizes = [len(store.answer()) for _ in range(20)]
-    load.steer(Knobs(), 0)
+    load.close()
     assert sizes[-1] == 32
     assert not load.take()[0].problem
+    store.answer_until_the_end()
+
+
+@pytest.mark.parametrize("is_on", [False, True])
+def test_the_thread_of_a_closed_load_ends(is_on):
+    load = LiveLoad(store := Store())
+    load.steer(Knobs(load=is_on), 0)
+    if is_on:
+        store.answer()
+    load.close()
+    store.answer_until_the_end()
 
 
 def test_the_window_keeps_the_order_and_grows_with_the_answers(monkeypatch):
