@@ -468,24 +468,10 @@ class NodeConfig(NodeSettings):
         """Return the content of the file. `from_json` reads it back."""
         document = asdict(self) | {
             "format": CONFIG_FORMAT,
-            "voters": list(self.voters),
             "run_dir": str(self.run_dir),
             "data_dir": str(self.data_dir),
             "entry_options": dict(self.entry_options),
         }
-        for name in (
-            "server",
-            "keeps_timers",
-            "sync_delay_us",
-            "tempo",
-            "tuned_timers",
-            "exact_timeouts",
-            "kept_bytes",
-            "leader_nodes",
-            *notation.SETTINGS,
-        ):
-            if not document[name]:
-                del document[name]  # earlier releases refuse unknown keys
         return json.dumps(document, indent=2, sort_keys=True) + "\n"
 
     @classmethod
