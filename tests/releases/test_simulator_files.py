@@ -8,7 +8,8 @@ import pytest
 from cluster.testing.sim.campaigns.corpus import CorpusError, read_corpus, write_corpus
 from cluster.testing.sim.campaigns.parallel import ProgressError, Task, run_task
 from cluster.testing.sim.checks.coverage import Mark
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan
+from cluster.testing.sim.world.plan import Plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as
 from tests.releases.history import RELEASES, unpack
 
 converted = pytest.mark.parametrize("stored", RELEASES[:2], indirect=True)
@@ -33,7 +34,7 @@ def test_a_schedule_keeps_its_faults(stored):
     text = (stored / "schedule.json").read_text()
     faults = json.loads(text)["plan"]["faults"]
     assert faults
-    assert [asdict(x) | {"kind": x.kind.value} for x in decode_plan(text).faults] == faults
+    assert [asdict(x) | {"kind": x.kind.value} for x in decode_as(Plan, text).faults] == faults
 
 
 @pytest.mark.long(1, core=True)
@@ -80,7 +81,7 @@ def test_a_campaign_in_a_read_only_place_runs_with_a_warning(stored, caplog, hee
     [
         ("sim-corpus", read_corpus, CorpusError),
         ("sim-progress", resumed, ProgressError),
-        ("schedule", lambda path: decode_plan(path.read_text()), ScheduleError),
+        ("schedule", lambda path: decode_as(Plan, path.read_text()), ScheduleError),
     ],
 )
 def test_a_file_of_a_newer_version_is_refused_and_not_changed(family, opened, refusal, tmp_path):

@@ -42,13 +42,8 @@ def encode_plan(plan: object, expect: str = "") -> str:
     return json.dumps(document, indent=1) + "\n"
 
 
-def decode_plan(text: str) -> Plan:
-    """Return the plan of a document. `ScheduleError` names the mistake."""
-    return decode_as(Plan, text)
-
-
 def decode_as[PlanT](kind: type[PlanT], text: str) -> PlanT:
-    """As `decode_plan`, for a `Plan` or a `GuestPlan`."""
+    """Return the `Plan` or `GuestPlan` of a document. `ScheduleError` names the mistake."""
     try:
         document = parse_json(text, "schedule")
     except TextError as error:

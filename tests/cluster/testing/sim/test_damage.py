@@ -16,7 +16,7 @@ from cluster.testing.sim.record import record_run
 from cluster.testing.sim.world.atlas import FaultAtlas, Flip, provable_frames, turn_bits
 from cluster.testing.sim.world.disk import SimDisk
 from cluster.testing.sim.world.plan import Plan, draw_plan
-from cluster.testing.sim.world.plan_file import decode_plan, encode_plan
+from cluster.testing.sim.world.plan_file import decode_as, encode_plan
 from cluster.testing.sim.world.schedule import DAMAGE, LIVES, FaultKind, ScheduledFault
 from cluster.testing.sim.world.world import World
 from node.raft.types import NodeId
@@ -304,7 +304,7 @@ def test_a_recording_shows_which_nodes_stay_out_and_why(tmp_path: Path) -> None:
 def test_a_schedule_of_damage_is_replayed_to_the_byte(tmp_path: Path) -> None:
     plan = plan_with(*((kind, 600 + 400 * n, 300, 1) for n, kind in enumerate(DAMAGE)))
     first, _ = ran(plan)
-    again, _ = ran(decode_plan(encode_plan(plan)))
+    again, _ = ran(decode_as(Plan, encode_plan(plan)))
     assert first.trace is not None
     assert again.trace is not None
     assert first.trace.text() == again.trace.text()

@@ -19,8 +19,8 @@ from cluster.testing.sim.guests.processes import NotOptedInError, Processes, com
 from cluster.testing.sim.guests.schedule import CHANGES, NEMESES, GuestFault
 from cluster.testing.sim.guests.story import whole_story
 from cluster.testing.sim.guests.world import run_guest
-from cluster.testing.sim.world.plan import draw_plan
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.testing.sim.world.plan import Plan, draw_plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.testing.sim.world.schedule import FaultKind, ScheduledFault
 from dashboard.course.own_raft import REFERENCE, copy
 from tests.cluster.testing.sim.disks import asked_wal
@@ -312,7 +312,7 @@ def test_a_wrong_option_is_refused(options, words):
 def test_a_schedule_of_the_built_in_node_refuses_a_fault_for_programs():
     plan = replace(draw_plan(1), faults=(ScheduledFault(0, 0, FaultKind.LATE, "all", MS, 5),))
     with pytest.raises(ScheduleError, match="late needs a program"):
-        decode_plan(encode_plan(plan))
+        decode_as(Plan, encode_plan(plan))
 
 
 @pytest.mark.long(3)

@@ -13,7 +13,7 @@ from cluster.testing.sim.world.driver import DiskTimes
 from cluster.testing.sim.world.machines import Machines
 from cluster.testing.sim.world.network import LinkProfile
 from cluster.testing.sim.world.plan import Plan, draw_plan
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.testing.sim.world.world import World
 from wal import SyncPolicy
 from wal.common.quantities import MS, SECOND
@@ -55,10 +55,10 @@ def test_a_put_takes_what_the_hardware_dictates(machines, expected_ms):
 def test_a_schedule_and_a_real_scenario_keep_the_hardware():
     machines = Machines(disk="5ms", regions="us:3,eu:1")
     plan = replace(draw_plan(1), machines=(machines,))
-    assert decode_plan(encode_plan(plan)) == plan
+    assert decode_as(Plan, encode_plan(plan)) == plan
     assert scenario_of(plan).cluster.regions == "us,eu;n2=us"
     with pytest.raises(ScheduleError, match="machines 1: disk: '5' has no clear unit"):
-        decode_plan(encode_plan(plan).replace("5ms", "5"))
+        decode_as(Plan, encode_plan(plan).replace("5ms", "5"))
 
 
 @pytest.mark.long(3)

@@ -12,8 +12,8 @@ from cluster.testing.sim.campaigns.shrink import shrink
 from cluster.testing.sim.checks.coverage import Coverage, Mark
 from cluster.testing.sim.real import scenario_of
 from cluster.testing.sim.world.liveness.lasting import Lasting, LastingFault
-from cluster.testing.sim.world.plan import PROFILES, draw_plan
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.testing.sim.world.plan import PROFILES, Plan, draw_plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.testing.sim.world.world import World
 from node.raft.replication import Leadership
 from node.runtime.compaction import CompactionPolicy
@@ -62,10 +62,12 @@ def test_every_profile_has_the_phase():
 def test_a_schedule_keeps_its_phase_and_an_older_one_gets_none():
     plan = calm_plan("deaf")
     document = json.loads(encode_plan(plan))
-    assert decode_plan(json.dumps(document)) == plan
+    assert decode_as(Plan, json.dumps(document)) == plan
     assert "stays deaf" in traced(World(plan, tracing=True))[1]
     del document["plan"]["lasting"]
-    assert "the core is" not in traced(World(decode_plan(json.dumps(document)), tracing=True))[1]
+    assert (
+        "the core is" not in traced(World(decode_as(Plan, json.dumps(document)), tracing=True))[1]
+    )
 
 
 @pytest.mark.parametrize(
@@ -79,7 +81,7 @@ def test_a_schedule_keeps_its_phase_and_an_older_one_gets_none():
 )
 def test_a_wrong_phase_in_a_schedule_is_refused(plan, said):
     with pytest.raises(ScheduleError, match=f"plan.lasting.*{said}"):
-        decode_plan(encode_plan(plan))
+        decode_as(Plan, encode_plan(plan))
 
 
 def test_a_cluster_that_never_quiesces_fails():

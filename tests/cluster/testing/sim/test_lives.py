@@ -12,8 +12,8 @@ from cluster.testing.sim.campaigns.judges import judge_run
 from cluster.testing.sim.campaigns.parallel import Task, run_task
 from cluster.testing.sim.checks.coverage import Coverage, Mark
 from cluster.testing.sim.checks.oracle import OracleError
-from cluster.testing.sim.world.plan import PROFILES, draw_plan
-from cluster.testing.sim.world.plan_file import decode_plan
+from cluster.testing.sim.world.plan import PROFILES, Plan, draw_plan
+from cluster.testing.sim.world.plan_file import decode_as
 from cluster.testing.sim.world.schedule import LIVES, FaultKind, ScheduledFault
 from cluster.testing.sim.world.world import World
 from node.kv import ids
@@ -140,7 +140,7 @@ def test_every_profile_draws_them_after_all_other_faults(profile):
 
 @pytest.mark.long(1, core=True)
 def test_a_schedule_of_an_earlier_release_has_the_same_faults_and_replays():
-    stored, drawn = decode_plan((STORED / "schedule.json").read_text()), draw_plan(4)
+    stored, drawn = decode_as(Plan, (STORED / "schedule.json").read_text()), draw_plan(4)
     others = tuple(fault for fault in drawn.faults if fault.kind not in LIVES)
     later = {"leases": False, "rings": "neighbours", "lasting": None, "stragglers": 0}
     assert stored == replace(drawn, faults=others, **later)

@@ -6,8 +6,8 @@ from functools import partial
 import pytest
 
 from cluster.testing.sim.campaigns.campaign import SeedFailure, run_seed
-from cluster.testing.sim.world.plan import draw_plan
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.testing.sim.world.plan import Plan, draw_plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.testing.sim.world.policies import PolicyChange
 from tests.cluster.testing.sim.hunt import find, load_planted
 from tests.planted.clues import Clue
@@ -38,7 +38,7 @@ def test_a_planted_bug_is_found(bug, finding):
 
 def test_a_schedule_keeps_its_changes_and_refuses_fixed_fields():
     plan = draw_plan(1, "policies")
-    assert decode_plan(encode_plan(plan)).policy_changes == plan.policy_changes != ()
+    assert decode_as(Plan, encode_plan(plan)).policy_changes == plan.policy_changes != ()
     wrong = replace(plan, policy_changes=(PolicyChange(0, 1, "io=direct"),))
     with pytest.raises(ScheduleError, match="policy_changes 1: a running log cannot change io"):
-        decode_plan(encode_plan(wrong))
+        decode_as(Plan, encode_plan(wrong))

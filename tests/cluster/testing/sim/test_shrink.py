@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from cluster.testing.sim.campaigns.artefacts import described, keep_original, keep_shrunk
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of, traced
 from cluster.testing.sim.campaigns.shrink import minimal, operations_of, shrink
-from cluster.testing.sim.world.plan import PROFILES, draw_plan
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.testing.sim.world.plan import PROFILES, Plan, draw_plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.testing.sim.world.world import World
 from dashboard.cli.testing.sim import sim
 from tests.cluster.testing.sim.hunt import load_planted
@@ -68,7 +68,7 @@ def test_a_failing_plan_gets_small_and_fails_in_the_same_way(tmp_path: Path) -> 
             assert not fails_as(replace(shrunk.plan, faults=faults), failure.kind)
         keep_original(tmp_path / "kept", plan, failure, lambda _: None)
         again = keep_shrunk(tmp_path / "kept", shrink(plan, failure))
-        read = decode_plan((tmp_path / "kept" / "schedule.json").read_text())
+        read = decode_as(Plan, (tmp_path / "kept" / "schedule.json").read_text())
         assert read == again.plan
         outcome, trace = traced(World(read, tracing=True))
         assert outcome == again.failure
@@ -76,7 +76,7 @@ def test_a_failing_plan_gets_small_and_fails_in_the_same_way(tmp_path: Path) -> 
     assert not isinstance(outcome_of(World(read)), SeedFailure), "without the bug it holds"
     text = (tmp_path / "kept" / "schedule.txt").read_text()
     assert text == described(again)
-    assert decode_plan((tmp_path / "kept" / "original.json").read_text()) == plan
+    assert decode_as(Plan, (tmp_path / "kept" / "original.json").read_text()) == plan
     assert (tmp_path / "kept" / "repro.sh").stat().st_mode & 0o111
 
 
@@ -98,7 +98,7 @@ def test_a_budget_that_ends_leaves_the_smallest_so_far() -> None:
 def test_a_plan_survives_its_file(profile) -> None:
     for seed in range(1, 30):
         plan = plan_of(seed, profile)
-        read = decode_plan(encode_plan(plan))
+        read = decode_as(Plan, encode_plan(plan))
         assert read == plan
         assert read.compression is plan.compression, "an IntEnum is equal to its number"
 
@@ -114,7 +114,7 @@ def with_victims(victims: object) -> str:
 
 @pytest.mark.parametrize("five", ["5.0", '"5"'])
 def test_a_whole_number_may_have_a_point_or_quotes(five: str) -> None:
-    assert encode_plan(decode_plan(GOOD.replace('"nodes": 5', f'"nodes": {five}'))) == GOOD
+    assert encode_plan(decode_as(Plan, GOOD.replace('"nodes": 5', f'"nodes": {five}'))) == GOOD
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def test_a_whole_number_may_have_a_point_or_quotes(five: str) -> None:
 )
 def test_what_is_no_schedule_is_refused_with_the_place(text: str, what: str) -> None:
     with pytest.raises(ScheduleError, match=what):
-        decode_plan(text)
+        decode_as(Plan, text)
 
 
 @pytest.mark.parametrize(
@@ -160,7 +160,7 @@ def test_what_is_no_schedule_is_refused_with_the_place(text: str, what: str) -> 
 )
 def test_a_schedule_that_cannot_run_is_refused(change) -> None:
     with pytest.raises(ScheduleError, match=next(iter(change))):
-        decode_plan(encode_plan(replace(draw_plan(3), **change)))
+        decode_as(Plan, encode_plan(replace(draw_plan(3), **change)))
 
 
 @pytest.mark.parametrize("words", [["replay"], ["watch", "--record", "run"]])

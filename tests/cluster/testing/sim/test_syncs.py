@@ -9,8 +9,8 @@ import pytest
 from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, run_seed, traced
 from cluster.testing.sim.checks.exposure import Exposure, Period
 from cluster.testing.sim.real import scenario_of
-from cluster.testing.sim.world.plan import draw_plan
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.testing.sim.world.plan import Plan, draw_plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.testing.sim.world.policies import SyncTurn
 from cluster.testing.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.testing.sim.world.world import World
@@ -117,11 +117,11 @@ def test_only_this_profile_turns_the_knob_and_a_schedule_keeps_the_turns():
     plan = draw_plan(1, "syncs")
     assert [turn.sync for turn in plan.sync_turns][:1] == ["off"]
     assert not draw_plan(1, "policies").sync_turns
-    assert decode_plan(encode_plan(plan)) == plan
+    assert decode_as(Plan, encode_plan(plan)) == plan
     with pytest.raises(ScheduleError, match="sync_turns 1 sync"):
-        decode_plan(encode_plan(plan).replace('"off"', '"never"'))
+        decode_as(Plan, encode_plan(plan).replace('"off"', '"never"'))
     with pytest.raises(ScheduleError, match="sync_turns 1 at_ns: -1 is negative"):
-        decode_plan(encode_plan(replace(plan, sync_turns=(SyncTurn(-1, "off"),))))
+        decode_as(Plan, encode_plan(replace(plan, sync_turns=(SyncTurn(-1, "off"),))))
 
 
 def test_a_seed_on_real_processes_says_that_its_syncs_stay_on():

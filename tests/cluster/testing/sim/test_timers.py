@@ -10,8 +10,8 @@ from cluster.testing.sim.campaigns.judges import judge_run
 from cluster.testing.sim.checks.oracle import OracleError
 from cluster.testing.sim.checks.shadow_state import InvariantError
 from cluster.testing.sim.scenario import _plan_of, simulate_scenario
-from cluster.testing.sim.world.plan import draw_plan
-from cluster.testing.sim.world.plan_file import ScheduleError, decode_plan, encode_plan
+from cluster.testing.sim.world.plan import Plan, draw_plan
+from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
 from cluster.testing.sim.world.timers import TimerChange
 from cluster.testing.sim.world.world import World
 from node.config import Timers
@@ -52,10 +52,10 @@ def test_a_scenario_gets_no_late_messages_from_its_seed():
 
 def test_a_schedule_keeps_its_changes_of_timers_and_names_a_wrong_one():
     plan = draw_plan(1, "timers")
-    assert decode_plan(encode_plan(plan)) == plan
+    assert decode_as(Plan, encode_plan(plan)) == plan
     wrong = replace(plan, timer_changes=(TimerChange(0, 1, Timers(50, 20, 40)),))
     with pytest.raises(ScheduleError, match="timer_changes 1: expected 0 < heartbeat_ms"):
-        decode_plan(encode_plan(wrong))
+        decode_as(Plan, encode_plan(wrong))
 
 
 @pytest.mark.long(3)
