@@ -27,12 +27,17 @@ _TEMPORARY: Final = f"{SEALED_NAME}.tmp"
 
 def write_sealed(fs: Filesystem, directory: str, end: int) -> None:
     """Record a clean stop at `end`, durably."""
+    body = _BODY.pack(_MAGIC, _VERSION, end)
+    replace_sealed(fs, directory, body, _CRC.pack(crc32c(body)))
+
+
+def replace_sealed(fs: Filesystem, directory: str, *content: bytes) -> None:
+    """Give the file this content, atomically and durably."""
     path, temporary = f"{directory}/{SEALED_NAME}", f"{directory}/{_TEMPORARY}"
     if fs.exists(temporary):
         fs.unlink(temporary)
-    body = _BODY.pack(_MAGIC, _VERSION, end)
     with closing(fs.open(temporary, create=True)) as file:
-        file.pwritev([body, _CRC.pack(crc32c(body))], 0)
+        file.pwritev(content, 0)
         file.sync()
     fs.rename(temporary, path)
     fs.sync_dir(directory)

@@ -23,7 +23,6 @@ from collections.abc import Callable, Collection, Iterable, Iterator
 from functools import partial
 from pathlib import Path
 from random import Random
-from types import TracebackType
 from typing import TYPE_CHECKING, Any, Final, Literal, Self, Unpack
 
 import msgspec
@@ -100,6 +99,7 @@ READY_TIMEOUT_S: Final = 20.0
 ACT_TIMEOUT_S: Final = 210.0
 """Longer than the timeout of any operation, because the supervisor's own error is better."""
 DOWN_TIMEOUT_S: Final = 90.0
+EXPLORE_S: Final = 600.0
 LOOK_S: Final = 0.05
 """Longest pause between two frames of a wait. Each frame costs every node a reply of about 0.2 ms."""
 LOOK_S_PER_ROW: Final = 0.0003
@@ -108,6 +108,9 @@ STEP_VARIABLE: Final = "RAFTDECK_STEP"
 """A lesson sets it for the commands of its script. They record it as their cause (`LocalCluster.as_step`)."""
 _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 """After these exit codes, another start would fail in the same way. None: no process could be started."""
+
+
+type Explorer = Callable[[Collection[str], float], contextlib.AbstractContextManager[None]]
 
 
 def find_run_dir(where: str | None) -> Path:
@@ -196,6 +199,7 @@ class LocalCluster:
         self._step = ""
         self.seeds: Random | None = None
         """If it is set, it gives a seed to every verb that has none."""
+        self._explorer: Explorer | None = None
         self._observes_clients = False
         """See `observe_clients`."""
         self.node = NodeVerbs("node", self.act)
@@ -256,12 +260,7 @@ class LocalCluster:
     def __enter__(self) -> Self:
         return self
 
-    def __exit__(
-        self,
-        kind: type[BaseException] | None,
-        error: BaseException | None,
-        trace: TracebackType | None,
-    ) -> None:
+    def __exit__(self, *_: object) -> None:
         """End the cluster if this object launched it; otherwise only disconnect."""
         if self._owned and not sys.is_finalizing():  # then `close` ends it
             with contextlib.suppress(CommandError):  # it has ended already
@@ -484,6 +483,20 @@ class LocalCluster:
             tuple(done["notes"]),
             done.get("fault", 0),
         )
+
+    def explore(
+        self, *, without: Collection[str] = (), time_limit_s: float = EXPLORE_S
+    ) -> contextlib.AbstractContextManager[None]:
+        """Mark the block of a pytest test in which raftdeck tries each fault at each request (docs/how-to/explore.md).
+
+        The whole test is repeated for each fault, until `time_limit_s` is over. `without` names faults to leave out.
+        """
+        if self._explorer is None:
+            raise UsageError(
+                "explore repeats a test, so its cluster must come from the pytest fixture `raftdeck`;"
+                " for a command, use: raftdeck run --explore"
+            )
+        return self._explorer(without, time_limit_s)
 
     def end_fault(self, number: int) -> str:
         """End only the fault with this `ActionResult.fault`, and return the evidence of its effect. Raises `CommandError`."""
@@ -729,6 +742,11 @@ class LocalCluster:
 def observe_clients(cluster: LocalCluster, *, is_on: bool) -> None:
     """Set `Endpoints.is_observed` for the clients that this object makes next."""
     cluster._observes_clients = is_on
+
+
+def set_explorer(cluster: LocalCluster, explorer: Explorer) -> None:
+    """Let `LocalCluster.explore` pass its arguments to this function."""
+    cluster._explorer = explorer
 
 
 def outline_of(cluster: LocalCluster) -> Outline:

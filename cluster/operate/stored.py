@@ -29,6 +29,7 @@ from cluster.common.files.paths import (
     default_data_dir,
     holder_of_data,
     how_to_end,
+    remove_empty,
 )
 from cluster.common.files.set_aside import undo_interrupted_recovery
 from cluster.common.files.sizes import file_states
@@ -146,7 +147,7 @@ def remove_data(data_dir: Path, *, only_here: bool = False) -> Removed:
             return _remove(data_dir) if only_here else _remove_everywhere(data_dir)
         finally:
             lock.release()
-            _remove_empty(data_dir)
+            remove_empty(data_dir)
     except OSError as error:
         raise UnfitEnvironmentError(f"{error.filename or data_dir}: {error.strerror}") from None
 
@@ -194,8 +195,3 @@ def _remove(data_dir: Path) -> Removed:
 def _is_node(name: str, last: int) -> bool:
     found = _NODE.fullmatch(name)
     return found is not None and int(found[1]) <= last
-
-
-def _remove_empty(directory: Path) -> None:
-    with contextlib.suppress(OSError):  # it contains files of the user, or is a mount point
-        directory.rmdir()

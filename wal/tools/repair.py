@@ -45,6 +45,7 @@ from wal.group_log import BatchRef, GroupLog
 from wal.log import OpenOptions
 from wal.plain_records import GROUP, TERM
 from wal.recovery import Recovered, recover
+from wal.sealed import replace_sealed
 from wal.segment import (
     LOCK_NAME,
     SEALED_NAME,
@@ -421,15 +422,8 @@ def _noted(fs: ReadFilesystem, directory: str) -> str | None:
 
 def _write_note(fs: Filesystem, directory: str, copy: str) -> None:
     """Write a durable note which says that the directory is not a log, and where the original is."""
-    path, temporary = f"{directory}/{SEALED_NAME}", f"{directory}/{SEALED_NAME}.tmp"
-    if fs.exists(temporary):
-        fs.unlink(temporary)
     name = copy.rpartition("/")[2]
-    with closing(fs.open(temporary, create=True)) as file:
-        file.pwritev([NOTE + name.encode("utf-8", "surrogateescape") + b"\n"], 0)
-        file.sync()
-    fs.rename(temporary, path)
-    fs.sync_dir(directory)
+    replace_sealed(fs, directory, NOTE + name.encode("utf-8", "surrogateescape") + b"\n")
 
 
 def _rebuild(

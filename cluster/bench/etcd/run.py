@@ -13,10 +13,9 @@ from typing import Final
 from cluster.bench.children import Child
 from cluster.bench.clusters import launched, restart_seconds
 from cluster.bench.engines.worker import key_of
-from cluster.bench.etcd.packets import measure_packets
+from cluster.bench.etcd.overheads import measure_packets, measure_watcher
 from cluster.bench.etcd.proxy import measure_proxy
 from cluster.bench.etcd.puts import CLIENTS
-from cluster.bench.etcd.watcher import measure_watcher
 from cluster.bench.harness import (
     LEAST_S,
     Bench,

@@ -289,11 +289,9 @@ def _holder_file(path: Path) -> Path:
 
 def _same_file(descriptor: int, path: Path) -> bool:
     try:
-        there = path.stat()
+        return os.path.samestat(path.stat(), os.fstat(descriptor))
     except FileNotFoundError:
         return False
-    here = os.fstat(descriptor)
-    return (here.st_dev, here.st_ino) == (there.st_dev, there.st_ino)
 
 
 @dataclass(frozen=True, slots=True)
@@ -439,3 +437,9 @@ def _remove_directory(path: Path) -> None:
     except OSError as error:
         if error.errno not in (errno.ENOENT, errno.ENOTEMPTY, errno.EEXIST):
             raise
+
+
+def remove_empty(directory: Path) -> None:
+    """Remove a directory if it is empty."""
+    with contextlib.suppress(OSError):  # it contains files of the user, or is a mount point
+        directory.rmdir()

@@ -203,7 +203,7 @@ class ClusterFrame:
             return ()
         states = ((part.node, part.group(group)) for part in self.nodes if part.fresh)
         askers = [node for node, state in states if state and state.role != "follower"]
-        nodes, cut = tuple(part.node for part in self.nodes), self._cut_links()
+        nodes, cut = tuple(part.node for part in self.nodes), self.cut_links()
         asked = {node for asker in askers for node in _linked(asker, nodes, cut)}
         limit_ms = self._late_ms_max()
         return tuple(
@@ -321,7 +321,7 @@ class ClusterFrame:
     def _connected(
         self, group: int, reachable: tuple[int, ...], fresh: tuple[int, ...]
     ) -> tuple[int, ...]:
-        if not (cut := self._cut_links()) or self._is_sharded:
+        if not (cut := self.cut_links()) or self._is_sharded:
             return reachable
         leader = self.leader(group)
         led = _linked(leader, reachable, cut)
@@ -332,7 +332,7 @@ class ClusterFrame:
 
     def is_leader_cut_off(self, group: int = 0) -> bool:
         """Tell whether cut links keep the leader from a quorum. It commits nothing, and will step down."""
-        leader, cut = self.leader(group), self._cut_links()
+        leader, cut = self.leader(group), self.cut_links()
         if leader is None or not any(leader in link for link in cut):
             return False
         return self._margin(group, _linked(leader, self.reachable(group), cut)) < 0
@@ -347,7 +347,8 @@ class ClusterFrame:
         is_majority = all(part.needs_majority for part in self.serving().parts)
         return quorum_size(voters) if is_majority else 1
 
-    def _cut_links(self) -> set[tuple[int, int]]:
+    def cut_links(self) -> set[tuple[int, int]]:
+        """Return the links that a fault has cut."""
         return {link for fault in self.faults if fault.sign == "CUT" for link in fault.links}
 
     def reachable(self, group: int = 0) -> tuple[int, ...]:

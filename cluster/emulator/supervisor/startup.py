@@ -22,6 +22,7 @@ from cluster.common.files.paths import (
     check_socket_paths,
     how_to_end,
     make_private,
+    remove_empty,
     remove_run_files,
 )
 from cluster.emulator.spec import SPEC_BYTES_MAX, ClusterSpec, prepare_data_dir
@@ -95,12 +96,6 @@ def check_descriptors(spec: ClusterSpec, nodes: int) -> None:
             f"with {nodes} nodes, each needs {needed} open files, but the hard limit is {limit};"
             " use fewer nodes or groups, or a shell in which `ulimit -n -H` is higher"
         )
-
-
-def remove_empty(directory: Path) -> None:
-    """Remove a directory if it is empty."""
-    with contextlib.suppress(OSError):  # it holds files that are not ours
-        directory.rmdir()
 
 
 def make_data_dir(data_dir: Path) -> None:

@@ -16,7 +16,6 @@ a segment begins with a gap, the START in its file's name is the offset after th
 from __future__ import annotations
 
 import contextlib
-import fcntl
 from collections import defaultdict
 from collections.abc import Sequence
 from itertools import pairwise
@@ -32,10 +31,10 @@ from cluster.client.dlog.errors import LogError
 from cluster.client.dlog.map import decoded
 from cluster.client.dlog.reserved import STATE_SUFFIX
 from cluster.client.types import DefiniteError, prefix_end
+from cluster.common.files.paths import FileLock
 from node.dlog.catalog import LogSpec, without_default_retention
 from node.formats import encode_versioned
 from node.kv.model import Compare, Delete, KeyValue, Put, Step
-from node.system import forks
 
 Kind = Literal["int", "float", "text", "bool"]
 KINDS: Final[tuple[Kind, ...]] = get_args(Kind)
@@ -146,14 +145,7 @@ class View(_ViewKeywords, frozen=True):
 
 def is_archiver_running(directory: Path) -> bool:
     """Tell whether a process holds the `LOCK` of an archive."""
-    try:
-        with forks.opened(directory / LOCK) as descriptor:
-            fcntl.flock(descriptor, fcntl.LOCK_SH | fcntl.LOCK_NB)
-    except FileNotFoundError:
-        return False
-    except BlockingIOError:
-        return True
-    return False
+    return FileLock.is_held(directory / LOCK)
 
 
 def is_archiver_frozen(directory: Path) -> bool:

@@ -28,12 +28,12 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.control import report_start
 from cluster.services.sql.archiver import Archiver
 from cluster.services.sql.catalog import ARCHIVER, DIRECTORY, LOCK, PROBLEMS, Catalog, View
-from cluster.services.sql.segments import sync_directory
 from cluster.services.sql.telemetry import observe
 from cluster.services.sql.views import Runner
 from cluster.services.sql.warehouse import remove_stale_pins
 from node.console import say
 from node.system.orphans import die_with_parent
+from wal.common.system.sync import sync_path
 
 IDLE_S: Final = 0.25
 RETRY_S: Final = 2.0
@@ -115,7 +115,7 @@ def run(cluster: LocalCluster, tell: Callable[[str], object] = say) -> None:
     """Be the archiver of a cluster, for ever. Raises `CommandError` if it has one already."""
     directory = cluster.spec.data_dir / DIRECTORY
     directory.mkdir(exist_ok=True)
-    sync_directory(directory.parent)
+    sync_path(directory.parent)
     with (directory / LOCK).open("a") as lock, Admin(cluster.endpoints()) as admin:
         report_start(cluster.run_dir)  # before the lock, which `archive run` may hold
         for attempt in range(10):  # `is_archiver_running` holds the lock for a moment

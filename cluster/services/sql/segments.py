@@ -105,8 +105,8 @@ def _write(directory: Path, name: str, rows: pa.Table, table: Table, place: File
     if table.search:
         index_path(directory / name).mkdir()
         build_index(rows, index_path(directory / name))
-        sync_directory(index_path(directory / name))  # Tantivy does not sync its last rename
-    sync_directory(directory)
+        sync_path(index_path(directory / name))  # Tantivy does not sync its last rename
+    sync_path(directory)
     return Segment(
         *place[1:],
         name,
@@ -147,11 +147,6 @@ def is_outdated(path: Path, schema: pa.Schema) -> bool:
             return file.schema_arrow != schema or lacks_text(file.read([UNREAD])[UNREAD], schema)
     except pa.ArrowInvalid as error:
         raise LogError(f"{path} is damaged: {error}") from None
-
-
-def sync_directory(directory: Path) -> None:
-    """Make the names in a directory durable."""
-    sync_path(directory)
 
 
 def remove_segments(directory: Path, is_useless: Callable[[FileName, str], bool]) -> None:

@@ -23,9 +23,18 @@ def unit_of(parameter: click.Parameter) -> Unit:
     return _UNITS_BY_METAVAR.get(parameter.metavar or "") or unit_in_name(parameter.opts[-1])
 
 
-def _number(kind: type[int | float], value: Any, parameter: click.Parameter | None) -> Any:
-    if not isinstance(value, str) or parameter is None:
-        return value
+class _WithUnits(click.ParamType[Any]):
+    """Reads the unit. The next base class checks the number."""
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
+        if isinstance(value, str) and param is not None:
+            value = _number(
+                int if isinstance(self, click.types.IntParamType) else float, value, param
+            )
+        return super().convert(value, param, ctx)
+
+
+def _number(kind: type[int | float], value: str, parameter: click.Parameter) -> float:
     unit = unit_of(parameter)
     try:
         if unit.endswith("/s"):
@@ -37,31 +46,9 @@ def _number(kind: type[int | float], value: Any, parameter: click.Parameter | No
         raise click.BadParameter(str(error), param=parameter) from None
 
 
-class _Int(click.types.IntParamType):
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_number(int, value, param), param, ctx)
-
-
-class _Float(click.types.FloatParamType):
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_number(float, value, param), param, ctx)
-
-
-class _IntRange(click.IntRange):
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_number(int, value, param), param, ctx)
-
-
-class _FloatRange(click.FloatRange):
-    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
-        return super().convert(_number(float, value, param), param, ctx)
-
-
 _WITH_UNITS: Final[Mapping[type, type]] = {
-    click.types.IntParamType: _Int,
-    click.types.FloatParamType: _Float,
-    click.IntRange: _IntRange,
-    click.FloatRange: _FloatRange,
+    kind: type(kind.__name__, (_WithUnits, kind), {})
+    for kind in (type(click.INT), type(click.FLOAT), click.IntRange, click.FloatRange)
 }
 
 

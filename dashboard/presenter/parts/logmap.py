@@ -86,7 +86,7 @@ def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
     return {node: f" first index {scaled(start + 1, 7)} " for node, start in starts.items()}
 
 
-def _term_at(state: GroupSnapshot, index: int) -> int | None:
+def term_at(state: GroupSnapshot, index: int) -> int | None:
     """Return the term of an entry; None if the node did not report it."""
     run = bisect_right(state.log[0::2], index) - 1
     return state.log[2 * run + 1] if run >= 0 else None
@@ -156,7 +156,7 @@ def _cells(state: GroupSnapshot, peer: PeerSnapshot | None, scale: _Scale) -> li
         elif index <= state.start:
             found.append(("░", "dim"))
         else:
-            term = _term_at(state, index)
+            term = term_at(state, index)
             sign, style = ("·", "dim") if term is None else (str(term % 10), term_style(term))
             found.append((sign, style if cell <= committed else f"{style} uncommitted"))
     if committed < -1:

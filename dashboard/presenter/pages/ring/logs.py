@@ -10,7 +10,6 @@ A box is always one entry. If not all fit, those stay at which the logs differ, 
 from __future__ import annotations
 
 import re
-from bisect import bisect_right
 from collections.abc import Iterable, Sequence
 from itertools import chain
 from typing import Final, NamedTuple
@@ -18,7 +17,7 @@ from typing import Final, NamedTuple
 from cluster.common.text import widths
 from cluster.emulator.status.symbols import UNKNOWN
 from dashboard.presenter.parts.bars import merged, side_by_side
-from dashboard.presenter.parts.logmap import term_style
+from dashboard.presenter.parts.logmap import term_at, term_style
 from dashboard.presenter.text import Row, Span, clip, count, printable
 from node.status.metrics import GroupSnapshot
 
@@ -40,8 +39,7 @@ class Log(NamedTuple):
 
     def term(self, index: int) -> int | None:
         """Return the term of an entry; None if the node did not report it."""
-        run = bisect_right(self.state.log[0::2], index) - 1
-        return self.state.log[2 * run + 1] if run >= 0 else None
+        return term_at(self.state, index)
 
     def content(self, index: int) -> str:
         """Return what an entry does; empty if the node did not report it."""

@@ -70,7 +70,7 @@ def ring_rows(
 
 def seats_of(frame: ClusterFrame, room: Size) -> Seats | None:
     """Seat the nodes by region and name, but each side of a partition together. If faults leave a cycle of links, along it."""
-    nodes, cut = [part.node for part in listed(frame)], _cut_links(frame)
+    nodes, cut = [part.node for part in listed(frame)], frame.cut_links()
     if frame.emulation and (regions := frame.hardware.by_region(nodes)):
         nodes = [node for own in regions.values() for node in own]
     if len(sides := divided(nodes, cut)) > 1:
@@ -90,7 +90,7 @@ def _divide(
     frame: ClusterFrame, view: View, seats: Seats, size: Size
 ) -> tuple[Sketch, list[tuple[int, ...]], Legend]:
     """Begin the drawing with the sides of a partition, if there is one. Also return them, and the wall's sign."""
-    nodes, cut = tuple(node for node in seats.areas if node != CLIENT), _cut_links(frame)
+    nodes, cut = tuple(node for node in seats.areas if node != CLIENT), frame.cut_links()
     if len(groups := divided(nodes, cut)) == 1:
         return Sketch(size, grounds(frame, nodes, size) if frame.emulation else None), groups, {}
     sides = tuple(_side(frame, view, group, at) for at, group in enumerate(groups))
@@ -218,7 +218,7 @@ def _draw_links(
 ) -> Legend:
     """Draw the links between the processes that exist. The wall stands for those that are cut between sides."""
     signs = {link: f.sign for f in frame.faults if f.action != HOLD for link in f.links}
-    cut, leader = _cut_links(frame), frame.leader(view.group)
+    cut, leader = frame.cut_links(), frame.leader(view.group)
     alive = [part.node for part in listed(frame) if part.process.state.alive]
     if frame.emulation is not None:  # regions change who is a neighbour
         alive = [node for node in seats.areas if node in alive]
@@ -258,17 +258,13 @@ def _draw_links(
     return legend
 
 
-def _cut_links(frame: ClusterFrame) -> set[tuple[int, int]]:
-    return {link for fault in frame.faults if fault.sign == "CUT" for link in fault.links}
-
-
 def _draw_flights(
     sketch: Sketch, seats: Seats, frame: ClusterFrame, flights: Iterable[Flight], *, is_sample: bool
 ) -> None:
     numbers = {frame.names(part.node): part.node for part in frame.nodes}
     # A sample can be older than a fault, and must not seem to pass it. Retries would hide its shape.
     dead = {part.node for part in frame.nodes if not part.fresh}
-    cut = _cut_links(frame)
+    cut = frame.cut_links()
     closed = cut | {link for link in seats.paths if dead.intersection(link)}
 
     def seat(name: str) -> int:

@@ -160,11 +160,11 @@ def offsets_of(admin):
 def archive_all(cluster, admin):
     from cluster.services.sql.archiver import Archiver
     from cluster.services.sql.catalog import DIRECTORY
-    from cluster.services.sql.segments import sync_directory
+    from wal.common.system.sync import sync_path
 
     directory = cluster.spec.data_dir / DIRECTORY
     directory.mkdir(exist_ok=True)
-    sync_directory(directory.parent)
+    sync_path(directory.parent)
     archiver = Archiver(admin, directory)
     for log, table in archiver.tables():
         while archiver.step(log, table):
