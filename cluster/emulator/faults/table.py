@@ -195,7 +195,7 @@ def _disk(
         counts="power cuts" if ends else counts,
         ends_node=ends,
         cuts_power=ends,
-        is_outage=fault == "powercut",
+        is_outage=ends,
         simulation=sim,
     )
 

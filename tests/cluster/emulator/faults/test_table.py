@@ -3,7 +3,7 @@ from unittest.mock import Mock
 import pytest
 
 from cluster.emulator.faults.result import ActionResult
-from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, OUTAGES, POWER_CUTS
 from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.cli.inject.faults import client, clock, disk, file, net
 from dashboard.cli.inject.nodes import node
@@ -60,3 +60,8 @@ def test_disk_at_takes_the_selector_first_or_last(words, monkeypatch):
 def test_a_result_is_one_json_document():
     result = ActionResult("kill", "random", (2,), {"n2": "killed"}, ("random picked n2",))
     assert result.encode()["schema"] == "raftdeck.action/1"
+
+
+def test_every_power_cut_is_an_outage():
+    assert "disk-torn" in POWER_CUTS
+    assert POWER_CUTS <= OUTAGES
