@@ -63,13 +63,18 @@ def wait_or_kill(process: subprocess.Popen[bytes], timeout_s: float) -> None:
 
 def run_python(*words: str) -> str:
     """Run `python -P WORDS` to its end, and return its output. Raises `ChildError`."""
-    done = subprocess.run(
+    with subprocess.Popen(
         [sys.executable, "-P", *words], env=module_environment(), stdin=subprocess.DEVNULL,
-        capture_output=True, text=True, check=False,
-    )  # fmt: skip
-    if done.returncode:
-        raise ChildError(f"python {' '.join(words)}: exit {done.returncode}: {done.stderr.strip()}")
-    return done.stdout
+        stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True,
+    ) as child:  # fmt: skip
+        try:
+            output, errors = child.communicate()
+        finally:  # after SIGKILL alone, an interrupted `up --detach` would leave its cluster
+            child.terminate()
+            wait_or_kill(child, 90)
+    if child.returncode:
+        raise ChildError(f"python {' '.join(words)}: exit {child.returncode}: {errors.strip()}")
+    return output
 
 
 class Child(Closing):
