@@ -12,7 +12,7 @@ import mmap
 import os
 from collections.abc import Iterable
 from pathlib import Path
-from typing import Final, Literal
+from typing import Final, Literal, NamedTuple
 
 import msgspec
 
@@ -25,6 +25,8 @@ RANGES_MAX: Final = 16
 KEY_BYTES_MAX: Final = 200
 OK: Final = "ok"
 LOST: Final = "reply lost"
+HELD: Final = "held, then no reply"
+"""A later outcome replaces it."""
 RESET: Final = "connection reset"
 _FILE: Final = "requests"
 
@@ -63,12 +65,15 @@ class Request(msgspec.Struct, omit_defaults=True):
         return f"{self.method} {printable(self.ranges[0][0])}" if self.ranges else self.method
 
 
-class _End(msgspec.Struct, array_like=True):
+class _End(NamedTuple):
     node: int
     began_s: float
     ended_s: float
     outcome: str
     fault: int
+
+
+_LINES: Final = msgspec.json.Decoder(Request | _End)
 
 
 def _open_limit(run_dir: Path) -> memoryview:
@@ -143,12 +148,11 @@ class RequestRecord:
     def read(self) -> list[Request]:
         """Return the requests so far, in the order of their arrival."""
         self._note_cut()
-        decoder = msgspec.json.Decoder(Request | _End)
         found: dict[tuple[int, float], Request] = {}
         with contextlib.suppress(FileNotFoundError), self._path.open("rb") as lines:
             for line in lines:
                 with contextlib.suppress(msgspec.DecodeError):  # it is being written
-                    one = decoder.decode(line)
+                    one = _LINES.decode(line)
                     if isinstance(one, Request):
                         found[one.node, one.began_s] = one
                         one.began_s = self._at(one.began_s)

@@ -39,7 +39,7 @@ KIND: Final = NodeKind(
             " loss duplicate replay reorder corrupt hold release deliver drop copy step",
         clock="jump drift strobe",
         file="wipe rollback swap truncate hole misdirect flip snapshot",
-        client="cut reset hang delay bandwidth fail fail-after lose-reply end-watch compact expire-lease"
+        client="cut reset hang delay bandwidth fail fail-after lose-reply before end-watch compact expire-lease"
                " expire-token rebalance move-leader expire-transaction",
     ),
     knobs=OF_HARDWARE | frozenset({

@@ -93,8 +93,9 @@ class ActiveFault:
             yield
 
     def option(self, name: str) -> int:
-        """Return a number that was given, or the verb's default, or 0."""
-        return int(self.given.get(name, self.verb.options.get(name) or 0))
+        """Return a number that was given or is implied, or the verb's default, or 0."""
+        given = {**self.verb.implied(self.given), **self.given}
+        return int(given.get(name, self.verb.options.get(name) or 0))
 
     def struck(self, times: int = 1) -> None:
         """Count a strike."""

@@ -21,6 +21,8 @@ from wal.common.quantities import Unit, read_quantity, read_whole
 _MESSAGES: Final = tuple(kind.__name__ for kind in MESSAGE_TYPES.values())
 DIRECTIONS: Final = "requests", "replies"
 """The bytes that a client sends, and those that it receives."""
+EVENTS: Final = "kill", "isolate", "expire-lease", "expire-token", "compact", "rebalance", "expire-transaction"  # fmt: skip
+"""The verbs that `client before` can run."""
 _GUEST_TYPE: Final = re.compile(r"type:\S{1,64}")
 
 Options = Mapping[str, int | str]
@@ -121,6 +123,9 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "effect": Option("ACTION", "WORD", "What happens at that point.", words=(*WORDS["effect"], "powercut")),
     "restart": Option("--restart", "FLAG", "Kill and restart the node first, so that the fault also covers its recovery."),
     "requests": Option("KIND", "WORDS", "The kinds of requests, separated by commas.", words=sum(REQUESTS.values(), ())),
+    "event": Option("EVENT", "WORD", "What happens while the request waits.", words=EVENTS),
+    "nth": Option("--nth", "N", "Begin with this request among those that fit, and wait up to an hour for it. [1]", (1, 1_000_000)),
+    "reset_ms": Option("--reset", "TIME", "Reset the connection so long after the reply was lost. [never]", (0, NUMBERS["for_ms"][1])),
     "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: one that fits the request]", words=sum(ERRORS.values(), ())),
     "api": Option("--api", "WORD", "Only the endpoints of this API. [all]", words=tuple(REQUESTS)),
     "only": Option("--only", "WORD", "Only this direction of the connections. With it, cut resets a connection when bytes come in that direction. [both]", words=DIRECTIONS),

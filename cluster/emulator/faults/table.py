@@ -15,10 +15,13 @@ from cluster.common.text.suggestions import as_choice
 from cluster.emulator.faults.apis import api_of, check_error, check_subjects
 from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.status.states import ProcessState
-from node.faults.fields import DELAY_MS, FIELDS, FOR_MS
+from node.faults.fields import DELAY_MS, FIELDS, FOR_MS, FOR_MS_MAX
 
 Group = Literal["node", "disk", "net", "clock", "file", "client"]
 """The first word of a verb on the command line."""
+
+DOWN_MS: Final = 100
+"""A node that `client before` kills starts again after this time. The failover takes as long as ever."""
 
 _RUNNING: Final = frozenset({ProcessState.RUNNING})
 _ALIVE: Final = frozenset({ProcessState.RUNNING, ProcessState.FROZEN})
@@ -124,7 +127,8 @@ class Action:
     def implied(self, given: Options) -> Options:
         """Return what follows from missing options: a fault of requests without any limit hits one request."""
         is_single = "requests" in given and not given.keys() & {"times", "odds", "for_ms"}
-        return {"times": 1} if is_single else {}
+        found = {"times": 1} if is_single and "times" in self.options else {}
+        return found | ({"for_ms": FOR_MS_MAX} if "nth" in given and is_single else {})
 
     def line(self, selector: str, given: Options) -> str:
         """Return the command that a person would type, without `raftdeck`."""
@@ -566,9 +570,10 @@ _CLIENTS: Final = (
     _client("delay all --by 80ms", "Delay the bytes between clients and nodes.", "connections delayed", for_ms=FOR_MS, delay_ms=50, api=None, only=None),
     _client("bandwidth all --rate 100000", "Limit the bytes per second of each connection and direction.", "connections limited", for_ms=FOR_MS, rate=125_000, api=None, only=None),
     # Requests.
-    _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
-    _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
-    _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None),
+    _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
+    _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
+    _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None, reset_ms=None),
+    _client("before all Txn expire-lease --nth 2", "Hold one request, inject another fault, and let the request go on. kill and isolate hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     # Faults of one API. The supervisor applies them, or a gateway finds the verb in `PortFaults.verbs`.
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),
     replace(_client("compact all", "Compact the revisions that etcd's watches need next. With --for, they first get no events for that time.", "watches compacted", "etcd", for_ms=None), duration="delay"),

@@ -831,6 +831,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             seconds: Time = ...,
             key: str | bytes = ...,
             topic: str | bytes = ...,
+            nth: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
             """Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them."""
@@ -846,6 +847,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             seconds: Time = ...,
             key: str | bytes = ...,
             topic: str | bytes = ...,
+            nth: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
             """Apply requests, and then answer them with an error."""
@@ -860,9 +862,33 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             seconds: Time = ...,
             key: str | bytes = ...,
             topic: str | bytes = ...,
+            nth: int | str = ...,
+            reset: Time = ...,
             seed: int | None = None,
         ) -> ActionResult:
             """Apply requests, and never answer them."""
+
+        def before(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            event: Literal[
+                "kill",
+                "isolate",
+                "expire-lease",
+                "expire-token",
+                "compact",
+                "rebalance",
+                "expire-transaction",
+            ],
+            *,
+            seconds: Time = ...,
+            key: str | bytes = ...,
+            topic: str | bytes = ...,
+            nth: int | str = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Hold one request, inject another fault, and let the request go on. kill and isolate hit the node that has the request; with etcd, it first becomes the leader."""
 
         def end_watch(
             self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None

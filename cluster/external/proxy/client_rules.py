@@ -1,7 +1,7 @@
 """A fault between clients and gateways, as the supervisor sends it to the gateways, and the count of its strikes.
 
 Theory of operation. Each gateway is a process, but "the next request" means one request on all gateways together. So
-a fault has one *tally*: a file to which a gateway appends a byte for each strike. The kernel orders the appends,
+a fault has one *tally*: a file to which a gateway appends its node's number for each strike. The kernel orders the appends,
 and the offset tells the gateway whether its strike is still within the limit. Nobody holds a lock, so a frozen
 gateway delays no other. The size of the file is the proof of the fault, even after the gateway was killed.
 """
@@ -37,6 +37,10 @@ class ClientRule:
     odds: int = 100
     times: int = 0
     """Strikes at most, on all gateways together; 0: no limit."""
+    nth: int = 1
+    """It begins with this request among those that fit, on all gateways together."""
+    reset_ms: int | None = None
+    """So long after a lost reply, the connection is reset; None: never."""
     delay_ms: int = 0
     rate: int = 0
     """Bytes per second, for each connection and direction."""
@@ -69,23 +73,28 @@ def read_client_rules(run_dir: Path) -> list[ClientRule]:
 class Tally:
     """The strikes of one fault. The supervisor creates and removes it, and the gateways add to it."""
 
-    def __init__(self, run_dir: Path, fault: int, limit: int = 0) -> None:
+    def __init__(self, run_dir: Path, fault: int, limit: int = 0, suffix: str = "tally") -> None:
         """A `limit` of 0 is none."""
-        self._path = run_dir / f"fault-{fault}.tally"
+        self._path = run_dir / f"fault-{fault}.{suffix}"
         self._limit = limit
+
+    @classmethod
+    def of_skipped(cls, run_dir: Path, rule: ClientRule) -> Tally:
+        """Return the count of the requests before the rule's `nth`."""
+        return cls(run_dir, rule.fault, rule.nth - 1, "skipped")
 
     def create(self) -> None:
         """Begin at 0. Raises OSError."""
         self._path.write_bytes(b"")
 
-    def add(self) -> bool:
+    def add(self, node: int = 0) -> bool:
         """Count a strike. Return False if it must not happen: the limit is reached, or the fault is over.
 
         A strike that cannot be counted must not happen either, such as under `node descriptors`.
         """
         try:
             with os.fdopen(os.open(self._path, os.O_WRONLY | os.O_APPEND), "wb", 0) as file:
-                file.write(b".")
+                file.write(bytes([node]))
                 return not self._limit or file.tell() <= self._limit
         except OSError:
             return False
@@ -94,6 +103,10 @@ class Tally:
         """Return the strikes so far. Raises OSError."""
         size = self._path.stat().st_size
         return min(size, self._limit or size)
+
+    def first_node(self) -> int:
+        """Return the node of the first strike. Raises OSError."""
+        return self._path.read_bytes()[0]
 
     def is_used_up(self) -> bool:
         """Tell whether the limit is reached. Raises OSError."""

@@ -6,6 +6,7 @@ what it can do to its streams into `verbs`. The supervisor begins and ends every
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -30,6 +31,7 @@ class PortFaults:
         self.first_client = FirstClient(run_dir)
         self._run_dir, self._node, self._api = run_dir, node, api
         self._draws: dict[int, Stream] = {}
+        self._changed = asyncio.Event()
 
     def replace(self, rules: Iterable[ClientRule]) -> None:
         """Take the rules of the whole cluster instead of the earlier ones."""
@@ -46,6 +48,8 @@ class PortFaults:
                 self.verbs[rule.effect](rule)
         for listener in self.listeners:
             listener()
+        self._changed.set()
+        self._changed.clear()
 
     def standing(self, effect: str) -> list[ClientRule]:
         """Return the rules with this effect."""
@@ -53,7 +57,7 @@ class PortFaults:
 
     def strike(self, rule: ClientRule) -> bool:
         """Count a strike. Return False if it must not happen, because the fault is used up or over."""
-        return Tally(self._run_dir, rule.fault, rule.times).add()
+        return Tally(self._run_dir, rule.fault, rule.times).add(self._node)
 
     def request(
         self,
@@ -64,15 +68,23 @@ class PortFaults:
     ) -> ClientRule | None:
         """Return the fault that hits this request. The oldest wins. `concerns` compares its key or topic.
 
-        A "fail" is counted. For the others, the caller calls `strike` when it has a successful reply.
+        "fail" and "before" are counted. For the others, the caller calls `strike` when it has a successful reply.
         """
         for rule in self.rules:
-            fails = rule.effect == "fail"
-            fits = kind in rule.requests and (has_reply or fails) and concerns(rule)
-            is_drawn = fits and self._draws[rule.fault].below(100) < rule.odds
-            if is_drawn and not self._is_spent(rule) and (not fails or self.strike(rule)):
+            is_early = rule.effect in ("fail", "before")
+            if kind not in rule.requests or not concerns(rule):
+                continue
+            if rule.nth > 1 and Tally.of_skipped(self._run_dir, rule).add():
+                continue
+            is_drawn = (has_reply or is_early) and self._draws[rule.fault].below(100) < rule.odds
+            if is_drawn and not self._is_spent(rule) and (not is_early or self.strike(rule)):
                 return rule
         return None
+
+    async def hold(self, rule: ClientRule) -> None:
+        """Keep a request waiting until its fault is over, if that is a "before"."""
+        while rule.effect == "before" and rule in self.rules:
+            await self._changed.wait()
 
     def _is_spent(self, rule: ClientRule) -> bool:
         try:

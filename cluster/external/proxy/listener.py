@@ -148,9 +148,20 @@ class Listener:
         for connection in list(self.connections):
             self.steer(connection)
 
+    def reset_caller(self, port: int) -> None:
+        """Break the connection that comes from this port."""
+        for connection in [x for x in self.connections if caller_of(x) == port]:
+            reset(connection)
+
     def _reset(self, rule: ClientRule) -> None:
         for connection in list(self.connections):
             connection.interrupt([rule])
+
+
+def caller_of(connection: asyncio.BaseTransport | asyncio.StreamWriter | None) -> int:
+    """Return the client's port, which identifies a connection; 0 if the connection is gone."""
+    address = connection and connection.get_extra_info("peername")
+    return int(address[1]) if address else 0
 
 
 def has_hung_up(connection: asyncio.BaseTransport | asyncio.StreamWriter) -> bool:

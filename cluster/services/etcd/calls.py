@@ -24,6 +24,7 @@ from cluster.services.etcd import limits
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CODES, CallError
 from cluster.services.etcd.protos import HEALTH
+from cluster.services.etcd.splice import caller_named
 from node.kv.model import RefusedError, Why
 from node.wire.client import Status
 
@@ -63,6 +64,8 @@ class Call:
     requires_leader: bool = False
     """Whether the client has sent the metadata `hasleader: true`."""
     metadata: Sequence[tuple[str, str]] = ()
+    origin: Callable[[], tuple[int, float]] = lambda: (0, 0)
+    """Returns the client's port, and the seconds until its deadline or else 0."""
 
 
 Answer = Callable[[Call], Awaitable[Any]]
@@ -126,9 +129,13 @@ class Calls:
         async def serve(request: Any, context: Any) -> Any:
             metadata = context.invocation_metadata()
             requires_leader = ("hasleader", "true") in metadata
+
+            def origin() -> tuple[int, float]:
+                return caller_named(context.peer()), context.time_remaining() or 0
+
             try:
                 return await self.run(
-                    Call(method, request, context.write, requires_leader, metadata)
+                    Call(method, request, context.write, requires_leader, metadata, origin)
                 )
             except CallError as error:
                 code, details = error.code, error.details

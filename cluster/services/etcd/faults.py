@@ -1,4 +1,4 @@
-"""The faults of etcd's requests and watches, for gRPC and the JSON gateway alike.
+"""The faults and the record of etcd's requests and watches, for gRPC and the JSON gateway alike.
 
 On a stream, each renewal and each new watch is a request. TCP loses no single message, so a stream that has
 lost a reply stays silent. `lose-reply` and `fail-after` strike only when the reply exists, so their proof counts no
@@ -11,7 +11,7 @@ import asyncio
 import copy
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Iterator
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, Final
 
@@ -20,13 +20,15 @@ from google.protobuf.message import Message
 from grpc import StatusCode
 
 from cluster.client.store import with_prefix
-from cluster.emulator.faults.apis import ETCD_ERRORS, IN_THE_REPLY
+from cluster.common.files.requests import HELD, LOST, OK, RESET, Access, RequestWriter
+from cluster.emulator.faults.apis import ETCD_ERRORS, IN_THE_REPLY, WITH_SUBJECT
 from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.faults import PortFaults
+from cluster.external.proxy.listener import Listener
 from cluster.services.etcd.calls import Answer, Call, Calls
 from cluster.services.etcd.loopback import OWN_WATCH_ID
 from cluster.services.etcd.member import Member
-from cluster.services.etcd.messages import CallError
+from cluster.services.etcd.messages import CallError, is_read_only, is_serializable
 from cluster.services.etcd.protos import ELECTION, HEALTH, LOCK
 from cluster.services.etcd.watches import EMPTY_WATCH, Watches
 from node.kv.model import upper_bound
@@ -38,18 +40,27 @@ _SUBSTITUTES: Final = {
     "LeaseTimeToLive": pb.LeaseTimeToLiveRequest(ID=0),
 }
 """For an error `IN_THE_REPLY`, the service gets this request, which has no effect and keeps the replies in order."""
+_WRITES: Final = (
+    "Put", "DeleteRange", "Txn", "Compact", "LeaseGrant", "LeaseRevoke", "Lock", "Unlock", "Campaign", "Proclaim",
+    "Resign", "Auth", "User", "Role",
+)  # fmt: skip
+_READS: Final = ("Get", "List", "Status")
+"""How the names of the methods that write begin, and how they do not end."""
 _WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
 """These services give every error of etcd as UNKNOWN."""
 
 
-def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Member) -> None:
-    """Let the faults of a gateway hit its calls and its watches."""
+def apply_faults(
+    listener: Listener, record: RequestWriter, calls: Calls, watches: Watches, member: Member
+) -> None:
+    """Let the faults of a gateway hit its calls and its watches, and record the calls."""
+    faults = listener.faults
 
     def around(call: Call, answer: Answer) -> Awaitable[Any]:
         is_health = call.method.service == HEALTH.full_name  # it has a method Watch, too
-        if is_health or not (faults.rules or call.method.takes_stream):
+        if is_health or not (faults.rules or call.method.takes_stream or record.is_on):
             return answer(call)
-        return _FaultyCall(faults, call, watches).run(answer)
+        return _FaultyCall(listener, record, call, watches).run(answer)
 
     calls.around = around
     of_watches = _WatchFaults(faults, watches, member)
@@ -57,41 +68,73 @@ def apply_faults(faults: PortFaults, calls: Calls, watches: Watches, member: Mem
     faults.listeners.append(of_watches.release)
 
 
+@dataclass(slots=True)
+class _Owed:
+    """A request that awaits its reply."""
+
+    request: Any
+    began_s: float
+    """For `RequestWriter.end`."""
+    rule: ClientRule | None = None
+    """The fault that has chosen it."""
+    fault: int = 0
+    """The number of that fault, once it has struck."""
+
+
 class _FaultyCall:
-    def __init__(self, faults: PortFaults, call: Call, watches: Watches) -> None:
-        self._faults, self._call, self._watches = faults, call, watches
+    def __init__(
+        self, listener: Listener, record: RequestWriter, call: Call, watches: Watches
+    ) -> None:
+        self._listener, self._faults, self._record = listener, listener.faults, record
+        self._call, self._watches = call, watches
         self._kind = call.method.name
         self._is_silent = False
-        self._owed: deque[tuple[Any, ClientRule | None]] = deque()
-        """The requests that await their replies, each with the fault that has chosen it."""
+        self._owed: deque[_Owed] = deque()
+        self._reset: asyncio.TimerHandle | None = None
 
     async def run(self, answer: Answer) -> Any:
-        call = replace(self._call, send=self._send)
-        request = self._requests() if call.method.takes_stream else self._ask(call.request)
+        call, outcome = replace(self._call, send=self._send), "cancelled"
         try:
-            response = await answer(replace(call, request=request))
-            if response is not None:
-                self._hit(response)
-            if not self._is_silent:
-                return response
-        except CallError:
-            if not self._is_silent:
-                raise
-        return await asyncio.Future()  # cancelled when the client gives up
+            try:
+                is_stream = call.method.takes_stream
+                request = self._requests() if is_stream else await self._ask(call.request)
+                response = await answer(replace(call, request=request))
+                if response is not None:
+                    self._hit(response)
+                if not self._is_silent:
+                    return response
+            except CallError as error:
+                if not self._is_silent:
+                    outcome = error.details
+                    raise
+            return await asyncio.Future()  # cancelled when the client gives up
+        finally:
+            if self._reset is not None:
+                self._reset.cancel()
+            for owed in self._owed:
+                self._record.end(owed.began_s, outcome, owed.fault)
 
     async def _requests(self) -> AsyncIterator[Any]:
         async for request in self._call.request:
             is_request = self._kind != "Watch" or request.HasField("create_request")
-            yield self._ask(request) if is_request else request
+            yield await self._ask(request) if is_request else request
 
-    def _ask(self, request: Any) -> Any:
+    async def _ask(self, request: Any) -> Any:
         """Return the request that the service shall get. Raises `CallError`."""
+        began_s = self._begin(request) if self._record.is_on else 0
         if self._is_silent:
             return request
+        self._owed.append(owed := _Owed(request, began_s))
         rule = self._faults.request(self._kind, concerns=partial(_concerns, request))
-        self._owed.append((request, rule))
-        if rule is None or rule.effect != "fail":
+        if rule is None or rule.effect not in ("fail", "before"):
+            owed.rule = rule
             return request
+        owed.fault = rule.fault
+        if rule.effect == "before":
+            self._record.end(began_s, HELD, rule.fault)
+            await self._faults.hold(rule)
+            return request
+        owed.rule = rule
         if rule.error not in IN_THE_REPLY.get(self._kind, ()):
             raise self._error(rule)
         if rule.error != "ErrCompacted":
@@ -99,8 +142,14 @@ class _FaultyCall:
         # Such a watch is created first. Until it is cancelled, it must get no event.
         quiet = copy.deepcopy(request)
         quiet.create_request.start_revision = 1 << 62
-        self._owed[-1] = quiet.create_request, rule
+        owed.request = quiet.create_request
         return quiet
+
+    def _begin(self, request: Any) -> float:
+        caller, deadline_s = self._call.origin()
+        ranges = _ranges(request) if self._kind in WITH_SUBJECT["key"] else ()
+        access = _access(self._kind, request)
+        return self._record.begin(caller, self._kind, ranges, access, round(deadline_s, 1))
 
     async def _send(self, response: Any) -> None:
         if self._kind != "Watch" or response.created:
@@ -110,15 +159,23 @@ class _FaultyCall:
 
     def _hit(self, reply: Any) -> None:
         """Apply the fault that has chosen the request of this reply. Raises `CallError`."""
-        request, rule = self._owed.popleft() if self._owed else (None, None)
-        if rule is None or self._is_silent:
+        if not self._owed or self._is_silent:
             return
-        if rule.effect == "fail":
-            self._put_error(rule, request, reply)
-        elif self._faults.strike(rule):
+        owed, rule = self._owed[0], self._owed[0].rule
+        outcome = OK if getattr(reply, "succeeded", True) else f"{OK}, its comparison is false"
+        if rule is not None and rule.effect == "fail":
+            self._put_error(rule, owed.request, reply)
+            outcome = ETCD_ERRORS[rule.error][1]
+        elif rule is not None and self._faults.strike(rule):
+            owed.fault = rule.fault
             if rule.effect == "fail-after":
                 raise self._error(rule)
-            self._is_silent = True
+            self._is_silent, outcome = True, RESET if rule.reset_ms == 0 else LOST
+            if rule.reset_ms is not None:
+                self._reset = asyncio.get_running_loop().call_later(
+                    rule.reset_ms / 1000, self._listener.reset_caller, self._call.origin()[0]
+                )
+        self._record.end(self._owed.popleft().began_s, outcome, owed.fault)
 
     def _put_error(self, rule: ClientRule, request: Any, reply: Any) -> None:
         """Turn the reply to a substitute into the reply with the rule's error."""
@@ -136,6 +193,16 @@ class _FaultyCall:
         if self._call.method.service in _WITHOUT_CODES and status != rule.error:
             status = "UNKNOWN"
         return CallError(StatusCode[status], text, prefix="")
+
+
+def _access(kind: str, request: Any) -> Access:
+    if kind == "Range":
+        return "local" if request.serializable else "read"
+    if kind == "Txn" and is_read_only(request):
+        return "local" if is_serializable(request) else "read"
+    if kind in ("Leader", "LeaseKeepAlive", "LeaseTimeToLive"):
+        return "read"
+    return "write" if kind.startswith(_WRITES) and not kind.endswith(_READS) else "local"
 
 
 def _concerns(request: Any, rule: ClientRule) -> bool:

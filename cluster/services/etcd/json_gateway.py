@@ -18,6 +18,7 @@ from aiohttp import web
 from google.protobuf import json_format
 from grpc import StatusCode
 
+from cluster.external.proxy.listener import caller_of
 from cluster.services.etcd.calls import Call, Calls, Method
 from cluster.services.etcd.json_requests import DECODER, message_of
 from cluster.services.etcd.messages import CallError
@@ -108,7 +109,8 @@ class _Exchange:
             self._stream = web.StreamResponse(headers=_JSON)
         headers = self._request.headers
         metadata = [(key, headers[name]) for name, key in _METADATA.items() if name in headers]
-        call = Call(self._method, sent, self._write, requires_leader, metadata)
+        origin = caller_of(self._request.transport), timeout_s or 0
+        call = Call(self._method, sent, self._write, requires_leader, metadata, lambda: origin)
         try:
             async with asyncio.timeout(timeout_s):
                 response = await calls.run(call)

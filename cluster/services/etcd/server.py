@@ -10,6 +10,7 @@ from urllib.parse import quote
 
 import grpc
 
+from cluster.common.files.requests import RequestWriter
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.external.proxy.faults import PortFaults
@@ -60,7 +61,6 @@ class EtcdServer:
         contests = Contests(Loopback(self._services, member, calls.guard))
         calls.add(LOCK, contests)
         calls.add(ELECTION, contests)
-        apply_faults(faults, calls, self._services.watches, member)
         site = Site(calls, own, member.node, run_dir)
         self._grpc_path = str(run_dir / f"n{member.node}.grpc")  # gRPC replaces a stale socket
         self._grpc: Any = None
@@ -71,6 +71,8 @@ class EtcdServer:
             Guard(run_dir, spec.open_to),
             lambda: Switch(self._grpc_path, site.protocol, self._ready),
         )
+        record = RequestWriter(run_dir, member.node)
+        apply_faults(self._listener, record, calls, self._services.watches, member)
         self._watching = asyncio.create_task(self._services.watches.run())
 
     def see(self, frame: ClusterFrame) -> None:

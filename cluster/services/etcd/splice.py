@@ -3,13 +3,26 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import os
+import socket
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final
+
+from cluster.external.proxy.listener import caller_of
 
 PREFACE: Final = b"PRI * HTTP/2.0"
 """How every connection of HTTP/2 begins (RFC 9113 §3.4)."""
 EARLY_BYTES_MAX: Final = 64 << 10
 """A server that is not ready reads so much of each connection, so that it notices a client that gives up."""
+
+
+def caller_named(peer: str) -> int:
+    """Return the client's port for what gRPC calls the peer of a call; 0 if the call has passed no splice."""
+    with contextlib.suppress(ValueError):
+        return int(peer.rpartition(".")[2], 16)
+    return 0
 
 
 class Switch(asyncio.Protocol):
@@ -106,9 +119,19 @@ class _Front(_Copier):
             self._connecting.cancel()
 
     async def _connect(self) -> None:
+        loop = asyncio.get_running_loop()
+        name = Path(self._grpc_path).with_suffix(f".{caller_of(self._transport):04x}")
         try:
-            self._other, _ = await asyncio.get_running_loop().create_unix_connection(
-                lambda: _Copier(self._transport), self._grpc_path
+            with contextlib.ExitStack() as opening:
+                link = opening.enter_context(socket.socket(socket.AF_UNIX))
+                link.setblocking(False)
+                name.unlink(missing_ok=True)
+                link.bind(os.fspath(name))  # for `caller_named`
+                name.unlink()
+                await loop.sock_connect(link, self._grpc_path)
+                opening.pop_all()
+            self._other, _ = await loop.create_unix_connection(
+                lambda: _Copier(self._transport), sock=link
             )
         except OSError:  # no file descriptor is left; the client connects again
             self._transport.abort()

@@ -22,7 +22,7 @@ from __future__ import annotations
 import struct
 import sys
 from collections.abc import Callable
-from typing import Any, NamedTuple
+from typing import Any, Final, NamedTuple
 
 from kafka import errors
 from kafka.protocol import admin as a
@@ -31,6 +31,7 @@ from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
 
 from cluster.client.dlog.admin import Admin
+from cluster.common.files.requests import Access
 from cluster.emulator.spec import ClusterSpec
 from cluster.services.kafka.audit import check_answer
 from cluster.services.kafka.backlog import Backlogs
@@ -48,6 +49,21 @@ from cluster.services.kafka.records import NEWEST_VERSION
 from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.transactions import Transactions
 from cluster.services.kafka.wire import Fields, framed
+
+_WRITES: Final = (
+    "Produce", "OffsetCommit", "TxnOffsetCommit", "EndTxn", "CreateTopics", "DeleteTopics", "CreatePartitions",
+    "DeleteRecords", "DeleteGroups", "OffsetDelete", "AlterConfigs", "IncrementalAlterConfigs",
+)  # fmt: skip
+"""The requests that change what a program has stored."""
+
+
+class Description(NamedTuple):
+    """A request. The kind is empty if it is not supported."""
+
+    kind: str = ""
+    topics: tuple[str, ...] = ()
+    access: Access = "read"
+    has_reply: bool = True
 
 
 class _Api(NamedTuple):
@@ -159,20 +175,17 @@ class Connection:
         )
         return {"api_keys": list(listed)}
 
-    def kind(self, frame: bytes) -> tuple[str, bool]:
-        """Return the name of a request (empty if it is not supported), and whether the client wants a response."""
+    def describe(self, frame: bytes) -> Description:
+        """Return what faults and the record need to know about a request. It may block."""
         key, version = struct.unpack_from(">hh", frame)
         api = self._apis.get(key)
         if api is None or not api.oldest <= version <= api.newest:
-            return "", True
+            return Description()
         request = api.request.decode(frame, version=version, header=True)
-        return kind_of(api.request), bool(request.expect_response())
-
-    def topics(self, frame: bytes) -> set[str]:
-        """Return the topics that a supported request names. It may block."""
-        key, version = struct.unpack_from(">hh", frame)
-        request = self._apis[key].request.decode(frame, version=version, header=True)
-        return set(topics_in(request, self._topics))
+        kind, topics = kind_of(api.request), tuple(topics_in(request, self._topics))
+        access: Access = "write" if getattr(request, "acks", -1) == -1 else "early write"
+        has_reply = bool(request.expect_response())
+        return Description(kind, topics, access if kind in _WRITES else "read", has_reply)
 
     def answer(self, frame: bytes, error_code: int = 0) -> tuple[Fields, bytes]:
         """Return the response, and its frame (empty if the client wants none). Raises for a malformed request.

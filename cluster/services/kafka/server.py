@@ -16,7 +16,7 @@ import traceback
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import lru_cache, partial
-from typing import Any, Final
+from typing import Any, Final, cast
 
 from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
@@ -25,10 +25,12 @@ from cluster.client.api import set_timeout
 from cluster.client.connections import hardware_margin_s
 from cluster.client.dlog.admin import Admin
 from cluster.common.files.early_acks import EarlyAcks
+from cluster.common.files.requests import HELD, LOST, OK, RESET, RequestWriter
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.emulator.status.frames import ClusterFrame
+from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.guard import Guard
-from cluster.external.proxy.listener import Listener, has_hung_up
+from cluster.external.proxy.listener import Listener, caller_of, has_hung_up, reset
 from cluster.services.common.activity import Activity
 from cluster.services.common.gateway_process import GatewayProcess
 from cluster.services.kafka.audit import check_answer, codes_in
@@ -54,6 +56,7 @@ _PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
 _SMALL_TALK: Final = tuple(
     struct.pack(">h", x.API_KEY) for x in (m.ApiVersionsRequest, m.MetadataRequest)
 )
+_ERROR_NAMES: Final = {code: name for name, code in KAFKA_ERRORS.items()}
 _say_once: Final = lru_cache(64)(say)
 """A client may repeat its mistake twenty times a second."""
 
@@ -71,6 +74,11 @@ class _Reader(asyncio.StreamReader):
         data = await super().readexactly(n)
         self.unread -= n
         return data
+
+
+def _outcome(fields: Fields) -> str:
+    code = next(codes_in(fields), 0)
+    return _ERROR_NAMES.get(code, f"error {code}") if code else OK
 
 
 def _is_quiet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
@@ -141,6 +149,7 @@ class KafkaServer:
         self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
         self._connections = 0
         self._activity = Activity(port.run_dir, port.node)
+        self._record = RequestWriter(port.run_dir, port.node)
         self._listener = Listener(
             port.faults,
             Guard(port.run_dir, port.spec.open_to),
@@ -163,6 +172,27 @@ class KafkaServer:
         """Listen. Raises OSError."""
         await self._listener.open(port)
 
+    async def _begin(
+        self, connection: Connection, frame: bytes, writer: asyncio.StreamWriter
+    ) -> tuple[ClientRule | None, float]:
+        """Return the fault that has chosen a request, and its time in the record. It may hold the request."""
+        faults, record, began_s = self._port.faults, self._record, 0.0
+        if not (faults.rules or record.is_on):
+            return None, began_s
+        loop = asyncio.get_running_loop()
+        one = await loop.run_in_executor(self._threads, connection.describe, frame)
+        if record.is_on and one.kind:
+            ranges = ((x.encode(), x.encode() + b"\0") for x in one.topics)
+            began_s = record.begin(caller_of(writer), one.kind, ranges, one.access)
+        topics = {"", *one.topics}
+        rule = faults.request(
+            one.kind, has_reply=one.has_reply, concerns=lambda x: x.topic in topics
+        )
+        if rule is not None and rule.effect == "before":
+            record.end(began_s, HELD, rule.fault)
+            await faults.hold(rule)
+        return rule, began_s
+
     async def _answer(
         self,
         connection: Connection,
@@ -175,21 +205,19 @@ class KafkaServer:
         Only a response without an error is lost or replaced, so the proof of the fault counts no refused request.
         """
         in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
-        faults, rule = self._port.faults, None
-        if faults.rules:
-            kind, has_reply = connection.kind(frame)
-            topics = {""}
-            if any(x.topic and kind in x.requests for x in faults.rules):
-                topics |= await in_thread(connection.topics, frame)
-            rule = faults.request(kind, has_reply=has_reply, concerns=lambda x: x.topic in topics)
+        faults, end = self._port.faults, self._record.end
+        rule, began_s = await self._begin(connection, frame, stream[1])
         code = KAFKA_ERRORS[rule.error] if rule and rule.effect == "fail" else 0
-        after = None if code else rule
+        after = rule if rule and rule.effect in ("fail-after", "lose-reply") else None
+        fault = rule.fault if rule and not after else 0
 
         def is_hit(fields: Fields) -> bool:
             return after is not None and not any(codes_in(fields)) and faults.strike(after)
 
         if frame.startswith(_PRODUCE):
             request, outcome = await in_thread(produced.begin, frame, code)
+            if began_s:
+                outcome.add_done_callback(lambda x: end(began_s, _outcome(x.result()), fault))
             if not (was_hit := after is not None and is_hit(await asyncio.wrap_future(outcome))):
                 produced.add(request, outcome)
                 return True
@@ -197,8 +225,13 @@ class KafkaServer:
             response = b""  # the fault replaces it
         else:
             fields, response = await in_thread(connection.answer, frame, code)
+            end(began_s, _outcome(fields) if began_s else "", fault)
             was_hit = is_hit(fields)
         if after is not None and was_hit:
+            end(began_s, after.error or (RESET if after.reset_ms == 0 else LOST), after.fault)
+            if after.reset_ms is not None:
+                transport = cast("asyncio.Transport", stream[1].transport)
+                asyncio.get_running_loop().call_later(after.reset_ms / 1000, reset, transport)
             if after.effect == "lose-reply":
                 return False
             _, response = await in_thread(connection.answer, frame, KAFKA_ERRORS[after.error])

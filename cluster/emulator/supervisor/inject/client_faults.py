@@ -15,6 +15,8 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.common.exits import OperationFailedError, UsageError
 from cluster.emulator.faults.apis import ERRORS, apis_for, fitting_error
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, DOWN_MS, Action
+from cluster.emulator.supervisor.arguments import ActionRequest
 from cluster.emulator.supervisor.inject.faults import Faults, Procedure, Running
 from cluster.emulator.supervisor.operations import Operation
 from cluster.external.proxy.client_rules import MARKER_KEY, ClientRule, Tally
@@ -26,6 +28,8 @@ if TYPE_CHECKING:
 
 _AFTER_APPEND: Final = "NOT_ENOUGH_REPLICAS_AFTER_APPEND"
 """This error says that the batch is in the log, so `client fail` applies the request too."""
+_REACTION_MS: Final = 500
+"""In `client before`, the time for a request to be applied, or for another client to take over an expired lock."""
 _NOTES_MAX: Final = 4
 """A proof names so many of the partitions that have moved."""
 
@@ -34,7 +38,9 @@ def at_the_ports(faults: Faults, fault: Running) -> Operation:
     """Run any fault of the group `client`."""
     rule = _rule(faults, fault)
     tally = Tally(faults.run_dir, fault.number, rule.times)
+    skipped = Tally.of_skipped(faults.run_dir, rule)
     tally.create()
+    skipped.create()
     fault.tally, fault.client_rule = tally, rule
     try:
         yield from faults.announced(fault, _between_rules(faults, fault, tally))
@@ -42,6 +48,7 @@ def at_the_ports(faults: Faults, fault: Running) -> Operation:
         fault.read_tally()
         fault.tally = None
         tally.remove()
+        skipped.remove()
 
 
 def _rule(faults: Faults, fault: Running) -> ClientRule:
@@ -61,6 +68,8 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
             f"{verb.command}: this cluster has no {' or '.join(wanted)} gateways; start it with:"
             f" raftdeck up {flags}; in a test: {fixtures}; in a scenario: workload.api = {scenario}"
         )
+    if "event" in given and (event := _event(fault)).api not in ("", api):
+        raise UsageError(f"{verb.command}: {event.word} is a fault of {event.api}, not of {api}")
     error = str(given.get("error", ERRORS[api][0])) if "error" in verb.options else ""
     if error and api == "kafka":
         error = fitting_error(requests, given.get("error"))
@@ -72,7 +81,9 @@ def _rule(faults: Faults, fault: Running) -> ClientRule:
         requests=tuple(filter(None, requests.split(","))),
         error=error,
         odds=int(given.get("odds", 100)),
-        times=int(verb.implied(given).get("times", fault.option("times"))),
+        times=1 if "event" in given else fault.option("times"),
+        nth=fault.option("nth") or 1,
+        reset_ms=fault.option("reset_ms") if "reset_ms" in given else None,
         delay_ms=fault.option("delay_ms"),
         rate=fault.option("rate"),
         key=str(given.get("key", "")),
@@ -95,6 +106,46 @@ def _between_rules(faults: Faults, fault: Running, tally: Tally) -> Operation:
         faults.share_client_rules()
     yield from faults.publish_client_rules()
     fault.stands = True
+
+
+def _event(fault: Running) -> Action:
+    word = fault.given["event"]
+    return next(x for x in ACTIONS if x.word == word)
+
+
+def _before(faults: Faults, fault: Running) -> Operation:
+    """Wait until a gateway holds the request, and begin the other fault. The request goes on when the rule ends."""
+    tally, rule, event, operations = (
+        fault.tally,
+        fault.client_rule,
+        _event(fault),
+        faults.operations,
+    )
+    assert tally is not None
+    assert rule is not None
+    yield from fault.hold(tally.is_used_up)
+    if not tally.is_used_up():
+        return
+
+    def run(verb: Action, nodes: tuple[int, ...], **options: int) -> Operation:
+        request = ActionRequest(verb.name, "", fault.seed, fault.step, options)
+        return faults.carry_out(verb, nodes, request)
+
+    own, everyone = (tally.first_node(),), tuple(operations.processes)
+    if event.group != "client" and rule.api == "etcd":
+        yield from run(ACTIONS_BY_NAME["lead"], own)
+    if event.word == "kill":
+        yield from run(event, own, for_ms=DOWN_MS)
+    elif event.word == "isolate":
+        spec = operations.spec
+        failover_ms = spec.broker_session_ms if rule.api == "kafka" else 0
+        yield from run(event, own, for_ms=failover_ms + 2 * spec.timers.election_ms_max)
+    elif event.word == "compact" and "Watch" not in rule.requests:
+        yield from run(event, everyone, for_ms=_REACTION_MS)  # so the watches miss this request
+    else:
+        yield from run(event, everyone)
+    if event.word == "expire-lease":
+        yield from fault.pause(_REACTION_MS / 1000)
 
 
 def _compact(faults: Faults, fault: Running) -> Operation:
@@ -265,6 +316,7 @@ def _in_thread(fault: Running, work: Callable[[], object]) -> Operation:
 
 
 _STEPS: Final[dict[str, Procedure]] = {
+    "before": _before,
     "compact": _compact,
     "expire-lease": _expire_leases,
     "expire-transaction": _expire_transactions,

@@ -22,6 +22,7 @@ from cluster.common.closing import Closing, close_before_exit
 from cluster.common.exits import CommandError
 from cluster.common.files.arrivals import DIRECT, OBSERVED_FILE, SMALL_TALK
 from cluster.common.files.own_client import CLIENT_LOGS
+from cluster.common.files.requests import RequestRecord
 from cluster.common.names import NUMBERED
 from cluster.emulator.kind.names import load_profile
 from cluster.emulator.local import LocalCluster, observe_clients
@@ -108,8 +109,11 @@ class Run(Closing):
         self._inspector = inspector
         self._cluster = cluster
         self._evidence = evidence
+        self.directory = directory
         self._scope = evidence.scope = Scope()
         evidence.relaxed = cluster.spec.relaxed_settings()
+        self.record: RequestRecord | None = None
+        """The gateways keep it from `observing` to the end of the user's program."""
         self._history = directory / HISTORY if directory else Path(os.devnull)
         frame = inspector.first_frame()
         self._is_finished = self._is_cut_short = self._is_observing = False
@@ -128,6 +132,11 @@ class Run(Closing):
         self._watching = self._open.enter_context(ThreadPoolExecutor(1)).submit(self._watch)
         self._open.callback(self._stopping.set)
         close_before_exit(self)
+
+    @property
+    def evidence(self) -> Evidence:
+        """What the run has gathered so far."""
+        return self._evidence
 
     def now(self) -> float:
         """Return the seconds since the run began."""
@@ -162,6 +171,8 @@ class Run(Closing):
         )
         parts = cluster.frame().parts if spec.server else ()
         is_among_nodes = parts[1:] or any(x.overlap_s is not None for x in parts)
+        if spec.apis and not spec.server:
+            self.record = RequestRecord(cluster.run_dir, self._inspector.began_ns)
         if is_among_nodes or self._evidence.model or not (spec.apis or is_command):
             yield
             return
@@ -200,7 +211,14 @@ class Run(Closing):
         with self._cluster.as_step(LAST_STEP):
             self._finish()
 
+    def _take_requests(self) -> None:
+        record, self.record = self.record, None
+        if record is not None:
+            record.stop()
+            self._evidence.requests, self._evidence.request_cuts = record.read(), record.cuts
+
     def _finish(self) -> None:
+        self._take_requests()
         if not self._inspector.has_failed():
             self._await_strikes()
         recovery = self._recover()
@@ -271,6 +289,7 @@ class Run(Closing):
 
     def _save(self, directory: Path) -> None:
         evidence = self._evidence
+        self._take_requests()
         evidence.seconds = evidence.seconds or self._inspector.now()
         if not self._is_finished:
             evidence.found.append(

@@ -109,9 +109,10 @@ def test_every_version_of_every_kafka_request_can_fail():
             request.API_VERSION = version
             request.with_header(7)
             frame = bytes(request.encode(header=True))
-            assert connection.kind(frame) == (kind_of(api.request), True)
+            found = connection.describe(frame)
+            assert (found.kind, found.has_reply) == (kind_of(api.request), True)
             if kind_of(api.request) in WITH_SUBJECT["topic"]:
-                assert connection.topics(frame) == {"t"}, request
+                assert set(found.topics) == {"t"}, request
             kind = request.header.get_response_class()[None]
             response = connection.answer(frame, 56)[1][4:]
             if kind_of(api.request) == "ApiVersions":  # the decoder takes any error for version 0

@@ -5,6 +5,7 @@ from types import SimpleNamespace
 
 import pytest
 
+from cluster.common.files.requests import RequestWriter
 from cluster.external.proxy.client_rules import ClientRule, Tally
 from cluster.external.proxy.faults import PortFaults
 from cluster.services.etcd.calls import Call, Calls
@@ -20,7 +21,8 @@ def test_a_fault_of_etcds_watch_spares_the_watch_of_the_health_service(tmp_path)
     faults, calls = PortFaults(tmp_path, 1), Calls(SimpleNamespace(is_learner=False), strict=False)
     for service in (HEALTH, ELECTION):
         calls.add(service, SimpleNamespace(Watch=answer, Observe=answer))
-    apply_faults(faults, calls, SimpleNamespace(open=list), None)
+    record = RequestWriter(tmp_path, 1)
+    apply_faults(SimpleNamespace(faults=faults), record, calls, SimpleNamespace(open=list), None)
     Tally(tmp_path, 1).create()
     fields = {"requests": ("Watch", "Observe"), "error": "ErrNoLeader", "times": 1}
     faults.replace([ClientRule(fault=1, effect="fail", nodes=(1,), **fields)])
