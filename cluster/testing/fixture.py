@@ -8,9 +8,12 @@ import os
 import random
 import re
 import sys
+import sysconfig
+import traceback
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,7 +24,7 @@ from cluster.common.text.plain import printable
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.emulator.knobs.hardware import setting_warnings
 from cluster.emulator.knobs.timers import timer_warning, timers_of
-from cluster.emulator.local import LocalCluster
+from cluster.emulator.local import LocalCluster, set_explorer
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.external.tracer.outcomes import Model
@@ -40,15 +43,18 @@ from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.crash.alarm import ended_by_alarm
 from cluster.testing.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
 from cluster.testing.crash.run import run_crash_test
+from cluster.testing.explore.exploration import Exploration
 from cluster.testing.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.testing.kinds.server.clients.program import ClientArgument, with_client
 from cluster.testing.kinds.server.settings import take_server
 from node.hardware.notation import texts_of
-from node.system import forks
+from node.system import cluster_time, forks
 from wal import SyncPolicy
 from wal.arguments import expand_home
+from wal.common.installation import PACKAGES, ROOT
 
 _TEST: Final = "the test"
+_OWN_CODE: Final = tuple(f"{ROOT / name}{os.sep}" for name in PACKAGES)
 _COLOUR: Final = re.compile(r"\x1b\[[0-9;]*m")
 """On a terminal, pytest puts these into the message of a failed assertion."""
 
@@ -79,6 +85,9 @@ class Deck:
     """Whether a cluster with etcd's or Kafka's API is the real server, unless the test says `real=False`."""
     watches_disks: bool = field(default=False, kw_only=True)
     """Whether the files of a real server are watched for disk faults, unless `power_loss` says it."""
+    _exploration: Exploration | None = field(default=None, init=False, repr=False)
+    _repeat: str = field(default="", init=False, repr=False)
+    """See `serve_pytest` for both."""
     _open: dict[Path, Evidence] = field(default_factory=dict, init=False, repr=False)
     """The runs whose `with` block has not ended."""
     _is_skipped: bool = field(default=False, init=False, repr=False)
@@ -127,6 +136,7 @@ class Deck:
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)
+        evidence.repeat, shared = self._repeat, shared or self._is_repeating
         spec, program = _warned(plan.spec(self.seed, directory), evidence), plan.program
         pool = self._pool_if(shared=shared and can_share(spec) and "data_dir" not in settings)
         with self._opened(directory, evidence), contextlib.ExitStack() as running:
@@ -149,6 +159,8 @@ class Deck:
                 run = Run(cluster, evidence, directory)
             try:
                 with run, _noting_failure(evidence):
+                    if self._exploration is not None:
+                        set_explorer(cluster, partial(self._exploration.block, cluster, run))
                     if workload is not None:
                         run.start_workload().await_writes()
                     with run.observing():
@@ -225,6 +237,10 @@ class Deck:
             result = run_crash_test(plan, self.seed, Path(expand_home(self.out)))
         return self._demand(result)
 
+    @property
+    def _is_repeating(self) -> bool:
+        return self._exploration is not None and self._exploration.is_repeating
+
     def _pool_if(self, *, shared: bool) -> ClusterPool | None:
         if not shared and self.pool is not None:
             self.pool.close()  # its idle cluster may have the same name or ports
@@ -267,11 +283,17 @@ class Deck:
         for note in self.results[-1].notes:
             error.add_note(f"raftdeck: {note}")
         error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")
+        if self._repeat and not self.results[-1].evidence.exploration:  # it has its own line
+            error.add_note(f"raftdeck: repeat: {self._repeat}")
 
     def _demand(self, result: RunResult) -> RunResult:
         __tracebackhide__ = True
         self.results.append(result)
-        if result.verdict is not Verdict.PASS:
+        # The exploration knows best whether a fault has struck.
+        is_excused = (
+            result.verdict is Verdict.UNKNOWN and result.evidence.exploration and self._is_repeating
+        )
+        if result.verdict is not Verdict.PASS and not is_excused:
             raise VerdictError(result)
         return result
 
@@ -350,10 +372,15 @@ def _real_nodes(
     return program if client is None else with_client(program, client, located(workload or ""))
 
 
+def serve_pytest(deck: Deck, repeat: str, exploration: Exploration) -> None:
+    """Give a deck the line of the shell that repeats its test, and the state of `explore` in that test."""
+    deck._repeat, deck._exploration = repeat, exploration
+
+
 def note_failure(deck: Deck, error: BaseException) -> None:
     """Fail the open runs. A `with` block in a pytest fixture does not see the error of the test."""
     for evidence in list(deck._open.values()):
-        evidence.found.append(_failure(error))
+        evidence.found.append(_failure(error, evidence))
 
 
 def note_skip(deck: Deck) -> None:
@@ -366,9 +393,18 @@ def cluster_has_passed(result: RunResult) -> bool:
     return all(one.topic is Topic.TEST for one in result.problems)
 
 
-def _failure(error: BaseException) -> Finding:
-    text = _COLOUR.sub("", f"{type(error).__name__}: {error}")
-    return Finding(_TEST, Verdict.FAIL, printable(text, keep="\n\t"), topic=Topic.TEST)
+def _failure(error: BaseException, evidence: Evidence) -> Finding:
+    """Return the finding on a test's error, with its time and the last line of the user's code that it has passed."""
+    text = printable(_COLOUR.sub("", f"{type(error).__name__}: {error}"), keep="\n\t")
+    others = sysconfig.get_path("stdlib"), sysconfig.get_path("purelib"), "<", *_OWN_CODE
+    own = [
+        x for x in traceback.extract_tb(error.__traceback__) if not x.filename.startswith(others)
+    ]
+    lines = [
+        y for x in own[-1:] for y in (f"{os.path.relpath(x.filename)}:{x.lineno}", x.line) if y
+    ]
+    finding = Finding(_TEST, Verdict.FAIL, text, [*map(printable, lines)], topic=Topic.TEST)
+    return finding.with_facts(at_s=evidence.at(cluster_time.unix_ms()))
 
 
 @contextlib.contextmanager
@@ -378,5 +414,5 @@ def _noting_failure(evidence: Evidence) -> Iterator[None]:
     except BaseException as error:
         pytest = sys.modules.get("pytest")  # its `fail` and `raises` raise no Exception
         if isinstance(error, Exception) or (pytest and isinstance(error, pytest.fail.Exception)):
-            evidence.found.append(_failure(error))
+            evidence.found.append(_failure(error, evidence))
         raise

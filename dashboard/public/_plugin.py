@@ -9,10 +9,14 @@ pytest loads this module in every run, so it imports nothing of raftdeck before 
 
 from __future__ import annotations
 
+import contextlib
 import inspect
+import os
 import random
+import shlex
 import sys
 from collections.abc import Generator, Iterator
+from dataclasses import dataclass
 from pathlib import Path
 from types import CodeType
 from typing import TYPE_CHECKING, Any, Final
@@ -20,14 +24,29 @@ from typing import TYPE_CHECKING, Any, Final
 import pytest
 
 if TYPE_CHECKING:
+    from cluster.testing.explore.exploration import Exploration
     from cluster.testing.fixture import Deck
     from cluster.testing.kinds.built_in.pool import ClusterPool
 
 _DECKS: Final[dict[object, Deck]] = {}
 """The deck of each running test."""
+_TIMEOUT: Final = pytest.StashKey[object]()
+"""The settings of pytest-timeout for a test."""
 _PROPERTY: Final = "raftdeck"
 """A test has it for each of its runs. Properties reach the main process of xdist, and JUnit XML."""
 _RUNS_SHOWN: Final = 20
+
+
+@dataclass(slots=True)
+class _Test:
+    """What all runs of one test share. Only `explore` makes more than one."""
+
+    seed: int
+    exploration: Exploration
+    is_called: bool = False
+
+
+_TEST: Final = pytest.StashKey[_Test]()
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -36,10 +55,71 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--raftdeck-seed", type=int, metavar="N", help="seed of all clusters [random]")
     group.addoption("--raftdeck-out", type=Path, metavar="DIR", help="keep reports here [tmp_path]")
     group.addoption(
+        "--raftdeck-fault", default="", metavar="LINE", help="let explore try only this fault"
+    )
+    group.addoption(
         "--raftdeck-real",
         action="store_true",
         help="run the real etcd and Kafka, and skip the tests whose faults cannot work on them",
     )
+
+
+@pytest.hookimpl(optionalhook=True, tryfirst=True)
+def pytest_timeout_set_timer(item: pytest.Item, settings: object) -> None:
+    """Keep the settings, so that each run of `explore` can have the whole time."""
+    item.stash[_TIMEOUT] = settings
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
+    """Repeat a test that has used `explore`, and explain its failure."""
+    __tracebackhide__ = True
+    if (test := item.stash.get(_TEST, None)) is None or test.is_called:
+        return (yield)
+    from cluster.testing.check.finding import Verdict
+
+    exploration, test.is_called = test.exploration, True
+    with _explaining(exploration):
+        yield
+        if not exploration.runs:
+            return None
+        from ._repeats import repeat
+
+        repeat(item, exploration, item.stash.get(_TIMEOUT, None))
+    if (finding := exploration.finish()).verdict is not Verdict.PASS:
+        lines = [f"raftdeck: the verdict of explore is unknown: {finding.reason}", *finding.lines]
+        pytest.fail("\n  ".join(lines), pytrace=False)
+    return None
+
+
+@pytest.hookimpl(wrapper=True, tryfirst=True)
+def pytest_runtest_teardown(item: pytest.Item, nextitem: object) -> Generator[None]:
+    """After the last run of `explore`, write its report."""
+    __tracebackhide__ = True
+    if (test := item.stash.get(_TEST, None)) is None or nextitem is item.parent:
+        return (yield)
+    from cluster.testing.chaos.evidence.record import REPORT
+    from cluster.testing.chaos.report.result import in_brief
+
+    del item.stash[_TEST]
+    try:
+        with _explaining(test.exploration):
+            return (yield)
+    finally:
+        if result := test.exploration.conclude():
+            text = f"{in_brief(result)}\n  report: {result.directory / REPORT}"
+            item.user_properties.append((_PROPERTY, text))
+
+
+@contextlib.contextmanager
+def _explaining(exploration: Exploration) -> Iterator[None]:
+    __tracebackhide__ = True
+    try:
+        yield
+    except (Exception, pytest.fail.Exception) as error:
+        if exploration.runs and (text := exploration.fail()):
+            error.add_note(f"raftdeck: {text}")
+        raise
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -116,6 +196,19 @@ def _names_disk(code: CodeType | None) -> bool:
     )
 
 
+def _new_test(item: pytest.Item) -> _Test:
+    from cluster.testing.explore.exploration import Exploration
+
+    def tell(text: str) -> None:
+        """Only stderr reaches the terminal from a worker of xdist."""
+        sys.stderr.write(f"\nraftdeck: {item.name}: {text} ")
+        sys.stderr.flush()
+
+    seed, only = (item.config.getoption(f"--raftdeck-{name}") for name in ("seed", "fault"))
+    seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
+    return _Test(seed, Exploration(tell, "--raftdeck-fault", only))
+
+
 @pytest.fixture
 def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     """Start real clusters that a test can break: `raftdeck.cluster(5)`, `.etcd(3)`, `.kafka(3)`, `.play(FILE)`.
@@ -125,21 +218,30 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     """
     from cluster.testing.chaos.evidence.record import REPORT
     from cluster.testing.chaos.report.result import in_brief
-    from cluster.testing.fixture import Deck, cluster_has_passed
+    from cluster.testing.fixture import Deck, cluster_has_passed, serve_pytest
 
-    seed, out = (request.config.getoption(f"--raftdeck-{name}") for name in ("seed", "out"))
-    seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
+    if _TEST not in request.node.stash:
+        request.node.stash[_TEST] = _new_test(request.node)
+    seed, exploration = request.node.stash[_TEST].seed, request.node.stash[_TEST].exploration
+    out = request.config.getoption("--raftdeck-out")
     directory = request.config.invocation_params.dir / (out or tmp_path)
     pool, failures = request.getfixturevalue("_raftdeck_pool"), request.session.testsfailed
     deck = _DECKS[request.node] = Deck(directory, request.node.name, seed, pool=pool)
     deck.real = request.config.getoption("--raftdeck-real")
     test = inspect.unwrap(getattr(request.node, "function", print))
     deck.watches_disks = _names_disk(getattr(test, "__code__", None))
+    path = os.path.relpath(request.path, request.config.invocation_params.dir)
+    words = ["pytest", f"{path}::{request.node.nodeid.partition('::')[2]}"]
+    words += ["--raftdeck-seed", str(seed), *["--raftdeck-real"] * deck.real]
+    serve_pytest(deck, shlex.join(words), exploration)
     yield deck
     del _DECKS[request.node]
+    if exploration.runs:
+        return
     request.node.user_properties += [(_PROPERTY, in_brief(result)) for result in deck.results]
     if request.session.testsfailed > failures:
         pool.close()
         for result in deck.results:
             if cluster_has_passed(result):  # otherwise an error has named the report
                 sys.stderr.write(f"raftdeck: seed {seed}, report: {result.directory / REPORT}\n")
+                sys.stderr.write(f"raftdeck: repeat: {shlex.join(words)}\n")

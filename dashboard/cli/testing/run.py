@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import shlex
+import sys
 from collections.abc import Mapping
 from dataclasses import replace
 from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from cluster.common.exits import UsageError
+from cluster.common.exits import UnsupportedFaultError, UsageError
+from cluster.common.text.masking import masked
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from dashboard.cli.common import completers, guests, servers
@@ -44,8 +47,15 @@ _fault_options: Final = all_of(
     click.option("--scenario", metavar="NAME|FILE", shell_complete=completers.scenarios, help="Run the steps of this scenario once (see: raftdeck test --list)."),
     click.option("--seconds", "length", type=click.FloatRange(1, SECONDS_MAX), metavar="S", help="Stretch the scenario to this length."),
 )  # fmt: skip
+_explore_options: Final = all_of(
+    click.option("--explore", is_flag=True, help="Repeat the command, once for each fault at each of its requests (docs/how-to/explore.md)."),
+    click.option("--setup", default="", metavar="LINE", help="With --explore: a line of the shell that runs before the command, without faults."),
+    click.option("--check", default="", metavar="LINE", help="With --explore: a line of the shell that judges each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]"),
+    click.option("--without", default="", metavar="FAULT,…", help="With --explore: leave out these faults, such as kill or expire-lease."),
+    click.option("--fault", default="", metavar="LINE", help="With --explore: run only once, with this fault of an earlier failure."),
+)  # fmt: skip
 _run_options: Final = all_of(
-    click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), default=600, metavar="S", help="End the command and fail after this time, counted from its start. [600]"),
+    click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), default=600, metavar="S", help="End the command and fail after this time, counted from its start. With --explore: begin no run after it. [600]"),
     results.seed_option,
     click.option("--repeat", type=click.IntRange(1), default=1, metavar="N", help="Run with N seeds in a row, each on a new cluster. [1]"),
     results.out_option,
@@ -55,12 +65,14 @@ _run_options: Final = all_of(
 
 @verb(
     "run",
-    example="raftdeck run --kafka --nemesis kill,partition -- mvn test\n"
+    example="raftdeck run --etcd --explore --setup ./open.sh --check ./verify.sh -- ./deposit 10\n"
+    "raftdeck run --kafka --nemesis kill,partition -- mvn test\n"
     "raftdeck run --server etcd --scenario one-way-leader -- go test\n"
     "raftdeck run --etcd -- npm test   # the tests inject their own faults",
 )
 @click.argument("command", nargs=-1, type=click.Path(readable=False), metavar="-- COMMAND ...")
 @_cluster_options
+@_explore_options
 @_fault_options
 @_run_options
 @json_option
@@ -77,11 +89,39 @@ def run(command: tuple[str, ...], *, as_json: bool, **given: Any) -> int:
     """
     from cluster.testing.chaos.command.streams import STDERR, STDOUT
 
+    _check_exploring(given)
     runs = _run_all(_plan(command, given), given, STDERR if as_json else STDOUT)
     return results.conclude(runs, given, note, as_json=as_json)
 
 
 run.allow_interspersed_args = False  # the options after the command's name are its own
+
+
+def _check_exploring(given: Mapping[str, Any]) -> None:
+    """Raise `CommandError` for options that do not go with --explore, or that need it."""
+    if not given["explore"]:
+        if own := [name for name in ("setup", "check", "without", "fault") if given[name]]:
+            raise UsageError(f"--{own[0]} needs --explore")
+        return
+    from cluster.testing.explore.exploration import REAL_SERVER, checked_faults
+
+    if given["server"] is not None:
+        raise UnsupportedFaultError(REAL_SERVER)
+    if given["scenario"] or guests.overrides_of(given).faults:
+        raise UsageError("--explore chooses the faults itself; leave out --nemesis and --scenario")
+    checked_faults(_without(given))
+
+
+def _without(given: Mapping[str, Any]) -> list[str]:
+    return [name.strip() for name in given["without"].split(",") if name.strip()]
+
+
+def _repeating(plan: Plan, seed: int) -> str:
+    """Return the line that repeats one run, without secrets. Of two equal options, the later one counts."""
+    typed = sys.argv[1 : len(sys.argv) - len(plan.command)]
+    options = [word for word in typed if word != "--"]
+    options += ["--repeat", "1"] * any(word.startswith("--repeat") for word in typed)
+    return shlex.join(masked(["raftdeck", *options, "--seed", str(seed), "--", *plan.command]))
 
 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
@@ -123,9 +163,18 @@ def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, A
     from cluster.testing.chaos.evidence.record import new_directory
 
     def run_one(seed: int) -> RunResult:
+        repeat = _repeating(plan, seed)
+        if given["explore"]:
+            from cluster.testing.explore.command import ExploredCommand
+            from cluster.testing.explore.exploration import Exploration
+
+            command = ExploredCommand(plan, given["setup"], given["check"], _without(given))
+            exploration = Exploration(_tell, "--fault", given["fault"])
+            with file_errors(given["out"]):
+                return command.explore(exploration, seed, given["out"], repeat)
         directory = new_directory(given["out"], plan.scenario.name, seed)
         with file_errors(directory):
-            return run_command(plan, seed, directory, _tell, stdout=stdout)
+            return run_command(plan, seed, directory, _tell, stdout=stdout, repeat=repeat)
 
     return results.run_seeds(run_one, given, note)
 

@@ -32,7 +32,7 @@ _CENSUS_S: Final = 0.5
 
 
 class CommandProcess(Closing):
-    """One execution of a command. If raftdeck dies before `close`, the keeper removes `directory`."""
+    """Runs commands, one at a time. If raftdeck dies before `close`, the keeper removes `directory`."""
 
     def __init__(self, directory: Path, run_dir: Path, streams: Streams) -> None:
         self.ending: Ending | None = None
@@ -60,6 +60,7 @@ class CommandProcess(Closing):
         self, command: Sequence[str], environment: Mapping[str, str], limit_s: float
     ) -> Iterator[None]:
         """Start the command. After the block, none of its processes is left. For the main thread."""
+        self.ending = None
         group = 0 if _foreground_group() is None else os.getpgrp()
         with contextlib.ExitStack() as handlers, _terminal_restored():
             for number in ENDING_SIGNALS:

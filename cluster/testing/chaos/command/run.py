@@ -20,7 +20,7 @@ from cluster.testing.chaos.command.player import CommandPlayer
 from cluster.testing.chaos.command.process import CommandProcess
 from cluster.testing.chaos.command.streams import STDOUT, Streams
 from cluster.testing.chaos.command.transcript import OUTPUT, Transcript
-from cluster.testing.chaos.evidence.record import EVIDENCE, REPORT, CommandRecord
+from cluster.testing.chaos.evidence.record import EVIDENCE, REPORT, CommandRecord, Evidence
 from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.plan.programs import in_mirror
 from cluster.testing.chaos.play.inspector import TICK_S
@@ -34,14 +34,16 @@ _VARIABLES: Final = {"etcd": "ETCD_ENDPOINTS", "kafka": "KAFKA_BOOTSTRAP_SERVERS
 
 
 def run_command(
-    plan: Plan, seed: int, directory: Path, tell: Callable[[str], None], *, stdout: int = STDOUT
-) -> RunResult:
+    plan: Plan, seed: int, directory: Path, tell: Callable[[str], None], *, stdout: int = STDOUT,
+    repeat: str = "",
+) -> RunResult:  # fmt: skip
     """Run the command beside a new cluster, and write the report into `directory`. For the main thread.
 
     Raises `CommandError` if the cluster does not start, and KeyboardInterrupt after a signal.
     """
     spec = plan.spec(seed, directory)
     evidence = plan.evidence(seed)
+    evidence.repeat = repeat
     with (
         (directory / OUTPUT).open("wb", 0) as file,
         Streams(Transcript(file), stdout) as streams,
@@ -96,6 +98,36 @@ def _endpoints_inside(cluster: LocalCluster) -> dict[str, dict[int, str]]:
         return {}
 
 
+def _addresses_of(cluster: LocalCluster) -> dict[str, str]:
+    found = {_VARIABLES[api]: cluster.api_endpoints(api) for api in cluster.spec.apis}
+    if cluster.spec.kind.has_switch:
+        found = found or _endpoints_inside(cluster)
+        found["RAFTDECK_HOSTS"] = {node: address_of(node) for node in cluster.spec.node_ids}
+    found = found or {"RAFTDECK_ENDPOINTS": cluster.server_endpoints()}
+    return {name: ",".join(nodes.values()) for name, nodes in found.items()}
+
+
+def environment_of(cluster: LocalCluster, seed: int) -> dict[str, str]:
+    """Return the environment in which a command finds its cluster. Raises `CommandError`."""
+    own = _addresses_of(cluster)
+    own |= {"RAFTDECK_CLUSTER": cluster.spec.name, "RAFTDECK_SEED": str(seed)}
+    if cluster.spec.etcd:
+        own["ETCDCTL_ENDPOINTS"] = own[_VARIABLES["etcd"]]
+    if cluster.spec.registry:
+        own["SCHEMA_REGISTRY_URL"] = cluster.registry_url()
+    if not shutil.which("raftdeck"):  # it was started by its path
+        own["PATH"] = os.pathsep.join([*os.get_exec_path(), sysconfig.get_path("scripts")])
+    return {**os.environ, **own}
+
+
+def keep_output(evidence: Evidence, transcript: Transcript) -> None:
+    """Put the lines of a command into its record."""
+    assert evidence.client is not None
+    lines = transcript.lines()
+    evidence.client.output = [(evidence.at(round(1000 * unix_s)), text) for unix_s, text in lines]
+    evidence.notes += {transcript.problem} - {"", *evidence.notes}
+
+
 class _Execution:
     """The time from the start of the command to its end."""
 
@@ -104,21 +136,18 @@ class _Execution:
         self._evidence = player.evidence
         self._record = self._evidence.client = CommandRecord(list(plan.command))
         self._first_client = FirstClient(cluster.run_dir)
-        found = {_VARIABLES[api]: cluster.api_endpoints(api) for api in cluster.spec.apis}
         self._command: Sequence[str] = plan.command
         if cluster.spec.kind.has_switch:
             self._command = command_inside(cluster.run_dir, CLIENTS, plan.command)
-            found = found or _endpoints_inside(cluster)
-            found["RAFTDECK_HOSTS"] = {node: address_of(node) for node in cluster.spec.node_ids}
-        found = found or {"RAFTDECK_ENDPOINTS": cluster.server_endpoints()}
-        self._addresses = {name: ",".join(nodes.values()) for name, nodes in found.items()}
+        self._addresses = _addresses_of(cluster)
+        self._environment = environment_of(cluster, self._evidence.seed)
 
     def run(self, process: CommandProcess, streams: Streams, directory: Path) -> None:
         """Run the command, and add the findings on it. Raises `CommandError` or KeyboardInterrupt."""
         self._first_client.expect()
         steps, is_over = self._play(), False
         try:
-            with process.running(self._command, self._environment(), self._plan.limit_s):
+            with process.running(self._command, self._environment, self._plan.limit_s):
                 while (ending := process.wait(TICK_S)) is None:
                     _check_directory(directory)
                     if not process.is_interrupted:
@@ -137,19 +166,6 @@ class _Execution:
         self._say(f"The command {judges.describe(ending)}.")
         if self._plan.scenario.tunes and self._cluster.tune().load:
             self._cluster.tune(load=False)  # the replicas cannot be compared while it writes
-
-    def _environment(self) -> dict[str, str]:
-        own = {
-            "RAFTDECK_CLUSTER": self._cluster.spec.name,
-            "RAFTDECK_SEED": str(self._evidence.seed),
-        }
-        if self._cluster.spec.etcd:
-            own["ETCDCTL_ENDPOINTS"] = self._addresses[_VARIABLES["etcd"]]
-        if self._cluster.spec.registry:
-            own["SCHEMA_REGISTRY_URL"] = self._cluster.registry_url()
-        if not shutil.which("raftdeck"):  # it was started by its path
-            own["PATH"] = os.pathsep.join([*os.get_exec_path(), sysconfig.get_path("scripts")])
-        return {**os.environ, **self._addresses, **own}
 
     def _play(self) -> Iterator[None]:
         while not self._first_client.has_come():
@@ -183,10 +199,9 @@ class _Execution:
 
     def _keep(self, process: CommandProcess, transcript: Transcript) -> None:
         record, notes = self._record, self._evidence.notes
-        record.output = [(self._at(unix_s), text) for unix_s, text in transcript.lines()]
+        keep_output(self._evidence, transcript)
         if process.ending:
             record.ended_s, record.exit_code = self._at(process.ending.unix_s), process.ending.code
-        notes += filter(None, [transcript.problem])
         if process.killed:
             names = ", ".join(dict.fromkeys(process.killed))
             notes.append(f"raftdeck killed what the command left running: {names}")

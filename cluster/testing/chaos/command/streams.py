@@ -10,6 +10,7 @@ import contextlib
 import os
 import termios
 import threading
+import time
 from typing import Final
 
 from cluster.common.closing import Closing
@@ -27,13 +28,24 @@ _TICK_S: Final = 0.1
 class Streams(Closing):
     """`stdout` and `stderr` are the descriptors for the command."""
 
-    def __init__(self, transcript: Transcript, stdout: int = STDOUT) -> None:
-        """`stdout` is where the command's standard output goes."""
+    def __init__(self, transcript: Transcript, stdout: int = STDOUT, stderr: int = STDERR) -> None:
+        """`stdout` and `stderr` are where the command's output goes."""
         self.transcript = transcript
         self._open = contextlib.ExitStack()
         self._is_closing = False
-        self.stderr = self._channel(STDERR)
-        self.stdout = self.stderr if os.path.sameopenfile(stdout, STDERR) else self._channel(stdout)
+        self._sources: dict[int, threading.Lock] = {}
+        """Each is locked while a chunk of it is on its way."""
+        self.stderr = self._channel(stderr)
+        self.stdout = self.stderr if os.path.sameopenfile(stdout, stderr) else self._channel(stdout)
+
+    def flush(self) -> None:
+        """Wait until all output has been passed on. Call it when the command's processes have ended."""
+        for source, lock in self._sources.items():
+            for _ in range(_LAST_READS_MAX):
+                with lock:
+                    if not readable([source], 0):
+                        break
+                time.sleep(_TICK_S / 20)
 
     def close(self) -> None:
         """Pass on the rest. Call it when the command's processes have ended."""
@@ -46,6 +58,7 @@ class Streams(Closing):
             modes = termios.tcgetattr(far)
             modes[1] &= ~termios.OPOST  # the real terminal translates line ends
             termios.tcsetattr(far, termios.TCSANOW, modes)
+        self._sources[near] = threading.Lock()
         thread = threading.Thread(target=self._copy, args=(near, target), daemon=True)
         thread.start()
         self._open.callback(os.close, near)
@@ -60,9 +73,10 @@ class Streams(Closing):
                 termios.tcsetwinsize(source, termios.tcgetwinsize(target))
             is_last = self._is_closing
             if readable([source], 0 if is_last else _TICK_S):
-                chunk = os.read(source, _READ_BYTES)
-                self.transcript.add(target, chunk)
-                _write(target, chunk)
+                with self._sources[source]:
+                    chunk = os.read(source, _READ_BYTES)
+                    self.transcript.add(target, chunk)
+                    _write(target, chunk)
                 reads_left -= is_last
             elif is_last:
                 break

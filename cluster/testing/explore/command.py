@@ -1,0 +1,129 @@
+"""`raftdeck run --explore`: the block is a user's command, between a setup and a check."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import tempfile
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+
+from cluster.common.exits import UsageError
+from cluster.emulator.local import LocalCluster
+from cluster.testing.chaos.command import judges
+from cluster.testing.chaos.command.orders import Ending
+from cluster.testing.chaos.command.process import CommandProcess
+from cluster.testing.chaos.command.run import environment_of, keep_output
+from cluster.testing.chaos.command.streams import Streams
+from cluster.testing.chaos.command.transcript import OUTPUT, Transcript
+from cluster.testing.chaos.evidence.record import CommandRecord, new_directory
+from cluster.testing.chaos.plan.plan import Plan
+from cluster.testing.chaos.play.inspector import TICK_S
+from cluster.testing.chaos.play.run import Run
+from cluster.testing.chaos.report.files import conclude
+from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.check.finding import Finding, Verdict
+from cluster.testing.explore.exploration import Exploration
+from cluster.testing.kinds.built_in.pool import ClusterPool
+
+
+@dataclass(frozen=True, slots=True)
+class ExploredCommand:
+    """A command, and the lines of the shell around it. They may be empty."""
+
+    plan: Plan
+    setup: str
+    check: str
+    without: Collection[str]
+
+    def explore(self, exploration: Exploration, seed: int, out: Path, repeat: str) -> RunResult:
+        """Run until the exploration is over. Raises `CommandError`, and KeyboardInterrupt after a signal."""
+        directory = new_directory(out, self.plan.scenario.name, seed)
+        with (
+            tempfile.TemporaryDirectory(prefix="cluster-", dir=out) as data,
+            ClusterPool(Path(data)) as pool,
+        ):
+            while not exploration.is_over:
+                spec, evidence = self.plan.spec(seed, directory), self.plan.evidence(seed)
+                evidence.client, evidence.repeat = CommandRecord([*self.plan.command]), repeat
+                with (
+                    pool.lend(spec, None, evidence) as cluster,
+                    Run(cluster, evidence, directory, prelude_ms=0) as run,
+                ):
+                    with _shell(cluster, run, directory) as shell, run.observing():
+                        evidence.found[:0] = [self._judged(shell, exploration, cluster, run)]
+                    run.finish()
+                if conclude(directory).verdict is Verdict.FAIL:
+                    exploration.fail()
+                elif exploration.has_next():
+                    exploration.advance()
+                    directory = new_directory(out, self.plan.scenario.name, seed)
+                else:
+                    exploration.finish()
+        result = exploration.conclude()
+        assert result is not None
+        return result
+
+    def _judged(
+        self, shell: _Shell, exploration: Exploration, cluster: LocalCluster, run: Run
+    ) -> Finding:
+        """Run the three commands. Under a fault, the check decides whether the command may give up."""
+        record, limit_s = run.evidence.client, exploration.hang_s or self.plan.limit_s
+        assert record is not None
+        if self.setup and (ending := shell.run(["sh", "-c", self.setup], limit_s)).code != 0:
+            last = "".join(f"\n{line}" for _, line in record.output[-5:])
+            raise UsageError(
+                f"--setup {judges.describe(ending)}; it must succeed in every run{last}"
+            )
+        shell.printed.write_bytes(b"")
+        with exploration.block(cluster, run, self.without, self.plan.limit_s):
+            ending = shell.run(self.plan.command, limit_s)
+        record.ended_s, record.exit_code = round(run.now(), 3), ending.code
+        finding = judges.judge_ending(ending, record)
+        may_give_up = exploration.has_fault and not ending.problem
+        if self.check and (finding.verdict is Verdict.PASS or may_give_up):
+            variables = {"RAFTDECK_EXIT_CODE": str(ending.code)}
+            checked = shell.run(["sh", "-c", self.check], limit_s, shell.printed, variables)
+            finding = judges.judge_ending(checked, record).changed(judge="the check")
+            finding.reason += f", after the command {judges.describe(ending)}"
+        return finding
+
+
+@dataclass(frozen=True, slots=True)
+class _Shell:
+    """Runs commands one after the other. Their output goes only to the report."""
+
+    process: CommandProcess
+    streams: Streams
+    environment: Mapping[str, str]
+    owner: Run
+    printed: Path
+    """It collects the standard output."""
+
+    def run(
+        self, words: Sequence[str], limit_s: float, stdin: Path = Path(os.devnull),
+        variables: Mapping[str, str] | None = None,
+    ) -> Ending:  # fmt: skip
+        command = ["sh", "-c", 'exec "$@" <"$0"', os.fspath(stdin), *words]
+        with self.process.running(command, {**self.environment, **(variables or {})}, limit_s):
+            while (ending := self.process.wait(TICK_S)) is None:
+                pass
+        if self.process.is_interrupted:
+            raise KeyboardInterrupt
+        self.streams.flush()
+        keep_output(self.owner.evidence, self.streams.transcript)
+        return ending
+
+
+@contextlib.contextmanager
+def _shell(cluster: LocalCluster, run: Run, directory: Path) -> Iterator[_Shell]:
+    printed = directory.absolute() / "stdout"
+    with contextlib.ExitStack() as opened:
+        opened.callback(printed.unlink, missing_ok=True)
+        log = opened.enter_context((directory / OUTPUT).open("wb", 0))
+        stdout = opened.enter_context(printed.open("ab", 0))
+        stderr = opened.enter_context(Path(os.devnull).open("wb", 0))
+        streams = opened.enter_context(Streams(Transcript(log), stdout.fileno(), stderr.fileno()))
+        process = opened.enter_context(CommandProcess(directory, cluster.run_dir, streams))
+        yield _Shell(process, streams, environment_of(cluster, run.evidence.seed), run, printed)

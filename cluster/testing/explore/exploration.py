@@ -1,0 +1,328 @@
+"""The runs of one exploration, and its verdict. The pytest plugin and `raftdeck run` repeat the test itself.
+
+while True:
+    with exploration.block(...): ...        # inside the test
+    if the test has failed: exploration.fail(); break
+    if not exploration.has_next(): break
+    exploration.advance()
+exploration.conclude()
+"""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+import shutil
+from collections import deque
+from collections.abc import Callable, Collection, Iterator
+from pathlib import Path
+from typing import Final
+
+from cluster.common.arguments import check_seconds
+from cluster.common.exits import CommandError, UnsupportedFaultError, UsageError
+from cluster.common.text.suggestions import choices
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.testing.chaos.evidence.exploration import EXPLORE, ExplorationRecord
+from cluster.testing.chaos.evidence.record import Evidence, read_evidence
+from cluster.testing.chaos.play.inspector import RECOVERY_S
+from cluster.testing.chaos.play.run import Run
+from cluster.testing.chaos.report.files import conclude
+from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.chaos.scenario.commands import Command, parse_command
+from cluster.testing.check.finding import Finding, Topic, Verdict
+from cluster.testing.explore import wording
+from cluster.testing.explore.plan import FAULTS, Observed, Trial, trials_for
+from wal.common.system.clock import monotonic
+
+HANG_S: Final = 90.0
+"""A run hangs after this time plus five times its usual one. A lock may wait for a lease of 60 s."""
+_PROGRESS_S: Final = 10.0
+_LINES_MAX: Final = 10
+REAL_SERVER: Final = (
+    "explore cannot run on a real server, because raftdeck sees only its connections, not single requests;"
+    " explore raftdeck's own API, and name the faults for the real server (docs/how-to/explore.md)"
+)
+
+
+class Exploration:
+    """One test, through all its runs."""
+
+    def __init__(self, tell: Callable[[str], None], option: str, only: str = "") -> None:
+        """With `only`, there is one run, with that command of a fault. `option` is how the user gives it."""
+        self.runs = 0
+        """Those whose block has begun."""
+        self.is_over = self.is_open = False
+        self._tell, self._option, self._only = tell, option, only
+        self._trial = Trial("", parse_command(only), True) if only else None
+        self._observed: list[Observed] = []
+        self._todo: deque[Trial] = deque()
+        self._retried: list[Trial] = []
+        self._record = ExplorationRecord((0, 0))
+        self._missing: list[str] = []
+        self._notes: list[str] = []
+        self._finding: Finding | None = None
+        self._began = self._told = self._run_began = monotonic()
+        self._limit_s = self._usual_s = 0.0
+        self._first: tuple[Path, tuple[float, float]] | None = None
+        """The directory of the first run, and its block."""
+        self._directory: Path | None = None
+        self._block_s = 0.0, 0.0
+        self._struck: list[FaultTruth] = []
+        self._around: list[str] = []
+        self._repeat = ""
+        self._is_cut = self._has_block = False
+
+    @property
+    def is_repeating(self) -> bool:
+        """Whether the test runs again. It then gets an emptied cluster, and only a failure counts."""
+        return self.runs > self._has_block
+
+    @property
+    def has_fault(self) -> bool:
+        """Whether the present run is one with a fault."""
+        return self._trial is not None
+
+    @property
+    def hang_s(self) -> float | None:
+        """How long the present run may take; None for the first one."""
+        return HANG_S + 5 * self._usual_s if self._usual_s else None
+
+    # --- inside a run -------------------------------------------------------------------
+
+    @contextlib.contextmanager
+    def block(
+        self, cluster: LocalCluster, run: Run, without: Collection[str], limit_s: float
+    ) -> Iterator[None]:
+        """Record the requests of the block, and inject this run's fault. The cluster has recovered afterwards."""
+        __tracebackhide__ = True
+        self._begin(cluster, run, without, limit_s)
+        record, evidence, trial = run.record, run.evidence, self._trial
+        assert record is not None
+        record.extend()
+        is_early = trial is not None and "requests" in trial.command.options
+        number = _inject(cluster, trial.command) if trial and is_early else 0
+        began_s, self.is_open = run.now(), True
+        try:
+            yield
+            if trial and not is_early:
+                number = _inject(cluster, trial.command)
+        finally:
+            self._block_s, self.is_open = (began_s, run.now()), False
+            with contextlib.suppress(CommandError):  # the run's own checks report that
+                self._struck = _settle(cluster, number) if number else []
+            requests = record.read()
+            inside = [x for x in requests if began_s <= x.began_s <= self._block_s[1]]
+            self._around = wording.around(inside, number or -1)
+            evidence.exploration = ExplorationRecord(self._block_s)
+            if trial is None:
+                self._observed.append(
+                    Observed([x for x in requests if x.began_s < began_s], inside)
+                )
+                self._is_cut |= any(began_s < at_s < self._block_s[1] for at_s in record.cuts)
+            if self._first is None and run.directory is not None:
+                self._first = run.directory, self._block_s
+
+    def _begin(
+        self, cluster: LocalCluster, run: Run, without: Collection[str], limit_s: float
+    ) -> None:
+        names = checked_faults(without)
+        check_seconds("time_limit_s", limit_s)
+        if cluster.spec.server:
+            raise UnsupportedFaultError(REAL_SERVER)
+        if run.record is None:
+            raise UsageError(
+                "explore needs the requests of a gateway; use raftdeck.etcd(3) or raftdeck.kafka(3)"
+            )
+        if self._has_block:
+            raise UsageError(
+                "a test can have only one block of explore; join them, or split the test"
+            )
+        self._record.without, self._limit_s = names, limit_s
+        self._has_block, self._directory = True, run.directory
+        self.runs += 1
+        self._repeat = run.evidence.repeat = self._repeating(run.evidence)
+
+    def _repeating(self, evidence: Evidence) -> str:
+        """The option comes before a command of `raftdeck run`."""
+        if self._trial is None:
+            return evidence.repeat
+        verb, selector, given = self._trial.command
+        head, dashes, command = evidence.repeat.partition(" -- ")
+        return f"{head} {self._option} {shlex.quote(verb.line(selector, given))}{dashes}{command}"
+
+    # --- between the runs ---------------------------------------------------------------
+
+    def has_next(self) -> bool:
+        """Note that the present run has passed, and tell whether another one follows. Call it once for each run."""
+        now = monotonic()
+        self._usual_s = self._usual_s or now - self._run_began
+        if self._trial is not None:
+            self._count(self._trial)
+        elif not self._has_block:
+            self._missing.append("the test did not reach the block when it was repeated")
+            return False
+        elif len(self._observed) < 2:
+            return True
+        else:
+            trials, self._notes = trials_for(*self._observed)
+            self._todo += (x for x in trials if x.name not in self._record.without)
+        if self._todo and now > self._told + _PROGRESS_S:
+            done, self._told = len(self._record.tried) + len(self._record.untried), now
+            self._tell(
+                f"explored {done} of {done + len(self._todo)} faults in {now - self._began:.0f} s"
+            )
+        return bool(self._todo) and now < self._began + self._limit_s
+
+    def advance(self) -> None:
+        """Choose the fault of the next run, after the clusters of the present one have ended."""
+        self._discard()
+        self._trial = self._todo.popleft() if self._todo else None
+        self._has_block, self._struck, self._run_began = False, [], monotonic()
+
+    def _discard(self) -> None:
+        """Only the first run and a failed one keep their reports."""
+        if self._directory and self._first and self._directory != self._first[0]:
+            shutil.rmtree(self._directory, ignore_errors=True)
+        self._directory = None
+
+    def _count(self, trial: Trial) -> None:
+        text = wording.sentence(trial.command)
+        if self._has_struck:
+            self._record.tried.append(text)
+        elif self._struck and (self._struck[0].strikes or "requests" not in trial.command.options):
+            self._record.untried.append(f"{text}: it found nothing to hit")
+        elif trial.is_needed and trial not in self._retried and not self._only:
+            self._retried.append(trial)
+            self._todo.appendleft(trial)
+        else:
+            self._leave_out(trial, "that request did not come, or did not succeed")
+
+    @property
+    def _has_struck(self) -> bool:
+        """A compaction also hits the watches that begin later, but does not count them."""
+        return bool(self._struck) and all(
+            x.strikes or x.action == "client-compact" for x in self._struck
+        )
+
+    def _leave_out(self, trial: Trial, why: str) -> None:
+        self._record.untried.append(text := f"{wording.sentence(trial.command)}: {why}")
+        self._missing += [f"not tried: {text}"] * trial.is_needed
+
+    # --- the end ------------------------------------------------------------------------
+
+    def fail(self) -> str:
+        """Note that the present run has failed, and return the explanation; nothing for a second failure."""
+        if self._finding is not None and self._finding.verdict is Verdict.FAIL:
+            return ""
+        self.is_over = True
+        if self._trial is None or not self._has_struck:
+            when = (
+                "without any fault" if self._trial is None else "although its fault did not strike"
+            )
+            if self.is_repeating:
+                when = f"when it is repeated on an emptied cluster, {when}; does it keep state between runs?"
+            self._finding = Finding(EXPLORE, Verdict.FAIL, f"fails {when}", topic=Topic.TEST)
+            return self._finding.reason
+        verb, selector, given = command = self._trial.command
+        if (text := wording.sentence(command)) not in self._record.tried[-1:]:
+            self._record.tried.append(text)
+        self._record.untried += (
+            f"{wording.sentence(x.command)}: another fault failed first" for x in self._todo
+        )
+        self._record.failure = f"fails if {wording.sentence(command)}"
+        is_pytest = self._option.startswith("--raftdeck")
+        line = (
+            wording.python_line(command) if is_pytest else f"raftdeck {verb.line(selector, given)}"
+        )
+        where = "before" if "requests" in given else "after"
+        lines = [
+            *self._around,
+            f"to inject it yourself, {where} the {'block' if is_pytest else 'command'}: {line}",
+        ]
+        self._finding = Finding(
+            EXPLORE, Verdict.FAIL, self._record.failure, lines, topic=Topic.TEST
+        )
+        return "\n  ".join([self._record.failure, *lines, f"repeat: {self._repeat}"])
+
+    def finish(self) -> Finding:
+        """Note that no run has failed, and return the finding: pass or unknown."""
+        self.is_over = True
+        while self._todo:
+            self._leave_out(
+                self._todo.popleft(), f"the time limit of {self._limit_s:g} s was reached"
+            )
+        if self._is_cut:
+            self._missing.append(
+                "the block made more requests than can be recorded; make it shorter"
+            )
+        if not self._record.tried and not self._missing:
+            has_requests = self._only or any(x.block for x in self._observed)
+            self._missing.append(
+                "no fault fits the requests of the block"
+                if has_requests
+                else "the block made no request to a gateway; put the program's calls inside it"
+            )
+        verdict, (reason, *lines) = Verdict.UNKNOWN, self._missing or [""]
+        if not reason:
+            verdict, reason = Verdict.PASS, f"no run failed; {self._record.headline()}"
+        if more := len(lines[_LINES_MAX:]):
+            lines[_LINES_MAX:] = [f"and {more} more"]
+        self._finding = Finding(
+            EXPLORE, verdict, reason, lines, notes=self._notes, topic=Topic.TEST
+        )
+        return self._finding
+
+    def conclude(self) -> RunResult | None:
+        """Add the finding to the report of the failed run, or else of the first. Their clusters must have ended."""
+        finding, self._finding = self._finding, None
+        if finding is None or self._first is None:
+            return None
+        directory, self._record.block_s = self._first
+        if finding.verdict is Verdict.FAIL and self._directory is not None:
+            directory, self._record.block_s = self._directory, self._block_s
+        else:
+            self._discard()
+        evidence = read_evidence(directory)
+        evidence.exploration = self._record
+        evidence.found.insert(0, finding)
+        evidence.save(directory)
+        return conclude(directory)
+
+
+def checked_faults(without: Collection[str]) -> list[str]:
+    """Return the names of faults. Raises `UsageError`."""
+    names = [without] if isinstance(without, str) else list(without)
+    if wrong := [str(x) for x in names if x not in FAULTS]:
+        raise UsageError(f"without: there is no fault {wrong[0]!r}{choices(wrong[0], FAULTS)}")
+    return names
+
+
+def _inject(cluster: LocalCluster, command: Command) -> int:
+    return cluster.act(command.verb.name, command.selector, seed=None, **command.options).fault
+
+
+def _settle(cluster: LocalCluster, number: int) -> list[FaultTruth]:
+    """End a fault of requests, and let what it has begun run its course. Return these faults."""
+    own = next(one for one in cluster.faults() if one.number == number)
+    if own.action.startswith("client-") and own.ended_unix_ms is None:
+        with contextlib.suppress(CommandError):  # it has just ended
+            cluster.end_fault(number)
+    begun = [one for one in cluster.faults() if one.number >= number]
+    if own.action == "client-before" and begun[0].strikes:
+        event = own.text.split()[4]
+        begun[1:] = [one for one in begun[1:] if one.action.endswith(event)][:1]
+    else:
+        del begun[1:]
+    last = begun[-1]
+
+    def is_over(frame: ClusterFrame) -> bool:
+        return all(one.number != last.number for one in frame.faults)
+
+    if last.ended_unix_ms is None:
+        cluster.wait_for(is_over, RECOVERY_S)
+    if not last.action.startswith("client-"):
+        cluster.wait_ready(RECOVERY_S)
+    numbers = [one.number for one in begun]
+    return [one for one in cluster.faults() if one.number in numbers]

@@ -1,0 +1,243 @@
+"""Chooses the faults for the requests of a block. Pure.
+
+Theory of operation. Two runs without a fault show which requests recur. A request is recognised by its method, its
+*subject* and its count. The subject is its topic, or as much of its key as is the same in both runs. Requests with equal
+method, subject and access are of one *kind*. Each trial is a command of the fault table, so an ordinary test can
+inject it too.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from typing import Final, NamedTuple
+
+from cluster.client.store import with_prefix
+from cluster.common.files.requests import Request
+from cluster.emulator.faults.apis import api_of
+from cluster.emulator.faults.kafka_codes import ERRORS_OF
+from cluster.emulator.faults.options import EVENTS, Options
+from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, DOWN_MS
+from cluster.testing.chaos.scenario.commands import Command
+from node.kv.model import upper_bound
+
+FAULTS: Final = "fail", "fail-after", "reset", "lose-reply", *reversed(EVENTS)
+"""The names for `without`. The quick ones come first."""
+HOUSEKEEPING: Final = "ApiVersions", "Metadata", "LeaveGroup"
+"""A library sends them on its own, and its program never learns their outcome."""
+POLLS: Final = "LeaseKeepAlive", "Heartbeat", "Fetch"
+"""Their number depends on the timing."""
+SILENCE_MS: Final = 5_000
+"""After a lost reply, a client without a shorter timeout has its connection reset."""
+LOOP_MAX: Final = 10
+SLOW_LOOP_MAX: Final = 3
+"""Of more requests of one kind, only the first ones and the last are tried. The lower limit is for slow faults."""
+_SLOW: Final = "lose-reply", "kill", "isolate"
+_DEADLINE_S: Final = 1.0
+"""A run does not wait for a later deadline of gRPC. The gateway sends that error at once."""
+_SIBLINGS_MAX: Final = 3
+"""More keys with the same parent are one subject."""
+_PLAIN: Final = re.compile(r"(?:(?![0-9]{5})[\w/.:@+-])*")
+"""The beginning of a key that needs no quotes, and is no time or id."""
+_REFUSALS: Final = "NOT_LEADER_OR_FOLLOWER", "COORDINATOR_NOT_AVAILABLE", "NOT_CONTROLLER"
+"""Kafka has not applied a request with one of these errors, and a retry can succeed."""
+
+
+class Observed(NamedTuple):
+    """The requests of a run without a fault."""
+
+    earlier: Sequence[Request]
+    block: Sequence[Request]
+
+
+class Trial(NamedTuple):
+    """One fault, in one run. A command without a kind of request is run at the end of the block."""
+
+    name: str
+    command: Command
+    is_needed: bool = False
+    """Whether the exploration cannot pass without it."""
+
+
+def trials_for(first: Observed, second: Observed) -> tuple[list[Trial], list[str]]:
+    """Return the trials, beginning with the first request of each kind, and a note for each folded loop."""
+    block = [one for one in second.block if one.method not in HOUSEKEEPING]
+    subjects, kinds = _subjects(block, first.block), defaultdict(list)
+    for place, (one, subject) in enumerate(zip(block, subjects, strict=True)):
+        kinds[one.method, subject, one.access].append(place)
+    found: list[tuple[int, int, int, Trial]] = []
+    for (method, subject, _), places in kinds.items():
+        fitting = [x for x, one in enumerate(block) if _fits(one, method, subject)]
+        recurs = sum(_fits(one, method, subject) for one in first.block)
+        counts = defaultdict[str, int](int)
+        for turn, place in _turns(method, places):
+            nth = fitting.index(place) + 1
+            aim: Options = {**_selecting(method, subject), "nth": nth}
+            for name, verb, options in _faults(block[place], [*second.earlier, *block[:place]]):
+                if name in _SLOW and counts[name] >= SLOW_LOOP_MAX - 1 and place != places[-1]:
+                    continue
+                given = {"requests": method, **options, **aim}
+                command = Command(ACTIONS_BY_COMMAND[f"client {verb}"], "all", given)
+                is_needed = not counts[name] and nth <= recurs and not (turn and method in POLLS)
+                trial = Trial(name, command, is_needed)
+                found.append((counts[name], FAULTS.index(name), place, trial))
+                counts[name] += 1
+    found += [
+        (0, FAULTS.index(x.name), len(block), x) for x in _at_the_end(second, block, subjects)
+    ]
+    folded = [
+        f"folded: {len(places):,} times {f'{method} {subject}'.strip()}"
+        for (method, subject, _), places in kinds.items()
+        if len(places) > SLOW_LOOP_MAX
+    ]
+    return [trial for *_, trial in sorted(found, key=lambda x: x[:3])], folded
+
+
+def _turns(method: str, places: list[int]) -> list[tuple[int, int]]:
+    turns = list(enumerate(places))
+    if method in POLLS:
+        return turns[:2]
+    return turns if len(turns) <= LOOP_MAX else [*turns[: SLOW_LOOP_MAX - 1], turns[-1]]
+
+
+# --- recognising a request --------------------------------------------------------------
+
+
+def _key(request: Request) -> str:
+    return request.ranges[0][0].decode(errors="replace") if request.ranges else ""
+
+
+def _parent(key: str) -> str:
+    """Return the key up to its last separator but a final one."""
+    return re.sub(r"[^/.:_-]*.\Z", "", key, flags=re.DOTALL)
+
+
+def _subjects(block: Sequence[Request], other_run: Sequence[Request]) -> list[str]:
+    """Return the subject of each request."""
+    known = {(one.method, _key(one)) for one in other_run}
+    for method, key in list(known):
+        while key := _parent(key):
+            known.add((method, key))
+    subjects = []
+    for one in block:
+        key, is_topic = _key(one), api_of(one.method) == "kafka"
+        while key and ((one.method, key) not in known or not _PLAIN.fullmatch(key)):
+            key = "" if is_topic else _parent(key)
+        subjects.append(key)
+    while True:
+        families = defaultdict(set)
+        for one, key in zip(block, subjects, strict=True):
+            if key and api_of(one.method) == "etcd":
+                families[one.method, _parent(key)].add(key)
+        large = {family for family, keys in families.items() if len(keys) > _SIBLINGS_MAX}
+        if not large:
+            return subjects
+        subjects = [
+            _parent(key) if (one.method, _parent(key)) in large else key
+            for one, key in zip(block, subjects, strict=True)
+        ]
+
+
+def _selecting(method: str, subject: str) -> Options:
+    return {"topic" if api_of(method) == "kafka" else "key": subject} if subject else {}
+
+
+def _fits(request: Request, method: str, subject: str) -> bool:
+    """Tell whether a gateway counts a request for `--nth`."""
+    if request.method != method or not subject:
+        return request.method == method
+    begin = subject.encode()
+    bound = begin + b"\0" if api_of(method) == "kafka" else upper_bound(*with_prefix(begin))
+    return any(key < bound and begin < end for key, end in request.ranges)
+
+
+# --- the faults that the real server can produce ----------------------------------------
+
+_Fault = tuple[str, str, Options]
+"""Its name, its verb of the group `client`, and its options."""
+
+
+def _faults(request: Request, history: Sequence[Request]) -> Iterator[_Fault]:
+    is_etcd = api_of(request.method) == "etcd"
+    yield from _of_etcd(request) if is_etcd else _of_kafka(request)
+    yield "reset", "lose-reply", {"reset_ms": 0}
+    for event in _events(request, history):
+        yield event, "before", {"event": event}
+
+
+def _of_etcd(request: Request) -> Iterator[_Fault]:
+    if request.access == "write":
+        yield "fail", "fail", {"error": "ErrTimeout"}
+        yield "fail-after", "fail-after", {"error": "ErrTimeout"}
+    elif request.access == "read":
+        error = "ErrNoLeader" if request.method.startswith("Lease") else "ErrLeaderChanged"
+        yield "fail", "fail", {"error": error}
+    if request.method in ("Watch", "Observe", "LeaseKeepAlive"):
+        return  # a stream that stays silent until its reset is no other fault than the reset
+    if request.deadline_s > _DEADLINE_S:
+        yield "lose-reply", "fail-after", {"error": "DEADLINE_EXCEEDED"}
+    else:
+        yield "lose-reply", "lose-reply", {"reset_ms": SILENCE_MS}
+
+
+def _of_kafka(request: Request) -> Iterator[_Fault]:
+    errors = ERRORS_OF[request.method]
+    if refusal := next((x for x in _REFUSALS if x in errors), None):
+        yield "fail", "fail", {"error": refusal}
+    if request.access != "read":
+        if "REQUEST_TIMED_OUT" in errors:
+            yield "fail-after", "fail-after", {"error": "REQUEST_TIMED_OUT"}
+        yield "lose-reply", "lose-reply", {"reset_ms": SILENCE_MS}
+
+
+def _events(request: Request, history: Sequence[Request]) -> Iterator[str]:
+    """Yield what may happen just before a request, as far as it concerns what the program has used."""
+    method, used = request.method, _in_use(history)
+    if api_of(method) == "etcd":
+        yield "kill"
+        yield from (x for x in ("expire-lease", "expire-token") if x in used)
+        if method == "Watch" or ("compact" in used and request.access == "write"):
+            yield "compact"
+    elif request.access != "read" or method == "Fetch":
+        yield "kill"
+        yield from (x for x in ("rebalance", "expire-transaction") if x in used)
+        if request.access == "early write":
+            yield "isolate"
+
+
+def _in_use(history: Sequence[Request]) -> set[str]:
+    """Return the events that would hit something after these requests."""
+    counts = defaultdict[str, int](int)
+    for one in history:
+        counts[one.method] += 1
+        if one.method == "EndTxn":
+            counts["AddPartitionsToTxn"] = counts["AddOffsetsToTxn"] = 0
+        elif one.method == "LeaveGroup":
+            counts["SyncGroup"] = max(0, counts["SyncGroup"] - 1)
+    hit = {
+        "expire-lease": counts["LeaseGrant"] > counts["LeaseRevoke"],
+        "expire-token": counts["Authenticate"],
+        "compact": counts["Watch"],
+        "rebalance": counts["SyncGroup"],
+        "expire-transaction": counts["AddPartitionsToTxn"] + counts["AddOffsetsToTxn"],
+    }
+    return {event for event, is_hit in hit.items() if is_hit}
+
+
+def _at_the_end(
+    run: Observed, block: Sequence[Request], subjects: Sequence[str]
+) -> Iterator[Trial]:
+    """Yield the faults for what outlasts the block: streams, groups, transactions, and records that were sent."""
+    history = [*run.earlier, *run.block]
+    events, methods = _in_use(history) - {"expire-token"}, {one.method for one in history}
+    if "LeaseKeepAlive" not in methods:  # nobody could notice the expiry
+        events.discard("expire-lease")
+    for event in events if block else ():
+        yield Trial(event, Command(ACTIONS_BY_COMMAND[f"client {event}"], "all", {}), True)
+    pairs = zip(block, subjects, strict=True)
+    leaders = [f"leader:{topic}" for one, topic in pairs if topic and one.method == "Produce"]
+    leaders += ["leader"] * bool(block and methods & {"Watch", "Observe", "LeaseKeepAlive"})
+    for leader in leaders[-1:]:
+        kill = Command(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS})
+        yield Trial("kill", kill, True)
