@@ -91,13 +91,19 @@ class Coverage:
     """`disk torn` has struck a real server, but never took a written byte."""
     met: int | None = field(default=None, kw_only=True)
     """The faults that met a request of the user's program. None if its requests were not observed."""
+    requests: dict[str, int] | None = field(default=None, kw_only=True)
+    """By method, the requests of the user's program. None if the gateways did not record them."""
+    request_cuts: Sequence[float] = field(default=(), kw_only=True)
+    """When that record was full."""
+    is_explored: bool = field(default=False, kw_only=True)
+    """Other runs of the same test have tried faults, so "no fault" would mislead."""
 
     @property
     def text(self) -> str:
         """What was exercised, in one line."""
         if not self.is_recorded:
             return _EARLIER
-        parts = [_counted(self.faults) or "no fault"]
+        parts = [_counted(self.faults) or ("" if self.is_explored else "no fault")]
         if self.splits:
             parts[0] += (
                 f", with requests on each side in {self.splits_asked} of {self.splits} splits"
@@ -110,14 +116,18 @@ class Coverage:
         ]
         if self.met is not None and self.faults:
             parts.append(f"requests met {self.met} of {sum(self.faults.values())} faults")
-        elif self.operations is None:
-            parts.append("requests were not recorded")
-        else:
+        elif self.operations is not None:
             parts.append(_counted(self.operations) or "no operation succeeded")
+        elif self.requests is None:
+            parts.append("requests were not recorded")
+        if self.requests is not None:
+            parts.append(f"requests: {_counted(self.requests) or 'none'}")
+        if cuts := " and ".join(f"{at_s:.1f} s" for at_s in self.request_cuts[:_KINDS_SHOWN]):
+            parts.append(f"the record was full at {cuts}, so it lacks later requests")
         if self.resumed_s is not None:
             bound = "at most " if self.is_resumed_bound else ""
             parts.append(f"writes resumed {bound}{self.resumed_s:.1f} s after the last fault")
-        return "; ".join(parts)
+        return "; ".join(filter(None, parts))
 
     def lines(self) -> list[str]:
         """Return one line, and a second if anything is missing."""
@@ -136,6 +146,8 @@ class Coverage:
             "write_after_faults_s": self.resumed_s,
             "missing": [one._asdict() for one in self.missing],
             **({"aimed": self.aims} if self.aims else {}),
+            **({} if self.requests is None else {"requests": self.requests}),
+            **({"requests_cut_s": [*self.request_cuts]} if self.request_cuts else {}),
         }
 
 
@@ -162,6 +174,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
     elif scope.observed_s is not None:
         missing += _unmet(evidence, exposure, struck)
     succeeded = Counter(one.kind for one in attempts if one.is_ok)
+    methods = Counter(one.method for one in evidence.requests or ())
     torn = [x.lost_bytes for one in struck if one.action == "disk-torn" for x in one.own_files]
     return Coverage(
         faults=dict(Counter(label_of(one) for one in struck).most_common()),
@@ -177,6 +190,9 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         met=None
         if scope.observed_s is None
         else sum(exposure.is_seen(x) and has_met(evidence, x, is_seen=True) for x in struck),
+        requests=None if evidence.requests is None else dict(methods.most_common()),
+        request_cuts=tuple(evidence.request_cuts),
+        is_explored=evidence.exploration is not None,
     )
 
 
@@ -399,5 +415,7 @@ def _not_resumed(scope: Scope, attempts: Sequence[Attempt]) -> Iterator[Omission
 def _counted(counts: dict[str, int]) -> str:
     shown = [f"{name} ({count:,})" for name, count in counts.items()]
     if rest := len(shown[_KINDS_SHOWN + 1 :]):
-        shown[_KINDS_SHOWN:] = [f"{rest + 1} other kinds"]
+        shown[_KINDS_SHOWN:] = [
+            f"{rest + 1} other kinds ({sum([*counts.values()][_KINDS_SHOWN:]):,})"
+        ]
     return ", ".join(shown)

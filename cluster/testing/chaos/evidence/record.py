@@ -3,7 +3,8 @@
 history.jsonl    every request and answer (`raftdeck.history/1`); times are ns since the run began
 faults.json      every fault with its proof
 evidence.json    the scenario, the states of the nodes over time, events, messages, and what was found on the way
-scenario.toml    the scenario as it ran; repro.sh runs it again
+scenario.toml    the scenario as it ran
+repro.sh         runs the scenario or the test again
 output.log       what the command of `raftdeck run` printed
 logs/            the output of the nodes
 failure-N/       a directory that failed the check of `raftdeck crash-test`, with check.sh to repeat it
@@ -52,6 +53,7 @@ FAULTS: Final = "faults.json"
 HISTORY: Final = "history.jsonl"
 RESULTS: Final = "results.json"
 REPORT: Final = "report.html"
+REPRO: Final = "repro.sh"
 SAMPLE_S: Final = 0.2
 MESSAGES_MAX: Final = 20_000
 """About 5 MB. A longer run keeps the first and the last half of this number."""
@@ -319,6 +321,9 @@ class Evidence:
         (directory / FAULTS).write_bytes(msgspec.json.format(faults))
         stored = replace(self, faults={})
         (directory / EVIDENCE).write_bytes(msgspec.json.encode(stored))
+        if self.repeat:
+            place = shlex.quote(str(Path.cwd()))
+            _write_script(directory, f"# Runs the test again.\ncd {place} || exit\n{self.repeat}")
 
     def save_recipe(self, directory: Path, *, ending: Sequence[str] = ()) -> None:
         """Write the scenario, and a script that runs it again with `ending` as its last words. Raises OSError."""
@@ -334,13 +339,17 @@ class Evidence:
             options += f" --bin {shlex.quote(self.command[0])}"
             after = f" -- {shlex.join(self.command[1:])}" if self.command[1:] else ""
         place = "$here" if self.command else '$(dirname "$0")'
-        script = directory / "repro.sh"
-        script.write_text(
-            f"#!/bin/sh\n# Runs the scenario again, {how}.\n{before}"
-            f'exec raftdeck test "{place}/scenario.toml" {options} "$@"{after}\n',
-            encoding="utf-8",
+        _write_script(
+            directory,
+            f"# Runs the scenario again, {how}.\n{before}"
+            f'exec raftdeck test "{place}/scenario.toml" {options} "$@"{after}',
         )
-        script.chmod(0o700)
+
+
+def _write_script(directory: Path, text: str) -> None:
+    script = directory / REPRO
+    script.write_text(f"#!/bin/sh\n{text}\n", encoding="utf-8", errors="surrogateescape")
+    script.chmod(0o700)
 
 
 @dataclass(slots=True)

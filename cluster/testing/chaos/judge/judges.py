@@ -15,9 +15,10 @@ from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth, without_duration
 from cluster.testing.chaos.evidence.attempts import attempts_of
 from cluster.testing.chaos.evidence.coverage import Coverage, coverage_of, with_coverage
+from cluster.testing.chaos.evidence.exploration import EXPLORE
 from cluster.testing.chaos.evidence.own_files import may_end_program, without_accusations
 from cluster.testing.chaos.evidence.record import HISTORY, Evidence
-from cluster.testing.chaos.judge.blame import blame
+from cluster.testing.chaos.judge.blame import blame, listed
 from cluster.testing.chaos.judge.by_kind import Cause, judge_of
 from cluster.testing.chaos.judge.failed_start import with_lost_files
 from cluster.testing.chaos.judge.findings import finding_of
@@ -32,6 +33,7 @@ GAP_S: Final = 0.2
 """The cluster counts as unavailable if no write succeeds for so long."""
 _SHOWN_MAX: Final = 10
 _LIMITS: Final = {"elections_max": Topic.ELECTIONS, "gap_s_max": Topic.SERVICE}
+_UNITS: Final = {"gap_s_max": " s", "memory_mb_max": " MB"}
 _ANY_EXIT: Final = range(-128, 256)
 _EXITS: Final[Mapping[str, tuple[Container[int | None], float]]] = {
     "file-": ((65, 73, 76, 78), 0),
@@ -118,10 +120,18 @@ def _explain(evidence: Evidence, run: JudgedRun, data_dir: Path) -> JudgedRun:
     crashes = _unexplained(evidence)
     found = [*without_accusations(evidence, found, crashes)]
     found = [*map(_with_hint_fact, with_lost_files(evidence, found, crashes))]
-    found = with_coverage(evidence, coverage, found)
+    found = with_coverage(evidence, coverage, [_with_time(evidence, one) for one in found])
     judgement = replace(run.judgement, findings=found)
     cause = None if judgement.verdict is Verdict.PASS else judge.explain(evidence, found, data_dir)
     return run._replace(judgement=judgement, coverage=coverage, cause=cause)
+
+
+def _with_time(evidence: Evidence, one: Finding) -> Finding:
+    """Date the failure of a command by its end."""
+    is_failed = one.topic is Topic.COMMAND and one.verdict is Verdict.FAIL and one.judge != EXPLORE
+    if is_failed and one.at_s is None and evidence.client is not None:
+        return one.with_facts(at_s=evidence.client.ended_s)
+    return one
 
 
 def _with_hint_fact(one: Finding) -> Finding:
@@ -301,8 +311,29 @@ def _limits(evidence: Evidence, gaps: Sequence[tuple[float, float]]) -> Iterator
     for name, values in measured.items():
         if values and (limit := getattr(limits, name)) is not None:
             verdict = Verdict.PASS if max(values) <= limit else Verdict.FAIL
-            reason = f"measured: {max(values):g}; the limit is {limit:g}"
-            at_s = round(end_s, 3) if name == "gap_s_max" and verdict is Verdict.FAIL else None
-            yield Finding(name, verdict, reason, topic=_LIMITS.get(name, Topic.DATA)).with_facts(
-                at_s=at_s
-            )
+            unit, at_s = _UNITS.get(name, ""), None
+            what = f"measured: {max(values):g}{unit}"
+            if name == "gap_s_max" and verdict is Verdict.FAIL:
+                what, at_s = _gap_text(evidence, begin_s, end_s), round(end_s, 3)
+            reason, topic = f"{what}; the limit is {limit:g}{unit}", _LIMITS.get(name, Topic.DATA)
+            yield Finding(name, verdict, reason, topic=topic).with_facts(at_s=at_s)
+
+
+def _gap_text(evidence: Evidence, begin_s: float, end_s: float) -> str:
+    """Describe a gap, with the newest fault at its beginning. The last write may come a little before that fault."""
+    text = f"no write for {end_s - begin_s:.2f} s, from {begin_s:.1f} to {end_s:.1f} s"
+    slack_s = _least_gap_s(evidence)
+    standing = [
+        one
+        for one in evidence.faults.values()
+        if one.strikes
+        and evidence.at(one.began_unix_ms) <= begin_s + slack_s
+        and (one.ended_unix_ms is None or evidence.at(one.ended_unix_ms) >= begin_s - slack_s)
+    ]
+    newest = max(standing, key=lambda one: one.began_unix_ms, default=None)
+    if newest is None:
+        return text
+    before = [x for x in evidence.samples if x.at_s <= evidence.at(newest.began_unix_ms)]
+    is_leader = before and any(before[-1].states.get(node) == "leader" for node in newest.nodes)
+    text += f", after {listed(evidence, [newest])}"
+    return f"{text}, which hit the leader" if is_leader else text

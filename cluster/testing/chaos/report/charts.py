@@ -32,6 +32,7 @@ from cluster.testing.chaos.evidence.exposure import nemesis_of
 from cluster.testing.chaos.evidence.record import CommandRecord
 from cluster.testing.chaos.judge.blame import WARNED
 from cluster.testing.chaos.report.by_kind import reporter_of
+from cluster.testing.chaos.report.requests import request_lanes
 from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.workloads.last_reads import is_change
 from cluster.testing.chaos.workloads.messages import without_code
@@ -69,8 +70,10 @@ class Charts:
         self._changes = [(self._evidence.at(x.unix_ms), x.text) for x in events if x.kind == TUNED]
         self._warned = [x for x in events if x.kind == WARNED]
 
-    def timeline(self, explanations: Sequence[Explanation] = ()) -> Drawing:
-        """Draw the faults, the terms, the state of each node, the operations, and what went wrong."""
+    def timeline(
+        self, explanations: Sequence[Explanation] = (), failure: tuple[float, float] | None = None
+    ) -> Drawing:
+        """Draw the faults, the terms, the nodes, the requests, and what went wrong. `failure` crosses all tracks."""
         shapes, top = fault_lanes(self.setting)
         if self._evidence.client:
             shapes += self._command(self._evidence.client, top)
@@ -93,9 +96,10 @@ class Charts:
             ]
             top += 1
         top += 0.4 if self._warned else 0
-        operations = operation_lanes(self._result.history, self.setting, top)
+        requests = request_lanes(self._evidence, self.setting, top)
+        operations = operation_lanes(self._result.history, self.setting, requests.bottom)
         anomalies = anomaly_lanes(explanations, self.setting, operations.bottom)
-        shapes += [*operations.shapes, *anomalies.shapes]
+        shapes += [*requests.shapes, *operations.shapes, *anomalies.shapes]
         top = anomalies.bottom
         if self._result.availability is not None:
             shapes += [
@@ -108,6 +112,10 @@ class Charts:
                 )
                 shapes.extend(self._axis.caption(begin, end, top, f"{end - begin:.1f} s"))
             top += 1
+        if exploration := self._evidence.exploration:
+            shapes.insert(0, self._band(exploration.block_s, top, "explored"))
+        if failure:
+            shapes.append(self._band(failure, top, "failure", id="failure"))
         return self._axis.drawing(shapes, round(top * LANE))
 
     def latency(self) -> Drawing:
@@ -177,6 +185,11 @@ class Charts:
         return lines | ({"dim": (_SUPERVISOR, {_SUPERVISOR})} if _SUPERVISOR in measured else {})
 
     # --- parts --------------------------------------------------------------------------
+
+    def _band(self, span: tuple[float, float], lanes: float, style: str, **more: str) -> Element:
+        begin, end = map(self._axis.x, span)
+        size = {"x": begin, "y": -6, "width": max(0.5, end - begin), "height": lanes * LANE + 8}
+        return element("rect", style, "", tooltip="", **size, **more)
 
     def _command(self, client: CommandRecord, lane: float) -> Iterator[Element]:
         """Draw the life of a user's command, and below it a mark wherever it printed."""
@@ -326,4 +339,5 @@ def setting_of_run(result: RunResult) -> Setting:
         faults,
         leaders_at=leaders_at,
         error_text=str if reporter_of(result.evidence).names_error_codes else without_code,
+        gaps=result.gaps,
     )

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from pathlib import Path
 from typing import Final
 
 from cluster.common.text import widths
@@ -15,8 +14,10 @@ _INDENT: Final = " " * 8
 _WIDTH: Final = 80
 
 
-def as_text(verdict: Verdict, evidence: Evidence, problems: Sequence[Finding], report: Path) -> str:
-    """Return the verdict in one line, the problems, and the notes."""
+def as_text(
+    verdict: Verdict, evidence: Evidence, problems: Sequence[Finding], ending: Sequence[str]
+) -> str:
+    """Return the verdict in one line, the problems, the notes, and the lines of `ending` unbroken."""
     assert evidence.crash is not None
     name = f"{evidence.scenario.name}, seed {evidence.seed}"
     lines = [f"{verdict:<7} {name}: {evidence.crash.headline()}"]
@@ -30,7 +31,7 @@ def as_text(verdict: Verdict, evidence: Evidence, problems: Sequence[Finding], r
         for line in one.lines:
             lines += [f"{_INDENT}  {line}"] if line in kept else _wrapped(line, "  ")
     lines += [part for note in evidence.notes for part in _wrapped(note, "")]
-    lines += [f"{_INDENT}report: {report}"] if problems else []
+    lines += [_INDENT + line for line in ending]
     return printable("\n".join(lines), keep="\n")
 
 

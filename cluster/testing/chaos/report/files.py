@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import re
 import shlex
 import shutil
@@ -23,14 +24,19 @@ from cluster.emulator.status.faults import without_duration
 from cluster.testing.chaos.evidence.played import played_scenario
 from cluster.testing.chaos.evidence.record import EVIDENCE, REPORT, RESULTS, SIMULATED, Evidence
 from cluster.testing.chaos.report.by_kind import reporter_of
-from cluster.testing.chaos.report.charts import Charts
+from cluster.testing.chaos.report.charts import BANDS_MAX, Charts
 from cluster.testing.chaos.report.episodes import (
     Episode,
 )
+from cluster.testing.chaos.report.requests import request_figures, request_table
 from cluster.testing.chaos.report.result import (
     RunResult,
     emulation,
     judge_directory,
+    lines_of_test,
+    repeat_command,
+    shown_findings,
+    shown_problems,
     statement,
     story,
 )
@@ -41,11 +47,14 @@ from cluster.testing.check.finding import Topic, Verdict
 from cluster.testing.check.history import Status
 from cluster.testing.check.linearizable.picture import Window, window
 from cluster.testing.check.report.explanations import explain
+from cluster.testing.check.report.setting import Setting
 from cluster.testing.check.report.timeline import LEGEND, later_note
 
 PLAYED: Final = "played.toml"
 """In the directory of a failed run: the faults that struck, as the steps of a scenario."""
 _INTERRUPTED_S: Final = 2.0
+_OF_USER: Final = (Topic.TEST, Topic.COMMAND)
+"""The messages and elections of Raft do not explain these failures."""
 _LEGEND: Final = {
     "leader": "leads", "follower": "follows", "warn": "has no leader, or cannot store", "frozen": "frozen",
     "down": "down", "starting": "starts", "gap": "no write succeeds",
@@ -79,26 +88,26 @@ def conclude_after(error: BaseException, directory: Path) -> RunResult:
 
 
 def write_results(result: RunResult) -> None:
-    """Write results.json, which names the run's directory."""
+    """Write results.json and report.html, which name the run's directory."""
     text = json.dumps(result.document(), indent=2, default=str)
     (result.directory / RESULTS).write_text(text + "\n", encoding="utf-8")
+    (result.directory / REPORT).write_text(page(result), encoding="utf-8")
 
 
 def _write_verdicts(result: RunResult, directory: Path) -> RunResult:
     write_results(result)
-    (directory / REPORT).write_text(page(result), encoding="utf-8")
+    evidence = result.evidence
     if result.verdict is Verdict.PASS:
         shutil.rmtree(directory / "data", ignore_errors=True)
-    elif result.verdict is Verdict.FAIL and result.evidence.faults:
+    elif result.verdict is Verdict.FAIL and evidence.faults and not evidence.exploration:
         with suppress(UsageError):  # a fault that no step can express must not cost the verdict
-            played = as_short_toml(played_scenario(result.evidence))
+            played = as_short_toml(played_scenario(evidence))
             (directory / PLAYED).write_text(played, encoding="utf-8")
     return result
 
 
-def page(result: RunResult) -> str:
-    """Return report.html."""
-    evidence, scenario = result.evidence, result.evidence.scenario
+def _facts(evidence: Evidence) -> list[str]:
+    scenario = evidence.scenario
     system, nodes = shlex.join(evidence.command) or evidence.system, scenario.cluster.nodes
     facts = [system, f"{nodes} node{'s' * (nodes > 1)}", f"seed {evidence.seed}"]
     facts += [printable(shlex.join(evidence.client.words))] if evidence.client else []
@@ -111,32 +120,51 @@ def page(result: RunResult) -> str:
         facts += [f"check: {crash.check}"] if crash.check else []
         facts += [f"setup: {crash.setup}"] if crash.setup else []
         facts = [*map(printable, facts), f"seed {evidence.seed}"]
+    return facts
+
+
+def page(result: RunResult) -> str:
+    """Return report.html."""
+    evidence, scenario, crash = result.evidence, result.evidence.scenario, result.evidence.crash
     example, charts = result.judgement.counterexample, Charts(result)
     failing = None if example is None else window(example)
     explanations = [] if crash else explain(result.problems, charts.setting)
-    timeline = None if crash else charts.timeline(explanations)
     failed_s, failure = _failure(result, failing)
-    data_dir = result.directory / "data"
-    elections, count = reporter_of(evidence).draw_elections(evidence, data_dir, failed_s or 0)
+    spans = [one.span for one in explanations if one.span]
+    span = min(spans, default=None if failed_s is None else (failed_s, failed_s))
+    timeline = None if crash else charts.timeline(explanations, span)
+    of_user = {one.judge for one in result.problems if one.topic in _OF_USER}
+    is_of_user = bool(explanations) and all(one.judge in of_user for one in explanations)
+    draw, data_dir = reporter_of(evidence).draw_elections, result.directory / "data"
+    elections, count = ([], 0) if is_of_user else draw(evidence, data_dir, failed_s or 0)
+    explanations = [one for one in explanations if one.judge not in of_user]
     return render(
         "run.html",
         title=f"{result.verdict}: {scenario.name}",
         verdict=result.verdict,
         scenario=scenario,
-        facts=facts,
+        facts=_facts(evidence),
         figures=_figures(result),
         summary=printable("\n".join([*result.summary, *story(result)]), keep="\n"),
         statement=printable("\n".join(statement(result)), keep="\n"),
+        repeat=printable(repeat_command(result), keep="\n\t"),
+        is_repeat_relative=bool(evidence.repeat),
         hint=result.hint,
         notes=result.notes,
         checks=list(_checks(result)),
+        is_cut_short=len(shown_findings(result)) < len(result.judgement.findings),
         window=failing,
         failure_messages=failure,
         elections=elections,
-        left_out=list(_left_out(result, len(elections), count)),
+        left_out=[] if is_of_user else list(_left_out(result, len(elections), count)),
         explanations=[one for one in explanations if one.anomalies or one.summary],
         timeline=timeline,
-        legends=_legends(timeline, evidence) if timeline else {},
+        failed_when=charts.setting.when(*span) if span else "",
+        overview=list(_overview(charts.setting, span)) if span else [],
+        requests=request_table(evidence, span[1] if span else math.inf),
+        exploration=evidence.exploration,
+        has_faults=bool(evidence.faults),
+        legends=_legends(timeline, result) if timeline else {},
         later=later_note(result.history, charts.setting),
         charts=[] if crash else list(_charts(result, charts)),
         timelines=crash.timelines if crash else {},
@@ -179,6 +207,7 @@ def junit(
         if wrong:
             tag = "failure" if run["verdict"] == "fail" else "error"
             lines = [*run.get("summary", ()), *wrong, *run.get("story", ())]
+            lines += [f"repeat: {run['repeat']}"] if "repeat" in run else []
             ElementTree.SubElement(case, tag, message=wrong[0]).text = "\n".join(lines)
         told = [f"report: {run['report']}", *run.get("statement", ()), *run.get("notes", ())]
         ElementTree.SubElement(case, "system-out").text = "\n".join(told)
@@ -198,6 +227,13 @@ def _figures(result: RunResult) -> dict[str, str]:
         "duration": f"{evidence.seconds:.1f} s",
         "faults took effect": f"{struck} of {len(evidence.faults)}",
     }
+    if explored := evidence.exploration:
+        tried = len(explored.tried)
+        figures["faults tried"] = f"{tried:,} of {tried + len(explored.untried):,}"
+        if not evidence.faults:
+            del figures["faults took effect"]
+    if evidence.requests is not None and not result.history.operations:
+        figures |= request_figures(evidence.requests)
     if result.availability is not None:
         gap = f"{result.longest_gap_s:.2f} s" if result.gaps else "none"
         # A cas that finds another value is served, but writes nothing.
@@ -220,20 +256,25 @@ def _figures(result: RunResult) -> dict[str, str]:
 
 
 def _checks(result: RunResult) -> Iterator[dict[str, str]]:
-    passed = [one for one in result.judgement.findings if one.verdict is Verdict.PASS]
-    passed.sort(key=lambda one: one.topic is not Topic.COMMAND)
-    for one in (*result.problems, *passed):
+    passed = [one for one in shown_findings(result) if one.verdict is Verdict.PASS]
+    passed.sort(key=lambda one: one.topic not in _OF_USER)
+    for one in (*shown_problems(result), *passed):
         lines = explanation(one) or [line for line in one.lines if line not in one.reason][-4:]
         if one.anomalies and one.verdict is Verdict.FAIL:  # its explanation follows
             lines = []
-        reason, lines = one.changed(lines=one.lines if result.evidence.crash else lines).worded()
+        reason = one.reason
+        if own := lines_of_test(one):
+            first, *rest = reason.split("\n")
+            reason, lines = printable("\n".join([first, *own, *rest]), keep="\n\t"), []
+        lines = one.lines if result.evidence.crash else lines
+        reason, lines = one.changed(reason=reason, lines=lines).worded()
         yield {"verdict": one.verdict, "judge": one.judge, "text": "\n".join([reason, *lines])}
 
 
 def _failure(result: RunResult, failing: Window | None) -> tuple[float | None, list[Episode]]:
     """Return the time of the first failure that has one, and the messages around it."""
     failed = [one for one in result.problems if one.verdict is Verdict.FAIL]
-    if all(one.topic is Topic.COMMAND for one in failed):  # Raft's messages would not explain it
+    if all(one.topic in _OF_USER for one in failed):
         return None, []
     times = [(one.at_s, one.reason) for one in failed if one.at_s is not None]
     if failing is not None and failing.at_s is not None:
@@ -243,6 +284,14 @@ def _failure(result: RunResult, failing: Window | None) -> tuple[float | None, l
     return at_s, reporter_of(result.evidence).draw_failure(
         result.evidence, data_dir, failed, at_s, reason
     )
+
+
+def _overview(setting: Setting, failure: tuple[float, float]) -> Iterator[tuple[str, str]]:
+    """Yield the CSS class and the place of each fault and of the failure, for a screen that hides most of the timeline."""
+    faults = [(x.style, x.begin, x.end) for x in setting.faults if x.has_struck]
+    for style, *span in [*faults[-BANDS_MAX:], ("failure", *failure)]:
+        begin, end = (min(1, max(0, at_s / setting.axis.length)) for at_s in span)
+        yield style, f"left:{begin:.1%};width:{end - begin:.1%}"
 
 
 def _left_out(result: RunResult, drawn: int, elections: int) -> Iterator[str]:
@@ -258,14 +307,17 @@ def _left_out(result: RunResult, drawn: int, elections: int) -> Iterator[str]:
         yield "Heartbeats and accepted appends were not recorded."
 
 
-def _legends(timeline: Drawing, evidence: Evidence) -> dict[str, Mapping[str, str]]:
+def _legends(timeline: Drawing, result: RunResult) -> dict[str, Mapping[str, str]]:
     """Return the legends of the timeline, with the colours that it uses: texts by CSS class."""
     used = {str(one.attributes["class"]).partition(" ")[0] for one in timeline.elements}
-    nodes = _LEGEND if evidence.leaders else _LEGEND | {"follower": "runs"}
+    nodes = _LEGEND if result.evidence.leaders else _LEGEND | {"follower": "runs"}
     legends = {"Faults": {group: group for group in get_args(Group)}, "Nodes": nodes}
+    legends["Requests"] = LEGEND | {"hit": "hit by a fault", "explored": "the explored block"}
+    if not result.history.operations:  # then only the mark of a failed check is red
+        del legends["Requests"]["culprit"]
     shown = {
         title: {style: text for style, text in legend.items() if style in used}
-        for title, legend in {**legends, "Requests": LEGEND}.items()
+        for title, legend in legends.items()
     }
     return {title: legend for title, legend in shown.items() if legend}
 

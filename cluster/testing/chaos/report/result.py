@@ -13,8 +13,9 @@ from cluster.emulator.status.catch_up import outcome_text
 from cluster.emulator.status.expected_catch_up import RETURN_OF
 from cluster.emulator.status.hardware import described, with_changes
 from cluster.testing.chaos.evidence.coverage import Coverage
+from cluster.testing.chaos.evidence.exploration import EXPLORE
 from cluster.testing.chaos.evidence.own_files import cut_warnings
-from cluster.testing.chaos.evidence.record import REPORT, Evidence, read_evidence
+from cluster.testing.chaos.evidence.record import REPORT, REPRO, Evidence, read_evidence
 from cluster.testing.chaos.judge.by_kind import Cause, judge_of
 from cluster.testing.chaos.judge.findings import OF_PROGRAM, leading_failure
 from cluster.testing.chaos.judge.judges import judge_run
@@ -61,7 +62,7 @@ class RunResult:
     def problems(self) -> list[Finding]:
         """The checks that did not pass; failures first."""
         found = [one for one in self.judgement.findings if one.verdict is not Verdict.PASS]
-        return sorted(found, key=lambda one: one.verdict is not Verdict.FAIL)
+        return sorted(found, key=lambda x: (x.verdict is not Verdict.FAIL, x.judge != EXPLORE))
 
     @property
     def longest_gap_s(self) -> float:
@@ -153,19 +154,21 @@ def judge_evidence(evidence: Evidence, directory: Path, budget: Budget) -> RunRe
 def as_text(result: RunResult) -> str:
     """Return the verdict in one line. If it is no pass, the reasons and the report follow."""
     evidence = result.evidence
+    ending = [*_repeat(result), f"report: {result.directory / REPORT}"] if result.problems else []
     if evidence.crash:
-        return crash_text.as_text(
-            result.verdict, evidence, result.problems, result.directory / REPORT
-        )
+        return crash_text.as_text(result.verdict, evidence, result.problems, ending)
     reporter = reporter_of(evidence)
     struck = sum(bool(fault.strikes) for fault in evidence.faults.values())
     line = f"{result.verdict:<7} {evidence.scenario.name}, seed {evidence.seed}:"
     if reporter.names_system:
         line += f" {evidence.system},"
     has_faults = evidence.faults or not (reporter.counts_requests or evidence.client)
-    line += (
-        f" {struck} of {len(evidence.faults)} faults took effect" if has_faults else " no faults"
-    )
+    if evidence.exploration and not evidence.faults:
+        line += " explored"
+    elif has_faults:
+        line += f" {struck} of {len(evidence.faults)} faults took effect"
+    else:
+        line += " no faults"
     if reporter.counts_requests and result.history.operations:
         line += f", {result.history.count(Status.OK):,} of {len(result.history.operations):,} operations ok"
     elif result.availability is not None:
@@ -177,16 +180,56 @@ def as_text(result: RunResult) -> str:
     lines += reporter.warnings(evidence)
     if measured := result.measures:
         lines += [f"{label}: {text}" for label, text in reporter.figures(measured).items()]
-    lines += [*_details(result), *story(result)]
-    if result.problems:
-        lines.append(f"report: {result.directory / REPORT}")
+    lines += [*_details(result), *story(result), *ending]
     return printable("\n        ".join(lines), keep="\n\t")
+
+
+def repeat_command(result: RunResult) -> str:
+    """Return the line of the shell that repeats a run; empty if it has passed, or if there is none."""
+    if result.verdict is Verdict.PASS:
+        return ""
+    script = result.directory.absolute() / REPRO
+    return result.evidence.repeat or (shlex.join(["sh", str(script)]) if script.is_file() else "")
+
+
+def _repeat(result: RunResult) -> list[str]:
+    return [f"repeat: {command}"] if (command := repeat_command(result)) else []
+
+
+def shown_findings(result: RunResult) -> list[Finding]:
+    """Return the findings that a report lists. A failed test always ends its run early, so that is no further problem."""
+    found = sorted(result.judgement.findings, key=lambda one: one.judge != EXPLORE)
+    if any(one.topic is Topic.TEST and one.verdict is Verdict.FAIL for one in found):
+        return [one for one in found if one.topic is not Topic.EARLY_END]
+    return found
+
+
+def shown_problems(result: RunResult) -> list[Finding]:
+    """Return those of `shown_findings` that did not pass; failures first."""
+    shown = shown_findings(result)
+    return [one for one in result.problems if one in shown]
+
+
+def lines_of_test(finding: Finding) -> list[str]:
+    """Return all lines of an exploration, or when and where the user's test has failed. Otherwise, none.
+
+    They follow the first line of the reason, because pytest's explanation of an assertion can be long.
+    """
+    if finding.judge == EXPLORE:
+        return [*finding.lines]
+    if finding.topic is not Topic.TEST:
+        return []
+    when = [] if finding.at_s is None else [f"at {finding.at_s:.3f} s"]
+    place = ", ".join([*when, *(f"in {line}" for line in finding.lines[:1])])
+    return [place, *(f"  {line}" for line in finding.lines[1:])] if place else []
 
 
 def statement(result: RunResult) -> list[str]:
     """Return what the run has exercised, the returns if it expects one, and the options of its gateways or server."""
     lines = result.coverage.lines() if result.coverage else []
     evidence = result.evidence
+    if evidence.exploration:
+        lines.insert(0, f"explored: {evidence.exploration.headline()}")
     if any(step.expect.startswith(RETURN_OF) for step in evidence.scenario.step):
         newest = {way.node: way for way in evidence.returns}
         lines += [f"{evidence.names(node)} {outcome_text(way)}" for node, way in newest.items()]
@@ -212,11 +255,13 @@ def emulation(evidence: Evidence) -> dict[str, Any]:
 
 
 def in_brief(result: RunResult) -> str:
-    """Return the verdict with only its statement."""
-    crash = result.evidence.crash
+    """Return the verdict with only its statement, the fault that an exploration has found, and how to repeat it."""
+    crash, exploration = result.evidence.crash, result.evidence.exploration
     lines = [
         f"{result.verdict}, seed {result.evidence.seed}",
+        *([exploration.failure] if exploration and exploration.failure else []),
         *([f"tested: {crash.headline()}"] if crash else statement(result)),
+        *_repeat(result),
     ]
     return printable("\n  ".join(lines), keep="\n")
 
@@ -262,8 +307,10 @@ def _details(result: RunResult) -> list[str]:
     """Return every problem, apart from what the summary has said. A named rule replaces general advice."""
     lines, first, cause = list[str](), _first_failure(result), result.cause
     needs_advice = cause is None or cause.needs_hint or not cause.is_one_rule
-    for one in sorted(result.problems, key=lambda one: one != first):
+    for one in sorted(shown_problems(result), key=lambda one: one != first):
         told = f"{one.judge}: {one.verdict}: {one.reason}".splitlines()
+        if own := lines_of_test(one):
+            told[1:1] = [f"  {text}" for text in own]
         lines += told[1:] if one == first else told
         hint = f"hint: {one.hint}".splitlines() if one.hint else []
         culprits = [f"  {text}" for text in explanation(one)]
@@ -306,8 +353,10 @@ def as_document(result: RunResult) -> dict[str, Any]:
         "availability": result.availability and round(result.availability, 4),
         "longest_gap_s": round(result.longest_gap_s, 3),
         "gaps": [[round(begin, 3), round(end, 3)] for begin, end in result.gaps],
-        "checks": [finding.document() for finding in result.judgement.findings],
+        "checks": [finding.document() for finding in shown_findings(result)],
         "report": str(result.directory / REPORT),
+        **({"repeat": command} if (command := repeat_command(result)) else {}),
+        **({"explore": evidence.exploration.document()} if evidence.exploration else {}),
         **result.measures,
         **({"emulated": emulated} if (emulated := emulation(evidence)) else {}),
         **({"returns": [way.document() for way in evidence.returns]} if evidence.returns else {}),

@@ -168,7 +168,7 @@ def _availability(
     if demanded is not None and share < demanded and unserved:
         text = (
             f"{reason}, but --availability demands {demanded * 100:g}%; {_errors(unserved, worded)}"
-        )
+        ) + _other_counts(history, paced)
         anomaly = Anomaly("unavailable", text, unserved[:5])
         return measured(failure(_NAME, [anomaly], facts, topic=Topic.SERVICE))
     idle = {f: ops for f, ops in by_f.items() if all(op.status is not Status.OK for op in ops)}
@@ -182,7 +182,20 @@ def _availability(
         return measured(Finding(_NAME, Verdict.UNKNOWN, reason, lines, facts))
     if latencies:
         reason += f"; latency: median {latencies['0.5']:g} ms, maximum {latencies['1']:g} ms"
-    return measured(Finding(_NAME, Verdict.PASS, reason, [], facts))
+    return measured(Finding(_NAME, Verdict.PASS, reason + _other_counts(history, paced), [], facts))
+
+
+def _other_counts(history: History, paced: list[Operation]) -> str:
+    """Say why the served requests differ from the successful operations, which a report counts too."""
+    ok, text = sum(op.status is Status.OK for op in paced), ""
+    if refused := sum(map(_is_served, paced)) - ok:
+        text += f"; served: {ok:,} ok and {refused:,} correctly refused"
+    if others := len(history.operations) - len(paced):
+        text += (
+            f"; not counted: {others:,} operations of the extra readers and the final checks,"
+            f" {history.count(Status.OK) - ok:,} of them ok"
+        )
+    return text
 
 
 def other_outcomes(history: History, *, has_codes: bool = True) -> str:

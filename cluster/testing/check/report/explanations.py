@@ -10,7 +10,7 @@ from typing import Final, NamedTuple
 from cluster.common.html.axis import Drawing
 from cluster.common.text.plain import printable
 from cluster.testing.check.anomalies import described
-from cluster.testing.check.finding import Anomaly, Finding, Verdict
+from cluster.testing.check.finding import Anomaly, Finding, Topic, Verdict
 from cluster.testing.check.history import Operation
 from cluster.testing.check.report.cycle import draw_cycle
 from cluster.testing.check.report.meanings import meaning_of
@@ -61,8 +61,8 @@ class Explanation:
     """When and where all of them are, as labels and texts."""
     examples: Sequence[Example]
     anomalies: Sequence[Anomaly] = ()
-    at: float | None = None
-    """The time of a failure without anomalies, if it has one."""
+    span: tuple[float, float] | None = None
+    """When the failure, or the first of the anomalies, began and ended, if that is known."""
 
 
 def explain(findings: Iterable[Finding], setting: Setting) -> list[Explanation]:
@@ -79,13 +79,15 @@ def explain(findings: Iterable[Finding], setting: Setting) -> list[Explanation]:
 
 
 def _of_finding(finding: Finding, setting: Setting) -> Explanation:
-    at_s, summary = finding.at_s, []
-    if at_s is not None:
-        summary = [("when", setting.when(at_s, at_s)), ("faults", setting.near(at_s, at_s))]
+    span, summary = None, []
+    if (at_s := finding.at_s) is not None:
+        gaps = setting.gaps if finding.topic is Topic.SERVICE else ()
+        span = next((gap for gap in gaps if round(gap[1], 3) == at_s), (at_s, at_s))
+        summary = [("when", setting.when(*span)), ("faults", setting.near(*span))]
     reason, lines = finding.worded()
     example = Example(_text("\n".join(dict.fromkeys([reason, *lines]))))
     known = [pair for pair in summary if pair[1]]
-    return Explanation(finding.judge, "", "", 1, known, [example], at=at_s)
+    return Explanation(finding.judge, "", "", 1, known, [example], span=span)
 
 
 def _of_kind(
@@ -101,8 +103,9 @@ def _of_kind(
         when, via, nearest = _summary(firsts, setting)
         facts += [when, via] if finding.cause else [when, via, nearest]
     summary = [pair for pair in (*facts, _damage(anomalies, setting)) if pair[1]]
+    span = min(((setting.began(op),) * 2 for op in firsts), default=None)
     return Explanation(
-        finding.judge, name, meaning_of(name), len(anomalies), summary, examples, anomalies
+        finding.judge, name, meaning_of(name), len(anomalies), summary, examples, anomalies, span
     )
 
 

@@ -41,6 +41,8 @@ class Setting:
     """Returns the nodes that led at a time; empty if that is unknown."""
     error_text: Callable[[str], str] = str
     """Returns the error of an operation as it is shown."""
+    gaps: Sequence[tuple[float, float]] = ()
+    """The times without a write. A failure of the service that is dated by the end of one has lasted for all of it."""
 
     def began(self, op: Operation) -> float:
         """Return when an operation began."""

@@ -68,12 +68,12 @@ def operation_lanes(history: History, setting: Setting, top: float) -> Lanes:
     is_shared = len(set(names.values())) > LANES_MAX
     for op in history.operations:
         lane = "clients" if is_shared else ("via " if by_node else "client ") + names[op.process]
-        counts[lane][_column(setting, setting.began(op))][op.status] += 1
+        counts[lane][column_of(setting, setting.began(op))][op.status] += 1
     shapes = []
     for place, name in enumerate(sorted(counts, key=lambda name: (len(name), name))):
         shapes.append(label(_short(name), top + place))
         for column, outcomes in counts[name].items():
-            shapes += _stack(column, top + place, outcomes)
+            shapes += stack(column, top + place, outcomes)
     return Lanes(shapes, top + len(counts) + 0.4 * bool(counts))
 
 
@@ -83,21 +83,23 @@ def anomaly_lanes(explanations: Sequence[Explanation], setting: Setting, top: fl
     lane = top
     for one in explanations:
         marks = list(_marks(one, setting))
-        for column, style, text in marks:
-            x, y = LEFT + column * _COLUMN, lane * LANE
+        for first, last, style, text in marks:
+            size = {"width": (last + 1 - first) * _COLUMN - 1, "height": LANE - 3}
             shapes.append(
-                element("rect", style, tooltip=text, x=x, y=y, width=_COLUMN - 1, height=LANE - 3)
+                element("rect", style, "", tooltip=text, x=column_x(first), y=lane * LANE, **size)
             )
         if marks:
-            shapes.append(label(_short(one.name or one.judge), lane))
+            name = one.name or (one.judge if len(one.judge) <= _NAME_MAX else "failure")
+            shapes.append(label(_short(name), lane))
             lane += 1
     return Lanes(shapes, lane + 0.4 * (lane > top))
 
 
-def _marks(explanation: Explanation, setting: Setting) -> Iterator[tuple[int, str, str]]:
-    """Yield the column, the style and the tooltip of each mark."""
-    if explanation.at is not None:
-        yield _column(setting, explanation.at), "culprit", explanation.examples[0].text[:200]
+def _marks(explanation: Explanation, setting: Setting) -> Iterator[tuple[int, int, str, str]]:
+    """Yield the first and the last column, the style and the tooltip of each mark."""
+    if explanation.span and not explanation.anomalies:
+        begin, end = (column_of(setting, at) for at in explanation.span)
+        yield begin, end, "culprit", explanation.examples[0].text[:200]
     for style, part in (("witness", slice(1, None)), ("culprit", slice(1))):
         columns: dict[int, dict[int, Operation]] = defaultdict(dict)
         for op in (
@@ -105,28 +107,36 @@ def _marks(explanation: Explanation, setting: Setting) -> Iterator[tuple[int, st
             for one in explanation.anomalies
             for x in (*one.operations, *(one.between or ()))[part]
         ):
-            columns[_column(setting, setting.began(op))][op.number] = op
+            columns[column_of(setting, setting.began(op))][op.number] = op
         for column, found in columns.items():
             more = f", and {len(found) - 1:,} more" if len(found) > 1 else ""
             first = described(next(iter(found.values())))
-            yield column, style, f"{explanation.name}: {first:.160}{more}"
+            yield column, column, style, f"{explanation.name}: {first:.160}{more}"
 
 
-def _column(setting: Setting, at: float) -> int:
+def column_of(setting: Setting, at: float) -> int:
+    """Return the column of a time."""
     share = max(0, at / setting.axis.length)
     return COLUMNS + 1 if share > 1 else min(COLUMNS - 1, int(share * COLUMNS))
 
 
-def _stack(column: int, lane: float, outcomes: Counter[Status]) -> Iterator[Element]:
+def column_x(column: float) -> float:
+    """Return the left edge of a column."""
+    return LEFT + column * _COLUMN
+
+
+def stack(
+    column: int, lane: float, outcomes: Counter[Status], tooltip: str = ""
+) -> Iterator[Element]:
     """Yield a part of a column for each outcome. Even one operation among thousands is visible."""
     present = [status for status in _STYLES if outcomes[status]]
-    text = ", ".join(f"{outcomes[status]:,} {LEGEND[_STYLES[status]]}" for status in present)
+    text = tooltip or ", ".join(f"{outcomes[x]:,} {LEGEND[_STYLES[x]]}" for x in present)
     text += ", after the end of the axis" if column > COLUMNS else ""
     y, least = (lane + 1) * LANE - 3, 3
     for status in present:
         height = least + (LANE - 3 - least * len(present)) * outcomes[status] / outcomes.total()
         y -= height
-        size = {"x": LEFT + column * _COLUMN, "y": y, "width": _COLUMN - 1, "height": height}
+        size = {"x": column_x(column), "y": y, "width": _COLUMN - 1, "height": height}
         yield element("rect", _STYLES[status], "", tooltip=text, **size)
 
 
