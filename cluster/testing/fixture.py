@@ -86,7 +86,7 @@ class Deck:
     watches_disks: bool = field(default=False, kw_only=True)
     """Whether the files of a real server are watched for disk faults, unless `power_loss` says it."""
     _exploration: Exploration | None = field(default=None, init=False, repr=False)
-    _repeat: str = field(default="", init=False, repr=False)
+    _repeat: tuple[str, str] = field(default=("", ""), init=False, repr=False)
     """See `serve_pytest` for both."""
     _open: dict[Path, Evidence] = field(default_factory=dict, init=False, repr=False)
     """The runs whose `with` block has not ended."""
@@ -136,7 +136,7 @@ class Deck:
         plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), self.name, self.seed)
         evidence = plan.evidence(self.seed)
-        evidence.repeat, shared = self._repeat, shared or self._is_repeating
+        shared = shared or self._is_repeating
         spec, program = _warned(plan.spec(self.seed, directory), evidence), plan.program
         pool = self._pool_if(shared=shared and can_share(spec) and "data_dir" not in settings)
         with self._opened(directory, evidence), contextlib.ExitStack() as running:
@@ -159,10 +159,7 @@ class Deck:
                 run = Run(cluster, evidence, directory)
             try:
                 with run, _noting_failure(evidence):
-                    if self._exploration is not None:
-                        set_explorer(cluster, partial(self._exploration.block, cluster, run))
-                    if workload is not None:
-                        run.start_workload().await_writes()
+                    self._prepare(cluster, run, has_workload=workload is not None)
                     with run.observing():
                         yield cluster
                     run.finish()
@@ -237,6 +234,13 @@ class Deck:
             result = run_crash_test(plan, self.seed, Path(expand_home(self.out)))
         return self._demand(result)
 
+    def _prepare(self, cluster: LocalCluster, run: Run, *, has_workload: bool) -> None:
+        run.evidence.repeat_in, run.evidence.repeat = self._repeat
+        if self._exploration is not None:
+            set_explorer(cluster, partial(self._exploration.block, cluster, run))
+        if has_workload:
+            run.start_workload().await_writes()
+
     @property
     def _is_repeating(self) -> bool:
         return self._exploration is not None and self._exploration.is_repeating
@@ -272,6 +276,8 @@ class Deck:
         except VerdictError as error:
             result = error.result
             is_excused = self._is_skipped and result.verdict is Verdict.UNKNOWN
+            failed = (x for x in result.problems if x.verdict is Verdict.FAIL)
+            is_excused |= self._is_repeating and all(x.topic is Topic.TEST for x in failed)
             if result.directory != directory or not (is_excused or cluster_has_passed(result)):
                 raise
         finally:
@@ -283,8 +289,9 @@ class Deck:
         for note in self.results[-1].notes:
             error.add_note(f"raftdeck: {note}")
         error.add_note(f"raftdeck: seed {self.seed}, report: {directory / REPORT}")
-        if self._repeat and not self.results[-1].evidence.exploration:  # it has its own line
-            error.add_note(f"raftdeck: repeat: {self._repeat}")
+        evidence = self.results[-1].evidence
+        if evidence.repeat and not evidence.exploration:  # that has its own line
+            error.add_note(f"raftdeck: repeat: {evidence.repeat}")
 
     def _demand(self, result: RunResult) -> RunResult:
         __tracebackhide__ = True
@@ -372,9 +379,9 @@ def _real_nodes(
     return program if client is None else with_client(program, client, located(workload or ""))
 
 
-def serve_pytest(deck: Deck, repeat: str, exploration: Exploration) -> None:
-    """Give a deck the line of the shell that repeats its test, and the state of `explore` in that test."""
-    deck._repeat, deck._exploration = repeat, exploration
+def serve_pytest(deck: Deck, directory: Path, repeat: str, exploration: Exploration) -> None:
+    """Give a deck the line that repeats its test in `directory`, and the state of `explore` in that test."""
+    deck._repeat, deck._exploration = (str(directory), repeat), exploration
 
 
 def note_failure(deck: Deck, error: BaseException) -> None:

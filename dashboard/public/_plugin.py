@@ -233,7 +233,7 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     path = os.path.relpath(request.path, request.config.invocation_params.dir)
     words = ["pytest", f"{path}::{request.node.nodeid.partition('::')[2]}"]
     words += ["--raftdeck-seed", str(seed), *["--raftdeck-real"] * deck.real]
-    serve_pytest(deck, shlex.join(words), exploration)
+    serve_pytest(deck, request.config.invocation_params.dir, shlex.join(words), exploration)
     yield deck
     del _DECKS[request.node]
     if exploration.runs:

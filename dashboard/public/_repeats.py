@@ -29,12 +29,12 @@ def repeat(item: Any, exploration: Exploration, timeout: object) -> None:
         if timeout is not None:  # it applies to each run
             hook.pytest_timeout_cancel_timer(item=item)
             hook.pytest_timeout_set_timer(item=item, settings=timeout)
+        stashed = dict(item.stash._storage)
         try:
             with _failing_after(exploration.hang_s):
                 hook.pytest_runtest_teardown(item=item, nextitem=item.parent)
         except BaseException:
-            exploration.is_over = True
-            _set_up(item)  # pytest's own teardown follows, and needs that
+            item.stash._storage.update(stashed)  # plugins need it for pytest's own teardown
             raise
         exploration.advance()
         item._report_sections.clear()

@@ -20,20 +20,24 @@ EXAMPLES = {
     for name in re.findall(r"def test_(\w+)", path.read_text("utf-8"))
 }
 REASONS = {
-    "no_retry": "a write was dropped.*etcdserver: request timed out",
-    "timeout_taken_for_not_written": "booked twice.*b'20' ==",
-    "watch_skips_a_compaction": "missed a delete.*menu/pizza",
-    "lock_outlives_its_lease": "a former holder has written.*b'old' ==",
-    "expired_token": "locked out.*etcdserver: invalid auth token",
-    "acks_1": r"record is lost.*b'soup' in \[b'pizza'",
-    "retry_without_idempotence": "stored twice.*b'soup', b'soup'",
-    "short_delivery_timeout": "given up.*_MSG_TIMED_OUT",
-    "commit_before_the_work": r"skipped.*\[b'soup'\] ==",
-    "work_after_a_rebalance": r"cooked twice.*\[b'pizza', b'pizza'\] ==",
+    "no_retry": "request timed out.*fails if the first Put on `status` is not applied",
+    "timeout_taken_for_not_written": "booked twice.*fails if the first Txn on `balance` is applied",
+    "watch_skips_a_compaction": "missed a delete.*fails if .*etcd compacts its history",
+    "lock_outlives_its_lease": "a former holder has written.*fails if the leases expire",
+    "expired_token": "invalid auth token.*fails if the auth token expires",
+    "acks_1": "record is lost.*fails if the leader is cut off",
+    "retry_without_idempotence": "stored twice.*fails if the first Produce on `orders` is applied",
+    "short_delivery_timeout": "_MSG_TIMED_OUT.*fails if the leader dies",
+    "commit_before_the_work": "skipped.*fails if the first Produce on `bills` is not applied",
+    "work_after_a_rebalance": "cooked twice.*fails if the group rebalances",
 }
-"""What the failed assertion of each careless program says, followed by its log."""
-REAL = {"no_retry": "etcd", "acks_1": "kafka", "short_delivery_timeout": "kafka"}
-"""The mistakes that need no injected answer, with their server."""
+"""What the failure of each careless program says."""
+NAMED = {
+    "no_retry": ("etcd", "a write was dropped"),
+    "acks_1": ("kafka", r"record is lost.*b'soup' in \[b'pizza'"),
+    "short_delivery_timeout": ("kafka", "given up.*_MSG_TIMED_OUT"),
+}
+"""The mistakes that need no injected answer, with their server and their failure."""
 
 
 def test_the_page_shows_the_code_of_every_example():
@@ -46,31 +50,44 @@ def test_the_page_shows_the_code_of_every_example():
         ), name
 
 
+def run_both(example, name, directory, *options):
+    """Return the failure of the careless program, and the results. The mended one must pass."""
+    copy = shutil.copy(example, directory)
+    command = [sys.executable, "-m", "pytest", "-vv", f"{copy}::test_{name}", "--basetemp=temp"]
+    command += ["--raftdeck-out=reports", "--junit-xml=junit.xml", *options]
+    said = subprocess.run(command, cwd=directory, capture_output=True, text=True, check=False)
+    print(said.stdout, said.stderr)
+    assert re.search(r"= 1 failed, 1 passed in ", said.stdout)
+    careless = ElementTree.parse(directory / "junit.xml").find(".//testcase[failure]")
+    assert careless.get("name") == f"test_{name}[careless]"
+    results = [json.loads(path.read_text()) for path in directory.glob("reports/*/results.json")]
+    return careless.find("failure").get("message"), results
+
+
+@pytest.mark.long(300)
+@pytest.mark.process
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_explore_finds_the_mistake_of_the_careless_program_and_passes_the_mended_one(
+    name, tmp_path
+):
+    reason, _ = run_both(EXAMPLES[name], name, tmp_path)
+    assert re.search(REASONS[name], reason, re.S)
+
+
 @pytest.mark.long(100)
 @pytest.mark.process
-@pytest.mark.parametrize(
-    ("name", "server"),
-    [*(pytest.param(x, "", marks=pytest.mark.long(100), id=x) for x in EXAMPLES), *REAL.items()],
-)
-def test_the_careless_program_fails_of_its_mistake_and_the_mended_one_passes(
-    name, server, tmp_path, request
-):
-    copy = shutil.copy(EXAMPLES[name], tmp_path)
-    command = [sys.executable, "-m", "pytest", "-vv", f"{copy}::test_{name}", "--basetemp=temp"]
-    command += ["--raftdeck-out=reports", "--junit-xml=junit.xml", "-o", "junit_logging=log"]
-    if server:
+@pytest.mark.parametrize("is_real", [False, True], ids=["own", "real"])
+@pytest.mark.parametrize("name", NAMED)
+def test_a_named_fault_has_the_same_result_on_the_real_server(name, is_real, tmp_path, request):
+    server, failure = NAMED[name]
+    if is_real:
         request.getfixturevalue(f"pinned_{server}")
-        command.append("--raftdeck-real")
-    said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
-    print(said.stdout, said.stderr)
-
-    assert re.search(r"= 1 failed, 1 passed in ", said.stdout)
-    careless = ElementTree.parse(tmp_path / "junit.xml").find(".//testcase[failure]")
-    assert careless.get("name") == f"test_{name}[careless]"
-    reason = careless.find("failure").get("message") + careless.findtext("system-out")
-    assert re.match(f"AssertionError: .*{REASONS[name]}", reason, re.S)
-    results = [json.loads(path.read_text()) for path in tmp_path.glob("reports/*/results.json")]
-    assert {result["system"].split()[0] for result in results} == {server or "raftdeck"}
+    example = ROOT / "docs" / "examples" / "test_named_faults.py"
+    reason, results = run_both(example, name, tmp_path, *["--raftdeck-real"] * is_real)
+    assert re.match(f"AssertionError: .*{failure}", reason, re.S)
+    assert {result["system"].split()[0] for result in results} == {
+        server if is_real else "raftdeck"
+    }
     checks = [(x["name"], x["verdict"]) for result in results for x in result["checks"]]
     assert checks.count(("faults struck", "pass")) == 2
     assert [check for check in checks if check[1] != "pass"] == [("the test", "fail")]
@@ -86,13 +103,13 @@ def on_real_servers(source, directory):
 
 @pytest.mark.process
 @pytest.mark.long(100)
-def test_the_example_of_the_readme_passes_on_the_real_kafka(pinned_kafka, tmp_path):
+def test_the_example_of_the_readme_passes_with_idempotence(tmp_path):
     blocks = re.findall(r"```python\n(.*?)```", (ROOT / "README.md").read_text("utf-8"), re.S)
-    said = on_real_servers(next(x for x in blocks if "raftdeck.kafka(" in x), tmp_path)
+    source = next(x for x in blocks if "explore(" in x)
+    (tmp_path / "test_it.py").write_text(source.replace("idempotence=False", "idempotence=True"))
+    command = [sys.executable, "-m", "pytest", "--basetemp=temp"]
+    said = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False).stdout
     assert "= 1 passed" in said, said
-    assert json.loads(next(tmp_path.rglob("results.json")).read_text())["system"].startswith(
-        "kafka"
-    )
 
 
 @pytest.mark.process

@@ -35,12 +35,15 @@ The run directory holds:
     nI.start                                   with a bootstrap in [[start]]: a node's rank, or that it runs
     step-X.code                                the exit code of a running command of a declared fault
     nI.grpc                                    with --etcd: the socket of the gRPC server behind a node's etcd gateway
+    nI.XXXX                                    for a moment, the name of a client's connection to that socket
     nI.acks                                    counts of records that a Kafka gateway acknowledged early (`early_acks`)
     accounts.marks                             with --etcd: which versions of etcd's users may be outdated
     rules.json                                 the active network and clock faults (`node.faults.rules`)
     hardware.json                              with emulated hardware: its settings, for clients, proxies and the switch
     nI.sent  nI.received                       the two directions of a real server's emulated NIC
     fault-N.tally                              a byte for each time that a client fault takes effect
+    fault-N.skipped                            a byte for each request that such a fault with --nth has counted
+    requests  requests.limit                   the gateways' record of requests (`cluster.common.files.requests`)
     switch  switch.counts                      with --network packets: where processes get a namespace; the counts of packets
     switch.hosts                               with --network packets: the /etc/hosts of nodes and clients
     arrivals                                   when each node last had a request of a client
@@ -360,9 +363,9 @@ def how_to_end(holder: Holder | None) -> str:
 
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
-    r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.tally"
+    r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.(tally|skipped)"
     r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|refusals|slow|clock"
-    r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy"
+    r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy|requests(\.limit)?|n[0-9]+\.[0-9a-f]{4}"
     r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )
 

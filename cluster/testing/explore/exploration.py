@@ -201,10 +201,7 @@ class Exploration:
 
     @property
     def _has_struck(self) -> bool:
-        """A compaction also hits the watches that begin later, but does not count them."""
-        return bool(self._struck) and all(
-            x.strikes or x.action == "client-compact" for x in self._struck
-        )
+        return bool(self._struck) and all(one.strikes for one in self._struck)
 
     def _leave_out(self, trial: Trial, why: str) -> None:
         self._record.untried.append(text := f"{wording.sentence(trial.command)}: {why}")

@@ -19,7 +19,7 @@ _EVENTS: Final = {
     "isolate": "the leader is cut off",
     "expire-lease": "the leases expire",
     "expire-token": "the auth token expires",
-    "compact": "the watches fall behind and are compacted",
+    "compact": "etcd compacts its history",
     "rebalance": "the group rebalances",
     "expire-transaction": "the transaction expires",
 }
@@ -39,6 +39,8 @@ def sentence(command: Command) -> str:
     request = f"the {_ORDINALS[nth - 1]} {request}" if nth <= 10 else f"{request} number {nth:,}"
     error = given.get("error", _TIMEOUTS[0])
     answer = "a timeout" if error in _TIMEOUTS else error
+    if given.get("event") == "compact" and given["requests"] != "Watch":
+        return f"the watches lag behind {request}, and etcd compacts its history"
     if verb.word == "before":
         return f"{_EVENTS[str(given['event'])]} just before {request}"
     if verb.word == "fail":

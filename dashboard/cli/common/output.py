@@ -12,7 +12,7 @@ import click
 
 from cluster.common.exits import CommandError, Exit
 
-_TO_COPY: Final = ("report: ", "with: ", "raftdeck ")
+_TO_COPY: Final = ("report: ", "repeat: ", "to inject ", "with: ", "raftdeck ")
 """A line with a path or a command is pasted, so it gets no line break."""
 
 

@@ -107,6 +107,44 @@ def test_a_write_of_the_chosen_key_is_applied_and_then_fails(cluster, channels, 
 
 
 @pytest.mark.long(1)
+def test_the_nth_request_is_counted_over_all_ports(cluster, channels, key):
+    cluster.client.fail("all", "Put", key=key, nth=3)
+    for node, name in ((1, key), (2, b"other"), (2, key)):
+        put(channels[node], name)
+    with pytest.raises(grpc.RpcError, match="request timed out"):
+        put(channels[3], key)
+    put(channels[3], key)
+    assert version(channels[1], key) == 3
+
+
+@pytest.mark.long(1)
+def test_a_reset_after_a_lost_reply_breaks_only_that_connection(cluster, channels, key):
+    options = [("grpc.use_local_subchannel_pool", 1)]
+    with grpc.insecure_channel(cluster.etcd_endpoints()[1], options) as other:
+        events = watch(other, key)
+        cluster.client.lose_reply("all", "Put", reset=0, times=2, seconds=WAIT_S)
+        with pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+            put(channels[1], key)
+        with pytest.raises(ConnectionError):
+            put_json(cluster.etcd_endpoints()[1], key)
+        versions = []
+        while len(versions) < 2:
+            versions += [x.kv.version for x in next(events).events]
+        assert versions == [1, 2]
+
+
+@pytest.mark.long(1)
+def test_a_lease_expires_while_the_chosen_request_is_held(cluster, channels, key):
+    lease = stubs.LeaseStub(channels[1]).LeaseGrant(pb.LeaseGrantRequest(TTL=600)).ID
+    cluster.client.before("all", "Put", "expire-lease", key=key, nth=2)
+    put(channels[1], key, lease=lease)
+    with pytest.raises(grpc.RpcError, match="lease not found"):
+        put(channels[1], key, lease=lease)
+    with pytest.raises(UsageError, match="rebalance is a fault of kafka"):
+        cluster.client.before("all", "Put", "rebalance")
+
+
+@pytest.mark.long(1)
 def test_etcd_reports_some_errors_of_watches_inside_the_stream(cluster, channels, key):
     put(channels[1], key)
     for prefix, error in ((key, "ErrCompacted"), (b"secret", "ErrInvalidAuthToken")):

@@ -140,7 +140,9 @@ def _before(faults: Faults, fault: Running) -> Operation:
         spec = operations.spec
         failover_ms = spec.broker_session_ms if rule.api == "kafka" else 0
         yield from run(event, own, for_ms=failover_ms + 2 * spec.timers.election_ms_max)
-    elif event.word == "compact" and "Watch" not in rule.requests:
+    elif event.word == "compact" and "Watch" in rule.requests:
+        yield from _compact_now(faults, fault)  # no watch need be open yet
+    elif event.word == "compact":
         yield from run(event, everyone, for_ms=_REACTION_MS)  # so the watches miss this request
     else:
         yield from run(event, everyone)
@@ -150,6 +152,16 @@ def _before(faults: Faults, fault: Running) -> Operation:
 
 def _compact(faults: Faults, fault: Running) -> Operation:
     """The watches get nothing from now on. Compact what they miss, and then tell the gateways the revision."""
+    if "for_ms" in fault.given:
+        yield from fault.hold()
+    revision = yield from _compact_now(faults, fault)
+    assert fault.client_rule is not None
+    fault.client_rule = replace(fault.client_rule, revision=revision)
+    yield from faults.publish_client_rules()
+
+
+def _compact_now(faults: Faults, fault: Running) -> Operation:
+    """Compact the whole history, and return the revision."""
 
     def compact(store: Store) -> int:
         from node.kv import model
@@ -163,13 +175,9 @@ def _compact(faults: Faults, fault: Running) -> Operation:
                 raise
         return revision
 
-    if "for_ms" in fault.given:
-        yield from fault.hold()
     revision = yield from _as_client(faults, fault, compact)
     fault.notes.append(f"compacted at revision {revision}")
-    assert fault.client_rule is not None
-    fault.client_rule = replace(fault.client_rule, revision=revision)
-    yield from faults.publish_client_rules()
+    return revision
 
 
 def _expire_leases(faults: Faults, fault: Running) -> Operation:

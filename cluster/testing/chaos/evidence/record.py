@@ -234,6 +234,8 @@ class Evidence:
     exploration: ExplorationRecord | None = field(default=None, kw_only=True)
     repeat: str = field(default="", kw_only=True)
     """The line of the shell that repeats a test of pytest or of `raftdeck run`."""
+    repeat_in: str = field(default="", kw_only=True)
+    """The directory for that line; empty for the working directory."""
 
     def is_action(self, command: str) -> bool:
         """Tell whether the command of a step, or the text of a fault, is an operator's action."""
@@ -322,7 +324,7 @@ class Evidence:
         stored = replace(self, faults={})
         (directory / EVIDENCE).write_bytes(msgspec.json.encode(stored))
         if self.repeat:
-            place = shlex.quote(str(Path.cwd()))
+            place = shlex.quote(self.repeat_in or str(Path.cwd()))
             _write_script(directory, f"# Runs the test again.\ncd {place} || exit\n{self.repeat}")
 
     def save_recipe(self, directory: Path, *, ending: Sequence[str] = ()) -> None:

@@ -1,0 +1,183 @@
+"""`explore` in a user's pytest, on real processes."""
+
+import json
+import re
+import shlex
+import subprocess
+import sys
+from xml.etree import ElementTree
+
+import pytest
+
+from cluster.common.exits import UsageError
+from cluster.testing.fixture import Deck
+
+pytestmark = pytest.mark.process
+
+PROGRAM = """
+import base64, json, pathlib, threading, time
+from urllib.request import urlopen
+import pytest
+
+def call(etcd, path, key, **fields):
+    body = {name: base64.b64encode(x.encode()).decode() for name, x in {"key": key, **fields}.items()}
+    with urlopen(f"http://{etcd.etcd_endpoints()[1]}/v3/kv/{path}", json.dumps(body).encode(), timeout=60) as reply:
+        return json.load(reply)
+
+def save(etcd):
+    while True:
+        try:
+            return call(etcd, "put", "order", value="a secret")
+        except OSError:
+            time.sleep(0.05)
+
+def version(etcd):
+    return int(call(etcd, "range", "order")["kvs"][0]["version"])
+
+def note(word):
+    with open("notes", "a") as file:
+        file.write(word + " ")
+
+@pytest.fixture
+def etcd(raftdeck):
+    with raftdeck.etcd(1) as cluster:
+        note("setup")
+        yield cluster
+        note("teardown")
+
+QUICK = {"without": ["kill", "lose-reply"]}
+"""
+ONCE = """
+def test_it(etcd, tmp_path, caplog):
+    assert not list(tmp_path.glob("mine")) and "kvs" not in call(etcd, "range", "order")
+    (tmp_path / "mine").touch()
+    print("this run")
+    with etcd.explore(**QUICK):
+        save(etcd)
+    assert version(etcd) == 1
+"""
+SENTENCE = "fails if the first Put on `order` is applied and then answered with a timeout"
+
+
+def pytest_of(directory, source, *options):
+    if source:
+        (directory / "test_it.py").write_text(PROGRAM + source)
+    command = [sys.executable, "-m", "pytest", "--basetemp=temp", "--raftdeck-out=out", *options]
+    done = subprocess.run(
+        command, cwd=directory, input="quit\n", capture_output=True, text=True, check=False
+    )
+    print(done.stdout, done.stderr)
+    return done.stdout
+
+
+def documents(directory):
+    found = [json.loads(x.read_text()) for x in directory.glob("out/*/results.json")]
+    return [x for x in found if x.get("explore", {}).get("tried")], len(found)
+
+
+@pytest.mark.long(30, core=True)
+def test_a_failure_names_its_fault_and_both_ways_to_repeat_it(tmp_path):
+    said = pytest_of(tmp_path, ONCE, "--junit-xml=junit.xml")
+    assert "= 1 failed in " in said
+    assert said.count("\nthis run\n") == 1
+    assert (tmp_path / "notes").read_text() == "setup teardown " * 4
+    (case,) = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
+    assert re.search(f"assert 2 == 1.*{SENTENCE}", case.find("failure").get("message"), re.S)
+    (document,), reports = documents(tmp_path)
+    assert (document["verdict"], document["explore"]["failure"], reports) == ("fail", SENTENCE, 2)
+    assert not any(b"a secret" in x.read_bytes() for x in tmp_path.glob("out/*/evidence.json"))
+
+    (tmp_path / "notes").unlink()
+    assert SENTENCE in pytest_of(
+        tmp_path, "", *shlex.split(re.search("repeat: pytest (.*)", said)[1])
+    )
+    assert (tmp_path / "notes").read_text() == "setup teardown "
+
+    line = re.search("before the block: cluster(.*)", said)[1]
+    ordinary = ONCE.replace("with etcd.explore(**QUICK):\n    ", f"etcd{line}\n")
+    assert "assert 2 == 1" in pytest_of(tmp_path, ordinary)
+
+
+@pytest.mark.long(30)
+def test_a_correct_program_passes_every_fault_within_one_timeout_for_each_run(tmp_path):
+    source = ONCE.replace("== 1", ">= 1").replace("**QUICK", "")
+    source += """
+def pytest_timeout_set_timer(item):
+    note("timer")
+"""
+    (tmp_path / "conftest.py").write_text("from test_it import pytest_timeout_set_timer")
+    said = pytest_of(tmp_path, source, "--timeout=200")
+    assert "= 1 passed in " in said
+    assert "explored: tried 5 of 5 faults" in said
+    assert (tmp_path / "notes").read_text().count("timer") == 7
+    assert documents(tmp_path)[1] == 1
+
+
+@pytest.mark.long(10)
+@pytest.mark.parametrize(
+    ("options", "text"),
+    [(["-n2", "-x"], "1 failed"), (["--pdb"], "entering PDB")],
+    ids=["xdist", "pdb"],
+)
+def test_a_failure_is_an_ordinary_one_for_pytest(tmp_path, options, text):
+    said = pytest_of(tmp_path, ONCE, *options)
+    assert SENTENCE in said
+    assert text in said
+
+
+CASES = {
+    "no request": (
+        "def test_it(etcd):\n    save(etcd)\n    with etcd.explore():\n        pass",
+        "unknown: the block made no request",
+    ),
+    "no time": (
+        "def test_it(etcd):\n    with etcd.explore(time_limit_s=0):\n        save(etcd)",
+        "unknown: not tried: the first Put on `order` .* time limit of 0 s",
+    ),
+    "no fault": (
+        "def test_it(etcd):\n    with etcd.explore():\n        assert not save(etcd)",
+        "raftdeck: fails without any fault",
+    ),
+    "state": (
+        "runs = []\ndef test_it(etcd):\n    with etcd.explore():\n        runs.append(save(etcd))\n    assert len(runs) == 1",
+        "fails when it is repeated on an emptied cluster, without any fault",
+    ),
+    "a request that stays away": (
+        "runs = []\ndef test_it(etcd):\n    runs.append(1)\n    with etcd.explore(**QUICK):\n        runs[2:] or save(etcd)",
+        "unknown: not tried: the first Put on `order` .* did not come",
+    ),
+    "teardown": (
+        "@pytest.fixture\ndef once(etcd):\n    yield\n    assert version(etcd) == 1\n"
+        "def test_it(etcd, once):\n    with etcd.explore(**QUICK):\n        save(etcd)",
+        SENTENCE,
+    ),
+    "hang": (
+        "from cluster.testing.explore import exploration\nexploration.HANG_S = 3\n"
+        "def test_it(etcd):\n    with etcd.explore():\n        try:\n            call(etcd, 'put', 'order')\n"
+        "        except OSError:\n            threading.Event().wait()",
+        "the test hangs.*\n.*fails if the first Put on `order` is not applied",
+    ),
+    "two blocks": (
+        "def test_it(etcd):\n    with etcd.explore(), etcd.explore():\n        pass",
+        "only one block of explore",
+    ),
+    "a wrong name": (
+        "def test_it(etcd):\n    with etcd.explore(without='kil'):\n        pass",
+        "there is no fault 'kil'.*kill",
+    ),
+}
+
+
+@pytest.mark.long(10)
+@pytest.mark.parametrize("case", CASES)
+def test_a_test_that_cannot_pass_says_why(tmp_path, case):
+    source, reason = CASES[case]
+    said = pytest_of(tmp_path, source)
+    assert "= 1 failed in " in said
+    assert re.search(reason, said)
+
+
+@pytest.mark.long(3)
+def test_a_cluster_that_no_test_can_repeat_refuses_to_explore(tmp_path):
+    with Deck(tmp_path).etcd(1) as cluster, pytest.raises(UsageError, match="run --explore"):
+        cluster.explore()
