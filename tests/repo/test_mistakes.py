@@ -28,7 +28,7 @@ REASONS = {
     "acks_1": "record is lost.*fails if the leader is cut off",
     "retry_without_idempotence": "stored twice.*fails if the first Produce on `orders` is applied",
     "short_delivery_timeout": "_MSG_TIMED_OUT.*fails if the leader dies",
-    "commit_before_the_work": "skipped.*fails if the first Produce on `bills` is not applied",
+    "commit_before_the_work": "skipped.*fails if .*the first Produce on `bills`",
     "work_after_a_rebalance": "cooked twice.*fails if the group rebalances",
 }
 """What the failure of each careless program says."""

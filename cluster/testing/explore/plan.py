@@ -40,7 +40,9 @@ _SIBLINGS_MAX: Final = 3
 """More keys with the same parent are one subject."""
 _PLAIN: Final = re.compile(r"(?:(?![0-9]{5})[\w/.:@+-])*")
 """The beginning of a key that needs no quotes, and is no time or id."""
-_REFUSALS: Final = "NOT_LEADER_OR_FOLLOWER", "COORDINATOR_NOT_AVAILABLE", "NOT_CONTROLLER"
+_REFUSALS: Final = (
+    "NOT_LEADER_OR_FOLLOWER", "COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_CONTROLLER",
+)  # fmt: skip
 """Kafka has not applied a request with one of these errors, and a retry can succeed."""
 
 

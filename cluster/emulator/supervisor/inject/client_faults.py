@@ -138,7 +138,8 @@ def _before(faults: Faults, fault: Running) -> Operation:
         yield from run(event, own, for_ms=DOWN_MS)
     elif event.word == "isolate":
         spec = operations.spec
-        failover_ms = spec.broker_session_ms if rule.api == "kafka" else 0
+        # If the node was the controller, its successor begins its session anew.
+        failover_ms = spec.broker_session_ms * 3 // 2 if rule.api == "kafka" else 0
         yield from run(event, own, for_ms=failover_ms + 2 * spec.timers.election_ms_max)
     elif event.word == "compact" and "Watch" in rule.requests:
         yield from _compact_now(faults, fault)  # no watch need be open yet
