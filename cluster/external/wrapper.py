@@ -12,7 +12,6 @@ import signal
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Callable, Mapping
-from dataclasses import replace
 from pathlib import Path
 from typing import Any, Final
 
@@ -21,7 +20,7 @@ import zmq
 from cluster.external.tracer.host_disk import HostDisk
 from node.config import NodeConfig
 from node.exits import NodeExit
-from node.status.metrics import NodeSnapshot, plain
+from node.status.metrics import NodeSnapshot
 from node.system.guarded import Descendants
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import die_with_parent
@@ -63,12 +62,12 @@ class Wrapper(ABC):
 
     def _status(self, _: Mapping[str, Any], now: int) -> dict[str, Any]:
         """Answer in the layout of `node.status.wire`."""
-        own = self._disk.report(self._snapshot(now), now)
-        rows = [plain(x) | {"peers": [[*plain(y).values()] for y in x.peers]} for x in own.groups]
+        own = self._disk.report(self._snapshot(now), now).encode()
+        rows = [x | {"peers": [[*y.values()] for y in x["peers"]]} for x in own["groups"]]
         self._token += 1
         table = {"names": list(rows[0]) if rows else [], "rows": [[*x.values()] for x in rows]}
         stamp = {"at_ns": now, "token": self._token, "since": 0}
-        return replace(own, groups=()).encode() | table | stamp
+        return own | {"groups": ()} | table | stamp
 
 
 def run_wrapper(package: str | None, run: Callable[[Path], int]) -> int:

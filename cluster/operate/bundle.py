@@ -14,7 +14,7 @@ import re
 import tarfile
 import time
 from collections.abc import Callable, Iterable, Iterator, Mapping
-from dataclasses import dataclass, replace
+from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any, Final
@@ -29,7 +29,6 @@ from cluster.emulator.recording.reader import Recording
 from cluster.emulator.spec import load_spec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.symbols import MARK
-from node.status.metrics import plain
 
 LOG_BYTES_MAX: Final = 256 << 10
 """The end of each log file: about 3,000 lines."""
@@ -115,7 +114,7 @@ def _events(data_dir: Path, clean: Redactor) -> bytes:
     # People write the marks, and name the steps of their scenarios.
     events = tuple(replace(e, text=GONE, effect="") if e.kind == MARK else e for e in events)
     return _lines(
-        clean.document(plain(replace(event, step=event.step and GONE))) for event in events[::-1]
+        clean.document(asdict(replace(event, step=event.step and GONE))) for event in events[::-1]
     )
 
 

@@ -39,7 +39,6 @@ from wal.common import extras
 from wal.common.system.sync import datasync, sync
 
 DOCTOR_SCHEMA: Final = "raftdeck.doctor/1"
-PYTHON_MIN: Final = (3, 14)
 FREE_BYTES_MIN: Final = 1 << 30
 """A cluster of 5 nodes with a segment, a spare and a fill step each: 5 × 132 MiB."""
 FSYNC_SAMPLES: Final = 40
@@ -60,10 +59,6 @@ class Diagnosis:
     found: str
     remedy: str = ""
 
-    def encode(self) -> dict[str, str]:
-        """Return a map for `--json`."""
-        return asdict(self)
-
 
 def examine(data_dir: Path) -> list[Diagnosis]:
     """Run every check. A check that fails unexpectedly counts as unfit, with its error."""
@@ -78,8 +73,6 @@ def examine(data_dir: Path) -> list[Diagnosis]:
 
 def _python(name: str, _: Path) -> Diagnosis:
     found = f"{platform.python_implementation()} {platform.python_version()} ({sys.executable})"
-    if sys.version_info < PYTHON_MIN:
-        return Diagnosis(name, "unfit", found, "install Python 3.14 or newer")
     usual = platform.python_implementation() == "CPython"
     return Diagnosis(name, "fit" if usual else "unusual", found)
 
@@ -330,5 +323,5 @@ def document(findings: Iterable[Diagnosis]) -> dict[str, Any]:
     return {
         "schema": DOCTOR_SCHEMA,
         "fit": all(finding.verdict != "unfit" for finding in found),
-        "checks": [finding.encode() for finding in found],
+        "checks": [asdict(finding) for finding in found],
     }

@@ -8,9 +8,8 @@ on the wire, frozen dataclasses on both sides of it. A test holds the two to eac
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field, fields
-from operator import attrgetter
+from collections.abc import Iterator, Sequence
+from dataclasses import dataclass, field
 from typing import Any, Final, Literal
 
 import msgspec
@@ -488,51 +487,8 @@ class NodeSnapshot:
 
     def encode(self) -> dict[str, Any]:
         """Return nested maps and lists of plain values, ready for msgpack or JSON."""
-        document = plain(self)
-        document["groups"] = [_encoded_group(group) for group in self.groups]
-        document["wal"] = plain(self.wal)
-        document["traffic"] = traffic = plain(self.traffic)
-        traffic["lanes"] = [plain(lane) for lane in self.traffic.lanes]
-        document["links"] = [plain(link) for link in self.links]
-        document["compression"] = plain(self.compression)
-        document["map"] = plain(self.map)
-        document["server"] = msgspec.to_builtins(self.server)
-        document["writes"] = msgspec.to_builtins(self.writes)
-        document["return_report"] = msgspec.to_builtins(self.return_report)
-        document["lag"] = None if self.lag is None else plain(self.lag)
-        document["disk"] = None if self.disk is None else plain(self.disk)
-        if self.hardware is not None:
-            document["hardware"] = msgspec.to_builtins(self.hardware)
-        if self.dlog is not None:
-            document["dlog"] = plain(self.dlog) | {
-                "partitions": [*map(plain, self.dlog.partitions)],
-                "groups": [*map(plain, self.dlog.groups)],
-            }
+        document: dict[str, Any] = msgspec.to_builtins(self)
         return document
-
-
-_GETTERS: dict[type, tuple[tuple[str, ...], Callable[[Any], tuple[Any, ...]]]] = {}
-
-
-def plain(part: object) -> dict[str, Any]:
-    """Return the fields of a dataclass as a map.
-
-    `asdict` also converts nested ones, and is 10 times slower.
-    """
-    kind = type(part)
-    found = _GETTERS.get(kind)
-    if found is None:
-        names = tuple(spec.name for spec in fields(kind))  # type: ignore[arg-type]  # a dataclass
-        found = _GETTERS[kind] = (names, attrgetter(*names))
-    return dict(zip(found[0], found[1](part), strict=True))
-
-
-def _encoded_group(group: GroupSnapshot) -> dict[str, Any]:
-    document = plain(group)
-    document["peers"] = [plain(peer) for peer in group.peers]
-    if group.lags:
-        document["lags"] = [plain(lag) for lag in group.lags]
-    return document
 
 
 Sample = tuple[MetricSpec, dict[str, str], int | float]

@@ -21,10 +21,10 @@ from typing import Any
 ROOT = Path(__file__).resolve().parents[2]
 sys.path.insert(0, str(ROOT))
 
-from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of  # noqa: E402  # after the path
+from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of  # noqa: E402  # after the path
 from cluster.testing.sim.campaigns.crash_points import outcome_at  # noqa: E402
 from cluster.testing.sim.campaigns.shrink import operations_of, shrink  # noqa: E402
-from cluster.testing.sim.world.plan import Profile  # noqa: E402
+from cluster.testing.sim.world.plan import Profile, draw_plan  # noqa: E402
 from cluster.testing.sim.world.world import World  # noqa: E402
 
 SEEDS = 300
@@ -71,7 +71,7 @@ def hunt(name: str, planted: Planted, profile: Profile, seeds: int) -> Found | N
     """Run seeds until one fails, and make it small; None if none does."""
     with planted():
         for seed in range(1, seeds + 1):
-            plan = plan_of(seed, profile)
+            plan = draw_plan(seed, profile)
             outcome = outcome_of(World(plan))
             if not isinstance(outcome, SeedFailure):
                 continue

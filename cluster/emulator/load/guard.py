@@ -6,12 +6,11 @@ do not.
 
 from __future__ import annotations
 
-import contextlib
-import os
 import shutil
 from pathlib import Path
 from typing import Final
 
+from cluster.common.files.sizes import file_states
 from cluster.emulator.status.knobs import Knobs
 
 UNATTENDED_S: Final = 15 * 60
@@ -52,9 +51,4 @@ class LoadGuard:
         return ""
 
     def _stored_bytes(self) -> int:
-        total = 0
-        for directory, _, names in os.walk(self._data_dir):
-            for name in names:
-                with contextlib.suppress(FileNotFoundError):  # a node has just released it
-                    total += os.lstat(os.path.join(directory, name)).st_blocks * 512
-        return total
+        return sum(file.st_blocks * 512 for file in file_states(self._data_dir.resolve()))

@@ -60,13 +60,14 @@ class LatencyHistogram:
 
     def __init__(self) -> None:
         self._counts: dict[int, int] = defaultdict(int)
-        self._total = 0
+        self.count = 0
+        """How many operations were counted."""
         self.longest_ns = 0
 
     def add(self, latency_ns: int, count: int = 1) -> None:
         """Count the latency of `count` operations."""
         self._counts[int(math.log2(latency_ns or 1) * _BUCKETS_PER_DOUBLING)] += count
-        self._total += count
+        self.count += count
         if latency_ns > self.longest_ns:  # noqa: PLR1730 - `max` is a call, and this runs for every put
             self.longest_ns = latency_ns
 
@@ -74,19 +75,14 @@ class LatencyHistogram:
         """Add the latencies of another histogram."""
         for bucket, count in other._counts.items():
             self._counts[bucket] += count
-        self._total += other._total
+        self.count += other.count
         self.longest_ns = max(self.longest_ns, other.longest_ns)
-
-    @property
-    def count(self) -> int:
-        """How many operations were counted."""
-        return self._total
 
     def quantile_ms(self, fraction: float) -> float | None:
         """Return the middle of the bucket with the quantile; None if nothing was counted."""
-        if not self._total:
+        if not self.count:
             return None
-        left = nearest_rank(self._total, fraction)
+        left = nearest_rank(self.count, fraction)
         for bucket in sorted(self._counts):
             left -= self._counts[bucket]
             if left <= 0:

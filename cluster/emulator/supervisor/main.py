@@ -103,7 +103,6 @@ from cluster.external.tracer.host_disk import forget_unsynced
 from node.console import say
 from node.exits import NodeExit
 from node.process.assertions import NO_ASSERTIONS
-from node.status.metrics import plain
 from node.system import cluster_time
 from node.system.descriptors import of_node
 from node.system.lane_paths import lane_endpoint
@@ -479,12 +478,13 @@ class Supervisor:
                 }
             case "events":
                 since = integer(args, "since", 0)
-                payload = [plain(event) for event in self._events.since(since or 0)]
+                payload = msgspec.to_builtins(self._events.since(since or 0))
             case "faults":
                 payload = msgspec.to_builtins(self._faults.known(integer(args, "since", 0) or 0))
             case "mark":
                 effect = text({"effect": "", **args}, "effect")
-                payload = plain(self._events.mark(text(args, "text"), effect, step(args)))
+                event = self._events.mark(text(args, "text"), effect, step(args))
+                payload = msgspec.to_builtins(event)
             case "load":
                 payload = self._tuning.serve_load(args)
             case "clients":

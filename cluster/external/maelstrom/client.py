@@ -16,12 +16,12 @@ from collections.abc import Mapping
 from concurrent.futures import Future
 from pathlib import Path
 from sys import is_finalizing
-from typing import Any, Final, Self
+from typing import Any, Final
 
 import msgspec
 
 from cluster.common.arguments import check_has, check_number, check_seconds, check_type
-from cluster.common.closing import EXITING
+from cluster.common.closing import EXITING, Closing
 from cluster.external.maelstrom.streams import Stream, Streams
 from cluster.external.maelstrom.wire import (
     LINE_BYTES_MAX,
@@ -45,7 +45,7 @@ class NodeDownError(ConnectionError):
     """The request was not sent, so it has no effect."""
 
 
-class GuestClient:
+class GuestClient(Closing):
     """Sends requests to a user's program, without retries. `LocalCluster.guest_client` returns one.
 
     Any thread may call it. Its own thread completes the futures.
@@ -68,12 +68,6 @@ class GuestClient:
         self._connect()
         self._thread = threading.Thread(target=self._run, name="guest client", daemon=True)
         self._thread.start()
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def submit(
         self, node: int, body: Mapping[str, Any], *, name: str = "", timeout_s: float = TIMEOUT_S

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from cluster.external.tracer import contents, first_model
 from cluster.external.tracer.entries import with_dependents
 from cluster.external.tracer.journal import Notes
-from cluster.external.tracer.losses import Losses, Model, Outcome, written_sectors
+from cluster.external.tracer.losses import Losses, Model, Outcome
 from cluster.external.tracer.records import DATA_KINDS, SECTOR, Inode, Operation
 from wal.faults.draws import Stream
 
@@ -66,11 +66,6 @@ class Unsynced:
         self._oldest_first = notes.all()
         self.changes: tuple[Operation, ...] = tuple(note.operation for note in self._oldest_first)
         """What the strict model can lose, oldest first."""
-
-    @staticmethod
-    def sectors(change: Operation) -> range:
-        """Return the sectors of its file that a write changes."""
-        return written_sectors(change)
 
     @staticmethod
     def missing_syncs(change: Operation) -> tuple[str, ...]:

@@ -32,10 +32,8 @@ class Holder(Protocol):
 class Slots:
     """For the thread of the event loop."""
 
-    def __init__(
-        self, capacity: Capacity, *, queued_s: float = QUEUED_S_MAX, unread_s: float = UNREAD_S_MAX
-    ) -> None:
-        self._capacity, self._queued_s, self._unread_s = capacity, queued_s, unread_s
+    def __init__(self, capacity: Capacity, *, queued_s: float = QUEUED_S_MAX) -> None:
+        self._capacity, self._queued_s = capacity, queued_s
         self._holders: list[Holder] = []
         self._waiting: dict[Holder, asyncio.Event] = {}
 
@@ -84,7 +82,7 @@ class Slots:
         name, _, total = self._capacity
         for each in reversed(self._holders):
             since = each.unread_since
-            if since is not None and (unread_s := time.monotonic() - since) >= self._unread_s:
+            if since is not None and (unread_s := time.monotonic() - since) >= UNREAD_S_MAX:
                 text = (
                     f"the stream is incomplete: it was not read for {unread_s:.0f} s while {total} {name}"
                     " were open, and another call needed its place; read or cancel the streams that you open"

@@ -10,6 +10,7 @@ from itertools import groupby
 from typing import Any, Final, NamedTuple
 
 from cluster.common.text.plain import printable
+from cluster.external.tracer.losses import written_sectors
 from cluster.external.tracer.records import DATA_KINDS, SYNC_KINDS, Operation
 from cluster.external.tracer.targeted_fault import Step
 from cluster.testing.chaos.evidence.crash import Fate, Row
@@ -176,7 +177,7 @@ class Cause:
             return f"the length of {in_words(operation)} (its zeros are there)"
         if number not in self._damaged - outcome.dropped:
             return in_words(operation)
-        if all((number, n) in outcome.torn for n in self._cut.pending.sectors(operation)):
+        if all((number, n) in outcome.torn for n in written_sectors(operation)):
             return f"{in_words(operation)} (zeros in its place)"
         return f"part of {in_words(operation)}"
 

@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from functools import partial
 from typing import Final
 
+from cluster.external.tracer.losses import written_sectors
 from cluster.external.tracer.outcomes import Model, Outcome
 from cluster.external.tracer.pending import Pending
 from cluster.external.tracer.records import DATA_KINDS, PAGE, SECTOR, Operation
@@ -57,7 +58,7 @@ def _wishes(pending: Pending, draws: random.Random) -> Iterator[Proposal]:
     for index in _some(len(files), draws):
         yield partial(_without, [one for one in contents if one.inode == files[index]])
     for write in [one for one in reversed(contents) if one.kind == "write"][:_TORN_MAX]:
-        yield from _parts_of(write, pending.sectors(write))
+        yield from _parts_of(write, written_sectors(write))
     for shrink in [one for one in reversed(contents) if one.growth < 0][:_TORN_MAX]:
         if shrink.size % PAGE:
             rest = range(shrink.size // SECTOR, -(-shrink.size // PAGE) * PAGE // SECTOR)

@@ -140,11 +140,11 @@ def mode_option(function: _Function) -> _Function:
     )(function)
 
 
-def confirm_removal(question: str) -> None:
+def confirm_removal(question: str, *, verb: str = "remove", done: str = "removed") -> None:
     """Return if a person agrees. Raises `CommandError`."""
     if not sys.stdin.isatty():
         raise CommandError(
-            Exit.USAGE, "cannot ask for confirmation without a terminal; add --yes to remove"
+            Exit.USAGE, f"cannot ask for confirmation without a terminal; add --yes to {verb}"
         )
     if not click.confirm(question, err=True):
-        raise CommandError(Exit.FAILED, "nothing was removed")
+        raise CommandError(Exit.FAILED, f"nothing was {done}")

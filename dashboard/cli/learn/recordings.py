@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import time
 from collections.abc import Iterable, Iterator
+from dataclasses import asdict
 from inspect import cleandoc
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
@@ -58,8 +59,6 @@ def replay(run: str, speed: float, group: int, as_json: bool) -> None:
 
 
 def _print_summary(recording: Recording, lines: list[str]) -> None:
-    from node.status.metrics import plain
-
     print_json(
         {
             "schema": "raftdeck.replay/1",
@@ -67,7 +66,7 @@ def _print_summary(recording: Recording, lines: list[str]) -> None:
             "run": recording.number,
             "frames": len(recording),
             "span_unix_ms": recording.span(),
-            "events": [plain(event) for event in recording.events()],
+            "events": [asdict(event) for event in recording.events()],
             "lines": lines,
         }
     )
@@ -93,13 +92,12 @@ def mark(cluster: str | None, words: tuple[str, ...], *, as_json: bool) -> None:
     The dashboard goes from mark to mark with ' and ".
     """
     from cluster.emulator.local import LocalCluster
-    from node.status.metrics import plain
 
     text = os.fsencode(" ".join(words)).decode(errors="replace")
     with LocalCluster.attach(cluster) as attached:
         event = attached.mark(text)
     if as_json:
-        print_json({"schema": "raftdeck.mark/1"} | plain(event))
+        print_json({"schema": "raftdeck.mark/1"} | asdict(event))
     else:
         click.echo(f"{event.sequence}: {event.text}")
 

@@ -110,18 +110,6 @@ class WatchedFilesystem(OsFilesystem):
         self._has_phases = False
         progress.step(what)
 
-    def __enter__(self) -> WatchedFilesystem:
-        """Return it."""
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        """See `clear`."""
-        self.clear()
-
-    def clear(self) -> None:
-        """Take the details away from the line."""
-        progress.step(self._what)
-
     def show(self, text: str) -> None:
         """Replace the details in the line."""
         progress.step(f"{self._what}: {text}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import shlex
-import sys
 import time
 from contextlib import ExitStack
 from pathlib import Path
@@ -16,7 +15,7 @@ from cluster.common.text.plain import printable
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
-from dashboard.cli.common.options import cluster_option, json_option, yes_option
+from dashboard.cli.common.options import cluster_option, confirm_removal, json_option, yes_option
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.repair.log_files import WatchedFilesystem
 
@@ -266,7 +265,8 @@ def recover(cluster: str, nodes: int | None, yes: bool, as_json: bool) -> None:
         if not yes:
             for loss in losses:
                 note(printable(f"will not be kept: {loss.text}"))
-            _ask()
+            question = "Discard these writes, and create a new cluster?"
+            confirm_removal(question, verb="recover", done="changed")
         aside = lost.recover(count, show=fs.phase)
         made = load_spec(place)
     assert made is not None, "it was just made"
@@ -326,13 +326,3 @@ def _keys_text(kept: KeptKeys, which: str) -> str:
     if kept.unsure_from > kept.revision:
         return text
     return f"{text}; revisions from {kept.unsure_from:,} on are kept, but may differ from the acknowledged ones"
-
-
-def _ask() -> None:
-    """Return if a person agrees; else end the verb."""
-    if not sys.stdin.isatty():
-        raise CommandError(
-            Exit.USAGE, "cannot ask for confirmation without a terminal; add --yes to recover"
-        )
-    if not click.confirm("Discard these writes, and create a new cluster?", err=True):
-        raise CommandError(Exit.FAILED, "nothing was changed")

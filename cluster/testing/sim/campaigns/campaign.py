@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from time import process_time
 from typing import cast
 
@@ -12,10 +12,8 @@ from cluster.testing.sim.campaigns.judges import JudgeError, WorldResult, judge_
 from cluster.testing.sim.checks.coverage import Coverage
 from cluster.testing.sim.checks.shadow_state import InvariantError
 from cluster.testing.sim.guests.exercised import Exercised
-from cluster.testing.sim.world.node import Assemble
-from cluster.testing.sim.world.plan import DEFAULT_PROFILE, Plan, Profile, draw_plan
+from cluster.testing.sim.world.plan import DEFAULT_PROFILE, Profile, draw_plan
 from cluster.testing.sim.world.world import RefusalError, World
-from node.assembly import assemble
 
 
 @dataclass(frozen=True, slots=True)
@@ -41,7 +39,7 @@ class SeedFailure:
         return f"seed {self.seed} at {self.at_ns / 1e9:.6f} s: {self.text}\n  {self.command}"
 
 
-RunSeed = Callable[[int, Assemble], WorldResult | SeedFailure]
+RunSeed = Callable[[int], WorldResult | SeedFailure]
 
 
 @dataclass(slots=True)
@@ -151,15 +149,9 @@ _SUMS = (
 )  # fmt: skip
 
 
-def run_seed(
-    seed: int,
-    build: Assemble = assemble,
-    *,
-    profile: Profile = DEFAULT_PROFILE,
-    without: Iterable[int] = (),
-) -> WorldResult | SeedFailure:
-    """Run one seed, without the faults of the given numbers. A failure is returned, not raised."""
-    return outcome_of(World(plan_of(seed, profile, without), build))
+def run_seed(seed: int, *, profile: Profile = DEFAULT_PROFILE) -> WorldResult | SeedFailure:
+    """Run one seed. A failure is returned, not raised."""
+    return outcome_of(World(draw_plan(seed, profile)))
 
 
 def traced(world: World) -> tuple[WorldResult | SeedFailure, str]:
@@ -171,32 +163,15 @@ def traced(world: World) -> tuple[WorldResult | SeedFailure, str]:
     return outcome, world.trace.text()
 
 
-def run_campaign(
-    seeds: Iterable[int],
-    build: Assemble = assemble,
-    *,
-    run: RunSeed = run_seed,
-) -> Campaign:
+def run_campaign(seeds: Iterable[int], *, run: RunSeed = run_seed) -> Campaign:
     """Run seeds and add up their results. `run` runs one seed."""
     campaign = Campaign()
     for seed in seeds:
         started = process_time()
-        outcome = run(seed, build)
+        outcome = run(seed)
         campaign.cpu_s += process_time() - started
         campaign.add(outcome)
     return campaign
-
-
-def plan_of(seed: int, profile: Profile, without: Iterable[int] = ()) -> Plan:
-    """Draw a plan and leave out the faults of the given numbers."""
-    return without_faults(draw_plan(seed, profile), without)
-
-
-def without_faults(plan: Plan, without: Iterable[int]) -> Plan:
-    """Leave out the faults of the given numbers."""
-    left_out = set(without)
-    faults = tuple(fault for fault in plan.faults if fault.number not in left_out)
-    return replace(plan, faults=faults)
 
 
 def outcome_of(world: World) -> WorldResult | SeedFailure:

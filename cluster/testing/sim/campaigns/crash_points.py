@@ -20,10 +20,9 @@ from cluster.testing.sim.campaigns.judges import WorldResult, judge_run
 from cluster.testing.sim.world.disk import KINDS, Trap
 from cluster.testing.sim.world.driver import DiskTimes
 from cluster.testing.sim.world.network import LinkProfile
-from cluster.testing.sim.world.node import Assemble, SimNode
+from cluster.testing.sim.world.node import SimNode
 from cluster.testing.sim.world.plan import Plan
 from cluster.testing.sim.world.world import LivenessError, World
-from node.assembly import assemble
 from node.runtime.compaction import CompactionPolicy
 from wal import SyncPolicy
 from wal.common.quantities import MS, SECOND
@@ -157,11 +156,9 @@ class CrashPointWorld(World):
 
     option = " --crash-points"
 
-    def __init__(
-        self, point: CrashPoint, build: Assemble = assemble, *, tracing: bool = False
-    ) -> None:
+    def __init__(self, point: CrashPoint, *, tracing: bool = False) -> None:
         """Set everything up; the fault is armed later."""
-        super().__init__(plan_of(point), build, tracing=tracing)
+        super().__init__(plan_of(point), tracing=tracing)
         self.point = point
         self.struck = ""
         """The path at which the fault struck."""
@@ -277,20 +274,18 @@ class CrashPointWorld(World):
         self._over = True
 
 
-def run_point(
-    seed: int, build: Assemble = assemble
-) -> tuple[CrashPointWorld, WorldResult | SeedFailure]:
+def run_point(seed: int) -> tuple[CrashPointWorld, WorldResult | SeedFailure]:
     """Run the crash point of a seed; return its world and its outcome."""
-    world = CrashPointWorld(draw_point(seed), build)
+    world = CrashPointWorld(draw_point(seed))
     return world, outcome_of(world)
 
 
-def outcome_at(seed: int, build: Assemble = assemble) -> WorldResult | SeedFailure:
+def outcome_at(seed: int) -> WorldResult | SeedFailure:
     """Run the crash point of a seed (for `campaign.run_campaign`).
 
     A point that was not reached is a failure.
     """
-    world, outcome = run_point(seed, build)
+    world, outcome = run_point(seed)
     if not world.struck and not isinstance(outcome, SeedFailure):
         text = f"{world.point}: never reached"
         return SeedFailure(seed, "unreached", text, world.heap.now, world.option)

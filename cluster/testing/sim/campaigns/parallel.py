@@ -24,13 +24,13 @@ from time import monotonic, process_time
 from typing import Any, Final, Protocol
 
 from cluster.external.maelstrom.program import Command
-from cluster.testing.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of, plan_of
+from cluster.testing.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of
 from cluster.testing.sim.campaigns.conversion import read_document, write_document
 from cluster.testing.sim.campaigns.interrupt import follow_flags, is_interrupted, shared_flags
 from cluster.testing.sim.campaigns.manifest import Manifest
 from cluster.testing.sim.campaigns.programs import GuestProfile, run_seeds
 from cluster.testing.sim.checks.coverage import Coverage
-from cluster.testing.sim.world.plan import Profile
+from cluster.testing.sim.world.plan import Profile, draw_plan
 from cluster.testing.sim.world.world import World
 
 CHUNK: Final = 25
@@ -97,7 +97,7 @@ def run_chunk(
             campaign.add(outcome_at(seed))
         else:
             coverage = Coverage()
-            campaign.add(outcome_of(World(plan_of(seed, profile), coverage=coverage)))
+            campaign.add(outcome_of(World(draw_plan(seed, profile), coverage=coverage)))
             campaign.reached(seed, coverage)
         campaign.cpu_s += process_time() - began
     return campaign

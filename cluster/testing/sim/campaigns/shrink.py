@@ -16,11 +16,9 @@ from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of
 from cluster.testing.sim.campaigns.interrupt import is_interrupted
 from cluster.testing.sim.world.liveness.lasting import Lasting
 from cluster.testing.sim.world.network import LinkProfile
-from cluster.testing.sim.world.node import Assemble
 from cluster.testing.sim.world.plan import Plan
 from cluster.testing.sim.world.schedule import ScheduledFault
 from cluster.testing.sim.world.world import World
-from node.assembly import assemble
 from node.runtime.compaction import CompactionPolicy
 from wal.common.quantities import MS
 
@@ -206,13 +204,8 @@ def _tries_fault(search: Search[Plan], at: int, change: dict[str, int]) -> bool:
 
 
 def shrink(
-    plan: Plan,
-    failure: SeedFailure,
-    build: Assemble = assemble,
-    *,
-    runs: int = RUNS_MAX,
-    seconds: float = SECONDS_MAX,
+    plan: Plan, failure: SeedFailure, *, runs: int = RUNS_MAX, seconds: float = SECONDS_MAX
 ) -> Shrunk[Plan]:
     """Return the smallest plan that fails as `failure` does, within `runs` worlds and `seconds`."""
-    search = Search(plan, failure, lambda each: outcome_of(World(each, build)), runs, seconds)
+    search = Search(plan, failure, lambda each: outcome_of(World(each)), runs, seconds)
     return search.repeat(_time, _lasting, _faults, _simpler, _operations, _nodes, _durations)

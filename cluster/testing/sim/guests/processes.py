@@ -22,11 +22,12 @@ import subprocess
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Annotated, Final, Self
+from typing import Annotated, Final
 
 import msgspec
 import psutil
 
+from cluster.common.closing import Closing
 from cluster.common.exits import UsageError
 from cluster.common.text.plain import printable
 from cluster.emulator.supervisor.children.processes import INIT_TIMEOUT_S
@@ -429,7 +430,7 @@ class Process:
         )
 
 
-class Processes:
+class Processes(Closing):
     """The processes and directories of all nodes, for one run after another."""
 
     def __init__(
@@ -450,12 +451,6 @@ class Processes:
 
         A tracer slows every step, so only a program that has shown files gets one.
         """
-
-    def __enter__(self) -> Self:
-        return self
-
-    def __exit__(self, *_: object) -> None:
-        self.close()
 
     def begin_run(self, plan: GuestPlan) -> None:
         """Prepare for a plan. The files are watched from the run after the first that has missed some."""

@@ -8,7 +8,7 @@ replies, and the file system and driver below the log.
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Generator, Iterator, Mapping, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 from dataclasses import asdict, dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -36,7 +36,7 @@ from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome, Outcomes
 from node.kv.state import State
 from node.limits import ASK_ALL_NS, DISK_FULL_RETRY_NS, FORGET_SPREAD_NS
-from node.ports import FrozenState, StateMachine, StoredGroup
+from node.ports import FrozenState, StateMachine
 from node.process.tuning import Tuner
 from node.raft.cause import Reason
 from node.raft.follower import LostCommitError
@@ -75,7 +75,6 @@ _TIGHT_PERMILLE = 250
 _COUNTED = "INCARNATION"
 _CLIENT_BYTES = 4
 
-Assemble = Callable[[Member, Mapping[GroupId, StoredGroup], Ports], MultiRaft]
 ValueFrame = tuple[Sender, list[Message]]
 """A frame between nodes in a world without `Plan.codec`."""
 
@@ -200,7 +199,7 @@ class _RecordLog:
 class SimNode:
     """A node that can be killed, powered off, frozen and restarted."""
 
-    def __init__(self, world: NodeWorld, number: int, build: Assemble = assemble) -> None:
+    def __init__(self, world: NodeWorld, number: int) -> None:
         """Create a node that is down. A launcher has prepared its directory."""
         self.node = NodeId(number)
         self.disk = SimDisk()
@@ -233,7 +232,6 @@ class SimNode:
         self.trap: Callable[[], None] | None = None
         """Called once, in the middle of the next write: between cache and disk."""
         self._world = world
-        self._build = build
         self._heap = world.heap
         self._stream = Stream(world.plan.seed, "node", number)
         self._torn = Stream(world.plan.seed, "torn", number)
@@ -367,7 +365,7 @@ class SimNode:
             is_crossing=is_crossing,
             unsent=partial(self._world.network.unsent, self.node),
         )
-        multi = self._build(member, stored_groups(found), ports)
+        multi = assemble(member, stored_groups(found), ports)
         for number in list(multi.unused):  # the invariants watch all groups from their beginning
             multi.start_group(number)
         multi.begin_groups(list(multi.groups), self._world.last_voters(), self.clock.now_ns())

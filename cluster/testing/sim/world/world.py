@@ -31,7 +31,7 @@ from cluster.testing.sim.world.log_settings import SettingsUsers
 from cluster.testing.sim.world.machines import Machines
 from cluster.testing.sim.world.members import Operator
 from cluster.testing.sim.world.network import Network
-from cluster.testing.sim.world.node import Assemble, SimNode
+from cluster.testing.sim.world.node import SimNode
 from cluster.testing.sim.world.plan import Plan
 from cluster.testing.sim.world.policies import PolicyChange
 from cluster.testing.sim.world.probe import Probe
@@ -43,7 +43,6 @@ from cluster.testing.sim.world.syncs import SyncSwitch
 from cluster.testing.sim.world.timers import TimerChange
 from cluster.testing.sim.world.trace import Trace
 from cluster.testing.sim.world.transactions import TransactionUsers
-from node.assembly import assemble
 from node.hardware.machines import hardware_allowance_ns
 from node.kv.outcomes import Outcome
 from node.raft.follower import LostCommitError
@@ -88,7 +87,7 @@ class LivenessError(AssertionError):
 
 
 class World:
-    """A cluster on one heap. `build` may assemble a planted bug instead of the product."""
+    """A cluster on one heap."""
 
     option = ""
     """Further options of `raftdeck sim replay SEED` for a world of this class."""
@@ -96,7 +95,6 @@ class World:
     def __init__(
         self,
         plan: Plan,
-        build: Assemble = assemble,
         *,
         tracing: bool = False,
         coverage: Coverage | None = None,
@@ -114,8 +112,7 @@ class World:
         self.timeline = Timeline.begin(len(self.groups), voters)
         self.undone: list[Timeline] = []
         """The timelines that a restore has ended."""
-        self._build = build
-        self.nodes = {node: SimNode(self, node, build) for node in voters}
+        self.nodes = {node: SimNode(self, node) for node in voters}
         """Every node that there ever was, by number."""
         self._seals = SealWatch(plan)
         self.exposure = Exposure()
@@ -390,7 +387,7 @@ class World:
     def join(self) -> NodeId:
         """See `StaffedWorld`."""
         number = NodeId(max(self.nodes) + 1)
-        self.nodes[number] = SimNode(self, number, self._build)
+        self.nodes[number] = SimNode(self, number)
         self.nodes[number].policy = self._switch.policy
         self.nodes[number].change_hardware(self.machines.hardware)
         for watch in self.watches:

@@ -13,6 +13,7 @@ from pathlib import Path, PurePosixPath
 
 from cluster.external.tracer import tree
 from cluster.external.tracer.disk import Disk
+from cluster.external.tracer.losses import written_sectors
 from cluster.external.tracer.outcomes import Outcome
 from tests.cluster.external.tracer.rig import contents
 
@@ -317,7 +318,7 @@ def run_steps(home, steps):
 def draw_wish(draws, pending):
     """Return any outcome, without regard for what is possible."""
     changes = pending.changes
-    sectors = [(change.number, n) for change in changes for n in pending.sectors(change)]
+    sectors = [(change.number, n) for change in changes for n in written_sectors(change)]
     return Outcome(
         frozenset(change.number for change in changes if draws.random() < 0.1),
         frozenset(sector for sector in sectors if draws.random() < 0.1),

@@ -14,6 +14,7 @@ import threading
 
 import pytest
 
+from cluster.external.tracer.losses import written_sectors
 from cluster.external.tracer.outcomes import Outcome
 from tests.cluster.external.tracer.rig import shell, start, watched
 from tests.support.suites import sized
@@ -264,7 +265,7 @@ def test_valkey_does_not_start_with_zeros_at_the_end_of_its_log(disk):
     disk.hook = None
     pending = disk.pending()
     append = pending.changes[-1]
-    outcome = Outcome(torn=frozenset((append.number, n) for n in pending.sectors(append)))
+    outcome = Outcome(torn=frozenset((append.number, n) for n in written_sectors(append)))
     assert not pending.needs_strict(outcome)
     pending.apply(outcome)
     with pytest.raises(NoStartError):

@@ -8,7 +8,6 @@ from types import ModuleType
 import pytest
 
 from cluster.testing.sim.campaigns.campaign import RunSeed, SeedFailure, run_seed
-from node.assembly import assemble
 from tests.planted.clues import Clue
 from tests.support.paths import PLANTED
 
@@ -35,7 +34,7 @@ def find(planted, clue: Clue, seeds: range, runs: tuple[RunSeed, ...] = RUNS) ->
     with planted():
         for seed in (clue.seed, *seeds):
             for run in runs:
-                outcome = run(seed, assemble)
+                outcome = run(seed)
                 if isinstance(outcome, SeedFailure):
                     if re.search(clue.finding, outcome.text):
                         print(f"seed {seed}: {outcome.text}")

@@ -1,14 +1,22 @@
 """Seeds that must hold: 50 by default, 32,000 in the long suite, and each seed that once did not."""
 
 import os
+from dataclasses import replace
 from functools import partial
 
 import pytest
 
-from cluster.testing.sim.campaigns.campaign import Campaign, SeedFailure, run_campaign, run_seed
+from cluster.testing.sim.campaigns.campaign import (
+    Campaign,
+    SeedFailure,
+    outcome_of,
+    run_campaign,
+    run_seed,
+)
 from cluster.testing.sim.campaigns.parallel import Task, run_task
 from cluster.testing.sim.world.plan import PROFILES, Profile, draw_plan
 from cluster.testing.sim.world.schedule import GUESTS_ONLY, FaultKind
+from cluster.testing.sim.world.world import World
 from node.raft import voter
 from tests.support.suites import first_by_default, sized
 from wal.common.quantities import SECOND
@@ -134,11 +142,12 @@ def test_seeds_differ_in_all_that_a_plan_may_draw() -> None:
 
 @pytest.mark.long(10)
 def test_a_fault_left_out_leaves_the_others_as_they_were() -> None:
-    seed = 3
-    faults = draw_plan(seed).faults
+    plan = draw_plan(3)
+    faults = plan.faults
     assert len(faults) > 3
     for fault in faults:
-        outcome = run_seed(seed, without=[fault.number])
+        others = tuple(each for each in faults if each.number != fault.number)
+        outcome = outcome_of(World(replace(plan, faults=others)))
         assert not isinstance(outcome, SeedFailure), str(outcome)
         assert outcome.faults == len(faults) - 1
 

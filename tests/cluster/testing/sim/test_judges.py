@@ -10,9 +10,10 @@ from msgspec import structs
 from cluster.client.pipeline import Pipeline
 from cluster.client.types import DefiniteError, GetResult
 from cluster.testing.check import judge as judges_of_models
-from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of, run_seed
+from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, run_seed
 from cluster.testing.sim.campaigns.judges import ALL_EVERY, JudgeError, findings_of, judge_sessions
 from cluster.testing.sim.checks.oracle import Applied, Op
+from cluster.testing.sim.world.plan import draw_plan
 from cluster.testing.sim.world.world import World
 from node.kv.commands import OutcomeCode, encode, put
 from node.kv.outcomes import Outcome
@@ -23,7 +24,7 @@ SEEDS_MAX = 60
 
 @pytest.fixture(scope="module")
 def world() -> World:
-    world = World(plan_of(ALL_EVERY, "swarm"))
+    world = World(draw_plan(ALL_EVERY, "swarm"))
     world.run()
     assert len(world.members()) > 1
     return world
@@ -155,7 +156,7 @@ def test_a_client_that_calls_what_is_in_doubt_refused_is_found_by_the_judge_of_s
 
 @pytest.mark.long(3)
 def test_the_turn_of_the_costly_judges_comes_with_the_seed() -> None:
-    plan = plan_of(ALL_EVERY, "lite")
+    plan = draw_plan(ALL_EVERY, "lite")
     for seed, asked in ((ALL_EVERY, True), (ALL_EVERY + 1, False)):
         world = World(replace(plan, seed=seed))
         with patch("cluster.testing.sim.campaigns.judges.findings_of", return_value=[]) as judges:

@@ -3,7 +3,6 @@
 import pytest
 
 from cluster.testing.sim.campaigns.campaign import SeedFailure, run_seed
-from node.assembly import assemble
 
 
 @pytest.mark.parametrize(
@@ -14,5 +13,5 @@ def test_the_paths_of_large_batches_survive_every_fault(seeds, monkeypatch):
     monkeypatch.setattr("node.storage.store.UNCACHED_BYTES_MIN", 0)
     monkeypatch.setattr("wal.preallocation.LARGE_BYTES", 0)
     for seed in range(1, seeds + 1):
-        outcome = run_seed(seed, assemble, profile="swarm")
+        outcome = run_seed(seed, profile="swarm")
         assert not isinstance(outcome, SeedFailure), outcome

@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from cluster.testing.sim.campaigns.artefacts import described, keep_original, keep_shrunk
-from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, plan_of, traced
+from cluster.testing.sim.campaigns.campaign import SeedFailure, outcome_of, traced
 from cluster.testing.sim.campaigns.shrink import minimal, operations_of, shrink
 from cluster.testing.sim.world.plan import PROFILES, Plan, draw_plan
 from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode_plan
@@ -97,7 +97,7 @@ def test_a_budget_that_ends_leaves_the_smallest_so_far() -> None:
 @pytest.mark.parametrize("profile", first_by_default(PROFILES))
 def test_a_plan_survives_its_file(profile) -> None:
     for seed in range(1, 30):
-        plan = plan_of(seed, profile)
+        plan = draw_plan(seed, profile)
         read = decode_as(Plan, encode_plan(plan))
         assert read == plan
         assert read.compression is plan.compression, "an IntEnum is equal to its number"
