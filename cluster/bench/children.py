@@ -53,7 +53,7 @@ def wait_until[T](look: Callable[[], T | None], trouble: str) -> T:
     return found
 
 
-def wait_or_kill(process: subprocess.Popen[bytes], timeout_s: float) -> None:
+def wait_or_kill(process: subprocess.Popen[Any], timeout_s: float) -> None:
     """Wait for the end of a process, and kill it if that takes too long."""
     with contextlib.suppress(subprocess.TimeoutExpired):
         process.wait(timeout_s)
