@@ -162,7 +162,7 @@ class Deck:
                     self._prepare(cluster, run, has_workload=workload is not None)
                     with run.observing():
                         yield cluster
-                    run.finish()
+                    run.finish(checks_data=not self._is_repeating)
             except BaseException as error:  # `pytest.fail` raises no Exception
                 self._annotate(error, directory)
                 raise

@@ -53,7 +53,7 @@ class ExploredCommand:
                 ):
                     with _shell(cluster, run, directory) as shell, run.observing():
                         evidence.found[:0] = [self._judged(shell, exploration, cluster, run)]
-                    run.finish()
+                    run.finish(checks_data=not exploration.is_repeating)
                 if conclude(directory).verdict is Verdict.FAIL:
                     exploration.fail()
                 elif exploration.has_next():

@@ -206,10 +206,10 @@ class Run(Closing):
         self._evidence.notes.append(f"not checked: {what}, because the run had failed")
         self._is_cut_short = True
 
-    def finish(self) -> None:
-        """End all faults and the workload, and make the checks that need the cluster."""
+    def finish(self, *, checks_data: bool = True) -> None:
+        """End all faults and the workload, and make the checks that need the cluster, such as of its data."""
         with self._cluster.as_step(LAST_STEP):
-            self._finish()
+            self._finish(checks_data=checks_data)
 
     def _take_requests(self) -> None:
         record, self.record = self.record, None
@@ -217,7 +217,7 @@ class Run(Closing):
             record.stop()
             self._evidence.requests, self._evidence.request_cuts = record.read(), record.cuts
 
-    def _finish(self) -> None:
+    def _finish(self, *, checks_data: bool) -> None:
         self._take_requests()
         if not self._inspector.has_failed():
             self._await_strikes()
@@ -232,7 +232,8 @@ class Run(Closing):
             clients.finish(self._inspector.say, has_failed=self._inspector.has_failed)
             if kinds := self._total_crashes(clients):
                 clients.read_across(partial(self._crash_again, kinds))
-        self._inspector.check(recovery.verdict)
+        if checks_data:
+            self._inspector.check(recovery.verdict)
         self._stopping.set()
         self._watching.result()
         # A run that was cut short must not pass if later evidence has excused its failure.
