@@ -17,7 +17,8 @@ EXPORT_SCHEMA: Final = "raftdeck.export/1"
 
 def documents(frames: Iterable[ClusterFrame], events: Iterable[Event]) -> Iterator[dict[str, Any]]:
     """Yield the lines of `export --jsonl`: frames and events by time, each with its `type`."""
-    for each in heapq.merge(events, frames, key=attrgetter("unix_ms")):
+    merged: Iterable[Event | ClusterFrame] = heapq.merge(events, frames, key=attrgetter("unix_ms"))
+    for each in merged:
         if isinstance(each, Event):
             yield {"schema": EXPORT_SCHEMA, "type": "event"} | asdict(each)
         else:
