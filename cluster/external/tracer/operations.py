@@ -7,6 +7,7 @@ that the kernel will refuse anyway (a closed descriptor, a missing directory, a 
 from __future__ import annotations
 
 import errno
+import mmap
 import os
 import re
 import stat
@@ -33,7 +34,7 @@ _WRITE_BYTES_MAX: Final = 0x7FFF_F000
 _RWF_SYNCS, _RWF_SYNC, _RWF_APPEND, _RWF_NOAPPEND = 2 | 4, 4, 16, 32
 _KEEP_SIZE, _PUNCH_HOLE, _ZERO_RANGE = 1, 2, 16
 _RENAME_EXCHANGE, _AT_REMOVEDIR, _RESOLVE_IN_ROOT, _PROT_WRITE = 2, 0x200, 0x10, 2
-_MS_ASYNC, _MAP_ANONYMOUS = 1, 0x20
+_MS_ASYNC, _MAP_ANONYMOUS, _MAP_SYNC = 1, 0x20, 0x80000
 _DELETED: Final = " (deleted)"
 _OWN_PROC: Final = re.compile(r"^/+(?:proc/+(?:thread-)?self|dev(?=/+fd/))(?=/)")
 _REFUSED_ANYWAY: Final = (
@@ -142,7 +143,7 @@ class Reader:
                 flags = arguments[4] if name == "renameat2" else 0
                 return self._rename(thread, (*arguments[:4], flags))
             case "mmap":
-                if not arguments[3] & _MAP_ANONYMOUS:
+                if not arguments[3] & _MAP_ANONYMOUS and not _lacks_dax(thread, arguments):
                     self._mmap(thread, arguments[4], arguments[2])
                 return None
             case "mprotect" | "pkey_mprotect":
@@ -363,6 +364,18 @@ class Reader:
 def _signed(argument: int) -> int:
     """Return an argument of the C type `int`, whose upper half may hold anything."""
     return ((argument & 0xFFFF_FFFF) ^ 0x8000_0000) - 0x8000_0000
+
+
+def _lacks_dax(thread: int, arguments: Sequence[int]) -> bool:
+    """Tell whether the kernel will refuse an `mmap` with MAP_SYNC, by which a database looks for persistent memory."""
+    if not arguments[3] & _MAP_SYNC or not os.path.isfile(handle := _handle(thread, arguments[4])):
+        return False
+    try:
+        with open(handle, "rb", 0) as file:
+            mmap.mmap(file.fileno(), 1, arguments[3] & (_MAP_SYNC | 3), mmap.PROT_READ).close()
+    except (OSError, ValueError) as error:  # ValueError: the file is empty
+        return getattr(error, "errno", 0) == errno.EOPNOTSUPP
+    return False
 
 
 def _handle(thread: int, descriptor: int) -> str:

@@ -203,3 +203,13 @@ def test_a_file_that_is_not_compared_is_reported_unless_it_is_rebuilt(
     compared = mappings.Mappings(str(tmp_path), int(obstacle != "count"), untested.append)
     compared.follow(str(tmp_path / name), name)
     assert (untested, compared.files) == (reported, {})
+
+
+@pytest.mark.long(1)
+def test_a_mapping_that_needs_persistent_memory_counts_only_if_the_kernel_makes_it(tmp_path):
+    """MariaDB asks for MAP_SHARED_VALIDATE and MAP_SYNC, and uses `write` when that fails."""
+    with watched(tmp_path) as disk:
+        (disk.root / "f").write_bytes(bytes(PAGE))
+        ask = "at = libc.mmap(None, PAGE, 3, 0x80003, file, ctypes.c_long(0))\n"
+        run(disk, OPENED + ask + "if at != ctypes.c_void_p(-1).value: os.mkdir('made')")
+        assert bool(disk.figures().untested) == (disk.root / "made").exists()
