@@ -24,6 +24,7 @@ RECORD_BYTES: Final = 2 << 20
 RANGES_MAX: Final = 16
 KEY_BYTES_MAX: Final = 200
 OK: Final = "ok"
+UNANSWERED: Final = f"{OK}, needs no reply"
 LOST: Final = "reply lost"
 HELD: Final = "held, then no reply"
 """A later outcome replaces it."""

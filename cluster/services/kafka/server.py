@@ -25,7 +25,7 @@ from cluster.client.api import set_timeout
 from cluster.client.connections import hardware_margin_s
 from cluster.client.dlog.admin import Admin
 from cluster.common.files.early_acks import EarlyAcks
-from cluster.common.files.requests import HELD, LOST, OK, RESET, RequestWriter
+from cluster.common.files.requests import HELD, LOST, OK, RESET, UNANSWERED, RequestWriter
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.external.proxy.client_rules import ClientRule
@@ -76,9 +76,9 @@ class _Reader(asyncio.StreamReader):
         return data
 
 
-def _outcome(fields: Fields) -> str:
+def _outcome(fields: Fields, ok: str = OK) -> str:
     code = next(codes_in(fields), 0)
-    return _ERROR_NAMES.get(code, f"error {code}") if code else OK
+    return _ERROR_NAMES.get(code, f"error {code}") if code else ok
 
 
 def _is_quiet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
@@ -217,7 +217,8 @@ class KafkaServer:
         if frame.startswith(_PRODUCE):
             request, outcome = await in_thread(produced.begin, frame, code)
             if began_s:
-                outcome.add_done_callback(lambda x: end(began_s, _outcome(x.result()), fault))
+                ok = OK if request.expect_response() else UNANSWERED
+                outcome.add_done_callback(lambda x: end(began_s, _outcome(x.result(), ok), fault))
             if not (was_hit := after is not None and is_hit(await asyncio.wrap_future(outcome))):
                 produced.add(request, outcome)
                 return True

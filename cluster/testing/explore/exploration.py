@@ -33,7 +33,7 @@ from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.scenario.commands import Command, parse_command
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.explore import wording
-from cluster.testing.explore.plan import FAULTS, Observed, Trial, trials_for
+from cluster.testing.explore.plan import FAULTS, POLLS, Observed, Trial, trials_for
 from wal.common.system.clock import monotonic
 
 HANG_S: Final = 90.0
@@ -110,7 +110,7 @@ class Exploration:
                 number = _inject(cluster, trial.command)
         finally:
             self._block_s, self.is_open = (began_s, run.now()), False
-            with contextlib.suppress(CommandError):  # the run's own checks report that
+            with contextlib.suppress(CommandError):  # the cluster is gone
                 self._struck = _settle(cluster, number) if number else []
             requests = record.read()
             inside = [x for x in requests if began_s <= x.began_s <= self._block_s[1]]
@@ -149,8 +149,10 @@ class Exploration:
         if self._trial is None:
             return evidence.repeat
         verb, selector, given = self._trial.command
-        head, dashes, command = evidence.repeat.partition(" -- ")
-        return f"{head} {self._option} {shlex.quote(verb.line(selector, given))}{dashes}{command}"
+        words = shlex.split(evidence.repeat)
+        place = words.index("--") if "--" in words else len(words)
+        words[place:place] = self._option, verb.line(selector, given)
+        return shlex.join(words)
 
     # --- between the runs ---------------------------------------------------------------
 
@@ -197,6 +199,8 @@ class Exploration:
             self._retried.append(trial)
             self._todo.appendleft(trial)
         else:
+            if trial.command.options.get("requests") in POLLS and not self._only:
+                trial = trial._replace(is_needed=False)
             self._leave_out(trial, "that request did not come, or did not succeed")
 
     @property
@@ -301,25 +305,25 @@ def _inject(cluster: LocalCluster, command: Command) -> int:
 
 
 def _settle(cluster: LocalCluster, number: int) -> list[FaultTruth]:
-    """End a fault of requests, and let what it has begun run its course. Return these faults."""
+    """End a fault of requests, and let its event run its course. Return both; none if the event could not begin."""
     own = next(one for one in cluster.faults() if one.number == number)
     if own.action.startswith("client-") and own.ended_unix_ms is None:
         with contextlib.suppress(CommandError):  # it has just ended
             cluster.end_fault(number)
-    begun = [one for one in cluster.faults() if one.number >= number]
-    if own.action == "client-before" and begun[0].strikes:
-        event = own.text.split()[4]
-        begun[1:] = [one for one in begun[1:] if one.action.endswith(event)][:1]
-    else:
-        del begun[1:]
-    last = begun[-1]
+    own, *later = (one for one in cluster.faults() if one.number >= number)
+    last = own
+    if own.action == "client-before" and own.strikes and "compacted at" not in own.proof:
+        event = str(parse_command(own.text).options["event"])
+        if not (events := [one for one in later if one.action.endswith(event)]):
+            return []
+        last = events[0]
 
     def is_over(frame: ClusterFrame) -> bool:
         return all(one.number != last.number for one in frame.faults)
 
-    if last.ended_unix_ms is None:
-        cluster.wait_for(is_over, RECOVERY_S)
-    if not last.action.startswith("client-"):
-        cluster.wait_ready(RECOVERY_S)
-    numbers = [one.number for one in begun]
-    return [one for one in cluster.faults() if one.number in numbers]
+    with contextlib.suppress(CommandError):  # the run's own checks report that
+        if last.ended_unix_ms is None and "--for" in last.text:
+            cluster.wait_for(is_over, RECOVERY_S)
+        if not last.action.startswith("client-"):
+            cluster.wait_ready(RECOVERY_S)
+    return [one for one in cluster.faults() if one.number in (number, last.number)]

@@ -14,7 +14,7 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from cluster.client.store import with_prefix
-from cluster.common.files.requests import Request
+from cluster.common.files.requests import UNANSWERED, Request
 from cluster.emulator.faults.apis import api_of
 from cluster.emulator.faults.kafka_codes import ERRORS_OF
 from cluster.emulator.faults.options import EVENTS, Options
@@ -64,6 +64,14 @@ class Trial(NamedTuple):
 
 def trials_for(first: Observed, second: Observed) -> tuple[list[Trial], list[str]]:
     """Return the trials, beginning with the first request of each kind, and a note for each folded loop."""
+    trials, folded = _trials_of(second, first)
+    methods = {trial.command.options.get("requests") for trial in trials}
+    others = _trials_of(first, second)[0]
+    return trials + [x for x in others if x.command.options.get("requests") not in methods], folded
+
+
+def _trials_of(second: Observed, first: Observed) -> tuple[list[Trial], list[str]]:
+    """Return the trials for the requests of `second`."""
     block = [one for one in second.block if one.method not in HOUSEKEEPING]
     subjects, kinds = _subjects(block, first.block), defaultdict(list)
     for place, (one, subject) in enumerate(zip(block, subjects, strict=True)):
@@ -73,7 +81,7 @@ def trials_for(first: Observed, second: Observed) -> tuple[list[Trial], list[str
         fitting = [x for x, one in enumerate(block) if _fits(one, method, subject)]
         recurs = sum(_fits(one, method, subject) for one in first.block)
         counts = defaultdict[str, int](int)
-        for turn, place in _turns(method, places):
+        for place in _unfolded(method, places):
             nth = fitting.index(place) + 1
             aim: Options = {**_selecting(method, subject), "nth": nth}
             for name, verb, options in _faults(block[place], [*second.earlier, *block[:place]]):
@@ -81,7 +89,7 @@ def trials_for(first: Observed, second: Observed) -> tuple[list[Trial], list[str
                     continue
                 given = {"requests": method, **options, **aim}
                 command = Command(ACTIONS_BY_COMMAND[f"client {verb}"], "all", given)
-                is_needed = not counts[name] and nth <= recurs and not (turn and method in POLLS)
+                is_needed = not counts[name] and nth <= recurs
                 trial = Trial(name, command, is_needed)
                 found.append((counts[name], FAULTS.index(name), place, trial))
                 counts[name] += 1
@@ -96,11 +104,10 @@ def trials_for(first: Observed, second: Observed) -> tuple[list[Trial], list[str
     return [trial for *_, trial in sorted(found, key=lambda x: x[:3])], folded
 
 
-def _turns(method: str, places: list[int]) -> list[tuple[int, int]]:
-    turns = list(enumerate(places))
+def _unfolded(method: str, places: list[int]) -> list[int]:
     if method in POLLS:
-        return turns[:2]
-    return turns if len(turns) <= LOOP_MAX else [*turns[: SLOW_LOOP_MAX - 1], turns[-1]]
+        return places[:2]
+    return places if len(places) <= LOOP_MAX else [*places[: SLOW_LOOP_MAX - 1], places[-1]]
 
 
 # --- recognising a request --------------------------------------------------------------
@@ -162,8 +169,14 @@ _Fault = tuple[str, str, Options]
 
 def _faults(request: Request, history: Sequence[Request]) -> Iterator[_Fault]:
     is_etcd = api_of(request.method) == "etcd"
-    yield from _of_etcd(request) if is_etcd else _of_kafka(request)
-    yield "reset", "lose-reply", {"reset_ms": 0}
+    faults: list[_Fault] = [
+        *(_of_etcd if is_etcd else _of_kafka)(request),
+        ("reset", "lose-reply", {"reset_ms": 0}),
+    ]
+    has_reply = (
+        request.is_ok and request.outcome != UNANSWERED
+    )  # the other verbs hit only such a reply
+    yield from (one for one in faults if has_reply or one[1] == "fail")
     for event in _events(request, history):
         yield event, "before", {"event": event}
 

@@ -39,9 +39,10 @@ def explore(tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     program = [sys.executable, "program.py"]
 
-    def run(attempts, *, has_check=True, setup=f"{shlex.join(program)} 1"):
+    def run(attempts, *, has_check=True, setup=""):
+        setup = setup or f"{shlex.join(program)} 1"
         options = ["--etcd", "-n1", "--explore", "--without", "kill,lose-reply", "--setup", setup]
-        options += ["--check", f"{shlex.join(program)} check"] * has_check
+        options += ["--check", f"{shlex.join(program)} check -- 1"] * has_check
         done = run_raftdeck("run", *options, "--json", "--", *program, attempts, cwd=tmp_path)
         print(done.stderr)
         return done

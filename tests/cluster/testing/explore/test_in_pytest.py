@@ -147,14 +147,18 @@ CASES = {
         "unknown: not tried: the first Put on `order` .* did not come",
     ),
     "teardown": (
-        "@pytest.fixture\ndef once(etcd):\n    yield\n    assert version(etcd) == 1\n"
-        "def test_it(etcd, once):\n    with etcd.explore(**QUICK):\n        save(etcd)",
+        (
+            "@pytest.fixture\ndef once(etcd):\n    yield\n    assert version(etcd) == 1\n"
+            "def test_it(etcd, once):\n    with etcd.explore(**QUICK):\n        save(etcd)"
+        ),
         SENTENCE,
     ),
     "hang": (
-        "from cluster.testing.explore import exploration\nexploration.HANG_S = 3\n"
-        "def test_it(etcd):\n    with etcd.explore():\n        try:\n            call(etcd, 'put', 'order')\n"
-        "        except OSError:\n            threading.Event().wait()",
+        (
+            "from cluster.testing.explore import exploration\nexploration.HANG_S = 3\n"
+            "def test_it(etcd):\n    with etcd.explore():\n        try:\n            call(etcd, 'put', 'order')\n"
+            "        except OSError:\n            threading.Event().wait()"
+        ),
         "the test hangs.*\n.*fails if the first Put on `order` is not applied",
     ),
     "two blocks": (

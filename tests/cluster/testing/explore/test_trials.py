@@ -4,7 +4,7 @@ import uuid
 
 import pytest
 
-from cluster.common.files.requests import Request
+from cluster.common.files.requests import UNANSWERED, Request
 from cluster.emulator.faults.apis import REQUESTS, fitting_error
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.explore.plan import Observed, trials_for
@@ -16,7 +16,11 @@ WRITES = "Put", "Txn", "Produce", "EndTxn", "OffsetCommit", "LeaseGrant"
 def request(text, **fields):
     method, _, key = text.partition(" ")
     ranges = ((key.encode(), key.encode() + b"\0"),) if key else ()
-    fields = {"ranges": ranges, "access": "write" if method in WRITES else "read"} | fields
+    fields = {
+        "ranges": ranges,
+        "access": "write" if method in WRITES else "read",
+        "outcome": "ok",
+    } | fields
     return Request(1, 50_000, method, 0.0, **fields)
 
 
@@ -93,8 +97,14 @@ def test_the_count_includes_a_range_that_covers_the_key():
 
 
 def test_a_request_of_only_one_run_is_tried_but_not_needed():
-    found = trials("Put a", "Range a", first=["Put a"])
-    assert {x.command.options["requests"] for x in found if not x.is_needed} == {"Range"}
+    found = trials("Put a", "Range a", first=["Put a", "Txn a"])
+    assert {x.command.options["requests"] for x in found if not x.is_needed} == {"Range", "Txn"}
+
+
+@pytest.mark.parametrize("outcome", ["TOPIC_ALREADY_EXISTS", "no reply", UNANSWERED])
+def test_a_request_without_a_successful_reply_cannot_lose_it(outcome):
+    found = trials(request("Produce t", outcome=outcome))
+    assert {x.name for x in found} == {"fail", "kill"}
 
 
 @pytest.mark.parametrize(
