@@ -276,9 +276,8 @@ class Deck:
         except VerdictError as error:
             result = error.result
             is_excused = self._is_skipped and result.verdict is Verdict.UNKNOWN
-            failed = (x for x in result.problems if x.verdict is Verdict.FAIL)
-            is_excused |= self._is_repeating and all(x.topic is Topic.TEST for x in failed)
-            if result.directory != directory or not (is_excused or cluster_has_passed(result)):
+            is_excused |= all(x.topic is Topic.TEST for x in self._problems_of(result))
+            if result.directory != directory or not is_excused:
                 raise
         finally:
             del self._open[directory]
@@ -293,14 +292,13 @@ class Deck:
         if evidence.repeat and not evidence.exploration:  # that has its own line
             error.add_note(f"raftdeck: repeat: {evidence.repeat}")
 
+    def _problems_of(self, result: RunResult) -> list[Finding]:
+        return self._exploration.problems_of(result) if self._exploration else result.problems
+
     def _demand(self, result: RunResult) -> RunResult:
         __tracebackhide__ = True
         self.results.append(result)
-        # The exploration knows best whether a fault has struck.
-        is_excused = (
-            result.verdict is Verdict.UNKNOWN and result.evidence.exploration and self._is_repeating
-        )
-        if result.verdict is not Verdict.PASS and not is_excused:
+        if self._problems_of(result) or not result.judgement.findings:
             raise VerdictError(result)
         return result
 

@@ -43,7 +43,7 @@ class _Test:
 
     seed: int
     exploration: Exploration
-    is_called: bool = False
+    is_repeated: bool = False
 
 
 _TEST: Final = pytest.StashKey[_Test]()
@@ -74,17 +74,18 @@ def pytest_timeout_set_timer(item: pytest.Item, settings: object) -> None:
 def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     """Repeat a test that has used `explore`, and explain its failure."""
     __tracebackhide__ = True
-    if (test := item.stash.get(_TEST, None)) is None or test.is_called:
+    if _TEST in item.stash and item.stash[_TEST].is_repeated:
         return (yield)
-    from cluster.testing.check.finding import Verdict
-
-    exploration, test.is_called = test.exploration, True
-    with _explaining(exploration):
+    with _explaining(item):
         yield
-        if not exploration.runs:
+        test = item.stash.get(_TEST, None)  # the test itself may have asked for the fixture
+        if test is None or not (exploration := test.exploration).has_begun:
             return None
+        from cluster.testing.check.finding import Verdict
+
         from ._repeats import repeat
 
+        test.is_repeated = True
         repeat(item, exploration, item.stash.get(_TIMEOUT, None))
     if (finding := exploration.finish()).verdict is not Verdict.PASS:
         lines = [f"raftdeck: the verdict of explore is unknown: {finding.reason}", *finding.lines]
@@ -101,23 +102,24 @@ def pytest_runtest_teardown(item: pytest.Item, nextitem: object) -> Generator[No
     from cluster.testing.chaos.evidence.record import REPORT
     from cluster.testing.chaos.report.result import in_brief
 
-    del item.stash[_TEST]
     try:
-        with _explaining(test.exploration):
+        with _explaining(item):
             return (yield)
     finally:
+        del item.stash[_TEST]
         if result := test.exploration.conclude():
             text = f"{in_brief(result)}\n  report: {result.directory / REPORT}"
             item.user_properties.append((_PROPERTY, text))
 
 
 @contextlib.contextmanager
-def _explaining(exploration: Exploration) -> Iterator[None]:
+def _explaining(item: pytest.Item) -> Iterator[None]:
     __tracebackhide__ = True
     try:
         yield
     except (Exception, pytest.fail.Exception) as error:
-        if exploration.runs and (text := exploration.fail()):
+        test = item.stash.get(_TEST, None)
+        if test and test.exploration.has_begun and (text := test.exploration.fail()):
             error.add_note(f"raftdeck: {text}")
         raise
 
@@ -236,12 +238,11 @@ def raftdeck(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Deck]:
     serve_pytest(deck, request.config.invocation_params.dir, shlex.join(words), exploration)
     yield deck
     del _DECKS[request.node]
-    if exploration.runs:
-        return
-    request.node.user_properties += [(_PROPERTY, in_brief(result)) for result in deck.results]
+    results = [] if exploration.has_begun else deck.results  # it has one result for all runs
+    request.node.user_properties += [(_PROPERTY, in_brief(result)) for result in results]
     if request.session.testsfailed > failures:
         pool.close()
-        for result in deck.results:
+        for result in results:
             if cluster_has_passed(result):  # otherwise an error has named the report
                 sys.stderr.write(f"raftdeck: seed {seed}, report: {result.directory / REPORT}\n")
                 sys.stderr.write(f"raftdeck: repeat: {shlex.join(words)}\n")

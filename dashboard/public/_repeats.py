@@ -2,6 +2,7 @@
 
 All runs happen within the test's phase "call". So pytest reports one test, and a failure is an ordinary one for `-x`,
 `--pdb`, xdist and JUnit. Between two runs, the hooks for teardown and setup are called as pytest calls them between two tests.
+That needs three private names of pytest; tests/cluster/testing/explore/test_in_pytest.py notices if one changes.
 """
 
 from __future__ import annotations

@@ -25,6 +25,7 @@ RANGES_MAX: Final = 16
 KEY_BYTES_MAX: Final = 200
 OK: Final = "ok"
 UNANSWERED: Final = f"{OK}, needs no reply"
+CANCELLED: Final = "the client gave up"
 LOST: Final = "reply lost"
 HELD: Final = "held, then no reply"
 """A later outcome replaces it."""

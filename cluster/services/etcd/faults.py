@@ -20,7 +20,7 @@ from google.protobuf.message import Message
 from grpc import StatusCode
 
 from cluster.client.store import with_prefix
-from cluster.common.files.requests import HELD, LOST, OK, RESET, Access, RequestWriter
+from cluster.common.files.requests import CANCELLED, HELD, LOST, OK, RESET, Access, RequestWriter
 from cluster.emulator.faults.apis import ETCD_ERRORS, IN_THE_REPLY, WITH_SUBJECT
 from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.faults import PortFaults
@@ -93,7 +93,7 @@ class _FaultyCall:
         self._reset: asyncio.TimerHandle | None = None
 
     async def run(self, answer: Answer) -> Any:
-        call, outcome = replace(self._call, send=self._send), "cancelled"
+        call, outcome = replace(self._call, send=self._send), CANCELLED
         try:
             try:
                 is_stream = call.method.takes_stream

@@ -8,6 +8,7 @@ import tempfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
+from typing import Final
 
 from cluster.common.exits import UsageError
 from cluster.emulator.local import LocalCluster
@@ -26,6 +27,8 @@ from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.explore.exploration import Exploration
 from cluster.testing.kinds.built_in.pool import ClusterPool
+
+_STDIN: Final = "stdin"
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +57,7 @@ class ExploredCommand:
                     with _shell(cluster, run, directory) as shell, run.observing():
                         evidence.found[:0] = [self._judged(shell, exploration, cluster, run)]
                     run.finish(checks_data=not exploration.is_repeating)
-                if conclude(directory).verdict is Verdict.FAIL:
+                if exploration.problems_of(conclude(directory)):
                     exploration.fail()
                 elif exploration.has_next():
                     exploration.advance()
@@ -84,7 +87,9 @@ class ExploredCommand:
         may_give_up = exploration.has_fault and not ending.problem
         if self.check and (finding.verdict is Verdict.PASS or may_give_up):
             variables = {"RAFTDECK_EXIT_CODE": str(ending.code)}
-            checked = shell.run(["sh", "-c", self.check], limit_s, shell.printed, variables)
+            # A copy, because the check's own output is appended to the original.
+            stdin = shell.printed.copy(shell.printed.with_name(_STDIN))
+            checked = shell.run(["sh", "-c", self.check], limit_s, stdin, variables)
             finding = judges.judge_ending(checked, record).changed(judge="the check")
             finding.reason += f", after the command {judges.describe(ending)}"
         return finding
@@ -120,7 +125,8 @@ class _Shell:
 def _shell(cluster: LocalCluster, run: Run, directory: Path) -> Iterator[_Shell]:
     printed = directory.absolute() / "stdout"
     with contextlib.ExitStack() as opened:
-        opened.callback(printed.unlink, missing_ok=True)
+        for path in (printed, printed.with_name(_STDIN)):
+            opened.callback(path.unlink, missing_ok=True)
         log = opened.enter_context((directory / OUTPUT).open("wb", 0))
         stdout = opened.enter_context(printed.open("ab", 0))
         stderr = opened.enter_context(Path(os.devnull).open("wb", 0))

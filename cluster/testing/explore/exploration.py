@@ -24,8 +24,10 @@ from cluster.common.text.suggestions import choices
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.faults import FaultTruth
 from cluster.emulator.status.frames import ClusterFrame
+from cluster.testing.chaos.evidence.coverage import COVERAGE
 from cluster.testing.chaos.evidence.exploration import EXPLORE, ExplorationRecord
 from cluster.testing.chaos.evidence.record import Evidence, read_evidence
+from cluster.testing.chaos.judge.judges import STRUCK
 from cluster.testing.chaos.play.inspector import RECOVERY_S
 from cluster.testing.chaos.play.run import Run
 from cluster.testing.chaos.report.files import conclude
@@ -51,9 +53,8 @@ class Exploration:
 
     def __init__(self, tell: Callable[[str], None], option: str, only: str = "") -> None:
         """With `only`, there is one run, with that command of a fault. `option` is how the user gives it."""
-        self.runs = 0
-        """Those whose block has begun."""
-        self.is_over = self.is_open = False
+        self.has_begun = self.is_over = self.is_open = False
+        """Whether the test has entered its block, the verdict is known, and the block is running."""
         self._tell, self._option, self._only = tell, option, only
         self._trial = Trial("", parse_command(only), True) if only else None
         self._observed: list[Observed] = []
@@ -72,12 +73,12 @@ class Exploration:
         self._struck: list[FaultTruth] = []
         self._around: list[str] = []
         self._repeat = ""
-        self._is_cut = self._has_block = False
+        self._is_cut = self._has_block = self._is_repeating = False
 
     @property
     def is_repeating(self) -> bool:
         """Whether the test runs again. It then gets an emptied cluster, and only a failure counts."""
-        return self.runs > self._has_block
+        return self._is_repeating
 
     @property
     def has_fault(self) -> bool:
@@ -107,7 +108,9 @@ class Exploration:
         try:
             yield
             if trial and not is_early:
-                number = _inject(cluster, trial.command)
+                # What it aims at may be gone, such as a topic.
+                with contextlib.suppress(*[] if self._only else [CommandError]):
+                    number = _inject(cluster, trial.command)
         finally:
             self._block_s, self.is_open = (began_s, run.now()), False
             with contextlib.suppress(CommandError):  # the cluster is gone
@@ -141,7 +144,7 @@ class Exploration:
             )
         self._record.without, self._limit_s = names, limit_s
         self._has_block, self._directory = True, run.directory
-        self.runs += 1
+        self.has_begun = True
         self._repeat = run.evidence.repeat = self._repeating(run.evidence)
 
     def _repeating(self, evidence: Evidence) -> str:
@@ -177,9 +180,15 @@ class Exploration:
             )
         return bool(self._todo) and now < self._began + self._limit_s
 
+    def problems_of(self, result: RunResult) -> list[Finding]:
+        """Return the problems of a run. In a repetition, the exploration itself judges whether the fault has struck."""
+        is_explored = self._is_repeating and result.evidence.exploration is not None
+        return [x for x in result.problems if not (is_explored and x.judge in (STRUCK, COVERAGE))]
+
     def advance(self) -> None:
         """Choose the fault of the next run, after the clusters of the present one have ended."""
         self._discard()
+        self._is_repeating = True
         self._trial = self._todo.popleft() if self._todo else None
         self._has_block, self._struck, self._run_began = False, [], monotonic()
 
@@ -193,7 +202,7 @@ class Exploration:
         text = wording.sentence(trial.command)
         if self._has_struck:
             self._record.tried.append(text)
-        elif self._struck and (self._struck[0].strikes or "requests" not in trial.command.options):
+        elif "requests" not in trial.command.options or (self._struck and self._struck[0].strikes):
             self._record.untried.append(f"{text}: it found nothing to hit")
         elif trial.is_needed and trial not in self._retried and not self._only:
             self._retried.append(trial)

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 
 from cluster.client.store import with_prefix
 from cluster.common.files.requests import UNANSWERED, Request
-from cluster.emulator.faults.apis import api_of
+from cluster.emulator.faults.apis import REQUESTS, api_of
 from cluster.emulator.faults.kafka_codes import ERRORS_OF
 from cluster.emulator.faults.options import EVENTS, Options
 from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, DOWN_MS
@@ -26,16 +26,17 @@ FAULTS: Final = "fail", "fail-after", "reset", "lose-reply", *reversed(EVENTS)
 """The names for `without`. The quick ones come first."""
 HOUSEKEEPING: Final = "ApiVersions", "Metadata", "LeaveGroup"
 """A library sends them on its own, and its program never learns their outcome."""
+_KNOWN: Final = {*REQUESTS["etcd"], *REQUESTS["kafka"]} - {*HOUSEKEEPING}
 POLLS: Final = "LeaseKeepAlive", "Heartbeat", "Fetch"
 """Their number depends on the timing."""
 SILENCE_MS: Final = 5_000
-"""After a lost reply, a client without a shorter timeout has its connection reset."""
+"""So long after a lost reply, the connection is reset, unless the client has told a deadline."""
+DEADLINE_S_MAX: Final = 10
+"""No run waits for a later deadline."""
 LOOP_MAX: Final = 10
 SLOW_LOOP_MAX: Final = 3
 """Of more requests of one kind, only the first ones and the last are tried. The lower limit is for slow faults."""
 _SLOW: Final = "lose-reply", "kill", "isolate"
-_DEADLINE_S: Final = 1.0
-"""A run does not wait for a later deadline of gRPC. The gateway sends that error at once."""
 _SIBLINGS_MAX: Final = 3
 """More keys with the same parent are one subject."""
 _PLAIN: Final = re.compile(r"(?:(?![0-9]{5})[\w/.:@+-])*")
@@ -63,28 +64,28 @@ class Trial(NamedTuple):
 
 
 def trials_for(first: Observed, second: Observed) -> tuple[list[Trial], list[str]]:
-    """Return the trials, beginning with the first request of each kind, and a note for each folded loop."""
-    trials, folded = _trials_of(second, first)
+    """Return the trials, beginning with the first request of each kind, and notes on what they leave out."""
+    trials, notes = _trials_of(second, first)
     methods = {trial.command.options.get("requests") for trial in trials}
     others = _trials_of(first, second)[0]
-    return trials + [x for x in others if x.command.options.get("requests") not in methods], folded
+    return trials + [x for x in others if x.command.options.get("requests") not in methods], notes
 
 
-def _trials_of(second: Observed, first: Observed) -> tuple[list[Trial], list[str]]:
-    """Return the trials for the requests of `second`."""
-    block = [one for one in second.block if one.method not in HOUSEKEEPING]
-    subjects, kinds = _subjects(block, first.block), defaultdict(list)
+def _trials_of(run: Observed, other: Observed) -> tuple[list[Trial], list[str]]:
+    """Return the trials for the requests of `run`."""
+    block = [one for one in run.block if one.method in _KNOWN]
+    subjects, kinds = _subjects(block, other.block), defaultdict(list)
     for place, (one, subject) in enumerate(zip(block, subjects, strict=True)):
         kinds[one.method, subject, one.access].append(place)
     found: list[tuple[int, int, int, Trial]] = []
     for (method, subject, _), places in kinds.items():
         fitting = [x for x, one in enumerate(block) if _fits(one, method, subject)]
-        recurs = sum(_fits(one, method, subject) for one in first.block)
+        recurs = sum(_fits(one, method, subject) for one in other.block)
         counts = defaultdict[str, int](int)
         for place in _unfolded(method, places):
             nth = fitting.index(place) + 1
             aim: Options = {**_selecting(method, subject), "nth": nth}
-            for name, verb, options in _faults(block[place], [*second.earlier, *block[:place]]):
+            for name, verb, options in _faults(block[place], [*run.earlier, *block[:place]]):
                 if name in _SLOW and counts[name] >= SLOW_LOOP_MAX - 1 and place != places[-1]:
                     continue
                 given = {"requests": method, **options, **aim}
@@ -93,15 +94,19 @@ def _trials_of(second: Observed, first: Observed) -> tuple[list[Trial], list[str
                 trial = Trial(name, command, is_needed)
                 found.append((counts[name], FAULTS.index(name), place, trial))
                 counts[name] += 1
-    found += [
-        (0, FAULTS.index(x.name), len(block), x) for x in _at_the_end(second, block, subjects)
-    ]
-    folded = [
+    found += [(0, FAULTS.index(x.name), len(block), x) for x in _at_the_end(run, block, subjects)]
+    notes = [
         f"folded: {len(places):,} times {f'{method} {subject}'.strip()}"
         for (method, subject, _), places in kinds.items()
         if len(places) > SLOW_LOOP_MAX
     ]
-    return [trial for *_, trial in sorted(found, key=lambda x: x[:3])], folded
+    if patient := {one.method: None for one in block if one.deadline_s > DEADLINE_S_MAX}:
+        notes.append(
+            f"no reply of {', '.join(patient)} was lost, because the client waits for more than {DEADLINE_S_MAX} s"
+        )
+    if unknown := {one.method for one in run.block} - _KNOWN - {*HOUSEKEEPING}:
+        notes.append(f"no fault can name {', '.join(sorted(unknown))}")
+    return [trial for *_, trial in sorted(found, key=lambda x: x[:3])], notes
 
 
 def _unfolded(method: str, places: list[int]) -> list[int]:
@@ -114,7 +119,8 @@ def _unfolded(method: str, places: list[int]) -> list[int]:
 
 
 def _key(request: Request) -> str:
-    return request.ranges[0][0].decode(errors="replace") if request.ranges else ""
+    """Return the first key. No prefix can select an empty range."""
+    return next((key for key, end in request.ranges if key < end), b"").decode(errors="replace")
 
 
 def _parent(key: str) -> str:
@@ -190,10 +196,9 @@ def _of_etcd(request: Request) -> Iterator[_Fault]:
         yield "fail", "fail", {"error": error}
     if request.method in ("Watch", "Observe", "LeaseKeepAlive"):
         return  # a stream that stays silent until its reset is no other fault than the reset
-    if request.deadline_s > _DEADLINE_S:
-        yield "lose-reply", "fail-after", {"error": "DEADLINE_EXCEEDED"}
-    else:
-        yield "lose-reply", "lose-reply", {"reset_ms": SILENCE_MS}
+    if request.deadline_s <= DEADLINE_S_MAX:
+        silence_ms = max(SILENCE_MS, 1000 * (round(request.deadline_s) + 1))
+        yield "lose-reply", "lose-reply", {"reset_ms": silence_ms}
 
 
 def _of_kafka(request: Request) -> Iterator[_Fault]:
@@ -201,7 +206,7 @@ def _of_kafka(request: Request) -> Iterator[_Fault]:
     if refusal := next((x for x in _REFUSALS if x in errors), None):
         yield "fail", "fail", {"error": refusal}
     if request.access != "read":
-        if "REQUEST_TIMED_OUT" in errors:
+        if request.access == "write" and "REQUEST_TIMED_OUT" in errors:  # it waits for replicas
             yield "fail-after", "fail-after", {"error": "REQUEST_TIMED_OUT"}
         yield "lose-reply", "lose-reply", {"reset_ms": SILENCE_MS}
 
@@ -251,7 +256,8 @@ def _at_the_end(
     for event in events if block else ():
         yield Trial(event, Command(ACTIONS_BY_COMMAND[f"client {event}"], "all", {}), True)
     pairs = zip(block, subjects, strict=True)
-    leaders = [f"leader:{topic}" for one, topic in pairs if topic and one.method == "Produce"]
+    topics = [topic for one, topic in pairs if one.method == "Produce"]
+    leaders = [f"leader:{topic}" if topic else "leaders" for topic in topics]
     leaders += ["leader"] * bool(block and methods & {"Watch", "Observe", "LeaseKeepAlive"})
     for leader in leaders[-1:]:
         kill = Command(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS})

@@ -45,8 +45,6 @@ def sentence(command: Command) -> str:
         return f"{_EVENTS[str(given['event'])]} just before {request}"
     if verb.word == "fail":
         return f"{request} is not applied, and is answered with {answer}"
-    if error == "DEADLINE_EXCEEDED":
-        return f"{request} is applied, and its deadline passes without a reply"
     if verb.word == "fail-after":
         return f"{request} is applied and then answered with {answer}"
     if given.get("reset_ms") == 0:

@@ -11,7 +11,6 @@ from typing import TYPE_CHECKING, Any, Final
 import click
 
 from cluster.common.exits import UnsupportedFaultError, UsageError
-from cluster.common.text.masking import masked
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from dashboard.cli.common import completers, guests, servers
@@ -117,11 +116,11 @@ def _without(given: Mapping[str, Any]) -> list[str]:
 
 
 def _repeating(plan: Plan, seed: int) -> str:
-    """Return the line that repeats one run, without secrets. Of two equal options, the later one counts."""
+    """Return the line that repeats one run. Of two equal options, the later one counts."""
     typed = sys.argv[1 : len(sys.argv) - len(plan.command)]
     options = [word for word in typed if word != "--"]
     options += ["--repeat", "1"] * any(word.startswith("--repeat") for word in typed)
-    return shlex.join(masked(["raftdeck", *options, "--seed", str(seed), "--", *plan.command]))
+    return shlex.join(["raftdeck", *options, "--seed", str(seed), "--", *plan.command])
 
 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:

@@ -28,6 +28,7 @@ import msgspec
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.common.files.requests import Request
 from cluster.common.names import NodeNames
+from cluster.common.text.masking import masked
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.catch_up import CatchUp
 from cluster.emulator.status.events import Event
@@ -321,9 +322,11 @@ class Evidence:
         """Write the files. Raises OSError."""
         faults = msgspec.json.encode([self.faults[number] for number in sorted(self.faults)])
         (directory / FAULTS).write_bytes(msgspec.json.format(faults))
-        stored = replace(self, faults={})
+        stored, words = replace(self, faults={}), " ".join(shlex.split(self.repeat)).split()
+        if masked(words) != words or not self.repeat.isprintable():  # only the script gets it
+            stored.repeat = shlex.join(["sh", str(directory / REPRO)])
         (directory / EVIDENCE).write_bytes(msgspec.json.encode(stored))
-        if self.repeat:
+        if self.repeat and not (directory / REPRO).exists():
             place = shlex.quote(self.repeat_in or str(Path.cwd()))
             _write_script(directory, f"# Runs the test again.\ncd {place} || exit\n{self.repeat}")
 

@@ -29,6 +29,7 @@ from cluster.testing.check.finding import Finding, Judgement, Topic, Verdict
 from cluster.testing.check.formats.detect import read_history
 from cluster.testing.check.history import History, HistoryError, Status
 
+STRUCK: Final = "faults struck"
 GAP_S: Final = 0.2
 """The cluster counts as unavailable if no write succeeds for so long."""
 _SHOWN_MAX: Final = 10
@@ -176,7 +177,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
     ]
     if bypasses and links:
         reason = f"the link faults prove nothing, because {bypasses[0]}"
-        return Finding("faults struck", Verdict.UNKNOWN, reason)
+        return Finding(STRUCK, Verdict.UNKNOWN, reason)
     spared, why_spared = judge_of(evidence).spared_faults(evidence)
     idle = [one for one in evidence.faults.values() if not one.strikes and one not in spared]
     needed = [fault for fault in idle if fault.number not in evidence.optional]
@@ -204,8 +205,8 @@ def _faults_struck(evidence: Evidence) -> Finding:
         if (needed or idle) and (needed or idle)[0].action == DECLARED:
             advice = _advice_for_declared(evidence, (needed or idle)[0])
         reason = f"{reason}; {lines[0]}"
-        return Finding("faults struck", Verdict.UNKNOWN, reason, lines[1:], advice=advice)
-    return Finding("faults struck", Verdict.PASS, reason, lines)
+        return Finding(STRUCK, Verdict.UNKNOWN, reason, lines[1:], advice=advice)
+    return Finding(STRUCK, Verdict.PASS, reason, lines)
 
 
 def _counted_twice(evidence: Evidence, idle: Sequence[FaultTruth]) -> int:

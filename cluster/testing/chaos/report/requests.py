@@ -6,7 +6,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
-from cluster.common.files.requests import HELD, LOST, RESET, Request
+from cluster.common.files.requests import CANCELLED, HELD, LOST, RESET, Request
 from cluster.common.html.axis import LANE, label
 from cluster.common.html.page import Element, element
 from cluster.common.text.plain import printable
@@ -109,7 +109,7 @@ def _column(
 
 
 def _status(request: Request) -> Status:
-    if request.ended_s is None or request.outcome.startswith((HELD, LOST, RESET)):
+    if request.ended_s is None or request.outcome.startswith((CANCELLED, HELD, LOST, RESET)):
         return Status.INFO
     return Status.OK if request.is_ok else Status.FAIL
 

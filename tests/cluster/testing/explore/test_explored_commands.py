@@ -4,6 +4,7 @@ import json
 import re
 import shlex
 import sys
+from pathlib import Path
 
 import pytest
 
@@ -22,6 +23,7 @@ def call(path):
 
 if sys.argv[1] == "check":  # the setup has written once
     writes = int(call("range")["kvs"][0]["version"]) - 1
+    print("saved? We shall see.", flush=True)  # it must not read that
     told = sys.stdin.read().count("saved")
     sys.exit(not (writes == told == 1 if os.environ["RAFTDECK_EXIT_CODE"] == "0" else writes <= 1))
 for left in reversed(range(int(sys.argv[1]))):
@@ -73,6 +75,15 @@ def test_without_a_check_the_command_must_succeed(explore):
     done = explore("1", has_check=False)
     assert done.returncode == 1
     assert "is not applied" in json.loads(done.stdout)["runs"][0]["explore"]["failure"]
+
+
+@pytest.mark.long(10)
+def test_a_password_stays_in_the_script_that_repeats_the_run(explore, tmp_path):
+    done = explore("1", has_check=False, setup="PASSWORD=hunter2 true")
+    directory = Path(json.loads(done.stdout)["runs"][0]["report"]).parent
+    assert f"repeat: sh {directory}/repro.sh" in done.stderr
+    files = (tmp_path / directory).glob("*.*")
+    assert [x.name for x in files if b"hunter2" in x.read_bytes()] == ["repro.sh"]
 
 
 @pytest.mark.long(3)

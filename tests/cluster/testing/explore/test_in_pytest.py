@@ -161,6 +161,13 @@ CASES = {
         ),
         "the test hangs.*\n.*fails if the first Put on `order` is not applied",
     ),
+    "a late fixture": (
+        (
+            "def test_it(request):\n    etcd = request.getfixturevalue('etcd')\n"
+            "    with etcd.explore(**QUICK):\n        save(etcd)\n    assert version(etcd) == 1"
+        ),
+        SENTENCE,
+    ),
     "two blocks": (
         "def test_it(etcd):\n    with etcd.explore(), etcd.explore():\n        pass",
         "only one block of explore",

@@ -52,6 +52,33 @@ def test_a_write_gets_every_fault_and_a_read_is_never_applied_and_failed():
     assert all(x.is_needed for x in found)
 
 
+@pytest.mark.parametrize(
+    ("deadline_s", "silences_ms"), [(0, [5000]), (2, [5000]), (5, [6000]), (30, [])]
+)
+def test_a_lost_reply_is_silent_until_the_deadline_has_passed(deadline_s, silences_ms):
+    found = trials(request("Put a", deadline_s=deadline_s))
+    assert [x.command.options["reset_ms"] for x in found if x.name == "lose-reply"] == silences_ms
+
+
+def test_an_empty_range_has_no_subject_and_a_request_without_faults_is_noted():
+    run = Observed([], [request("Range", ranges=((b"a", b"a"),)), request("MemberPromote")])
+    found, notes = trials_for(run, run)
+    assert (aims(found, "fail"), notes) == (
+        [("Range", None, 1)],
+        ["no fault can name MemberPromote"],
+    )
+
+
+def test_a_produce_that_waits_for_no_replica_cannot_time_out():
+    assert not lines(trials(request("Produce t", access="early write")), "fail-after")
+
+
+def test_the_leaders_of_a_generated_topic_die_at_the_end():
+    assert "node kill leaders --for 100ms" in lines(
+        trials("Produce a", first=["Produce b"]), "kill"
+    )
+
+
 def test_a_request_that_needs_no_quorum_gets_no_error():
     assert not lines(trials(request("Range a", access="local")), "fail")
 
