@@ -119,7 +119,13 @@ def _explaining(item: pytest.Item) -> Iterator[None]:
         yield
     except (Exception, pytest.fail.Exception) as error:
         test = item.stash.get(_TEST, None)
-        if test and test.exploration.has_begun and (text := test.exploration.fail()):
+        is_unknown = getattr(getattr(error, "result", None), "verdict", "") == "unknown"
+        if (
+            test
+            and test.exploration.has_begun
+            and not is_unknown
+            and (text := test.exploration.fail())
+        ):
             error.add_note(f"raftdeck: {text}")
         raise
 

@@ -2,13 +2,14 @@
 
 All runs happen within the test's phase "call". So pytest reports one test, and a failure is an ordinary one for `-x`,
 `--pdb`, xdist and JUnit. Between two runs, the hooks for teardown and setup are called as pytest calls them between two tests.
-That needs three private names of pytest; tests/cluster/testing/explore/test_in_pytest.py notices if one changes.
+That needs some private names of pytest; tests/cluster/testing/explore/test_in_pytest.py notices if one changes.
 """
 
 from __future__ import annotations
 
 import contextlib
 import gc
+import inspect
 import signal
 import threading
 from collections.abc import Iterator
@@ -26,6 +27,7 @@ def repeat(item: Any, exploration: Exploration, timeout: object) -> None:
     if exploration.is_open:
         raise UsageError("the block of explore must end within the test, not in a fixture")
     hook = item.ihook
+    _raise_kept_error(item)
     while exploration.has_next():
         if timeout is not None:  # it applies to each run
             hook.pytest_timeout_cancel_timer(item=item)
@@ -43,10 +45,21 @@ def repeat(item: Any, exploration: Exploration, timeout: object) -> None:
         with _failing_after(exploration.hang_s):
             _set_up(item)
             hook.pytest_runtest_call(item=item)
+        _raise_kept_error(item)
+
+
+def _raise_kept_error(item: Any) -> None:
+    """The errors of a `unittest.TestCase` are kept for its report, and not raised."""
+    __tracebackhide__ = True
+    if errors := getattr(item, "_excinfo", None):
+        raise errors.pop(0).value
 
 
 def _set_up(item: Any) -> None:
     __tracebackhide__ = True
+    if inspect.ismethod(item.obj):  # as each test, each run gets a new instance of its class
+        vars(item).pop("_instance", None)
+        item.obj = None
     item._initrequest()
     call = pytest.CallInfo.from_call(lambda: item.ihook.pytest_runtest_setup(item=item), "setup")
     item.ihook.pytest_runtest_makereport(item=item, call=call)  # `tmp_path` needs it for its end

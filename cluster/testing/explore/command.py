@@ -6,11 +6,12 @@ import contextlib
 import os
 import tempfile
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from cluster.common.exits import UsageError
+from cluster.common.text.masking import masked
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.command import judges
 from cluster.testing.chaos.command.orders import Ending
@@ -49,7 +50,7 @@ class ExploredCommand:
         ):
             while not exploration.is_over:
                 spec, evidence = self.plan.spec(seed, directory), self.plan.evidence(seed)
-                evidence.client, evidence.repeat = CommandRecord([*self.plan.command]), repeat
+                evidence.client, evidence.repeat = CommandRecord(masked(self.plan.command)), repeat
                 with (
                     pool.lend(spec, None, evidence) as cluster,
                     Run(cluster, evidence, directory, prelude_ms=0) as run,
@@ -57,7 +58,10 @@ class ExploredCommand:
                     with _shell(cluster, run, directory) as shell, run.observing():
                         evidence.found[:0] = [self._judged(shell, exploration, cluster, run)]
                     run.finish(checks_data=not exploration.is_repeating)
-                if exploration.problems_of(conclude(directory)):
+                problems = exploration.problems_of(conclude(directory))
+                for one in (x for x in problems if x.verdict is Verdict.UNKNOWN):
+                    exploration.doubt(f"{one.judge}: {one.reason}")
+                if any(one.verdict is Verdict.FAIL for one in problems):
                     exploration.fail()
                 elif exploration.has_next():
                     exploration.advance()
@@ -81,6 +85,7 @@ class ExploredCommand:
             )
         shell.printed.write_bytes(b"")
         with exploration.block(cluster, run, self.without, self.plan.limit_s):
+            record.connected_s = round(run.now(), 3)
             ending = shell.run(self.plan.command, limit_s)
         record.ended_s, record.exit_code = round(run.now(), 3), ending.code
         finding = judges.judge_ending(ending, record)
@@ -90,7 +95,9 @@ class ExploredCommand:
             # A copy, because the check's own output is appended to the original.
             stdin = shell.printed.copy(shell.printed.with_name(_STDIN))
             checked = shell.run(["sh", "-c", self.check], limit_s, stdin, variables)
-            finding = judges.judge_ending(checked, record).changed(judge="the check")
+            own = replace(record, output=[x for x in record.output if x[0] >= record.ended_s])
+            record.ended_s = round(run.now(), 3)
+            finding = judges.judge_ending(checked, own).changed(judge="the check")
             finding.reason += f", after the command {judges.describe(ending)}"
         return finding
 

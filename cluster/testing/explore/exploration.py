@@ -13,13 +13,16 @@ from __future__ import annotations
 import contextlib
 import shlex
 import shutil
+import time
 from collections import deque
 from collections.abc import Callable, Collection, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
 from cluster.common.arguments import check_seconds
 from cluster.common.exits import CommandError, UnsupportedFaultError, UsageError
+from cluster.common.files.requests import Request
 from cluster.common.text.suggestions import choices
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.faults import FaultTruth
@@ -40,6 +43,7 @@ from wal.common.system.clock import monotonic
 
 HANG_S: Final = 90.0
 """A run hangs after this time plus five times its usual one. A lock may wait for a lease of 60 s."""
+_READING_S: Final = 0.5
 _PROGRESS_S: Final = 10.0
 _LINES_MAX: Final = 10
 REAL_SERVER: Final = (
@@ -71,7 +75,9 @@ class Exploration:
         self._directory: Path | None = None
         self._block_s = 0.0, 0.0
         self._struck: list[FaultTruth] = []
-        self._around: list[str] = []
+        self._requests: list[Request] = []
+        self._fault = -1
+        """Of the present run: the requests of its block, and the number of its fault."""
         self._repeat = ""
         self._is_cut = self._has_block = self._is_repeating = False
 
@@ -112,20 +118,29 @@ class Exploration:
                 with contextlib.suppress(*[] if self._only else [CommandError]):
                     number = _inject(cluster, trial.command)
         finally:
+            # With acks=0, a producer may be done before the gateway has read its request.
+            time.sleep(_READING_S * (cluster.spec.kafka and trial is None))
+            with contextlib.suppress(CommandError):  # it has not come
+                _await_strike(cluster, number)
             self._block_s, self.is_open = (began_s, run.now()), False
             with contextlib.suppress(CommandError):  # the cluster is gone
                 self._struck = _settle(cluster, number) if number else []
-            requests = record.read()
-            inside = [x for x in requests if began_s <= x.began_s <= self._block_s[1]]
-            self._around = wording.around(inside, number or -1)
+            self._take(record.read(), record.cuts, number)
             evidence.exploration = ExplorationRecord(self._block_s)
-            if trial is None:
-                self._observed.append(
-                    Observed([x for x in requests if x.began_s < began_s], inside)
-                )
-                self._is_cut |= any(began_s < at_s < self._block_s[1] for at_s in record.cuts)
             if self._first is None and run.directory is not None:
                 self._first = run.directory, self._block_s
+
+    def _take(self, requests: list[Request], cuts: list[float], fault: int) -> None:
+        began_s, ended_s = self._block_s
+        self._requests = [x for x in requests if began_s <= x.began_s <= ended_s]
+        self._fault = fault or -1
+        if self._trial is None:
+            self._is_cut |= any(began_s < at_s < ended_s for at_s in cuts)
+            if any(at_s <= began_s for at_s in cuts):
+                self._observed.append(Observed.after_a_gap(self._requests))
+            else:
+                earlier = [x for x in requests if x.began_s < began_s]
+                self._observed.append(Observed(earlier, self._requests))
 
     def _begin(
         self, cluster: LocalCluster, run: Run, without: Collection[str], limit_s: float
@@ -149,10 +164,10 @@ class Exploration:
 
     def _repeating(self, evidence: Evidence) -> str:
         """The option comes before a command of `raftdeck run`."""
+        words = shlex.split(evidence.repeat)
         if self._trial is None:
             return evidence.repeat
         verb, selector, given = self._trial.command
-        words = shlex.split(evidence.repeat)
         place = words.index("--") if "--" in words else len(words)
         words[place:place] = self._option, verb.line(selector, given)
         return shlex.join(words)
@@ -181,19 +196,22 @@ class Exploration:
         return bool(self._todo) and now < self._began + self._limit_s
 
     def problems_of(self, result: RunResult) -> list[Finding]:
-        """Return the problems of a run. In a repetition, the exploration itself judges whether the fault has struck."""
-        is_explored = self._is_repeating and result.evidence.exploration is not None
+        """Return the problems of a run. After the first one, the exploration itself judges whether the fault has struck."""
+        is_explored = (self._is_repeating or self._only) and result.evidence.exploration
         return [x for x in result.problems if not (is_explored and x.judge in (STRUCK, COVERAGE))]
 
     def advance(self) -> None:
         """Choose the fault of the next run, after the clusters of the present one have ended."""
+        if self._first is not None and not self._is_repeating:
+            reason = "the exploration did not end"  # until `conclude`, its report must not say pass
+            self._amend(*self._first, Finding(EXPLORE, Verdict.UNKNOWN, reason, topic=Topic.TEST))
         self._discard()
         self._is_repeating = True
         self._trial = self._todo.popleft() if self._todo else None
         self._has_block, self._struck, self._run_began = False, [], monotonic()
 
     def _discard(self) -> None:
-        """Only the first run and a failed one keep their reports."""
+        """Remove the report of a repetition that has passed."""
         if self._directory and self._first and self._directory != self._first[0]:
             shutil.rmtree(self._directory, ignore_errors=True)
         self._directory = None
@@ -222,6 +240,10 @@ class Exploration:
 
     # --- the end ------------------------------------------------------------------------
 
+    def doubt(self, reason: str) -> None:
+        """Note that the verdict of the present run is unknown."""
+        self._missing.append(reason)
+
     def fail(self) -> str:
         """Note that the present run has failed, and return the explanation; nothing for a second failure."""
         if self._finding is not None and self._finding.verdict is Verdict.FAIL:
@@ -241,14 +263,15 @@ class Exploration:
         self._record.untried += (
             f"{wording.sentence(x.command)}: another fault failed first" for x in self._todo
         )
-        self._record.failure = f"fails if {wording.sentence(command)}"
+        struck = wording.as_it_struck(command, self._requests, self._fault)
+        self._record.failure = f"fails if {wording.sentence(struck)}"
         is_pytest = self._option.startswith("--raftdeck")
         line = (
             wording.python_line(command) if is_pytest else f"raftdeck {verb.line(selector, given)}"
         )
         where = "before" if "requests" in given else "after"
         lines = [
-            *self._around,
+            *wording.around(self._requests, self._fault),
             f"to inject it yourself, {where} the {'block' if is_pytest else 'command'}: {line}",
         ]
         self._finding = Finding(
@@ -289,14 +312,21 @@ class Exploration:
         finding, self._finding = self._finding, None
         if finding is None or self._first is None:
             return None
-        directory, self._record.block_s = self._first
-        if finding.verdict is Verdict.FAIL and self._directory is not None:
-            directory, self._record.block_s = self._directory, self._block_s
-        else:
+        if finding.verdict is not Verdict.FAIL or self._directory in (None, self._first[0]):
             self._discard()
+            return self._amend(*self._first, finding)
+        assert self._directory is not None
+        shutil.rmtree(self._first[0], ignore_errors=True)
+        return self._amend(self._directory, self._block_s, finding)
+
+    def _amend(
+        self, directory: Path, block_s: tuple[float, float], finding: Finding
+    ) -> RunResult | None:
+        if not directory.exists():  # pytest may be told to remove `tmp_path`
+            return None
         evidence = read_evidence(directory)
-        evidence.exploration = self._record
-        evidence.found.insert(0, finding)
+        evidence.exploration = replace(self._record, block_s=block_s)
+        evidence.found = [finding, *(x for x in evidence.found if x.judge != EXPLORE)]
         evidence.save(directory)
         return conclude(directory)
 
@@ -311,6 +341,14 @@ def checked_faults(without: Collection[str]) -> list[str]:
 
 def _inject(cluster: LocalCluster, command: Command) -> int:
     return cluster.act(command.verb.name, command.selector, seed=None, **command.options).fault
+
+
+def _await_strike(cluster: LocalCluster, number: int) -> None:
+    """Give a fault a moment for a request that is still on its way."""
+    if number and cluster.spec.kafka:
+        cluster.wait_for(
+            lambda x: all(y.number != number or y.strikes for y in x.faults), _READING_S
+        )
 
 
 def _settle(cluster: LocalCluster, number: int) -> list[FaultTruth]:

@@ -36,6 +36,7 @@ DEADLINE_S_MAX: Final = 10
 LOOP_MAX: Final = 10
 SLOW_LOOP_MAX: Final = 3
 """Of more requests of one kind, only the first ones and the last are tried. The lower limit is for slow faults."""
+_BEGINNINGS: Final = "LeaseGrant", "LeaseKeepAlive", "Watch", "Authenticate", "SyncGroup", "AddOffsetsToTxn"  # fmt: skip
 _SLOW: Final = "lose-reply", "kill", "isolate"
 _SIBLINGS_MAX: Final = 3
 """More keys with the same parent are one subject."""
@@ -52,6 +53,13 @@ class Observed(NamedTuple):
 
     earlier: Sequence[Request]
     block: Sequence[Request]
+
+    @classmethod
+    def after_a_gap(cls, block: Sequence[Request]) -> Observed:
+        """Return a run whose earlier requests are not known. The program may then use anything."""
+        apis = {api_of(one.method) for one in block if one.method in _KNOWN}
+        methods = (x for x in _BEGINNINGS if api_of(x) in apis)
+        return cls([Request(0, 0, method, 0) for method in methods], block)
 
 
 class Trial(NamedTuple):

@@ -52,15 +52,24 @@ def sentence(command: Command) -> str:
     return f"{request} is applied, and its reply is lost"
 
 
-def python_line(command: Command) -> str:
-    """Return the call that injects the fault in an ordinary test."""
+def as_it_struck(command: Command, requests: Sequence[Request], fault: int) -> Command:
+    """Return the command for a `sentence` on the key that was hit. `--nth` also counts longer keys with its prefix."""
+    hit = next((x for x, one in enumerate(requests) if one.fault == fault), None)
+    if hit is None or requests[hit].title != f"{requests[hit].method} {command.options.get('key')}":
+        return command
+    nth = sum(one.title == requests[hit].title for one in requests[: hit + 1])
+    return command._replace(options={**command.options, "nth": nth})
+
+
+def python_line(command: Command, variable: str = "cluster") -> str:
+    """Return the call that injects the fault in an ordinary test, whose `variable` holds the cluster."""
     verb, selector, given = command
     words = [json.dumps(x) for x in (selector, *(given[name] for name in verb.arguments))]
     for keyword, name in keywords(verb).items():
         if name in given and name not in verb.arguments:
             value = int(given[name]) / 1000 if OPTIONS[name].kind == "TIME" else given[name]
             words.append(f"{keyword}={json.dumps(value, ensure_ascii=False).removesuffix('.0')}")
-    return f"cluster.{verb.group}.{verb.method}({', '.join(words)})"
+    return f"{variable}.{verb.group}.{verb.method}({', '.join(words)})"
 
 
 def around(requests: Sequence[Request], fault: int) -> list[str]:

@@ -68,7 +68,8 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "Results": "--out --junit --json --search --shrink --shrink-seconds",
     },
     "run": {
-        COMMON: "--etcd --kafka --nemesis --nodes --timeout --seed --repeat",
+        COMMON: "--etcd --kafka --explore --nemesis --nodes --timeout --seed --repeat",
+        "With --explore": "--setup --check --without --fault",
         "Faults": f"{_FAULTS} --scenario --seconds",
         "The gateways": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine --open-to",
         **_SERVER,

@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers", "open_to",
 )  # fmt: skip
+_OF_ONE_RUN: Final = "--seed", "--repeat", "--fault"
 _cluster_options: Final = all_of(
     click.option("--etcd", is_flag=True, help="Serve etcd's API, at $ETCD_ENDPOINTS."),
     click.option("--kafka", is_flag=True, help="Serve Kafka's API, at $KAFKA_BOOTSTRAP_SERVERS."),
@@ -48,10 +49,10 @@ _fault_options: Final = all_of(
 )  # fmt: skip
 _explore_options: Final = all_of(
     click.option("--explore", is_flag=True, help="Repeat the command, once for each fault at each of its requests (docs/how-to/explore.md)."),
-    click.option("--setup", default="", metavar="LINE", help="With --explore: a line of the shell that runs before the command, without faults."),
-    click.option("--check", default="", metavar="LINE", help="With --explore: a line of the shell that judges each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]"),
-    click.option("--without", default="", metavar="FAULT,…", help="With --explore: leave out these faults, such as kill or expire-lease."),
-    click.option("--fault", default="", metavar="LINE", help="With --explore: run only once, with this fault of an earlier failure."),
+    click.option("--setup", default="", metavar="LINE", help="A shell command that runs before the command, without faults."),
+    click.option("--check", default="", metavar="LINE", help="A shell command that judges each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]"),
+    click.option("--without", default="", metavar="FAULT,…", help="Leave out these faults, such as kill or expire-lease."),
+    click.option("--fault", default="", metavar="LINE", help="Run only once, with this fault of an earlier failure."),
 )  # fmt: skip
 _run_options: Final = all_of(
     click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), default=600, metavar="S", help="End the command and fail after this time, counted from its start. With --explore: begin no run after it. [600]"),
@@ -116,10 +117,13 @@ def _without(given: Mapping[str, Any]) -> list[str]:
 
 
 def _repeating(plan: Plan, seed: int) -> str:
-    """Return the line that repeats one run. Of two equal options, the later one counts."""
-    typed = sys.argv[1 : len(sys.argv) - len(plan.command)]
-    options = [word for word in typed if word != "--"]
-    options += ["--repeat", "1"] * any(word.startswith("--repeat") for word in typed)
+    """Return the line that repeats one run. The exploration adds its own --fault."""
+    typed, options = iter(sys.argv[1 : len(sys.argv) - len(plan.command)]), []
+    for word in typed:
+        if word in _OF_ONE_RUN:
+            next(typed, None)
+        elif word.partition("=")[0] not in (*_OF_ONE_RUN, "--"):
+            options.append(word)
     return shlex.join(["raftdeck", *options, "--seed", str(seed), "--", *plan.command])
 
 
@@ -169,8 +173,12 @@ def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, A
 
             command = ExploredCommand(plan, given["setup"], given["check"], _without(given))
             exploration = Exploration(_tell, "--fault", given["fault"])
-            with file_errors(given["out"]):
-                return command.explore(exploration, seed, given["out"], repeat)
+            try:
+                with file_errors(given["out"]):
+                    return command.explore(exploration, seed, given["out"], repeat)
+            except KeyboardInterrupt:
+                _tell("interrupted, so the exploration has no verdict")
+                raise
         directory = new_directory(given["out"], plan.scenario.name, seed)
         with file_errors(directory):
             return run_command(plan, seed, directory, _tell, stdout=stdout, repeat=repeat)

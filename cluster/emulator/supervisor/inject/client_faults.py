@@ -132,7 +132,8 @@ def _before(faults: Faults, fault: Running) -> Operation:
         return faults.carry_out(verb, nodes, request)
 
     own, everyone = (tally.first_node(),), tuple(operations.processes)
-    if event.group != "client" and rule.api == "etcd":
+    needs_leader = event.group != "client" and rule.api == "etcd"
+    if needs_leader and ((yield from operations.fresh_frame()).leader(),) != own:
         yield from run(ACTIONS_BY_NAME["lead"], own)
     if event.word == "kill":
         yield from run(event, own, for_ms=DOWN_MS)

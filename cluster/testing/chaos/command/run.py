@@ -13,6 +13,7 @@ from typing import Final
 from cluster.common.exits import CommandError, UnfitEnvironmentError, UsageError
 from cluster.common.files.endpoints import FirstClient
 from cluster.common.files.paths import run_dir_of
+from cluster.common.text.masking import masked
 from cluster.emulator.local import LocalCluster
 from cluster.external.switch.entry import CLIENTS, address_of, command_inside
 from cluster.testing.chaos.command import judges
@@ -134,7 +135,7 @@ class _Execution:
     def __init__(self, plan: Plan, cluster: LocalCluster, player: CommandPlayer) -> None:
         self._plan, self._cluster, self._player = plan, cluster, player
         self._evidence = player.evidence
-        self._record = self._evidence.client = CommandRecord(list(plan.command))
+        self._record = self._evidence.client = CommandRecord(masked(plan.command))
         self._first_client = FirstClient(cluster.run_dir)
         self._command: Sequence[str] = plan.command
         if cluster.spec.kind.has_switch:

@@ -166,7 +166,7 @@ def page(result: RunResult) -> str:
         has_faults=bool(evidence.faults),
         legends=_legends(timeline, result) if timeline else {},
         later=later_note(result.history, charts.setting),
-        charts=[] if crash else list(_charts(result, charts)),
+        charts=[] if crash or evidence.exploration else list(_charts(result, charts)),
         timelines=crash.timelines if crash else {},
         transcript=_transcript(result),
         tables=_tables(result),
@@ -229,9 +229,10 @@ def _figures(result: RunResult) -> dict[str, str]:
     }
     if explored := evidence.exploration:
         tried = len(explored.tried)
-        figures["faults tried"] = f"{tried:,} of {tried + len(explored.untried):,}"
-        if not evidence.faults:
-            del figures["faults took effect"]
+        figures = {
+            "faults tried": f"{tried:,} of {tried + len(explored.untried):,}",
+            "duration of this run": figures["duration"],
+        }
     if evidence.requests is not None and not result.history.operations:
         figures |= request_figures(evidence.requests)
     if result.availability is not None:

@@ -23,8 +23,8 @@ _TOOLTIP_LINES: Final = 5
 """With `timeline.COLUMNS`, the track of a node takes about 100 kB."""
 _COUNTED: Final = {
     Status.OK: "requests ok",
-    Status.FAIL: "failed",
-    Status.INFO: "without a reply",
+    Status.FAIL: "requests failed",
+    Status.INFO: "with an unknown outcome",
 }
 
 
@@ -109,7 +109,8 @@ def _column(
 
 
 def _status(request: Request) -> Status:
-    if request.ended_s is None or request.outcome.startswith((CANCELLED, HELD, LOST, RESET)):
+    is_silent = request.ended_s is None or request.outcome in (CANCELLED, HELD, LOST, RESET)
+    if is_silent or "timed out" in request.outcome.lower().replace("_", " "):
         return Status.INFO
     return Status.OK if request.is_ok else Status.FAIL
 

@@ -164,7 +164,7 @@ def as_text(result: RunResult) -> str:
         line += f" {evidence.system},"
     has_faults = evidence.faults or not (reporter.counts_requests or evidence.client)
     if evidence.exploration and not evidence.faults:
-        line += " explored"
+        line += f" {len(evidence.exploration.tried):,} faults tried"
     elif has_faults:
         line += f" {struck} of {len(evidence.faults)} faults took effect"
     else:
@@ -256,10 +256,10 @@ def emulation(evidence: Evidence) -> dict[str, Any]:
 
 def in_brief(result: RunResult) -> str:
     """Return the verdict with only its statement, the fault that an exploration has found, and how to repeat it."""
-    crash, exploration = result.evidence.crash, result.evidence.exploration
+    crash = result.evidence.crash
     lines = [
         f"{result.verdict}, seed {result.evidence.seed}",
-        *([exploration.failure] if exploration and exploration.failure else []),
+        *(one.reason for one in result.problems if one.judge == EXPLORE),
         *([f"tested: {crash.headline()}"] if crash else statement(result)),
         *_repeat(result),
     ]

@@ -41,11 +41,11 @@ def explore(tmp_path):
     (tmp_path / "program.py").write_text(PROGRAM)
     program = [sys.executable, "program.py"]
 
-    def run(attempts, *, has_check=True, setup=""):
+    def run(*arguments, has_check=True, setup=""):
         setup = setup or f"{shlex.join(program)} 1"
         options = ["--etcd", "-n1", "--explore", "--without", "kill,lose-reply", "--setup", setup]
         options += ["--check", f"{shlex.join(program)} check -- 1"] * has_check
-        done = run_raftdeck("run", *options, "--json", "--", *program, attempts, cwd=tmp_path)
+        done = run_raftdeck("run", *options, "--json", "--", *program, *arguments, cwd=tmp_path)
         print(done.stderr)
         return done
 
@@ -58,7 +58,7 @@ def test_a_blind_retry_fails_and_its_line_repeats_only_that_run(explore, tmp_pat
     (run,) = json.loads(done.stdout)["runs"]
     sentence = "fails if the first Put on `a` is applied and then answered with a timeout"
     assert (done.returncode, run["explore"]["failure"]) == (1, sentence)
-    assert len(list((tmp_path / "raftdeck-runs").iterdir())) == 2
+    assert len(list((tmp_path / "raftdeck-runs").iterdir())) == 1
     words = shlex.split(re.search("repeat: raftdeck (.*)", done.stderr)[1])
     (again,) = json.loads(run_raftdeck(*words, cwd=tmp_path).stdout)["runs"]
     assert (again["explore"]["failure"], len(again["explore"]["tried"])) == (sentence, 1)
@@ -79,7 +79,7 @@ def test_without_a_check_the_command_must_succeed(explore):
 
 @pytest.mark.long(10)
 def test_a_password_stays_in_the_script_that_repeats_the_run(explore, tmp_path):
-    done = explore("1", has_check=False, setup="PASSWORD=hunter2 true")
+    done = explore("1", "--password", "hunter2", has_check=False, setup="PASSWORD=hunter2 true")
     directory = Path(json.loads(done.stdout)["runs"][0]["report"]).parent
     assert f"repeat: sh {directory}/repro.sh" in done.stderr
     files = (tmp_path / directory).glob("*.*")

@@ -84,7 +84,7 @@ def test_a_failure_names_its_fault_and_both_ways_to_repeat_it(tmp_path):
     (case,) = ElementTree.parse(tmp_path / "junit.xml").iter("testcase")
     assert re.search(f"assert 2 == 1.*{SENTENCE}", case.find("failure").get("message"), re.S)
     (document,), reports = documents(tmp_path)
-    assert (document["verdict"], document["explore"]["failure"], reports) == ("fail", SENTENCE, 2)
+    assert (document["verdict"], document["explore"]["failure"], reports) == ("fail", SENTENCE, 1)
     assert not any(b"a secret" in x.read_bytes() for x in tmp_path.glob("out/*/evidence.json"))
 
     (tmp_path / "notes").unlink()
@@ -123,6 +123,52 @@ def test_a_failure_is_an_ordinary_one_for_pytest(tmp_path, options, text):
     said = pytest_of(tmp_path, ONCE, *options)
     assert SENTENCE in said
     assert text in said
+
+
+@pytest.mark.long(10)
+def test_a_repeated_kill_of_the_leader_passes_a_correct_program(tmp_path):
+    option = "--raftdeck-fault=client before all Put kill --nth 1"
+    assert "= 1 passed in " in pytest_of(tmp_path, ONCE, option)
+    (document,), _ = documents(tmp_path)
+    assert document["verdict"] == "pass"
+
+
+@pytest.mark.long(10)
+def test_an_exploration_that_does_not_end_leaves_no_pass(tmp_path):
+    source = "runs = []\ndef test_it(etcd):\n    runs.append(1)\n    with etcd.explore():\n"
+    assert "1 skipped" in pytest_of(
+        tmp_path, source + "        pytest.skip() if runs[2:] else save(etcd)"
+    )
+    first = min(tmp_path.glob("out/*/results.json"), key=lambda x: x.stat().st_mtime_ns)
+    assert json.loads(first.read_text())["verdict"] == "unknown"
+
+
+@pytest.mark.long(10)
+def test_pytest_may_remove_the_directory_of_a_run(tmp_path):
+    (tmp_path / "test_it.py").write_text(PROGRAM + ONCE.replace("== 1", ">= 1"))
+    command = [
+        sys.executable,
+        "-m",
+        "pytest",
+        "--basetemp=temp",
+        "-otmp_path_retention_policy=failed",
+    ]
+    assert subprocess.run(command, cwd=tmp_path, check=False).returncode == 0
+
+
+@pytest.mark.long(30)
+def test_a_record_that_needs_no_reply_belongs_to_the_block(tmp_path):
+    source = """
+def test_it(raftdeck):
+    from confluent_kafka import Producer
+
+    with raftdeck.kafka(1) as kafka:
+        producer = Producer({"bootstrap.servers": kafka.kafka_bootstrap(), "acks": 0})
+        with kafka.explore(without=["kill", "isolate"]):
+            producer.produce("orders", b"soup")
+            producer.flush()
+"""
+    assert "tried 1 of 1 faults" in pytest_of(tmp_path, source)
 
 
 CASES = {
@@ -165,6 +211,22 @@ CASES = {
         (
             "def test_it(request):\n    etcd = request.getfixturevalue('etcd')\n"
             "    with etcd.explore(**QUICK):\n        save(etcd)\n    assert version(etcd) == 1"
+        ),
+        SENTENCE,
+    ),
+    "unittest": (
+        (
+            "import unittest\nclass TestIt(unittest.TestCase):\n    @pytest.fixture(autouse=True)\n"
+            "    def use(self, etcd):\n        self.etcd = etcd\n    def test_it(self):\n"
+            "        with self.etcd.explore(**QUICK):\n            save(self.etcd)\n"
+            "        self.assertEqual(version(self.etcd), 1)"
+        ),
+        SENTENCE,
+    ),
+    "a class": (
+        (
+            "class TestIt:\n    def test_it(self, etcd):\n        assert not vars(self)\n        self.x = 1\n"
+            "        with etcd.explore(**QUICK):\n            save(etcd)\n        assert version(etcd) == 1"
         ),
         SENTENCE,
     ),

@@ -8,7 +8,7 @@ from cluster.common.files.requests import UNANSWERED, Request
 from cluster.emulator.faults.apis import REQUESTS, fitting_error
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.explore.plan import Observed, trials_for
-from cluster.testing.explore.wording import around, python_line, sentence
+from cluster.testing.explore.wording import around, as_it_struck, python_line, sentence
 
 WRITES = "Put", "Txn", "Produce", "EndTxn", "OffsetCommit", "LeaseGrant"
 
@@ -158,6 +158,18 @@ def test_a_lease_expires_at_the_end_only_if_the_program_keeps_it_alive():
     at_end = "client expire-lease all"
     assert at_end not in lines(trials("LeaseGrant", "Put a"), "expire-lease")
     assert at_end in lines(trials("LeaseGrant", "LeaseKeepAlive"), "expire-lease")
+
+
+def test_after_a_gap_in_the_record_every_event_of_the_api_is_tried():
+    run = Observed.after_a_gap([request("Put a")])
+    found = {x.command.options.get("event") for x in trials_for(run, run)[0]}
+    assert found == {None, "kill", "expire-lease", "expire-token", "compact"}
+
+
+def test_the_sentence_counts_only_the_key_that_was_hit():
+    command = parse_command("client fail all Put --key item1 --nth 2")
+    requests = [request("Put item10"), request("Put item1", fault=3)]
+    assert sentence(as_it_struck(command, requests, 3)).startswith("the first Put on `item1`")
 
 
 def test_a_block_with_only_housekeeping_has_no_trial():
