@@ -110,7 +110,7 @@ _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 """After these exit codes, another start would fail in the same way. None: no process could be started."""
 
 
-type Explorer = Callable[[Collection[str], float], contextlib.AbstractContextManager[None]]
+type Explorer = Callable[[Collection[str], float, str], contextlib.AbstractContextManager[None]]
 
 
 def find_run_dir(where: str | None) -> Path:
@@ -496,7 +496,8 @@ class LocalCluster:
                 "explore repeats a test, so its cluster must come from the pytest fixture `raftdeck`;"
                 " for a command, use: raftdeck run --explore"
             )
-        return self._explorer(without, time_limit_s)
+        names = (name for name, value in sys._getframe(1).f_locals.items() if value is self)
+        return self._explorer(without, time_limit_s, next(names, "cluster"))
 
     def end_fault(self, number: int) -> str:
         """End only the fault with this `ActionResult.fault`, and return the evidence of its effect. Raises `CommandError`."""
@@ -745,7 +746,7 @@ def observe_clients(cluster: LocalCluster, *, is_on: bool) -> None:
 
 
 def set_explorer(cluster: LocalCluster, explorer: Explorer) -> None:
-    """Let `LocalCluster.explore` pass its arguments to this function."""
+    """Let `LocalCluster.explore` pass its arguments, and its caller's name for the cluster, to this function."""
     cluster._explorer = explorer
 
 

@@ -209,7 +209,7 @@ def _new_test(item: pytest.Item) -> _Test:
 
     def tell(text: str) -> None:
         """Only stderr reaches the terminal from a worker of xdist."""
-        sys.stderr.write(f"\nraftdeck: {item.name}: {text} ")
+        sys.stderr.write(f"\n{item.name[:45]}: {text} ")
         sys.stderr.flush()
 
     seed, only = (item.config.getoption(f"--raftdeck-{name}") for name in ("seed", "fault"))

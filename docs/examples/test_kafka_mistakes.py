@@ -23,8 +23,9 @@ def cluster(raftdeck):
 
 
 def producer_of(cluster, config=None):
-    """Return a producer."""
-    return Producer({"bootstrap.servers": cluster.kafka_bootstrap()} | (config or {}))
+    """Return a producer that does not log each broken connection."""
+    quiet = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 2}
+    return Producer(quiet | (config or {}))
 
 
 def consumer_of(cluster, config=None):

@@ -14,9 +14,11 @@ import contextlib
 import shlex
 import shutil
 import time
-from collections import deque
+from collections import Counter, deque
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
+from functools import reduce
+from operator import and_
 from pathlib import Path
 from typing import Final
 
@@ -69,7 +71,7 @@ class Exploration:
         self._notes: list[str] = []
         self._finding: Finding | None = None
         self._began = self._told = self._run_began = monotonic()
-        self._limit_s = self._usual_s = 0.0
+        self._limit_s = self._usual_s = self._armed_s = 0.0
         self._first: tuple[Path, tuple[float, float]] | None = None
         """The directory of the first run, and its block."""
         self._directory: Path | None = None
@@ -77,8 +79,10 @@ class Exploration:
         self._struck: list[FaultTruth] = []
         self._requests: list[Request] = []
         self._fault = -1
-        """Of the present run: the requests of its block, and the number of its fault."""
-        self._repeat = ""
+        self._too_early = Counter[str]()
+        """Of the present run: the requests of its block, the number of its fault, and the methods that came earlier
+        than usual. A library's thread may send its first requests before the block or in it."""
+        self._repeat = self._variable = ""
         self._is_cut = self._has_block = self._is_repeating = False
 
     @property
@@ -100,17 +104,23 @@ class Exploration:
 
     @contextlib.contextmanager
     def block(
-        self, cluster: LocalCluster, run: Run, without: Collection[str], limit_s: float
-    ) -> Iterator[None]:
-        """Record the requests of the block, and inject this run's fault. The cluster has recovered afterwards."""
+        self, cluster: LocalCluster, run: Run, without: Collection[str], limit_s: float,
+        variable: str = "",
+    ) -> Iterator[None]:  # fmt: skip
+        """Record the requests of the block, and inject this run's fault. The cluster has recovered afterwards.
+
+        `variable` is the cluster's name in a test of Python.
+        """
         __tracebackhide__ = True
+        self._variable = variable
         self._begin(cluster, run, without, limit_s)
         record, evidence, trial = run.record, run.evidence, self._trial
         assert record is not None
         record.extend()
         is_early = trial is not None and "requests" in trial.command.options
+        began_s = run.now()
         number = _inject(cluster, trial.command) if trial and is_early else 0
-        began_s, self.is_open = run.now(), True
+        self._armed_s, self.is_open = run.now(), True
         try:
             yield
             if trial and not is_early:
@@ -134,6 +144,9 @@ class Exploration:
         began_s, ended_s = self._block_s
         self._requests = [x for x in requests if began_s <= x.began_s <= ended_s]
         self._fault = fault or -1
+        self._too_early = Counter(x.method for x in requests if x.began_s < self._armed_s)
+        usual = [Counter(x.method for x in run.earlier) for run in self._observed]
+        self._too_early -= reduce(and_, usual) if usual else Counter()
         if self._trial is None:
             self._is_cut |= any(began_s < at_s < ended_s for at_s in cuts)
             if any(at_s <= began_s for at_s in cuts):
@@ -188,11 +201,10 @@ class Exploration:
         else:
             trials, self._notes = trials_for(*self._observed)
             self._todo += (x for x in trials if x.name not in self._record.without)
-        if self._todo and now > self._told + _PROGRESS_S:
-            done, self._told = len(self._record.tried) + len(self._record.untried), now
-            self._tell(
-                f"explored {done} of {done + len(self._todo)} faults in {now - self._began:.0f} s"
-            )
+        done, left = len(self._record.tried) + len(self._record.untried), len(self._todo)
+        if left and (self._trial is None or now > self._told + _PROGRESS_S):
+            self._told = now
+            self._tell(f"{done} of {done + left} faults tried" if done else f"{left} faults to try")
         return bool(self._todo) and now < self._began + self._limit_s
 
     def problems_of(self, result: RunResult) -> list[Finding]:
@@ -222,6 +234,8 @@ class Exploration:
             self._record.tried.append(text)
         elif "requests" not in trial.command.options or (self._struck and self._struck[0].strikes):
             self._record.untried.append(f"{text}: it found nothing to hit")
+        elif trial.command.options["requests"] in self._too_early and not self._only:
+            self._leave_out(trial._replace(is_needed=False), "that request came before the block")
         elif trial.is_needed and trial not in self._retried and not self._only:
             self._retried.append(trial)
             self._todo.appendleft(trial)
@@ -251,7 +265,9 @@ class Exploration:
         self.is_over = True
         if self._trial is None or not self._has_struck:
             when = (
-                "without any fault" if self._trial is None else "although its fault did not strike"
+                "without a fault of explore"
+                if self._trial is None
+                else "although its fault did not strike"
             )
             if self.is_repeating:
                 when = f"when it is repeated on an emptied cluster, {when}; does it keep state between runs?"
@@ -265,15 +281,11 @@ class Exploration:
         )
         struck = wording.as_it_struck(command, self._requests, self._fault)
         self._record.failure = f"fails if {wording.sentence(struck)}"
-        is_pytest = self._option.startswith("--raftdeck")
-        line = (
-            wording.python_line(command) if is_pytest else f"raftdeck {verb.line(selector, given)}"
-        )
         where = "before" if "requests" in given else "after"
-        lines = [
-            *wording.around(self._requests, self._fault),
-            f"to inject it yourself, {where} the {'block' if is_pytest else 'command'}: {line}",
-        ]
+        line = f"without --explore, {where} the command: raftdeck {verb.line(selector, given)}"
+        if self._variable:
+            line = f"without explore(), {where} the block: {wording.python_line(command, self._variable)}"
+        lines = [*wording.around(self._requests, self._fault), f"to inject it {line}"]
         self._finding = Finding(
             EXPLORE, Verdict.FAIL, self._record.failure, lines, topic=Topic.TEST
         )
@@ -282,10 +294,13 @@ class Exploration:
     def finish(self) -> Finding:
         """Note that no run has failed, and return the finding: pass or unknown."""
         self.is_over = True
-        while self._todo:
-            self._leave_out(
-                self._todo.popleft(), f"the time limit of {self._limit_s:g} s was reached"
+        if needed := sum(trial.is_needed for trial in self._todo):
+            limit = f"the time limit of {self._limit_s:g} s"
+            self._missing.append(
+                f"{limit} ended before {needed} needed faults were tried; raise it"
             )
+        while self._todo:
+            self._leave_out(self._todo.popleft()._replace(is_needed=False), "the time was over")
         if self._is_cut:
             self._missing.append(
                 "the block made more requests than can be recorded; make it shorter"

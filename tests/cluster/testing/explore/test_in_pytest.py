@@ -93,8 +93,8 @@ def test_a_failure_names_its_fault_and_both_ways_to_repeat_it(tmp_path):
     )
     assert (tmp_path / "notes").read_text() == "setup teardown "
 
-    line = re.search("before the block: cluster(.*)", said)[1]
-    ordinary = ONCE.replace("with etcd.explore(**QUICK):\n    ", f"etcd{line}\n")
+    line = re.search("before the block: (.*)", said)[1]
+    ordinary = ONCE.replace("with etcd.explore(**QUICK):\n    ", f"{line}\n")
     assert "assert 2 == 1" in pytest_of(tmp_path, ordinary)
 
 
@@ -131,6 +131,22 @@ def test_a_repeated_kill_of_the_leader_passes_a_correct_program(tmp_path):
     assert "= 1 passed in " in pytest_of(tmp_path, ONCE, option)
     (document,), _ = documents(tmp_path)
     assert document["verdict"] == "pass"
+
+
+@pytest.mark.long(10)
+def test_a_request_that_may_come_before_the_block_is_not_demanded(tmp_path):
+    source = """
+runs = []
+def test_it(etcd):
+    runs.append(1)
+    runs[2:] and call(etcd, "range", "hello")
+    with etcd.explore(**QUICK):
+        runs[2:] or call(etcd, "range", "hello")
+        save(etcd)
+"""
+    said = pytest_of(tmp_path, source)
+    assert "= 1 passed in " in said
+    assert "tried 3 of 5 faults" in said
 
 
 @pytest.mark.long(10)
@@ -178,15 +194,15 @@ CASES = {
     ),
     "no time": (
         "def test_it(etcd):\n    with etcd.explore(time_limit_s=0):\n        save(etcd)",
-        "unknown: not tried: the first Put on `order` .* time limit of 0 s",
+        "unknown: the time limit of 0 s ended before 5 needed faults",
     ),
     "no fault": (
         "def test_it(etcd):\n    with etcd.explore():\n        assert not save(etcd)",
-        "raftdeck: fails without any fault",
+        "raftdeck: fails without a fault of explore",
     ),
     "state": (
         "runs = []\ndef test_it(etcd):\n    with etcd.explore():\n        runs.append(save(etcd))\n    assert len(runs) == 1",
-        "fails when it is repeated on an emptied cluster, without any fault",
+        "fails when it is repeated on an emptied cluster, without a fault of explore",
     ),
     "a request that stays away": (
         "runs = []\ndef test_it(etcd):\n    runs.append(1)\n    with etcd.explore(**QUICK):\n        runs[2:] or save(etcd)",
