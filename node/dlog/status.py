@@ -63,6 +63,11 @@ class NodeSet(NamedTuple):
     nodes_min: int
     """The running nodes that the log needs for writes."""
 
+    @property
+    def placement(self) -> Placement:
+        """The same, with its methods, in a cluster without regions."""
+        return placement_of(self, ())
+
 
 def placement_of(row: PartitionSnapshot | NodeSet, regions: tuple[str, ...]) -> Placement:
     """Return the placement that a row of the status describes."""
