@@ -30,6 +30,7 @@ from cluster.testing.explore.exploration import Exploration
 from cluster.testing.kinds.built_in.pool import ClusterPool
 
 _STDIN: Final = "stdin"
+_LAST_LINES: Final = 5
 
 
 @dataclass(frozen=True, slots=True)
@@ -79,7 +80,7 @@ class ExploredCommand:
         record, limit_s = run.evidence.client, exploration.hang_s or self.plan.limit_s
         assert record is not None
         if self.setup and (ending := shell.run(["sh", "-c", self.setup], limit_s)).code != 0:
-            last = "".join(f"\n{line}" for _, line in record.output[-5:])
+            last = "".join(f"\n{line}" for _, line in record.output[-_LAST_LINES:])
             raise UsageError(
                 f"--setup {judges.describe(ending)}; it must succeed in every run{last}"
             )
@@ -95,11 +96,14 @@ class ExploredCommand:
             # A copy, because the check's own output is appended to the original.
             stdin = shell.printed.copy(shell.printed.with_name(_STDIN))
             checked = shell.run(["sh", "-c", self.check], limit_s, stdin, variables)
-            own = replace(record, output=[x for x in record.output if x[0] >= record.ended_s])
+            later = [x for x in record.output if x[0] >= record.ended_s]
+            own = replace(record, output=later or record.output * bool(ending.code))
             record.ended_s = round(run.now(), 3)
             finding = judges.judge_ending(checked, own).changed(judge="the check")
             finding.reason += f", after the command {judges.describe(ending)}"
-        return finding
+        # The terminal has not shown the output.
+        last = (f"  {line}" for line in finding.lines[-_LAST_LINES:])
+        return finding.changed(reason="\n".join([finding.reason, *last]), lines=[])
 
 
 @dataclass(frozen=True, slots=True)

@@ -74,6 +74,7 @@ def test_a_command_may_give_up_if_its_check_agrees(explore):
 def test_without_a_check_the_command_must_succeed(explore):
     done = explore("1", has_check=False)
     assert done.returncode == 1
+    assert "HTTP Error 503" in done.stderr
     assert "is not applied" in json.loads(done.stdout)["runs"][0]["explore"]["failure"]
 
 
