@@ -23,7 +23,7 @@ def unit_of(parameter: click.Parameter) -> Unit:
     return _UNITS_BY_METAVAR.get(parameter.metavar or "") or unit_in_name(parameter.opts[-1])
 
 
-class _WithUnits(click.ParamType[Any]):
+class _WithUnits(click.ParamType):  # type: ignore[type-arg]  # click 8.1 has no type parameter
     """Reads the unit. The next base class checks the number."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
