@@ -11,8 +11,7 @@ import click
 import pytest
 from kafka import KafkaConsumer, KafkaProducer
 from raftdeck import Warehouse
-
-from dashboard.cli.main import raftdeck as cli
+from raftdeck.dashboard.cli.main import raftdeck as cli
 
 COMMAND = [sys.executable, "-m", "raftdeck"]
 VALUE = b"compressible " * 100

@@ -86,9 +86,9 @@ class ExploredCommand:
             )
         shell.printed.write_bytes(b"")
         with exploration.block(cluster, run, self.without, self.plan.limit_s):
-            record.connected_s = round(run.now(), 3)
             ending = shell.run(self.plan.command, limit_s)
         record.ended_s, record.exit_code = round(run.now(), 3), ending.code
+        record.connected_s = next((one.began_s for one in exploration.requests), None)
         finding = judges.judge_ending(ending, record)
         may_give_up = exploration.has_fault and not ending.problem
         if self.check and (finding.verdict is Verdict.PASS or may_give_up):
@@ -98,8 +98,8 @@ class ExploredCommand:
             checked = shell.run(["sh", "-c", self.check], limit_s, stdin, variables)
             later = [x for x in record.output if x[0] >= record.ended_s]
             own = replace(record, output=later or record.output * bool(ending.code))
-            record.ended_s = round(run.now(), 3)
             finding = judges.judge_ending(checked, own).changed(judge="the check")
+            finding = finding.with_facts(at_s=round(run.now(), 3))
             finding.reason += f", after the command {judges.describe(ending)}"
         # The terminal has not shown the output.
         last = (f"  {line}" for line in finding.lines[-_LAST_LINES:])

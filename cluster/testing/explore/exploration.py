@@ -14,11 +14,9 @@ import contextlib
 import shlex
 import shutil
 import time
-from collections import Counter, deque
+from collections import deque
 from collections.abc import Callable, Collection, Iterator
 from dataclasses import replace
-from functools import reduce
-from operator import and_
 from pathlib import Path
 from typing import Final
 
@@ -40,7 +38,7 @@ from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.scenario.commands import Command, parse_command
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.explore import wording
-from cluster.testing.explore.plan import FAULTS, POLLS, Observed, Trial, trials_for
+from cluster.testing.explore.plan import FAULTS, OPENINGS, POLLS, Observed, Trial, trials_for
 from wal.common.system.clock import monotonic
 
 HANG_S: Final = 90.0
@@ -77,11 +75,10 @@ class Exploration:
         self._directory: Path | None = None
         self._block_s = 0.0, 0.0
         self._struck: list[FaultTruth] = []
-        self._requests: list[Request] = []
+        self.requests: list[Request] = []
         self._fault = -1
-        self._too_early = Counter[str]()
-        """Of the present run: the requests of its block, the number of its fault, and the methods that came earlier
-        than usual. A library's thread may send its first requests before the block or in it."""
+        self._opened: set[str] = set()
+        """Of the present run: the requests of its block, the number of its fault, and the `OPENINGS` before it."""
         self._repeat = self._variable = ""
         self._is_cut = self._has_block = self._is_repeating = False
 
@@ -142,18 +139,16 @@ class Exploration:
 
     def _take(self, requests: list[Request], cuts: list[float], fault: int) -> None:
         began_s, ended_s = self._block_s
-        self._requests = [x for x in requests if began_s <= x.began_s <= ended_s]
+        self.requests = [x for x in requests if began_s <= x.began_s <= ended_s]
         self._fault = fault or -1
-        self._too_early = Counter(x.method for x in requests if x.began_s < self._armed_s)
-        usual = [Counter(x.method for x in run.earlier) for run in self._observed]
-        self._too_early -= reduce(and_, usual) if usual else Counter()
+        self._opened = {x.method for x in requests if x.began_s < self._armed_s} & {*OPENINGS}
         if self._trial is None:
             self._is_cut |= any(began_s < at_s < ended_s for at_s in cuts)
             if any(at_s <= began_s for at_s in cuts):
-                self._observed.append(Observed.after_a_gap(self._requests))
+                self._observed.append(Observed.after_a_gap(self.requests))
             else:
                 earlier = [x for x in requests if x.began_s < began_s]
-                self._observed.append(Observed(earlier, self._requests))
+                self._observed.append(Observed(earlier, self.requests))
 
     def _begin(
         self, cluster: LocalCluster, run: Run, without: Collection[str], limit_s: float
@@ -234,11 +229,11 @@ class Exploration:
             self._record.tried.append(text)
         elif "requests" not in trial.command.options or (self._struck and self._struck[0].strikes):
             self._record.untried.append(f"{text}: it found nothing to hit")
-        elif trial.command.options["requests"] in self._too_early and not self._only:
-            self._leave_out(trial._replace(is_needed=False), "that request came before the block")
         elif trial.is_needed and trial not in self._retried and not self._only:
             self._retried.append(trial)
             self._todo.appendleft(trial)
+        elif trial.command.options["requests"] in self._opened and not self._only:
+            self._leave_out(trial._replace(is_needed=False), "that request came before the block")
         else:
             if trial.command.options.get("requests") in POLLS and not self._only:
                 trial = trial._replace(is_needed=False)
@@ -279,13 +274,13 @@ class Exploration:
         self._record.untried += (
             f"{wording.sentence(x.command)}: another fault failed first" for x in self._todo
         )
-        struck = wording.as_it_struck(command, self._requests, self._fault)
+        struck = wording.as_it_struck(command, self.requests, self._fault)
         self._record.failure = f"fails if {wording.sentence(struck)}"
         where = "before" if "requests" in given else "after"
         line = f"without --explore, {where} the command: raftdeck {verb.line(selector, given)}"
         if self._variable:
             line = f"without explore(), {where} the block: {wording.python_line(command, self._variable)}"
-        lines = [*wording.around(self._requests, self._fault), f"to inject it {line}"]
+        lines = [*wording.around(self.requests, self._fault), f"to inject it {line}"]
         self._finding = Finding(
             EXPLORE, Verdict.FAIL, self._record.failure, lines, topic=Topic.TEST
         )

@@ -29,6 +29,8 @@ HOUSEKEEPING: Final = "ApiVersions", "Metadata", "LeaveGroup"
 _KNOWN: Final = {*REQUESTS["etcd"], *REQUESTS["kafka"]} - {*HOUSEKEEPING}
 POLLS: Final = "LeaseKeepAlive", "Heartbeat", "Fetch"
 """Their number depends on the timing."""
+OPENINGS: Final = "FindCoordinator", "InitProducerId", "JoinGroup", "SyncGroup", "OffsetFetch", "ListOffsets", "Watch"  # fmt: skip
+"""A client that was made before the block sends them in the background, before the block or in it."""
 SILENCE_MS: Final = 5_000
 """So long after a lost reply, the connection is reset, unless the client has told a deadline."""
 DEADLINE_S_MAX: Final = 10

@@ -134,19 +134,23 @@ def test_a_repeated_kill_of_the_leader_passes_a_correct_program(tmp_path):
 
 
 @pytest.mark.long(10)
-def test_a_request_that_may_come_before_the_block_is_not_demanded(tmp_path):
+def test_a_watch_that_may_begin_before_the_block_is_not_demanded(tmp_path):
     source = """
 runs = []
 def test_it(etcd):
+    def watch():
+        url = f"http://{etcd.etcd_endpoints()[1]}/v3/watch"
+        with urlopen(url, b'{"create_request": {"key": "YQ=="}}', timeout=60) as events:
+            events.readline()
     runs.append(1)
-    runs[2:] and call(etcd, "range", "hello")
-    with etcd.explore(**QUICK):
-        runs[2:] or call(etcd, "range", "hello")
+    runs[2:] and watch()
+    with etcd.explore(without=["kill", "lose-reply", "compact"]):
+        runs[2:] or watch()
         save(etcd)
 """
     said = pytest_of(tmp_path, source)
     assert "= 1 passed in " in said
-    assert "tried 3 of 5 faults" in said
+    assert "tried 3 of 4 faults" in said
 
 
 @pytest.mark.long(10)
@@ -205,7 +209,7 @@ CASES = {
         "fails when it is repeated on an emptied cluster, without a fault of explore",
     ),
     "a request that stays away": (
-        "runs = []\ndef test_it(etcd):\n    runs.append(1)\n    with etcd.explore(**QUICK):\n        runs[2:] or save(etcd)",
+        "runs = []\ndef test_it(etcd):\n    runs.append(1)\n    runs[2:] and save(etcd)\n    with etcd.explore(**QUICK):\n        runs[2:] or save(etcd)",
         "unknown: not tried: the first Put on `order` .* did not come",
     ),
     "teardown": (

@@ -212,7 +212,13 @@ sys.exit(os.environ["RAFTDECK_SEED"] == "7")
 @pytest.mark.long(10)
 def test_the_nemesis_lets_a_slow_server_restart_before_its_next_fault(home):
     recipe = toy_recipe(home, 'command = "', """command = "sh -c 'sleep 1; exec $0 \\"$@\\"' """)
-    text = 'while len(struck()) < 2: knock(variable="RAFTDECK_ENDPOINTS")'
+    text = """
+import threading
+def keep_busy():  # also while `struck` waits for its command
+    while True: knock(variable="RAFTDECK_ENDPOINTS"); time.sleep(0.02)
+threading.Thread(target=keep_busy, daemon=True).start()
+while len(struck()) < 2: pass
+"""
     nemesis = "--nemesis", "kill", "--nemesis-interval", 0.1, "--seed", 1
     done = run("--server", recipe, "-n", 1, *nemesis, *program(text))
     assert done.returncode == 0, done.stderr
