@@ -136,6 +136,8 @@ def _uses(environment: Path) -> Iterator[tuple[str, str]]:
     try:
         for line in (*_README_COMMAND.findall(readme), *examples, *_USES):
             name = line.partition(" #")[0].strip()
+            if wanted := re.search(r" # exit code (\d+)$", line):
+                line = f"{name}; test $? = {wanted[1]}"  # noqa: PLW2901
             yield f"on the wheel: {name}", run([*shell, line], project, environment)[0]
     finally:
         run([*shell, "raftdeck down"], project, environment)

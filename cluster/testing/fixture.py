@@ -298,7 +298,8 @@ class Deck:
     def _demand(self, result: RunResult) -> RunResult:
         __tracebackhide__ = True
         self.results.append(result)
-        if self._problems_of(result) or not result.judgement.findings:
+        is_excused = self._exploration is not None and not self._problems_of(result)
+        if result.verdict is not Verdict.PASS and not is_excused:
             raise VerdictError(result)
         return result
 

@@ -573,7 +573,7 @@ _CLIENTS: Final = (
     _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None, reset_ms=None),
-    _client("before all Txn expire-lease --nth 2", "Hold one request, inject another fault, and let the request go on. kill and isolate hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
+    _client("before all Txn expire-lease --nth 2", "Hold one request while another fault begins. The events kill and isolate hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     # Faults of one API. The supervisor applies them, or a gateway finds the verb in `PortFaults.verbs`.
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),
     replace(_client("compact all", "Compact the revisions that etcd's watches need next. With --for, they first get no events for that time.", "watches compacted", "etcd", for_ms=None), duration="delay"),

@@ -888,7 +888,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             nth: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Hold one request, inject another fault, and let the request go on. kill and isolate hit the node that has the request; with etcd, it first becomes the leader."""
+            """Hold one request while another fault begins. The events kill and isolate hit the node that has the request; with etcd, it first becomes the leader."""
 
         def end_watch(
             self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None

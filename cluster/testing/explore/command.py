@@ -102,8 +102,8 @@ class ExploredCommand:
             finding = finding.with_facts(at_s=round(run.now(), 3))
             finding.reason += f", after the command {judges.describe(ending)}"
         # The terminal has not shown the output.
-        last = (f"  {line}" for line in finding.lines[-_LAST_LINES:])
-        return finding.changed(reason="\n".join([finding.reason, *last]), lines=[])
+        lines = (f"  {line}" for line in finding.lines[-_LAST_LINES:])
+        return finding.changed(reason="\n".join([finding.reason, *lines]), lines=[])
 
 
 @dataclass(frozen=True, slots=True)

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from typing import Final
 
 from cluster.common.files.requests import Request
+from cluster.common.names import NUMBERED
 from cluster.emulator.faults.options import OPTIONS
 from cluster.emulator.faults.verbs import keywords
 from cluster.testing.chaos.scenario.commands import Command
@@ -86,6 +87,6 @@ def around(requests: Sequence[Request], fault: int) -> list[str]:
     rows = rows[max(0, place - _BEFORE) : place + _AFTER]
     width = min(40, max((len(one.title) for one in rows), default=0))
     return [
-        f"{'>' if one.fault == fault else ' '} {one.began_s:7.3f} s  n{one.node}  {one.title[:width]:<{width}}  {one.outcome}"
+        f"{'>' if one.fault == fault else ' '} {one.began_s:7.3f} s  {NUMBERED(one.node)}  {one.title[:width]:<{width}}  {one.outcome}"
         for one in rows
     ]

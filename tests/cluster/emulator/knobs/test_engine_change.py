@@ -132,7 +132,7 @@ def test_a_missing_extra_or_a_full_disk_refuses_the_change(tmp_path, monkeypatch
         with pytest.raises(CommandError, match=r"rocksdict 0\.0\.1 is installed, but"):
             cluster.tune(engine="rocksdb")
         cluster.disk.full("n1", seconds=3_000)
-        with pytest.raises(CommandError, match=r"No space left|first start or heal n1"):
+        with pytest.raises(CommandError, match=r"the disk is full|first start or heal n1"):
             cluster.tune(engine="ledger")
         cluster.disk.heal("n1")
         assert starts(cluster) == [1]
