@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import difflib
 import os
-import re
 import shutil
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -33,7 +33,7 @@ _PREFERRED: Final = {
 }
 """The file that a name means if several files have it."""
 _WIDTH_MAX: Final = 120
-_SUGGESTIONS_MAX: Final = 5
+_HITS_MAX: Final = 10
 
 
 def _directory() -> Path:
@@ -59,6 +59,10 @@ def _pages() -> dict[str, Path]:
     return {**pages, **samples, "CHANGELOG": directory.parent / "CHANGELOG.md"}
 
 
+class _NoPageError(CommandError):
+    """No page has a name."""
+
+
 def _find(page: str) -> Path:
     """Return the file for a name, for a path in a help text, or for the target of a link."""
     pages = _pages()
@@ -71,24 +75,21 @@ def _find(page: str) -> Path:
         return pages[found[0]]
     if found:
         raise CommandError(Exit.USAGE, f"{page!r} is ambiguous; choose from: {', '.join(found)}")
-    raise CommandError(Exit.USAGE, f"the manual has no page {page!r}; {_advice(wanted, pages)}")
+    close = difflib.get_close_matches(Path(wanted).name, {Path(name).name for name in pages})
+    advice = f"did you mean: {' or '.join(close)}" if close else "for the index, run: raftdeck docs"
+    raise _NoPageError(Exit.USAGE, f"the manual has no page {page!r}; {advice}")
 
 
-def _advice(wanted: str, pages: dict[str, Path]) -> str:
-    """Suggest pages with a similar name, and pages that have the word in a heading."""
-    advice = []
-    if close := difflib.get_close_matches(Path(wanted).name, {Path(name).name for name in pages}):
-        advice.append(f"did you mean: {' or '.join(close)}")
-    heading = re.compile(rf"^#+ .*\b{re.escape(wanted)}s?\b", re.IGNORECASE | re.MULTILINE)
-    about = [
-        name
-        for name, path in pages.items()
-        if wanted and path.suffix == ".md" and heading.search(path.read_text("utf-8"))
-    ]
-    about.sort(key=lambda name: not name.startswith("how-to/"))
-    if about:
-        advice.append(f"these pages mention it: {', '.join(about[:_SUGGESTIONS_MAX])}")
-    return "; ".join(advice) or "for the index, run: raftdeck docs"
+def _search(words: Sequence[str]) -> str:
+    """List the pages that have all words; nothing if there are none."""
+    from dashboard.cli.setup.manual_search import lines_of, search
+
+    hits, width = search(words, _pages()), shutil.get_terminal_size().columns
+    if not hits:
+        return ""
+    lines = [lines_of(hit, width) for hit in hits[:_HITS_MAX]]
+    count = f"{len(lines)} of {len(hits)} pages with these words. " * (len(hits) > len(lines))
+    return "\n".join([*lines, f"{count}To read one: raftdeck docs {hits[0].page}"])
 
 
 def _text(file: Path) -> str:
@@ -119,13 +120,24 @@ def _complete(_context: click.Context, _parameter: click.Parameter, begun: str) 
     "docs",
     example="raftdeck docs tutorial\n"
     "raftdeck docs docs/how-to/run.md\n"
+    "raftdeck docs group commit\n"
     "raftdeck docs --path    # open it in an editor to see the pictures",
 )
-@click.argument("page", required=False, shell_complete=_complete)
+@click.argument("words", nargs=-1, metavar="[PAGE | WORDS...]", shell_complete=_complete)
 @click.option("--path", is_flag=True, help="Print where the page is, or without PAGE, the manual.")
-def docs(page: str | None, path: bool) -> None:
-    """Show a page of the manual, or an example file. Without PAGE, show the index."""
+def docs(words: tuple[str, ...], path: bool) -> None:
+    """Show a page of the manual or an example file, or search the manual.
+
+    Without PAGE, show the index. If no page has that name, list the pages with a section that has all WORDS.
+    """
+    page = " ".join(words).strip()
     if path:
         click.echo(_find(page) if page else _directory())
-    else:
+        return
+    try:
         click.echo_via_pager(_text(_find(page or _INDEX)))
+    except _NoPageError:
+        # A mistyped `raftdeck docs FILE > FILE` must fail, and not save a list of pages.
+        if page.endswith(_TEXTS + _PICTURES) or not (found := _search(page.split())):
+            raise
+        click.echo(found)

@@ -38,8 +38,8 @@ def test_a_name_a_path_or_a_link_prints_its_file_unchanged(words, file, capsys):
     [
         ("faults", "reference/faults, reference/python/faults"),
         ("tutorail", "did you mean: tutorial"),
-        ("queue", "how-to/write-ahead-log"),
-        ("Go", "how-to/run"),
+        ("pyproject.toml", "has no page"),
+        ("xyzzy leader", "has no page 'xyzzy leader'"),
         ("contributing/adr", "contributing/adr/0001-click-for-the-command-line"),
         ("pictures/report.png", str(ROOT / "docs/pictures/report.png")),
         ("../pyproject.toml", "has no page"),
@@ -48,6 +48,25 @@ def test_a_name_a_path_or_a_link_prints_its_file_unchanged(words, file, capsys):
 def test_an_unknown_page_is_refused_with_advice(page, advice, capsys):
     assert main(["docs", page]) == Exit.USAGE
     assert advice in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(
+    ("words", "page"),
+    [
+        (["queue"], "how-to/write-ahead-log"),
+        (["Go"], "how-to/run"),
+        (["group", "commit"], "explanation/wal"),
+        (["ssh tunnel"], "how-to/dashboard"),
+        (["--allow-faults"], "reference/screens"),
+    ],
+)
+def test_words_that_name_no_page_are_searched(words, page, capsys):
+    assert main(["docs", "--", *words]) == 0
+    *hits, last = capsys.readouterr().out.splitlines()
+    pages = [line.partition(":")[0] for line in hits[::2]]
+    assert page in pages
+    assert last.endswith(f"raftdeck docs {pages[0]}")
+    assert main(["docs", pages[0], "--path"]) == 0
 
 
 @pytest.fixture
