@@ -7,7 +7,7 @@ grows, only the new frames are read.
 from __future__ import annotations
 
 import os
-from collections import deque
+from collections import defaultdict, deque
 from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
@@ -15,8 +15,11 @@ from pathlib import Path
 from typing import Final
 
 from cluster.common.names import NUMBERED
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.operate.wal_entries import Commits, Decoded, Outline, shown, take_status
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
+from node.kv.actions import Action
 from node.kv.commands import Opcode, decode
 from node.system.machine import thread_name
 from wal.errors import OtherFormatError
@@ -25,10 +28,13 @@ from wal.frame import Kind, split_batch_body
 from wal.reader import Frame, Stop, read_frames
 from wal.recovery import segment_numbers
 from wal.segment import position_at, segment_name
+from wal.tools.survey import Sight
 
 FRAMES_KEPT: Final = 400
 """Frames in the scrollable list. 640 bytes of each are kept."""
 CONTENT_BYTES: Final = 640
+ENTRIES_KEPT: Final = 4
+"""Entries that the list shows of each frame. `raftdeck wal tail` shows all."""
 TAIL_BYTES: Final = 4096
 LOG_BYTES: Final = 8192
 LOG_LINES: Final = 8
@@ -48,14 +54,15 @@ class Microscope:
     _uid: int | None = None
     _total: int = 0
     _frames: deque[FrameSight] = field(default_factory=lambda: deque(maxlen=FRAMES_KEPT))
+    _outline: Outline = field(default_factory=lambda: Outline("wal", defaultdict(Commits)))
 
     @property
     def directory(self) -> str:
         """The log's directory."""
         return f"{self.data_dir}/{NUMBERED(self.node)}/wal"
 
-    def look(self) -> WalSight:
-        """Read what is new. This never raises for an error of the disk or the log."""
+    def look(self, status: ClusterFrame | None = None) -> WalSight:
+        """Read what is new. `status` tells the fates. This never raises for an error of the disk or the log."""
         filesystem = OsFilesystem()
         try:
             numbers = segment_numbers(filesystem, self.directory)
@@ -66,9 +73,10 @@ class Microscope:
             if numbers[-1] != self._segment:
                 self._segment, self._offset, self._uid, self._total = numbers[-1], 0, None, 0
                 self._frames.clear()
+                self._outline = Outline(self.directory, self._outline.evidence)
             path = f"{self.directory}/{segment_name(self._segment)}"
             with closing(filesystem.open_read(path)) as file:
-                return self._read(file)
+                return self._read(file, status)
         except OtherFormatError as error:
             return self._failed(str(error))
         except OSError as error:
@@ -80,15 +88,20 @@ class Microscope:
             first = next(read_frames(file, number, Stop()), None)
         return first is not None and first.begins_segment(number)
 
-    def _read(self, file: ReadFile) -> WalSight:
-        stop = Stop(self._offset)
+    def _read(self, file: ReadFile, status: ClusterFrame | None) -> WalSight:
+        stop, outline, added = Stop(self._offset), self._outline, deque[Sight](maxlen=FRAMES_KEPT)
         for frame in read_frames(file, self._segment, stop, start=self._offset, uid=self._uid):
             self._uid = frame.uid
             self._total += 1
-            self._frames.append(_sight(frame))
+            added.append(Sight.of(frame))
+            outline.take(added[-1])
             if self.on_frame is not None:
                 self.on_frame(frame)
         self._offset = stop.offset
+        self._frames.extend(_kept(sight, outline) for sight in added)
+        if status is not None:
+            take_status(outline.evidence, status)
+            outline.take_durable(status, self.node)
         tail = file.pread(TAIL_BYTES, stop.offset)
         words, torn = _tail_words(tail, stop)
         newer = read_frames(file, self._segment, Stop(), start=stop.offset, uid=self._uid)
@@ -98,7 +111,10 @@ class Microscope:
             node=self.node,
             directory=self.directory,
             segment=segment_name(self._segment),
-            frames=tuple(self._frames),
+            frames=tuple(
+                FrameSight(outline.explain(*kept.decoded[:2]), kept.content)
+                for kept in self._frames
+            ),
             end=position_at(self._segment, stop.offset),
             tail=words,
             torn=torn,
@@ -142,21 +158,15 @@ class EntryFinder:
                 return
 
 
-def _sight(frame: Frame) -> FrameSight:
-    kind, group, count, term, base_index, payload = frame.fields
-    content = bytes(frame.head) + bytes(frame.body[: CONTENT_BYTES - len(frame.head)])
-    return FrameSight(
-        position=frame.position,
-        size=(len(frame.head) + payload + 7) & ~7,
-        kind=Kind(kind).name,
-        group=group,
-        term=term,
-        index=base_index,
-        count=count,
-        sequence=frame.sequence,
-        durable_pos=frame.durable_pos,
-        content=content,
-    )
+def _kept(sight: Sight, outline: Outline) -> FrameSight:
+    """Return what the page needs of a frame, without a reference to the chunk that it was read from."""
+    assert sight.frame is not None
+    head, body = sight.frame.head, sight.frame.body
+    actions = [
+        (at, Action.plain(x.kind, x.text(shown))) for at, x in outline.decode(sight, ENTRIES_KEPT)
+    ]
+    content = bytes(head) + bytes(body[: CONTENT_BYTES - len(head)])
+    return FrameSight(Decoded(sight._replace(frame=None), actions), content)
 
 
 def _tail_words(tail: bytes, stop: Stop) -> tuple[str, bool]:

@@ -6,8 +6,7 @@ import struct
 from itertools import accumulate, pairwise
 from typing import Final
 
-from node.kv import model
-from node.kv.commands import Opcode, decode
+from node.kv.actions import action_of
 from node.ports import LogStore
 from node.raft.core import Core
 from node.raft.types import BatchMeta, Buffer, GroupId
@@ -23,12 +22,6 @@ BATCH_BYTES_MAX: Final = 16 << 10
 CALM_NS: Final = 1_000_000_000
 """Nothing is read for this time after the log grew by more than ENTRIES_MAX between two statuses."""
 _GROUP: Final = GroupId(0)
-_WORDS: Final[dict[int, str]] = {
-    Opcode.NOOP: "no-op",
-    Opcode.OPEN_SESSION: "session",
-    Opcode.CLOSE_SESSION: "close",
-    Opcode.MEMBERSHIP: "members",
-}
 
 
 class NewestEntries:
@@ -80,29 +73,8 @@ class NewestEntries:
 
 def entry_words(entry: Buffer) -> str:
     """Say what an entry does."""
-    command = decode(entry, 0, len(entry))
-    if command is None:
-        return "invalid"
-    opcode, (*_, key, _, value, nested) = entry[0], command
-    if opcode == Opcode.REQUEST:
-        return _request_words(bytes(value))
-    if opcode == Opcode.BATCH:
-        return f"batch of {len(nested)}"
-    if opcode == Opcode.DELETE:
-        return f"del {_short(key)}"
-    return _WORDS.get(opcode) or f"{'cas ' * (opcode == Opcode.CAS)}{_short(key)}←{_short(value)}"
-
-
-def _request_words(packed: bytes) -> str:
-    try:
-        request = model.unpack_write(packed)
-    except ValueError:
-        return "invalid"
-    if isinstance(request, model.Put) and not request.keep_value:
-        return f"{_short(request.key)}←{_short(request.value)}"
-    if isinstance(request, model.Delete):
-        return "del range" if request.end else f"del {_short(request.key)}"
-    return type(request).__name__.lower()
+    action = action_of(entry)
+    return (action.brief or action.kind).format(*map(_short, action.operands))
 
 
 def _short(raw: Buffer) -> str:

@@ -7,7 +7,7 @@ is released meanwhile, the reader continues at the oldest segment that is left.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import closing
 
 from wal.filesystem import ReadFilesystem
@@ -17,17 +17,20 @@ from wal.segment import number_of_position, offset_of_position, position_at, seg
 from wal.tools.survey import Sight, Snapshot, walk
 
 
-def newest(fs: ReadFilesystem, directory: str, count: int) -> list[Sight]:
-    """Return the newest `count` frames of a log, damaged places included, oldest first.
+def newest(
+    fs: ReadFilesystem, directory: str, count: int, is_wanted: Callable[[Sight], bool] | None = None
+) -> list[Sight]:
+    """Return the newest `count` wanted frames of a log, damaged places included, oldest first.
 
-    Memory: the newest segment, and what is returned. Raises OtherFormatError, OSError.
+    They lack `Sight.frame`, which would keep the log in memory. Raises OtherFormatError, OSError.
     """
-    snapshot = Snapshot(fs, directory)
+    snapshot = fs if isinstance(fs, Snapshot) else Snapshot(fs, directory)
     numbers = segment_numbers(snapshot, directory)
     back = 1
     while numbers:
         first = numbers[-min(back, len(numbers))]
-        sights = deque(walk(snapshot, directory, position_at(first, 0)), maxlen=count)
+        wanted = filter(is_wanted, walk(snapshot, directory, position_at(first, 0)))
+        sights = deque((sight._replace(frame=None) for sight in wanted), maxlen=count)
         if len(sights) == count or back >= len(numbers):
             return list(sights)
         back *= 2
@@ -85,7 +88,7 @@ class Follower:
                 self._offset, self._uid = offset_of_position(frame.position), frame.uid
                 if frame.position > self._seen:
                     self._seen = frame.position
-                    yield Sight(frame.position, frame.header, frame.sequence, None, False)
+                    yield Sight.of(frame)
 
     def _begun(self, number: int) -> bool:
         """Tell whether a segment's file begins with its own checkpoint, not with one of an earlier use."""

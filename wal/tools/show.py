@@ -66,14 +66,14 @@ def _document(sight: Sight) -> Document:
     return document
 
 
-def _line(sight: Sight) -> str:
-    """Return one frame as a line: position, kind, group, term, indexes, bytes, and its state."""
+def frame_cells(sight: Sight) -> tuple[str, ...]:
+    """Return position, kind, group, term, indexes, bytes, and the state of a frame."""
     header = sight.header
     place = (
         f"{segment_name(number_of_position(sight.position))}:{offset_of_position(sight.position)}"
     )
     if header is None:
-        return f"{place:<24} {'-':<10} {'-':>5} {'-':>6} {'-':>19} {'-':>8}  {sight.damage}"
+        return place, "-", "-", "-", "-", "-", str(sight.damage)
     group = group_of(sight)
     shown = "-" if group is None else str(group)
     indexes = str(header.base_index) if header.base_index else "-"
@@ -81,10 +81,7 @@ def _line(sight: Sight) -> str:
         indexes = f"{header.base_index}-{header.base_index + header.count - 1}"
     codec = _codec(sight)
     word = str(sight.damage) if sight.damage else f"ok {codec}" if codec else "ok"
-    return (
-        f"{place:<24} {header.kind.name:<10} {shown:>5} {header.term:>6} {indexes:>19}"
-        f" {sight.size:>8}  {word}"
-    )
+    return place, header.kind.name, shown, str(header.term), indexes, str(sight.size), word
 
 
 def _body(fs: ReadFilesystem, directory: str, sight: Sight) -> bytes | None:
@@ -128,10 +125,14 @@ class Shower:
             document["body"] = None if body is None else body.hex()
         return document
 
-    def lines(self, sight: Sight) -> Iterator[str]:
-        """Yield a frame's line, and those of its body."""
+    def line(self, sight: Sight) -> str:
+        """Return a frame's line."""
+        line = "{:<24} {:<10} {:>5} {:>6} {:>19} {:>8}  {}".format(*frame_cells(sight))
         meaning = self._meaning(sight) if self._is_plain else None
-        yield f"{_line(sight)}, {meaning}" if meaning else _line(sight)
+        return f"{line}, {meaning}" if meaning else line
+
+    def body_lines(self, sight: Sight) -> Iterator[str]:
+        """Yield the lines of a frame's body, if they were asked for."""
         if self._as_hex:
             yield from hex_lines(_body(self._fs, self._directory, sight) or b"")
 

@@ -1,8 +1,9 @@
 """Reads a log that may be damaged, foreign, or in use. Changes nothing.
 
-`Snapshot` gives a consistent view of a log that a node is writing. Older segments never change. The pages of
-the newest one are read once, the last page first. Everything that a page refers to was written before it, so
-it is in the pages before, which are read later. So an unfinished frame never looks like a damaged one.
+`Snapshot` gives a consistent view of a log that a node is writing. Older segments never change, and neither do
+the valid frames at the start of the newest one. The pages after those are read once, the last page first. Everything
+that a page refers to was written before it, so it is in the pages before, which are read later. So an unfinished
+frame never looks like a damaged one.
 
 `walk` lists all frames, also behind damage. `recovered` judges the log as an open would.
 """
@@ -10,20 +11,29 @@ it is in the pages before, which are read later. So an unfinished frame never lo
 from __future__ import annotations
 
 import errno
-from collections.abc import Iterator
-from contextlib import closing
-from dataclasses import dataclass
-from typing import Final
+from bisect import bisect_left
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import closing, suppress
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
 from wal.bookmark import BOOKMARK_NAME
-from wal.errors import CorruptLogError, FrameError
+from wal.errors import CorruptLogError, FrameError, OtherFormatError
 from wal.filesystem import ReadFile, ReadFilesystem
 from wal.frame import FRAME_BYTES_MIN, PREFIX_BYTES, RecordHeader, decode_prefix, frame_size
-from wal.reader import Stop, read_frames, scan_frames
+from wal.group_log import BatchRef, GroupLog
+from wal.reader import Frame, Stop, read_frames, scan_frames
 from wal.recovery import Recovered, recover, segment_numbers
-from wal.segment import SEALED_NAME, number_of_position, position_at, segment_name
+from wal.segment import (
+    SEALED_NAME,
+    decode_checkpoint,
+    number_of_position,
+    position_at,
+    segment_name,
+)
 
 _PAGE_BYTES: Final = 4096
+_BLANK: Final = bytes(_PAGE_BYTES)
 _NOTES: Final = (BOOKMARK_NAME, SEALED_NAME)
 _ATTEMPTS_MAX: Final = 5
 """While a log is read, it may begin and release segments. Then the reading starts again. A log may release
@@ -48,10 +58,42 @@ class _Content:
         """See `ReadFile.close`."""
 
 
+class _End(NamedTuple):
+    """The newest segment from the offset `start` on, as it was: its pages by offset, without the blank ones."""
+
+    start: int
+    size: int
+    pages: dict[int, bytes]
+
+
+class _Newest:
+    """A `ReadFile` over the newest segment, whose end comes from memory."""
+
+    def __init__(self, file: ReadFile, end: _End) -> None:
+        self._file, self._end, self.close = file, end, file.close
+
+    def pread(self, length: int, offset: int) -> bytes:
+        """See `ReadFile.pread`."""
+        start, size, pages = self._end
+        stop = min(offset + length, size)
+        stored = self._file.pread(min(stop, start) - offset, offset) if offset < start else b""
+        if stop <= start or len(stored) < start - offset:  # the file was released and shortened
+            return stored
+        skipped = max(offset, start) % _PAGE_BYTES
+        offsets = range(max(offset, start) - skipped, stop, _PAGE_BYTES)
+        rest = b"".join(pages.get(at, _BLANK) for at in offsets)
+        return stored + rest[skipped : max(skipped, stop - offsets.start)]
+
+    def size(self) -> int:
+        """See `ReadFile.size`."""
+        return self._end.size
+
+
 class Snapshot:
     """A `ReadFilesystem` over one log directory as it was at one moment.
 
-    Memory: the newest segment. An older one may be released meanwhile: FileNotFoundError.
+    Memory: what follows the valid frames of the newest segment, which is little unless they end at damage.
+    A segment may be released meanwhile: FileNotFoundError.
     """
 
     def __init__(self, fs: ReadFilesystem, directory: str) -> None:
@@ -65,17 +107,19 @@ class Snapshot:
                     self._contents[path] = file.pread(_PAGE_BYTES, 0)
         self._names = [name for name in fs.listdir(directory) if name not in _NOTES]
         self._names += [name for name in _NOTES if f"{directory}/{name}" in self._contents]
+        self._ends: dict[str, _End] = {}
         numbers = segment_numbers(self, directory)
         if numbers:
             newest = f"{directory}/{segment_name(numbers[-1])}"
             with closing(fs.open_read(newest)) as file:
-                self._contents[newest] = _read_backwards(file)
+                self._ends[newest] = _read_end(file, numbers[-1])
 
     def open_read(self, path: str) -> ReadFile:
         """See `ReadFilesystem.open_read`."""
         if path in self._contents:
             return _Content(self._contents[path])
-        return self._fs.open_read(path)
+        file = self._fs.open_read(path)
+        return _Newest(file, self._ends[path]) if path in self._ends else file
 
     def exists(self, path: str) -> bool:
         """See `ReadFilesystem.exists`."""
@@ -87,16 +131,73 @@ class Snapshot:
         return list(self._names)
 
 
-def _read_backwards(file: ReadFile) -> bytes:
-    size = file.size()
-    content = bytearray(size)
-    for offset in reversed(range(0, size, _PAGE_BYTES)):
-        page = file.pread(min(_PAGE_BYTES, size - offset), offset)
-        content[offset : offset + len(page)] = page
-    return bytes(content)
+def _read_end(file: ReadFile, number: int) -> _End:
+    stop, size = Stop(), file.size()
+    start, limit = 0, size
+    with suppress(FrameError, OtherFormatError):  # the reader of the snapshot reports them
+        frames = read_frames(file, number, stop)
+        if (first := next(frames, None)) is not None and first.begins_segment(number):
+            for _ in frames:
+                pass
+            start = stop.offset - stop.offset % _PAGE_BYTES
+            if decode_checkpoint(first.body).recycled:  # leave out the data of the earlier use
+                later = scan_frames(file, stop.offset)
+                ends = (at + x.frame_len for at, x in later if x.segment_uid == first.uid)
+                limit = min(size, max(ends, default=stop.offset) + FRAME_BYTES_MIN)
+    offsets = reversed(range(start, limit, _PAGE_BYTES))
+    pages = ((at, file.pread(_PAGE_BYTES, at).ljust(_PAGE_BYTES, b"\0")) for at in offsets)
+    return _End(start, size, {at: page for at, page in pages if page != _BLANK})
 
 
-def recovered(fs: ReadFilesystem, directory: str) -> Recovered:
+@dataclass(slots=True)
+class _Sample(GroupLog):
+    """Keeps only the batches without a body, and those that contain one of the sorted indexes `kept`."""
+
+    kept: Sequence[int] = ()
+    named: set[int] = field(default_factory=set)
+    """Gets the indexes that truncations, releases and copies name. Recovery looks up no other batch."""
+
+    def place(self, ref: BatchRef) -> None:
+        at = bisect_left(self.kept, ref.base_index)
+        if not ref.size or (at < len(self.kept) and self.kept[at] <= ref.last_index):
+            GroupLog.place(self, ref)
+
+    def _move(self, ref: BatchRef) -> None:
+        self.named.add(ref.base_index)
+        if self.kept:
+            GroupLog._move(self, ref)
+
+    def _truncate(self, index: int) -> None:
+        self.named.add(index)
+        GroupLog._truncate(self, index)
+
+    def _release(self, index: int, term: int) -> None:
+        self.named.add(index)
+        GroupLog._release(self, index, term)
+
+
+def recover_sparsely(fs: ReadFilesystem, directory: str) -> Recovered:
+    """Make every check of `recover`, without memory for each batch. `GroupLog.batches` lacks most of them.
+
+    If records refer to earlier batches, it reads the log again and keeps just those.
+    """
+    named: set[int] = set()
+    try:
+        found = recover(fs, directory, make_group=lambda: _Sample(named=named))
+        if not named:
+            return found
+    except CorruptLogError:
+        if not named:
+            raise
+    kept = sorted(named)
+    return recover(fs, directory, make_group=lambda: _Sample(kept=kept))
+
+
+def recovered(
+    fs: ReadFilesystem,
+    directory: str,
+    read: Callable[[ReadFilesystem, str], Recovered] = recover,
+) -> Recovered:
     """Check a log as a start does, even if it is being written meanwhile.
 
     Apparent damage is checked again, because real damage stays. Raises what `recover` raises.
@@ -104,7 +205,7 @@ def recovered(fs: ReadFilesystem, directory: str) -> Recovered:
     last: CorruptLogError | FileNotFoundError | None = None
     for _ in range(_ATTEMPTS_MAX + len(segment_numbers(fs, directory))):
         try:
-            return recover(Snapshot(fs, directory), directory)
+            return read(Snapshot(fs, directory), directory)
         except (CorruptLogError, FileNotFoundError) as error:
             if last is not None and str(error) == str(last):
                 raise
@@ -112,8 +213,7 @@ def recovered(fs: ReadFilesystem, directory: str) -> Recovered:
     raise OSError(errno.EBUSY, "the log changes faster than it can be read; stop its node first")
 
 
-@dataclass(frozen=True, slots=True)
-class Sight:
+class Sight(NamedTuple):
     """One frame, or one place where a frame should be. `header` is None if nothing is known about it."""
 
     position: int
@@ -122,6 +222,13 @@ class Sight:
     damage: FrameError | None
     proved: bool
     """For damage: whether a later frame or a clean stop proves that durable data was there."""
+    frame: Frame | None = None
+    """A valid frame, with its body. It keeps its chunk of the file in memory."""
+
+    @classmethod
+    def of(cls, frame: Frame) -> Sight:
+        """Return the sight of a valid frame."""
+        return cls(frame.position, frame.header, frame.sequence, None, False, frame)
 
     @property
     def size(self) -> int | None:
@@ -158,7 +265,7 @@ def _walk_segment(file: ReadFile, number: int, proof: int) -> Iterator[Sight]:
     while offset is not None:
         stop = Stop()
         for frame in read_frames(file, number, stop, start=offset, uid=uid):
-            yield Sight(frame.position, frame.header, frame.sequence, None, False)
+            yield Sight.of(frame)
         rest = [
             (later, prefix.durable_pos)
             for later, prefix in scan_frames(file, stop.offset + 8)

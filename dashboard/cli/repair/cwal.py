@@ -15,8 +15,13 @@ import click
 from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
-from dashboard.cli.repair.log_files import WatchedFilesystem, log_directory, print_document, told
-from dashboard.cli.repair.wal import hex_option
+from dashboard.cli.repair.log_files import (
+    WatchedFilesystem,
+    hex_option,
+    log_directory,
+    print_document,
+    told,
+)
 from wal.cwal.convert import from_cwal, to_cwal
 from wal.cwal.format import CwalEntry, CwalStop, LeftoverError
 from wal.cwal.reader import MirrorReader, read_file

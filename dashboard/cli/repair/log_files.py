@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from typing import Any
 
@@ -15,7 +15,7 @@ from click.core import ParameterSource
 from cluster.common.exits import CommandError, Exit, is_of_output
 from cluster.common.files.paths import LAYOUT_FILE, SPEC_FILE
 from dashboard.cli.common import progress
-from dashboard.cli.common.clusters import only_cluster
+from dashboard.cli.common.clusters import attach, only_cluster
 from dashboard.cli.common.output import note, print_json
 from dashboard.cli.common.settings import setting_option
 from wal.errors import OtherFormatError, WalError
@@ -23,23 +23,78 @@ from wal.filesystem import OsFilesystem, ReadFile
 from wal.segment import LOCK_NAME, SEALED_NAME, segment_number, spare_number
 from wal.tools.show import Document
 
+hex_option = click.option(
+    "--hex", "as_hex", is_flag=True, help="Also print the body in hex, up to 4 KiB."
+)
+
 
 def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add DIR, which may also be the name of a node of `--cluster`."""
+    """Add DIR, which may also select one node of `--cluster`."""
 
+    def resolve(context: click.Context, _: click.Parameter, given: str) -> str:
+        found = _directories(context, [given])
+        if len(found) > 1:
+            raise click.UsageError(f"{given!r} selects {len(found)} nodes; name one, such as n1")
+        return found[0]
+
+    return click.argument("directory", metavar="DIR", callback=resolve)(_with_cluster(function))
+
+
+def directories_argument(function: Callable[..., Any]) -> Callable[..., Any]:
+    """Add one or more DIR, each of which may also select nodes of `--cluster`."""
+    return click.argument(
+        "directories", metavar="DIR|NODE...", nargs=-1, required=True,
+        callback=lambda context, _, given: _directories(context, given),
+    )(_with_cluster(function))  # fmt: skip
+
+
+def _with_cluster(function: Callable[..., Any]) -> Callable[..., Any]:
     def remember(context: click.Context, _: click.Parameter, cluster: str | None) -> None:
         context.meta["cluster"] = cluster
 
-    def resolve(context: click.Context, _: click.Parameter, given: str) -> str:
-        if context.resilient_parsing or not re.fullmatch(r"[nN][0-9]+", given):
-            return given
-        is_asked = context.get_parameter_source("cluster") is ParameterSource.COMMANDLINE
-        if os.path.lexists(given) and not is_asked:
-            return given
-        return _node_directory(context.meta["cluster"] or only_cluster(), given.lower())
-
     cluster = setting_option("cluster", "-c", is_eager=True, expose_value=False, callback=remember)
-    return click.argument("directory", metavar="DIR", callback=resolve)(cluster(function))
+    return cluster(function)
+
+
+def _directories(context: click.Context, words: Sequence[str]) -> list[str]:
+    """Replace selectors by the directories of their nodes. Without --cluster, an existing path wins."""
+    if context.resilient_parsing:
+        return list(words)
+    from cluster.emulator.status.selectors import is_selector
+
+    is_asked = context.get_parameter_source("cluster") is ParameterSource.COMMANDLINE
+    found: dict[str, str] = {}
+    for word in words:
+        if (os.path.lexists(word) and not is_asked) or not all(map(is_selector, word.split(","))):
+            found[word] = ""
+            continue
+        cluster = context.meta["cluster"] or only_cluster()
+        for term in word.split(","):
+            found |= {_node_directory(cluster, node): node for node in _nodes(cluster, term)}
+    if len(found) == 1 and all(found.values()):
+        note("{1}: {0}".format(*next(iter(found.items()))))
+    return list(found)
+
+
+def _nodes(cluster: str, selector: str) -> list[str]:
+    """Return the names of the selected nodes. Names and `all` need no running cluster."""
+    if re.fullmatch(r"[nN]?[0-9]+", selector):
+        return [f"n{selector.lstrip('nN')}"]
+    from cluster.emulator.spec import load_spec
+    from cluster.emulator.status.selectors import select
+    from cluster.operate.stored import find_stored
+
+    stored = find_stored(cluster)
+    if selector.lower() == "all" and (spec := load_spec(stored.data_dir)):
+        return [spec.names(node) for node in spec.node_ids]
+    if stored.holder is None:
+        raise CommandError(
+            Exit.NO_CLUSTER,
+            f"selector {selector!r} needs a running cluster, and {stored.name} is stopped; use a"
+            " name such as n1, or all",
+        )
+    frame = attach(cluster).frame()
+    return [frame.names(node) for node in select(selector, frame).nodes]
 
 
 def _node_directory(cluster: str, node: str) -> str:
@@ -53,7 +108,6 @@ def _node_directory(cluster: str, node: str) -> str:
     if not directory.is_dir():
         there = ", ".join(sorted(path.name for path in data_dir.glob("n[0-9]*"))) or "none"
         raise CommandError(Exit.USAGE, f"{data_dir} has no directory of {node}; it has: {there}")
-    note(f"{node}: {directory}")
     return str(directory)
 
 

@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
-import json
-import re
 import shutil
-import time
 from collections.abc import Iterator, Mapping
 from contextlib import closing, nullcontext
 from dataclasses import asdict
-from itertools import islice
 from typing import Final
 
 import click
@@ -17,7 +13,6 @@ import click
 from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
-from dashboard.cli.common.output import note
 from dashboard.cli.repair.log_files import (
     WatchedFilesystem,
     directory_argument,
@@ -26,38 +21,26 @@ from dashboard.cli.repair.log_files import (
     told,
 )
 from wal import checksum
-from wal.bookmark import read_bookmark
-from wal.errors import CorruptLogError, IdentityMismatchError, LockedError, WalError
+from wal.errors import CorruptLogError, IdentityMismatchError, LockedError
 from wal.filesystem import OsFilesystem
 from wal.group_log import GroupLog
 from wal.plain_records import GROUP
 from wal.recovery import Recovered, recover
-from wal.sealed import read_sealed
-from wal.segment import position_at, segment_name, segment_number, spare_number
-from wal.tools.follow import Follower, newest
+from wal.segment import segment_name, segment_number, spare_number
 from wal.tools.plain import bounds_of, is_plain
 from wal.tools.repair import Repair, RepairError, damage_text, repair, salvage
-from wal.tools.show import Document, Shower, group_of, place_document
-from wal.tools.survey import Sight, Snapshot, recovered, walk
+from wal.tools.show import Document, place_document
+from wal.tools.survey import recover_sparsely, recovered
 
 VERBS: Final[Mapping[str, LazyVerb]] = {
     "verify": LazyVerb(".repair.wal", "verify", "Check every checksum of a log."),
     "stat": LazyVerb(".repair.wal", "stat", "Show the owner, the size and the groups."),
-    "dump": LazyVerb(".repair.wal", "dump", "Print one line per frame."),
-    "tail": LazyVerb(".repair.wal", "tail", "Print the newest frames, and follow new ones."),
+    "dump": LazyVerb(".repair.wal_dump", "dump", "Print the entries of a log, or compare logs."),
+    "tail": LazyVerb(".repair.wal_dump", "tail", "Print the newest entries, and follow new ones."),
     "repair": LazyVerb(".repair.wal", "repair_command", "Rebuild a damaged log."),
     "convert": LazyVerb(".repair.cwal", "convert", "Convert a log to a CWal file, or back."),
     "cwal": LazyVerb(".repair.cwal", "cwal", "Print and check CWal files."),
 }
-
-POLL_S: Final = 0.2
-"""How often a followed log is looked at."""
-_PLACE: Final = re.compile(r"(\d+)(?:\.wal)?(?::(\d+))?")
-
-group_option = click.option("--group", type=int, metavar="N", help="Only the records of one group.")
-hex_option = click.option(
-    "--hex", "as_hex", is_flag=True, help="Also print the body in hex, up to 4 KiB."
-)
 
 
 @verb_group(
@@ -66,7 +49,7 @@ hex_option = click.option(
 def wal() -> None:
     """Print, check, convert and repair the write-ahead log of a node or of a program.
 
-    DIR is a node's data directory, the wal directory in it, the name of a node (n2), or a directory of
+    DIR is a node's data directory, the wal directory in it, a node (n2, leader, down), or a directory of
     open_wal. All but repair only read, and may be used while the log is open.
 
     Exit codes: 0 intact, 1 damaged, 2 usage or no log, 4 written in a format not readable here.
@@ -90,7 +73,7 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     with told(directory), checksum.only_reference() if reference else nullcontext():
         implementation = {"checksum": checksum.active()}
         try:
-            found = recovered(fs, directory)
+            found = recovered(fs, directory, recover_sparsely)
         except (CorruptLogError, IdentityMismatchError) as error:
             damage = _damage_document(directory, error) | implementation
             if is_plain(fs, directory):
@@ -275,146 +258,6 @@ def _stat_lines(document: Document) -> Iterator[str]:
             f" released {group['released']}, last {group['last']},"
             f" {group['batches']} batches, {group['bytes']} bytes"
         )
-
-
-# ---- dump ------------------------------------------------------------------------------------
-
-
-def _position(ctx: click.Context, option: click.Parameter, value: str) -> int:
-    """Take a position as `dump` prints it."""
-    match = _PLACE.fullmatch(value)
-    if match is None or int(match[2] or 0) >> 32:
-        raise click.BadParameter(
-            f"{value!r} is not SEGMENT or SEGMENT:BYTE, such as 3:4096", ctx, option
-        )
-    return position_at(int(match[1]), int(match[2] or 0))
-
-
-@verb("dump", example="raftdeck wal dump --group 0 --from 3:4096 --limit 20 ./data/n1")
-@directory_argument
-@group_option
-@click.option(
-    "--from", "start", metavar="POSITION", default="0", callback=_position,
-    help="Start at SEGMENT[:BYTE].",
-)  # fmt: skip
-@click.option("--limit", type=click.IntRange(min=1), metavar="N", help="Stop after N frames.")
-@hex_option
-@json_option
-def dump(
-    directory: str,
-    group: int | None,
-    start: int,
-    limit: int | None,
-    *,
-    as_hex: bool,
-    as_json: bool,
-) -> None:
-    """Print one line per frame. Damaged parts are skipped.
-
-    The columns: position, kind, group, term, index range, bytes, and "ok" or what is wrong; after
-    "ok" the codec of a compressed body. A log of open_wal also shows its trims and trimmed records.
-    """
-    directory, damaged = log_directory(directory), False
-
-    def chosen(sights: Iterator[Sight]) -> Iterator[Sight]:
-        nonlocal damaged
-        for sight in sights:
-            damaged = damaged or sight.proved
-            if group is None or sight.header is None or group_of(sight) == group:
-                yield sight
-
-    with told(directory):
-        snapshot, sealed_end = Snapshot(OsFilesystem(), directory), 0
-        try:
-            sealed_end = read_sealed(snapshot, directory) or 0
-            if (bookmark := read_bookmark(snapshot, directory)) is not None:
-                sealed_end = max(sealed_end, bookmark.end)
-        except CorruptLogError as error:
-            note(f"Error: {error.reason}")
-            damaged = True
-        sights = islice(chosen(walk(snapshot, directory, start, sealed_end)), limit)
-        show = Shower(snapshot, directory, as_hex=as_hex)
-        if as_json:
-            _dump_document(directory, (show.document(sight) for sight in sights))
-        else:
-            for sight in sights:
-                for line in show.lines(sight):
-                    click.echo(line)
-    if damaged:
-        raise CommandError(Exit.FAILED, f'{directory}: damaged; run "raftdeck wal verify"')
-
-
-def _dump_document(directory: str, frames: Iterator[Document]) -> None:
-    """Print one document, frame by frame: a log may hold millions."""
-    start = {"schema": "raftdeck.wal.dump/1", "directory": directory}
-    click.echo(f'{json.dumps(start)[:-1]}, "frames": [', nl=False)
-    try:
-        for place, frame in enumerate(frames):
-            click.echo((",\n" if place else "\n") + json.dumps(frame), nl=False)
-    except WalError, OSError:
-        click.echo("\n]}")  # a document still, of what came before
-        raise
-    click.echo("\n]}")
-
-
-# ---- tail --------------------------------------------------------------------------------------
-
-
-@verb("tail", example="raftdeck wal tail -f --group 0 ./data/n1")
-@directory_argument
-@click.option("-n", "--lines", "count", type=click.IntRange(0, 100_000), default=10, metavar="N",
-              help="Start with the N newest frames. [10]")  # fmt: skip
-@click.option("-f", "--follow", is_flag=True, help="Print new frames as they come, until Ctrl-C.")
-@click.option("--idle", type=float, metavar="S", help="Stop after S seconds without a new frame.")
-@group_option
-@hex_option
-@click.option("--jsonl", is_flag=True, help="Print one JSON document per frame.")
-def tail(
-    directory: str,
-    count: int,
-    group: int | None,
-    idle: float | None,
-    *,
-    follow: bool,
-    as_hex: bool,
-    jsonl: bool,
-) -> None:
-    """Print the newest frames of a log. With --follow, also print new ones."""
-    fs, directory = OsFilesystem(), log_directory(directory)
-    with told(directory):
-        show = Shower(fs, directory, as_hex=as_hex)
-
-    def emit(sight: Sight) -> None:
-        if group is not None and group_of(sight) != group:
-            return
-        if jsonl:
-            click.echo(json.dumps(show.document(sight)))
-        else:
-            for line in show.lines(sight):
-                click.echo(line)
-
-    with told(directory):
-        sights = newest(fs, directory, max(count, 1))
-        for sight in sights[len(sights) - count if count < len(sights) else 0 :] if count else ():
-            emit(sight)
-        if follow or idle is not None:
-            whole = [sight for sight in sights if sight.damage is None]
-            follower = Follower(fs, directory, whole[-1] if whole else None)
-            for sight in _followed(follower, idle):
-                emit(sight)
-
-
-def _followed(follower: Follower, idle: float | None) -> Iterator[Sight]:
-    """Yield what is added until nothing is for `idle` seconds, or Ctrl-C."""
-    gaps, heard = 0, time.monotonic()
-    while idle is None or time.monotonic() - heard <= idle:
-        for sight in follower.added():
-            heard = time.monotonic()
-            yield sight
-        if follower.gaps > gaps:
-            gaps = follower.gaps
-            note("some segments were released before they could be read")
-        time.sleep(POLL_S)
 
 
 # ---- repair ------------------------------------------------------------------------------------

@@ -1,7 +1,6 @@
-"""The page for one log: the frames of the newest segment, the ends of fsyncs, and one frame in hex.
+"""The page for one log: the entries of the newest segment as `raftdeck wal tail` shows them, and one frame in hex.
 
-Every frame contains the position up to which the log was durable when the frame was written. So these
-positions show where fsyncs ended. Data behind the node's present durable position may be lost in a power cut.
+Data behind the node's present durable position may be lost in a power cut.
 """
 
 from __future__ import annotations
@@ -13,10 +12,12 @@ from typing import Final
 from cluster.emulator.status.batching import batching_of
 from cluster.emulator.status.node_list import lacks_wal
 from cluster.emulator.status.symbols import UNKNOWN
+from cluster.operate.wal_entries import TITLES, Decoded, Fate, table_line, table_lines
 from dashboard.presenter.pages.node import position_text
 from dashboard.presenter.parts.panels import advice
-from dashboard.presenter.text import Row, Span, box, clip, first_shown, fit, highlighted
+from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted
 from dashboard.presenter.view import Picture, Size, View
+from wal.tools.show import frame_cells
 
 FIELDS: Final = (
     (0, 8, "segment uid"), (8, 16, "sequence"), (16, 24, "durable position"), (24, 28, "length"),
@@ -29,25 +30,17 @@ _FACTORS: Final = (
     (" ", "writes/request"), (" × ", "requests/Raft batch"), (" × ", "batches/fsync"), (" = ", "entries/fsync"),
 )  # fmt: skip
 WIDE: Final = 96
-"""Cells. A narrower page leaves out the sequence numbers, and shows half as many bytes in a row."""
+"""Cells. A narrower page shows half as many bytes in a row."""
+_FATE_STYLES: Final = {Fate.UNCOMMITTED: "uncommitted", Fate.DISCARDED: "bad"}
 
 
 @dataclass(frozen=True, slots=True)
 class FrameSight:
-    """One frame. `damage` says what is wrong with it; None if every CRC is right."""
+    """One valid frame."""
 
-    position: int
-    size: int
-    kind: str
-    group: int
-    term: int
-    index: int
-    count: int
-    sequence: int
-    durable_pos: int
+    decoded: Decoded
     content: bytes
     """Its first bytes, with the head."""
-    damage: str | None = None
 
 
 @dataclass(frozen=True, slots=True)
@@ -99,24 +92,24 @@ def microscope_page(
     title.append((f"  {sight.segment}  {sight.frames_total:,} frames", "text"))
     durable = _durable(picture, view)
     inner = size.width - 2
-    list_room = max(4, (size.height - 5) // 2)
+    list_room = max(4, (size.height - 7) * 2 // 3)
     back = min(view.scroll, max(0, len(sight.frames) - 1))
     chosen = len(sight.frames) - 1 - back
     rows = _batching_rows(picture, view, inner)
     rows += _summary(_calmed(sight, picture, view), durable, inner)
     rows += _frame_list(_calmed(sight, picture, view), chosen, durable, Size(inner, list_room))
-    rows.append(fit([("─" * inner, "frame")], inner))
-    calm = _calmed(sight, picture, view)
-    if calm.torn and back == 0:
-        rows.append(fit([(" the torn bytes", "bad")], inner))
-        tail = (
-            replace(sight.frames[-1], position=sight.end, content=sight.tail_bytes)
-            if sight.frames
-            else None
+    below = Size(inner, size.height - 3 - len(rows))
+    if _calmed(sight, picture, view).torn and back == 0:
+        rows.append(
+            fit([("─ ", "frame"), ("the torn bytes ", "bad"), ("─" * inner, "frame")], inner)
         )
-        rows += _hex(tail, Size(inner, size.height - 2 - len(rows))) if tail else []
+        rows += _hex(sight.end, sight.tail_bytes, below)
     elif sight.frames:
-        rows += _hex(sight.frames[chosen], Size(inner, size.height - 2 - len(rows)))
+        one = sight.frames[chosen].decoded.sight
+        place, kind, *_ = frame_cells(one)
+        words = f"{place}  {kind}  sequence {one.sequence:,}  {one.size:,} bytes  ✓ CRC ok "
+        rows.append(fit([("─ ", "frame"), (words, "text"), ("─" * inner, "frame")], inner))
+        rows += _hex(one.position, sight.frames[chosen].content, below)
     return box(
         title, rows, size.width, size.height, "follows" if back == 0 else f"{back} back, G follows"
     )
@@ -176,59 +169,43 @@ def _summary(sight: WalSight, durable: int, inner: int) -> list[Row]:
     ]
 
 
-def _column_cells(width: int) -> tuple[int, int]:
-    """Return the cells for a frame's position and indexes that leave room for the words after its CRC."""
-    return (12, 19) if width >= WIDE else (10, 14)
-
-
 def _frame_list(sight: WalSight, chosen: int, durable: int, size: Size) -> list[Row]:
-    sequence = f" {'sequence':>10}" if size.width >= WIDE else ""
-    byte, index = _column_cells(size.width)
-    head = (
-        f"   {'byte':>{byte}}{sequence} {'kind':<11}{'group':>5} {'term':>5} {'index':>{index}}"
-        f" {'bytes':>8}  CRC"
-    )
-    boundaries = {frame.durable_pos for frame in sight.frames} | ({durable} if durable else set())
     room = size.height - 1 - sight.torn
-    first = first_shown(chosen, len(sight.frames), room)
-    rows = []
-    for place in range(first, min(len(sight.frames), first + room)):
-        frame = sight.frames[place]
-        synced = frame.position + frame.size in boundaries
-        rows.append(_frame_row(frame, durable, size.width, chosen=place == chosen, synced=synced))
+    rows: list[Row] = []
+    cursor = 0
+    for place in range(max(0, chosen - room), min(len(sight.frames), chosen + room)):
+        cursor = len(rows) if place == chosen else cursor
+        rows += _frame_rows(
+            sight.frames[place].decoded, durable, size.width, chosen=place == chosen
+        )
+    first = max(0, min(cursor - (room - 1) // 3, len(rows) - room))
+    rows = rows[first : first + room]
     if sight.torn:
         rows.append(fit([(f"   ╳ {sight.tail}", "bad")], size.width))
     missing = size.height - 1 - len(rows)
-    return [fit([(head, "dim")], size.width), *rows, *[fit([], size.width)] * missing]
+    head = fit([(f" {table_line(TITLES, size.width)}", "dim")], size.width)
+    return [head, *rows, *[fit([], size.width)] * missing]
 
 
-def _frame_row(frame: FrameSight, durable: int, width: int, *, chosen: bool, synced: bool) -> Row:
-    after = bool(durable) and frame.position >= durable
-    indexes = f"{frame.index:,}" if frame.index else "–"
-    if frame.count > 1:
-        indexes = f"{frame.index:,}+{frame.count}"
-    spans: list[Span] = [(" ▸ " if chosen else "   ", "cursor")]
-    sequence = f" {frame.sequence:>10,}" if width >= WIDE else ""
-    byte, index = _column_cells(width)
-    text = (
-        f"{frame.position & 0xFFFF_FFFF:>{byte},}{sequence} {frame.kind:<11}"
-        f"{frame.group:>5} {frame.term:>5} {indexes:>{index}} {frame.size:>8,}  "
-    )
-    spans.append((text, "uncommitted" if after else "text"))
-    spans.append((f"╳ {frame.damage}", "bad") if frame.damage else ("✓ ok", "good"))
-    if after:
-        spans.append((" NOT DURABLE", "warn"))
-    elif synced:
-        spans.append((" ─┘ fsync", "commit"))
-    return highlighted(fit(spans, width), when=chosen)
+def _frame_rows(frame: Decoded, durable: int, width: int, *, chosen: bool) -> list[Row]:
+    style = _FATE_STYLES.get(frame.fate or Fate.UNKNOWN, "text")
+    mark = " NOT DURABLE" if 0 < durable <= frame.sight.position else ""
+    rows: list[Row] = []
+    for line in table_lines(frame, width):
+        is_cursor = chosen and not rows
+        spans: list[Span] = [("▸" if is_cursor else " ", "cursor")]
+        spans += [(clip(line, width - 1 - len(mark)), style), (mark, "warn")]
+        rows.append(highlighted(fit(spans, width), when=is_cursor))
+        mark = ""
+    return rows
 
 
-def _hex(frame: FrameSight, size: Size) -> list[Row]:
+def _hex(position: int, content: bytes, size: Size) -> list[Row]:
     per_row = 16 if size.width >= WIDE else 8
     rows = []
-    for offset in range(0, min(len(frame.content), per_row * max(0, size.height)), per_row):
-        piece = frame.content[offset : offset + per_row]
-        spans: list[Span] = [(f" {(frame.position & 0xFFFF_FFFF) + offset:>10,}  ", "dim")]
+    for offset in range(0, min(len(content), per_row * max(0, size.height)), per_row):
+        piece = content[offset : offset + per_row]
+        spans: list[Span] = [(f" {(position & 0xFFFF_FFFF) + offset:>10,}  ", "dim")]
         for place, byte in enumerate(piece):
             spans.append((f"{byte:02x} ", _part_style(offset + place)))
         spans.append(("   " * (per_row - len(piece)) + " ", "text"))

@@ -19,8 +19,8 @@ def _reader(data_dir: Path) -> FileReader:
     microscope_of = lru_cache(1)(lambda node: Microscope(node, data_dir))
 
     def job(deck: Deck) -> Callable[[], Beside]:
-        microscope = microscope_of(deck.view.selected)
-        return lambda: Beside(sight=microscope.look())
+        microscope, status = microscope_of(deck.view.selected), deck.frame
+        return lambda: Beside(sight=microscope.look(status))
 
     return FileReader(job)
 

@@ -5,9 +5,14 @@ from __future__ import annotations
 from typing import Any
 
 from cluster.emulator.status.write_time import WriteTime
+from cluster.operate.wal_entries import Decoded, Fate
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
 from dashboard.presenter.screen import Beside
+from node.kv import commands
+from node.kv.actions import action_of
+from wal import Kind, RecordHeader
+from wal.tools.survey import Sight
 
 TIME = WriteTime(
     queue_ms=1_250, fsync_ms=4.3, network_ms=0.21, cpu_ms=0.93, batch_wait_ms=0, latency_ms=1_255,
@@ -19,20 +24,20 @@ DOSSIER = NodeFiles(
 )  # fmt: skip
 
 
-def frame_sight(number: int, **changes) -> FrameSight:
-    values: dict[str, Any] = {
-        "position": (3 << 32) + 4_000_000 + number * 1024, "size": 1024, "kind": "BATCH", "group": 0,
-        "term": 7, "index": 100 + number * 8, "count": 8, "sequence": number,
-        "durable_pos": (3 << 32) + 4_000_000 + (number // 2) * 2048, "content": bytes(range(256)),
-    } | changes  # fmt: skip
-    return FrameSight(**values)
+def frame_sight(number: int, position: int = 0, value: bytes = b"blue") -> FrameSight:
+    position = position or (3 << 32) + 4_000_000 + number * 1024
+    header = RecordHeader(Kind.BATCH, 0, 8, 7, 100 + number * 8, payload_len=928)
+    put = action_of(commands.encode(commands.put(b"colour", value), 1, 1, 1))
+    actions = [(header.base_index + place, put) for place in range(2)]
+    sight = Sight(position, header, number, None, False)
+    return FrameSight(Decoded(sight, actions, Fate.COMMITTED, 1 + number // 2), bytes(range(256)))
 
 
 def wal_sight(**changes) -> WalSight:
     frames = tuple(frame_sight(number) for number in range(90))
     values: dict[str, Any] = {
         "node": 2, "directory": "data/n2/wal", "segment": "00000003.wal", "frames": frames,
-        "end": frames[-1].position + 1024, "tail": "zeros, prepared for the next frames",
+        "end": frames[-1].decoded.sight.position + 1024, "tail": "zeros, prepared for the next frames",
         "frames_total": 90,
     } | changes  # fmt: skip
     return WalSight(**values)

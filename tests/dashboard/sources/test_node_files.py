@@ -36,10 +36,13 @@ def test_the_microscope_shows_the_frames_that_a_survey_finds(log, tmp_path):
     append(log, 3, [b"three" * 100])
     sight = Microscope(2, tmp_path).look()
     found = [s for s in walk(OsFilesystem(), str(tmp_path / "n2" / "wal")) if s.header is not None]
-    assert [frame.position for frame in sight.frames] == [s.position for s in found]
-    assert [frame.sequence for frame in sight.frames] == [s.sequence for s in found]
-    assert [frame.kind for frame in sight.frames] == [s.header.kind.name for s in found if s.header]
-    assert sight.frames[-1].count == 1
+    assert [frame.decoded.sight for frame in sight.frames] == [
+        s._replace(frame=None) for s in found
+    ]
+    assert [(at, x.template) for at, x in sight.frames[-2].decoded.actions] == [
+        (1, "data one"),
+        (2, "data two"),
+    ]
     assert b"three" in sight.frames[-1].content
     assert not sight.torn
 
@@ -50,7 +53,9 @@ def test_the_microscope_follows_a_log_that_grows(log, tmp_path):
     before = microscope.look()
     append(log, 2, [b"two"])
     after = microscope.look()
-    assert after.frames[: len(before.frames)] == before.frames
+    assert after.frames[: len(before.frames) - 1] == before.frames[:-1]
+    assert after.frames[-2].content == before.frames[-1].content
+    assert (before.frames[-1].decoded.fsync, after.frames[-2].decoded.fsync) == (None, 2)
     assert len(after.frames) > len(before.frames)
     assert after.frames_total == len(after.frames)
 
@@ -59,7 +64,7 @@ def test_a_torn_tail_is_marked(log, tmp_path):
     append(log, 1, [b"one"])
     append(log, 2, [b"two" * 500])
     sight = Microscope(2, tmp_path).look()
-    last = sight.frames[-1]
+    last = sight.frames[-1].decoded.sight
     path = tmp_path / "n2" / "wal" / sight.segment
     with path.open("r+b") as file:
         file.seek((last.position & 0xFFFF_FFFF) + FRAME_BYTES_MIN + 700)

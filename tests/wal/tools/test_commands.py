@@ -26,7 +26,7 @@ FS = OsFilesystem()
 
 
 def test_dump_shows_bodies_in_hexadecimal_and_as_text(node: Path) -> None:
-    lines = run("dump", "--hex", "--group", 4, node).stdout.splitlines()
+    lines = run("dump", "--frames", "--hex", "--group", 4, node).stdout.splitlines()
     assert lines[0].split()[1] == "BATCH"
     assert lines[1] == (
         "    00000000  64 00 00 00 64 00 00 00  34 2f 31 2f 31 3b 2e 2e  d...d...4/1/1;.."
@@ -46,7 +46,7 @@ def test_dump_names_the_codec_of_a_compressed_body(tmp_path: Path) -> None:
     log.append([record_of(RecordHeader(Kind.BATCH, 0, 4, 1, 1, flags=2), stored)])
     log.append([record_of(RecordHeader(Kind.BATCH, 0, 1, 1, 5, flags=9), b"?" * 8)])
     log.abort()
-    lines = run("dump", tmp_path).stdout.splitlines()
+    lines = run("dump", "--frames", tmp_path).stdout.splitlines()
     assert [line.split(maxsplit=6)[-1] for line in lines[2:]] == ["ok zstd", "ok codec 9"]
     frames = json.loads(run("dump", "--json", tmp_path).stdout)["frames"]
     assert [frame["codec"] for frame in frames] == [None, None, "zstd", "codec 9"]
@@ -62,24 +62,24 @@ def test_a_frame_that_is_damaged_shows_no_body(node: Path) -> None:
 
 
 def test_tail_prints_the_newest_frames_of_dump(node: Path) -> None:
-    whole = run("dump", node).stdout.splitlines()
+    whole = run("dump", "--frames", node).stdout.splitlines()
     assert len(whole) > 12
-    assert run("tail", node).stdout.splitlines() == whole[-10:]
+    assert run("tail", "--frames", node).stdout.splitlines() == whole[-10:]
     for count in (0, 1, 5, len(whole), 500):
-        result = run("tail", "-n", count, node)
+        result = run("tail", "--frames", "-n", count, node)
         assert result.stdout.splitlines() == (whole[-count:] if count else [])
         assert result.returncode == 0
     assert run("tail", "--jsonl", "-n", 2, node).stdout.count("\n") == 2
     assert "0/1/" in run("tail", "--hex", "-n", 1, node).stdout
-    group = run("tail", "-n", 100, "--group", 4, node).stdout.splitlines()
-    assert group == run("dump", "--group", 4, node).stdout.splitlines()
+    group = run("tail", "--frames", "-n", 100, "--group", 4, node).stdout.splitlines()
+    assert group == run("dump", "--frames", "--group", 4, node).stdout.splitlines()
 
 
 def test_tail_shows_damage_and_an_empty_log_nothing(node: Path, tmp_path: Path) -> None:
     flip(node / "wal" / "00000002.wal", 400)
     assert "CRC" in run("tail", "-n", 50, node).stdout
     (tmp_path / "LOCK").touch()
-    result = run("tail", "--idle", 0, tmp_path)
+    result = run("tail", "--frames", "--idle", 0, tmp_path)
     assert (result.returncode, result.stdout) == (0, "")
 
 
@@ -178,7 +178,7 @@ def test_following_a_log_that_is_written_shows_whole_frames_only(tmp_path: Path)
 
 
 def test_tail_follows_until_nothing_is_added(node: Path) -> None:
-    result = run("tail", "-f", "--idle", 0.3, "-n", 2, node)
+    result = run("tail", "--frames", "-f", "--idle", 0.3, "-n", 2, node)
     assert result.returncode == 0
     assert len(result.stdout.splitlines()) == 2
 

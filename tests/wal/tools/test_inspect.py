@@ -79,7 +79,7 @@ def test_verify_and_dump_report_a_torn_tail_and_call_it_no_damage(node: Path) ->
     torn = json.loads(run("verify", "--json", node).stdout)["torn_tail"]
     assert torn["at"]["byte"] < end
     assert "CRC" in torn["reason"]
-    result = run("dump", node)
+    result = run("dump", "--frames", node)
     assert result.returncode == 0
     assert "CRC" in result.stdout.splitlines()[-1]
 
@@ -126,7 +126,7 @@ def test_a_newer_format_has_an_exit_code_of_its_own(tmp_path: Path) -> None:
 
 
 def test_dump_prints_one_line_per_frame(node: Path) -> None:
-    result = run("dump", node)
+    result = run("dump", "--frames", node)
     assert result.returncode == 0
     lines = [line.split() for line in result.stdout.splitlines()]
     assert lines[0] == ["00000001.wal:0", "CHECKPOINT", "-", "0", "1", "152", "ok"]
@@ -137,7 +137,10 @@ def test_dump_prints_one_line_per_frame(node: Path) -> None:
 
 def test_dump_chooses_by_group_place_and_number(node: Path) -> None:
     def positions(*arguments: object) -> list[str]:
-        return [line.split()[0] for line in run("dump", *arguments, node).stdout.splitlines()]
+        return [
+            line.split()[0]
+            for line in run("dump", "--frames", *arguments, node).stdout.splitlines()
+        ]
 
     assert len(positions("--group", 4)) == 1
     assert len(positions("--group", 0, "--limit", 5)) == 5
@@ -149,12 +152,12 @@ def test_dump_chooses_by_group_place_and_number(node: Path) -> None:
 
 
 def test_dump_goes_on_behind_damage(node: Path) -> None:
-    whole = run("dump", node).stdout.splitlines()
+    whole = run("dump", "--frames", node).stdout.splitlines()
     flip(segment(node, 1), 9000)  # a body
     flip(segment(node, 1), 26_000)  # another
     start = int(whole[8].split()[0].split(":")[1])
     flip(segment(node, 1), start + 3)  # a uid
-    result = run("dump", node)
+    result = run("dump", "--frames", node)
     assert result.returncode == 1
     lines = result.stdout.splitlines()
     assert len(lines) == len(whole)
@@ -170,10 +173,10 @@ def test_dump_goes_on_behind_damage(node: Path) -> None:
 
 
 def test_dump_reads_a_segment_whose_checkpoint_is_damaged(node: Path) -> None:
-    whole = run("dump", node).stdout.splitlines()
+    whole = run("dump", "--frames", node).stdout.splitlines()
     for number in (1, 2):
         flip(segment(node, number), 50)
-    lines = run("dump", node).stdout.splitlines()
+    lines = run("dump", "--frames", node).stdout.splitlines()
     assert [line for line in lines if line.endswith("ok")] == [
         line for line in whole if "CHECKPOINT" not in line
     ]
@@ -187,7 +190,7 @@ def test_dump_does_not_show_what_an_earlier_use_left_in_a_recycled_file(tmp_path
     newest = log.stats().head >> 32
     log.abort()
     assert newest == 4
-    lines = run("dump", "--from", newest, tmp_path).stdout.splitlines()
+    lines = run("dump", "--frames", "--from", newest, tmp_path).stdout.splitlines()
     assert [line.split()[4] for line in lines] == ["4", "25", "26"]
 
 
@@ -228,7 +231,7 @@ def test_an_empty_log_is_intact(tmp_path: Path) -> None:
 
 def test_a_wrong_position_names_the_right_form(node: Path) -> None:
     for place in ("x", "1:2:3", "-1", f"1:{1 << 32}"):
-        result = run("dump", f"--from={place}", node)
+        result = run("dump", "--frames", f"--from={place}", node)
         assert result.returncode == 2
         assert "SEGMENT:BYTE" in result.stderr
 

@@ -10,7 +10,8 @@ from random import Random
 import pytest
 from click.testing import CliRunner
 
-from dashboard.cli.repair.wal import dump, repair_command, stat, verify
+from dashboard.cli.repair.wal import repair_command, stat, verify
+from dashboard.cli.repair.wal_dump import dump
 from tests.wal.support import SMALL, copy_of, cut_after, cut_power
 from wal import (
     CorruptLogError,

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from dashboard.presenter.screen import Beside, compose, screen_text
@@ -19,18 +21,20 @@ from tests.dashboard.scenes import (
 def test_the_microscope_has_room_to_say_what_is_durable(width):
     picture = picture_of(frames_of("healthy", 3, end_ms=0))
     durable = picture.frame.node(2).snapshot.wal.durable_position
-    frames = frame_sight(0, position=durable - 1024), frame_sight(1, position=durable)
+    frames = frame_sight(0, position=durable - 1024), frame_sight(2, durable, b"[b]{}\x1b")
     beside = Beside(sight=wal_sight(frames=frames))
     text = screen_text(compose(picture, View(page="wal", selected=2), Size(width, 24), beside))
-    assert "ok ─┘ fsync" in text
-    assert "ok NOT DURABLE" in text
+    assert re.search(r"7 +100 +1 committed +put colour = blue", text)
+    assert re.search(r"116-123 .* 2 committed +8 entries: NOT DURABLE", text)
+    assert r"put colour = [b]{}\x1b" in text
+    assert text.count("NOT DURABLE") == 1
 
 
 def test_the_microscope_marks_fsyncs_and_what_is_not_durable():
     picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
     view = View(page="wal", selected=2)
     text = screen_text(compose(picture, view, Size(120, 36), BESIDE))
-    assert "─┘ fsync" in text
+    assert "FSYNC" in text
     assert "NOT DURABLE" in text
     assert "not yet durable" in text
     assert "52 44 42 31" not in text, "this frame's bytes are made up"
@@ -48,5 +52,4 @@ def test_a_narrow_microscope_shows_whole_sizes_and_the_checksums():
     picture = picture_of(frames_of("healthy", 3, end_ms=1_000))
     view = View(page="wal", selected=2)
     text = screen_text(compose(picture, view, Size(80, 24), BESIDE))
-    assert "bytes  CRC" in text
-    assert "✓ ok" in text
+    assert "1,024 bytes  ✓ CRC ok" in text
