@@ -43,6 +43,7 @@ from cluster.common.files.endpoints import HOST, SCHEMES, WHOLE_CLUSTER, Api, Pu
 from cluster.common.files.known import how_to_begin, known_clusters, why_stopped
 from cluster.common.files.outline import Outline
 from cluster.common.files.paths import (
+    DOWN_FILE,
     SPEC_FILE,
     FileLock,
     Holder,
@@ -98,6 +99,7 @@ else:
 READY_TIMEOUT_S: Final = 20.0
 ACT_TIMEOUT_S: Final = 210.0
 """Longer than the timeout of any operation, because the supervisor's own error is better."""
+_CALLED: Final = "its program called down()"
 DOWN_TIMEOUT_S: Final = 90.0
 EXPLORE_S: Final = 600.0
 LOOK_S: Final = 0.05
@@ -155,18 +157,18 @@ def names_directory(where: str) -> bool:
     return os.sep in where or (Path(where) / SPEC_FILE).is_file()
 
 
-def end_cluster_of(data_dir: Path) -> Holder | None:
+def end_cluster_of(data_dir: Path, reason: str = _CALLED) -> Holder | None:
     """End the cluster that uses a data directory. Return its supervisor; None if no cluster uses it.
 
     This works also if the run directory was removed.
     """
     holder = holder_of_data(data_dir)
-    if holder is None or not _end_supervisor(holder.pid, holder.run_dir, str(holder)):
+    if holder is None or not _end_supervisor(holder.pid, holder.run_dir, str(holder), reason):
         return None
     return holder
 
 
-def _end_supervisor(pid: int, run_dir: str, name: str) -> bool:
+def _end_supervisor(pid: int, run_dir: str, name: str, reason: str) -> bool:
     """Ask a supervisor to end, and wait until it has. Return False if it was gone already."""
     from node.system.processes import Process
 
@@ -175,6 +177,8 @@ def _end_supervisor(pid: int, run_dir: str, name: str) -> bool:
         if command := supervisor.command_line():  # it has none while it exits
             if run_dir not in command:
                 return False  # another process has got its pid
+            with contextlib.suppress(OSError):  # then the recording names the signal
+                Path(run_dir, DOWN_FILE).write_text(reason, "utf-8")
             supervisor.signal(signal.SIGTERM)
     except ProcessLookupError:
         return False
@@ -274,11 +278,11 @@ class LocalCluster:
             forks.close(self._lifeline)
             self._lifeline = -1
 
-    def down(self) -> None:
-        """End the cluster, and wait until only its data is left."""
+    def down(self, *, reason: str = _CALLED) -> None:
+        """End the cluster, and wait until only its data is left. The recording gets the `reason`."""
         self._control.refuse_fork()  # a forked child that leaves the parent's `with` block must end nothing
         name = f"cluster {self.run_dir.name!r} (supervisor pid {self.supervisor_pid})"
-        if not _end_supervisor(self.supervisor_pid, self._supervisor_run_dir, name):
+        if not _end_supervisor(self.supervisor_pid, self._supervisor_run_dir, name, reason):
             raise NoClusterError(f"{name} is already down")
         with contextlib.suppress(ChildProcessError):  # it is reaped, or another process started it
             os.waitpid(self.supervisor_pid, os.WNOHANG)

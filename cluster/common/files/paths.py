@@ -87,6 +87,8 @@ DEFAULT_NAME: Final = "deck"
 LOCK_BYTES_MAX: Final = 16 << 10
 LOCK_FILE: Final = "supervisor.lock"
 """In the run directory. It names the process that holds the directory."""
+DOWN_FILE: Final = "down"
+"""In the run directory: why the supervisor gets SIGTERM. A signal cannot say that, and a request would need an answer."""
 LAYOUT_FILE: Final = "ports.json"
 """Only a cluster of real servers has it (`cluster.testing.kinds.server.layout`)."""
 DEMO_RUN_DIR: Final = "demo-run"
@@ -364,7 +366,7 @@ def how_to_end(holder: Holder | None) -> str:
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.(tally|skipped)"
-    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|refusals|slow|clock"
+    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|refusals|slow|clock|down"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy|requests(\.limit)?|n[0-9]+\.[0-9a-f]{4}"
     r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )

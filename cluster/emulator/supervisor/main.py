@@ -55,6 +55,7 @@ from cluster.common.exits import (
 from cluster.common.files.known import STOPPING
 from cluster.common.files.paths import (
     DATA_LOCK_FILE,
+    DOWN_FILE,
     LOCK_FILE,
     control_path,
     frames_path,
@@ -319,8 +320,10 @@ class Supervisor:
         if self._publisher.take_subscriptions():
             self._next_poll_s = 0.0
         self._take_requests()
-        if signals & STOP_SIGNALS or self._lifelines & ready.keys():
-            self._leave("a signal, or the end of its launcher")
+        if stops := signals & STOP_SIGNALS:
+            self._leave(self._down_reason() or f"it got {signal.Signals(min(stops)).name}")
+        elif self._lifelines & ready.keys():
+            self._leave("the program that started it has ended")
         if self._ports.are_eager:
             self._next_poll_s = min(self._next_poll_s, time.monotonic() + 2 * LOOK_NS_WATCHED / 1e9)
         if time.monotonic() >= self._next_poll_s:
@@ -632,6 +635,13 @@ class Supervisor:
                 self._refuse(pending.client, pending.number, error)
 
     # --- leaving ----------------------------------------------------------------------
+
+    def _down_reason(self) -> str:
+        """Return what `down` has noted before its signal; empty if the signal has another sender."""
+        try:
+            return (self._run_dir / DOWN_FILE).read_text("utf-8", errors="replace")
+        except OSError:
+            return ""
 
     def _leave(self, why: str) -> None:
         """Begin to stop the cluster. Running operations are given up."""

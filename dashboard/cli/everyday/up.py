@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 
 SILENT_S: Final = 5.0
 """`down` says why it waits after this long."""
+_DOWN: Final = "raftdeck down"
 _SLOW_STOP: Final = "waiting for the nodes to stop; one with a slow disk first finishes its writes"
 RECORDING_BYTES: Final = 64 << 20
 """`cluster.emulator.recording.writer` says how long that lasts."""
@@ -328,7 +329,7 @@ def _give_up(cluster: LocalCluster, error: BaseException) -> None:
         note("stopping …")
     # The first error is the one that matters.
     with contextlib.suppress(CommandError), progress.showing(*progress.steps_of("down")):
-        cluster.down()
+        cluster.down(reason=f"raftdeck up {'was interrupted' if interrupted else 'failed'}")
     if interrupted:
         note(f"data: {cluster.spec.data_dir}")
         raise click.exceptions.Exit(int(Exit.INTERRUPTED)) from None
@@ -379,7 +380,7 @@ def down(cluster: str | None, as_json: bool) -> None:
     )
 
     removed = remove_leftovers()
-    if cluster and names_directory(cluster) and (holder := end_cluster_of(Path(cluster))):
+    if cluster and names_directory(cluster) and (holder := end_cluster_of(Path(cluster), _DOWN)):
         _say_down(holder.name, holder.data_dir, as_json=as_json)
         return
     try:
@@ -398,7 +399,7 @@ def down(cluster: str | None, as_json: bool) -> None:
     notice = threading.Timer(SILENT_S, note, [_SLOW_STOP])
     notice.start()
     try:
-        found.down()
+        found.down(reason=_DOWN)
     finally:
         notice.cancel()
     _say_down(run_dir.name, str(found.spec.data_dir), as_json=as_json)
