@@ -224,9 +224,12 @@ class Recording(Closing):
         condition = "AND unix_ms > ? AND unix_ms <= ? ORDER BY unix_ms"
         return [unix_ms for (unix_ms,) in self._find("unix_ms", condition, start_ms, end_ms)]
 
-    def thinned(self, step_ms: int) -> Iterator[ClusterFrame]:
-        """Yield frames at this distance, frames with a new event, and the last one."""
-        found = self._find("unix_ms, id", "ORDER BY unix_ms, sequence")
+    def thinned(
+        self, step_ms: int, start_ms: int = 0, end_ms: int | None = None
+    ) -> Iterator[ClusterFrame]:
+        """Yield frames at this distance, frames with a new event, and the last one, from one time to another."""
+        condition = "AND unix_ms BETWEEN ? AND ? ORDER BY unix_ms, sequence"
+        found = self._find("unix_ms, id", condition, start_ms, max(start_ms, end_ms or 1 << 62))
         times = [unix_ms for unix_ms, _ in found]
         shown = {bisect_left(times, event.unix_ms) for event in self.events()}
         shown.add(len(times) - 1)

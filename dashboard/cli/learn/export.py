@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Iterable
 from inspect import cleandoc
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Final
+from typing import TYPE_CHECKING, Any, Final, NamedTuple
 
 import click
 
@@ -21,6 +21,7 @@ from dashboard.cli.common.recorded import RUN_HELP, open_recording, run_argument
 
 if TYPE_CHECKING:
     from cluster.emulator.recording.reader import Recording
+    from cluster.emulator.status.frames import ClusterFrame
     from dashboard.presenter.text import Row
     from dashboard.presenter.view import Mode
     from dashboard.screen.film import Film
@@ -29,8 +30,31 @@ SIDE_MAX: Final = 1_000
 """Cells of a film: more is a slip of the finger."""
 PAST_MS: Final = 120_000
 """The past that charts show: at most 120 s."""
+STARTING_MS: Final = 5_000
+"""The first frame may follow the first event by this time, and stands for it. A longer gap means deleted frames."""
 SCREENS_MAX: Final = 600
 """Screens of an animated picture, at 5 to 10 kB each: a browser needs seconds to open more."""
+FORMATS: Final = {".svg": "svg", ".cast": "cast", ".jsonl": "jsonl", ".toml": "scenario"}
+"""The option for each suffix of a file name."""
+OTHER_SUFFIXES: Final = frozenset({
+    ".png", ".jpg", ".jpeg", ".gif", ".webp", ".pdf", ".mp4", ".webm", ".html", ".md", ".csv", ".yaml", ".yml",
+    ".docx", ".pptx", ".gz", ".zip",
+})  # fmt: skip
+"""Formats that `export` does not write. Any further suffix, such as that of `mktemp`, promises no format."""
+
+
+class _Part(NamedTuple):
+    """What `--at` and `--until` choose, in unix ms. None: the option is not given."""
+
+    zero_ms: int
+    """Where the clock of the event list begins."""
+    span: tuple[int, int]
+    """The first and the last frame of the whole recording."""
+    at_ms: int | None
+    until_ms: int | None
+
+    def has(self, unix_ms: int) -> bool:
+        return (self.at_ms or 0) <= unix_ms <= (self.until_ms or unix_ms)
 
 
 @verb(
@@ -38,6 +62,7 @@ SCREENS_MAX: Final = 600
     example="raftdeck export deck --cast film.cast\n"
     "raftdeck export deck@1 --cast - --size 100x30 --idle-time-limit 2 > film.cast\n"
     "raftdeck export deck --svg failover.svg --at 0:20 --until 0:35 --hz 2\n"
+    "raftdeck export deck --cast failover.cast --at 0:20 --until 0:35\n"
     "raftdeck export deck --scenario lecture.toml\n"
     "raftdeck export deck --jsonl frames.jsonl",
 )
@@ -46,7 +71,7 @@ SCREENS_MAX: Final = 600
     "--scenario",
     type=click.Path(path_type=Path),
     metavar="FILE",
-    help="Write the faults and knobs as steps for `raftdeck test`. --at and --until choose a part.",
+    help="Write the faults and knobs as steps for `raftdeck test`.",
 )
 @click.option(
     "--jsonl",
@@ -76,11 +101,11 @@ SCREENS_MAX: Final = 600
 )  # fmt: skip
 @click.option("--svg", type=click.Path(path_type=Path), metavar="FILE", help="Write a picture.")
 @click.option(
-    "--at", metavar="M:SS", help="The moment of the picture, as in the event list. [the end]"
+    "--at",
+    metavar="M:SS",
+    help="Begin at this moment of the event list. [the start; for a still picture, the end]",
 )
-@click.option(
-    "--until", metavar="M:SS", help="Animate the picture from --at, or the start, to this moment."
-)
+@click.option("--until", metavar="M:SS", help="End at this moment. With it, a picture is animated.")
 @click.option("--plain", is_flag=True, help="Animate status tables instead of the dashboard.")
 @click.option("--light", is_flag=True, help="Use the light theme.")
 @click.option("--mono", is_flag=True, help="Use no colours. The animation is a third as large.")
@@ -103,14 +128,13 @@ def export(**options: Any) -> None:
             Exit.USAGE, "give one of --svg FILE, --cast FILE and --jsonl FILE, or --scenario FILE"
         )
     [(kind, path)] = targets.items()
+    _check_suffix(kind, path)
     check_output(path, EXPORT, _inputs(options["run"]) if path.is_file() else ())
     if kind == "scenario":
         _write_scenario(path, options)
         return
-    if options["until"] is not None and kind != "svg":
-        raise CommandError(Exit.USAGE, f"--until belongs to --svg; --{kind} writes the whole run")
     if kind == "jsonl":
-        _write_frames(path, options["run"])
+        _write_frames(path, options)
         return
     theme = "" if options["mono"] else "light" if options["light"] else "dark"
     film = _film(theme, options)
@@ -120,21 +144,33 @@ def export(**options: Any) -> None:
         _write_film(path, film, options)
 
 
+def _check_suffix(kind: str, path: Path) -> None:
+    suffix = path.suffix.lower()
+    if suffix in OTHER_SUFFIXES or FORMATS.get(suffix, kind) != kind:
+        right = path.with_suffix(next(x for x in FORMATS if FORMATS[x] == kind))
+        other = f"use --{FORMATS[suffix]}" if suffix in FORMATS else "convert it afterwards"
+        why = f"--{kind} {path}: this option does not write {suffix} files; name it {right}, or {other}"
+        raise CommandError(Exit.USAGE, why)
+
+
 def _film(theme: str, options: dict[str, Any]) -> Film:
     from dashboard.presenter.view import Size
     from dashboard.screen.film import Film
 
     size = Size(*_size_of(options["size"]))
     group, ascii_only = options["group"], options["ascii_only"]
-    mode: Mode = "replay" if options["until"] is None else "live"  # a loop is never paused
+    is_loop = options["svg"] is not None and options["until"] is not None
+    mode: Mode = "live" if is_loop else "replay"  # a loop is never paused
     return Film(size, theme=theme, group=group, ascii_only=ascii_only, mode=mode)
 
 
-def _write_frames(path: Path, run: str) -> None:
+def _write_frames(path: Path, options: dict[str, Any]) -> None:
     from cluster.emulator.recording.export import documents
 
-    with open_recording(run) as recording:
-        found = documents(recording.frames_since(0), recording.events())
+    with open_recording(options["run"]) as recording:
+        part = _part(recording, options)
+        frames = recording.frames(part.at_ms or 0, part.until_ms or part.span[1])
+        found = documents(frames, (x for x in recording.events() if part.has(x.unix_ms)))
         _write(path, (json.dumps(document, ensure_ascii=False) for document in found))
 
 
@@ -142,11 +178,9 @@ def _write_scenario(path: Path, options: dict[str, Any]) -> None:
     from cluster.testing.chaos.scenario.files import as_short_toml
     from cluster.testing.chaos.scenario.recorded import recorded_scenario
 
-    at_ms, until_ms = _part(options)
     with open_recording(options["run"]) as recording:
-        begin_ms, _ = _times(recording, options["run"])
-        last_ms = None if until_ms is None else begin_ms + until_ms
-        scenario = recorded_scenario(recording, begin_ms + (at_ms or 0), last_ms)
+        part = _part(recording, options)
+        scenario = recorded_scenario(recording, part.at_ms or part.zero_ms, part.until_ms)
     if scenario.changes:
         note(scenario.changes)
     _write(path, as_short_toml(scenario).splitlines())
@@ -159,52 +193,65 @@ def _write_film(path: Path, film: Film, options: dict[str, Any]) -> None:
     width, height = _size_of(options["size"])
     with open_recording(options["run"]) as recording:
         shape = cast.Film(width, height, recording.header.name, options["idle_s"])
-        frames = recording.thinned(round(1000 / options["hz"]))
-        _write(path, cast.cast(frames, recording.events(), shape, draw))
+        part = _part(recording, options)
+        first = _wind(film, recording, part.span, part.at_ms or part.span[0])
+        later = recording.thinned(round(1000 / options["hz"]), first.unix_ms, part.until_ms)
+        events = (x for x in recording.events() if part.has(x.unix_ms))
+        _write(path, cast.cast(later, events, shape, draw))
 
 
 def _screens(film: Film, options: dict[str, Any]) -> list[tuple[Row, ...]]:
-    """Return the screen at `--at`, or those from there to `--until`. What was before is in the charts."""
-    at_ms, until_ms = _part(options)
+    """Return the screen at `--at`, or those from there to `--until`."""
     with open_recording(options["run"]) as recording:
-        begin_ms, span = _times(recording, options["run"])
+        _, span, at_ms, until_ms = _part(recording, options)
         if until_ms is None:
-            moments = [span[1] if at_ms is None else max(span[0], begin_ms + at_ms)]
+            moments = [at_ms or span[1]]
         else:
-            first_ms = max(span[0], begin_ms + (at_ms or 0))
-            moments = _moments(first_ms, min(span[1], begin_ms + until_ms), options)
+            moments = _moments(max(span[0], at_ms or 0), max(span[0], until_ms), options)
         screens, seen_ms = list[tuple["Row", ...]](), -1
         for moment in moments:
-            last = recording.frame_at(moment)
-            assert last is not None, "the span has a frame at its beginning"
-            if last.unix_ms == seen_ms:
-                screens.append(screens[-1])
-                continue
-            past_ms = max(span[0], seen_ms, last.unix_ms - PAST_MS) + 1
-            begin = () if screens else recording.frames(span[0], min(span[0], last.unix_ms - 1))
-            for frame in (*begin, *recording.frames(past_ms, last.unix_ms - 1)):
-                film.pass_by(frame)
-            screens.append(film.rows(last))
-            seen_ms = last.unix_ms
+            frame = _wind(film, recording, span, moment, seen_ms)
+            screens.append(screens[-1] if frame.unix_ms == seen_ms else film.rows(frame))
+            seen_ms = frame.unix_ms
     return screens
 
 
-def _part(options: dict[str, Any]) -> tuple[int | None, int | None]:
-    """Read `--at` and `--until`."""
-    at_ms, until_ms = _clock("at", options), _clock("until", options)
+def _wind(
+    film: Film, recording: Recording, span: tuple[int, int], moment_ms: int, seen_ms: int = -1
+) -> ClusterFrame:
+    """Return the frame of a moment. The film gets the frames before it, which its charts show."""
+    last = recording.frame_at(max(span[0], moment_ms)) or recording.frame_from(span[0])
+    if last is None:
+        raise CommandError(Exit.UNFIT, f"{recording.path}: its first frames are damaged")
+    past_ms = max(span[0], seen_ms, last.unix_ms - PAST_MS) + 1
+    begin = recording.frames(span[0], min(span[0], last.unix_ms - 1)) if seen_ms < 0 else ()
+    for frame in (*begin, *recording.frames(past_ms, last.unix_ms - 1)):
+        film.pass_by(frame)
+    return last
+
+
+def _part(recording: Recording, options: dict[str, Any]) -> _Part:
+    """Read `--at` and `--until`, and refuse a moment that the recording does not have."""
+    from cluster.emulator.status.narrator import clock_text
+
+    at_ms, until_ms, run = _clock("at", options), _clock("until", options), options["run"]
     if until_ms is not None and until_ms <= (at_ms or 0):
         raise CommandError(
             Exit.USAGE, "--until must be later than --at; it is a moment, not a duration"
         )
-    return at_ms, until_ms
-
-
-def _times(recording: Recording, run: str) -> tuple[int, tuple[int, int]]:
-    """Return where the clock of the event list begins, and the span of the frames."""
-    span = recording.span()
-    if span is None:
+    if (span := recording.span()) is None:
         raise CommandError(Exit.UNKNOWN, f"{run}: nothing is recorded yet")
-    return min([span[0], *(event.unix_ms for event in recording.events()[:1])]), span
+    times = [*span, *(event.unix_ms for event in recording.events())]
+    zero_ms, end_ms = min(times), max(times)
+    first_ms = zero_ms if span[0] - zero_ms <= STARTING_MS else span[0]
+    for name, moment_ms in (("at", at_ms), ("until", until_ms)):
+        if moment_ms is not None and not first_ms <= zero_ms + moment_ms <= end_ms:
+            raise CommandError(
+                Exit.USAGE,
+                f"--{name} {options[name]}: the recording begins at {clock_text(first_ms, zero_ms)} and"
+                f" ends at {clock_text(end_ms, zero_ms)}; choose a moment from: raftdeck replay {shlex.quote(run)}",
+            )
+    return _Part(zero_ms, span, *(None if x is None else zero_ms + x for x in (at_ms, until_ms)))
 
 
 def _clock(name: str, options: dict[str, Any]) -> int | None:
@@ -213,7 +260,7 @@ def _clock(name: str, options: dict[str, Any]) -> int | None:
 
     text = options[name]
     found = None if text is None else clock_ms(text)
-    if text is not None and found is None:
+    if text is not None and (found is None or "-" in text):
         raise CommandError(
             Exit.USAGE, f"--{name} {text!r}: write minutes:seconds, as 1:05.5, or 65s"
         )
@@ -221,13 +268,7 @@ def _clock(name: str, options: dict[str, Any]) -> int | None:
 
 
 def _moments(first_ms: int, last_ms: int, options: dict[str, Any]) -> list[int]:
-    hz, run = options["hz"], shlex.quote(options["run"])
-    moments = range(first_ms, last_ms + 1, round(1000 / hz))
-    if last_ms <= first_ms:
-        raise CommandError(
-            Exit.USAGE,
-            f"nothing is recorded between --at and --until; see: raftdeck runs show {run}",
-        )
+    moments = range(first_ms, last_ms + 1, round(1000 / options["hz"]))
     if len(moments) > SCREENS_MAX:
         raise CommandError(
             Exit.USAGE,

@@ -205,7 +205,7 @@ def test_an_animated_picture_has_the_screen_of_each_of_its_moments(data_dir, tmp
     picture_at(data_dir, film, "--at", "2:03", "--until", "2:14", "--hz", "0.2")
     wanted = []
     for moment in ("2:03", "2:08", "2:13"):
-        picture_at(data_dir, still, "--at", moment, "--until", "2:15", "--hz", "0.1")
+        picture_at(data_dir, still, "--at", moment, "--until", f"{moment}.5", "--hz", "0.1")
         wanted += screens_of(still)[:1]
     assert screens_of(film) == wanted
     assert wanted[0] != wanted[-1]
@@ -217,16 +217,42 @@ def test_an_animated_picture_has_the_screen_of_each_of_its_moments(data_dir, tmp
     ("options", "error"),
     [
         ("--svg - --at 2:10 --until 2:05", "must be later than --at"),
-        ("--svg - --at 9:00 --until 9:05", "nothing is recorded between"),
+        (
+            "--svg - --at 9:00 --until 9:05",
+            "--at 9:00: the recording begins at .* ends at 2:14.000",
+        ),
+        ("--svg - --at 9:00", "ends at 2:14.000"),
+        ("--jsonl - --at 0:30", "begins at 2:00.000"),
+        ("--scenario - --until 9:00", "--until 9:00: the recording begins"),
+        ("--cast - --at -5", "write minutes:seconds"),
+        ("--svg a.PNG", "does not write .png files; name it a.svg"),
+        ("--cast a.svg", "name it a.cast, or use --svg"),
         ("--svg - --until noon", "--until 'noon'"),
         ("--svg - --until 2:14 --hz 30", "at most 100 screens"),
-        ("--cast - --until 2:14", "belongs to --svg"),
     ],
 )
-def test_an_animated_picture_needs_a_time_that_it_can_show(data_dir, options, error, monkeypatch):
+def test_a_wrong_time_or_file_name_is_refused(data_dir, options, error, monkeypatch):
     monkeypatch.setattr("dashboard.cli.learn.export.SCREENS_MAX", 100)
     arguments = [str(data_dir), *options.split()]
     with pytest.raises(CommandError, match=error):
         CliRunner().invoke(
             export, arguments, obj=State(), catch_exceptions=False, standalone_mode=False
         )
+
+
+def test_a_film_has_only_the_time_between_at_and_until(data_dir, tmp_path):
+    options = "--at", "2:06", "--until", "2:08", "--size", "80x24"
+    head, lines, _ = played(data_dir, tmp_path / "a.cast", *options, hz=1)
+    assert (head["timestamp"], lines[-1][0]) == ((START_MS + 6_000) // 1000, 2.0)
+    inside = [x.text for x in FRAMES[-1].events if 6_000 <= x.unix_ms - START_MS <= 8_000]
+    assert [text for _, code, text in lines if code == "m"] == inside != []
+
+
+def test_json_lines_have_only_the_time_between_at_and_until(data_dir, tmp_path):
+    path = tmp_path / "a.jsonl"
+    arguments = [str(data_dir), "--jsonl", str(path), "--at", "2:06", "--until", "2:08"]
+    CliRunner().invoke(export, arguments, obj=State(), catch_exceptions=False)
+    found = [json.loads(line) for line in path.read_text().splitlines()]
+    times = [one.get("frame", one)["unix_ms"] - START_MS for one in found]
+    assert (times[0], times[-1]) == (6_000, 8_000)
+    assert {one["type"] for one in found} == {"frame", "event"}
