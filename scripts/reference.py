@@ -6,7 +6,6 @@ and exports, and the pages of `scripts.python_reference`.
 
 from __future__ import annotations
 
-import ast
 from collections.abc import Iterable, Iterator, Sequence
 from inspect import cleandoc
 from pathlib import Path
@@ -240,10 +239,7 @@ def course() -> Iterator[str]:
             ),
         )  # fmt: skip
     yield "## Chaos scripts"
-    stories = [
-        (f"`scripts/chaos/{path.name}`", ast.get_docstring(ast.parse(path.read_bytes())))
-        for path in sorted(Path(__file__).with_name("chaos").glob("[a-z]*.py"))
-    ]
+    stories = [(f"`{name}`", subject) for name, subject in catalogue.chaos_scripts().items()]
     yield table(["script", "what it shows"], stories)
 
 

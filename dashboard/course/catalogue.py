@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import difflib
 import json
 from collections.abc import Collection, Iterator, Mapping, Sequence
@@ -15,9 +16,12 @@ from msgspec import Struct
 from cluster.common.exits import CommandError, Exit
 from cluster.common.text.plain import read_toml
 from dashboard.course.lesson import Lesson, PartPath, load
+from wal.common.installation import ROOT
 
 LESSONS: Final = Path(__file__).parent / "lessons"
 TRACKS: Final = Path(__file__).parent / "tracks.toml"
+SCRIPTS: Final = ROOT / "scripts" / "chaos"
+"""pyproject.toml puts them at the same place in a wheel."""
 
 
 class Track(Struct, frozen=True, forbid_unknown_fields=True):
@@ -43,6 +47,12 @@ def tracks() -> dict[str, Track]:
     return msgspec.convert(read_toml(TRACKS), dict[str, Track])
 
 
+def chaos_scripts() -> dict[str, str]:
+    """Return the subject of each chaos script, by the name of its file."""
+    paths = sorted(SCRIPTS.glob("[a-z]*.py"))
+    return {path.name: ast.get_docstring(ast.parse(path.read_bytes())) or "" for path in paths}
+
+
 def find_all(where: str) -> list[Path]:
     """Return the files for "all", a track, or one lesson (see `find`)."""
     if where == "all":
@@ -60,7 +70,8 @@ def find(where: str) -> Path:
         why = f"{where} is a track, not one lesson; see: raftdeck lesson {where} --list"
         raise CommandError(Exit.USAGE, why)
     if not path.is_file():
-        near = [name for name in known if where in name] or difflib.get_close_matches(where, known)
+        names = [*known, *chaos_scripts()]
+        near = [name for name in names if where in name] or difflib.get_close_matches(where, names)
         hint = f" (did you mean {near[0]!r}?)" if near else ""
         raise CommandError(
             Exit.USAGE, f"{where}: no such lesson or file{hint}; see: raftdeck lesson --list"
@@ -99,6 +110,8 @@ def _toml(value: Any) -> str:
         return f"'''\n{value}'''"
     if isinstance(value, str) and "\\" in value and not {"'", "\n"} & set(value):
         return f"'{value}'"
+    if isinstance(value, float):
+        return repr(value)  # JSON has no `inf`
     return json.dumps(value, ensure_ascii=False)
 
 

@@ -39,8 +39,10 @@ from cluster.testing.chaos.scenario.script import (
     HistoryKib,
     ScenarioCluster,
     SegmentKib,
+    Step,
     TimeoutMs,
 )
+from dashboard.course.scripted import LabStage
 from dashboard.presenter.view import Measured
 from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, NODES_MAX, TIMER_MS_MAX, Timers
 from wal.common.installation import PREFIX
@@ -134,9 +136,18 @@ class Lab(Closing):
     """For one thread; only `interrupt` and `disturb` may come from another one. The cluster ends with this process."""
 
     def __init__(
-        self, directory: Path, shape: LessonCluster | None = None, *, hurried: bool = False
+        self,
+        directory: Path,
+        shape: LessonCluster | None = None,
+        *,
+        hurried: bool = False,
+        keep: Callable[[Path], None] = lambda _: None,
     ) -> None:
-        """Start the cluster, if there is a `shape`; see `begin_with`. Raises `CommandError`."""
+        """Start the cluster, if there is a `shape`; see `begin_with`. Raises `CommandError`.
+
+        `keep` gets the data directory of each used cluster after its end, before it is removed.
+        """
+        self._keep = keep
         self.directory = directory
         self.name = f"lesson-{secrets.token_hex(2)}"
         self.shape = shape
@@ -165,11 +176,13 @@ class Lab(Closing):
         self.shape, self.is_hurried = shape, hurried and shape.slow
         spec = shape.spec(self.name, self.directory / CLUSTER)
         spec = replace(spec, slow=shape.slow and not hurried)
+        self._running.callback(lambda: self.is_used and self._keep(spec.data_dir))
         self.cluster: LocalCluster = self._running.enter_context(LocalCluster.launch(spec))
         self._running.enter_context(self.cluster.as_step(STEP))
         self.cluster.wait_ready(PATIENCE_S)
         endpoints = replace(self.cluster.endpoints(), slow=shape.slow)
         self.client: Client = self._running.enter_context(Client(endpoints, timeout_for(endpoints)))
+        self.stage = LabStage(self)
         if shape.has_writer:
             self.writer: KeyProbe = self._running.enter_context(KeyProbe(self.client))
         elif not shape.hold:  # opens the session, so that a later write is one entry
@@ -294,6 +307,10 @@ class Lab(Closing):
             self.check_interrupt()
         return future.result()
 
+    def plays(self, line: str) -> bool:
+        """Tell whether a command is for `stage`, and not for the real `raftdeck`."""
+        return self.shape is not None and self.stage.plays(line)
+
     def run(self, line: str) -> Generator[str, None, int]:
         """Run a command of `raftdeck`, and yield the lines of its output and errors. Return its exit code."""
         with self._started(line, subprocess.PIPE) as child:
@@ -304,6 +321,8 @@ class Lab(Closing):
 
     def must(self, line: str, *, also: int = 0) -> str:
         """Run a command that must succeed or exit with `also`, and return its output. Raises `CommandError`."""
+        if self.plays(line):
+            return "\n".join([*self.stage.lines(Step(do=line))][1:])
         with self._started(line, subprocess.PIPE, errors=subprocess.PIPE) as child:
             output, errors = child.communicate()
         if child.returncode not in (0, also):

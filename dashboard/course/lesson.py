@@ -6,11 +6,12 @@
     answers = { yes = '^[0-9]+$', no = "exit code 6" }
 
 The answer to a question is never in the file. The player reads it from the output that the learner has just
-seen. docs/contributing/add-a-lesson.md explains every key.
+seen. docs/how-to/write-a-lesson.md explains every key.
 """
 
 from __future__ import annotations
 
+import math
 import re
 import shlex
 from pathlib import Path, PosixPath
@@ -23,16 +24,20 @@ from msgspec.structs import replace
 from cluster.common.exits import CommandError, Exit
 from cluster.common.text import widths
 from cluster.common.text.documents import prepared
-from cluster.common.text.plain import printable, read_toml
+from cluster.common.text.plain import TextError, printable, read_toml
+from cluster.testing.chaos.scenario import script
+from cluster.testing.chaos.scenario.checks import check_step
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
 from dashboard.course.raft_experiments import chosen
+from dashboard.course.scripted import is_plain, is_shared, needs_player
 from dashboard.course.statements import statements, unmarked
 from dashboard.presenter.view import Page
 
 FILE_BYTES_MAX: Final = 1 << 20
 EXTRAS: Final = ("engines", "analytics", "compression")
 """What a lesson can need."""
+_OF_CLUSTER: Final = r"(kv|load|leader|logs|messages|node|net|status|tune)\b"
 
 
 class Part(Struct, frozen=True, forbid_unknown_fields=True):
@@ -68,7 +73,9 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     answers: dict[str, str] = {}
     """For a question with choices: each choice, and the pattern that the output has if it is right."""
     expect: str = ""
-    """The choice that `then` explains. If another one is measured, the lesson says so and fails."""
+    """With `answers`, the choice that `then` explains; another one fails the lesson. Otherwise, as in a scenario."""
+    usual: tuple[float, ...] = ()
+    """The lowest and the highest `number` that `then` explains. After another one, a warning replaces `then`."""
     then: str = ""
     before: tuple[str, ...] = ()
     """Commands that bring the cluster into the state which `say` describes."""
@@ -90,6 +97,26 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     """The part that begins with this step."""
     replay: tuple[str, ...] | None = None
     """Commands that stand for `do` and `show` when the state of a later step is restored (`restore.py`)."""
+    title: str = ""
+    name: str = ""
+    when: str = ""
+    hint: str = ""
+    at: Annotated[float, Meta(ge=0, le=3_600)] = 0
+    within_s: Annotated[float, Meta(gt=0, le=600)] | None = None
+    optional: bool = False
+    seed: Annotated[int, Meta(ge=0)] | None = None
+    """These eight are as in a scenario."""
+
+    def scripted(self) -> list[script.Step]:
+        """Return `do` as steps of a scenario. The keys of a scenario belong to the last command."""
+        *first, last = self.do or ("",)
+        keys = ("name", "when", "hint", "at", "within_s", "optional", "seed")
+        shared = {key: getattr(self, key) for key in keys}
+        final = script.Step(do=last, expect="" if self.answers else self.expect, **shared)
+        steps = [script.Step(do=line) for line in first]
+        if not final.name and not final.when and not is_shared(last):
+            steps, final = [*steps, script.Step(do=last)], replace(final, do="")
+        return [step for step in (*steps, final) if step != script.Step()]
 
     def measured(self, output: str) -> str | None:
         """Return the answer that the output gives: a choice, or a number as it is printed."""
@@ -103,14 +130,23 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         )
         return next(fitting, None)
 
+    def unusual(self, output: str) -> str:
+        """Say that the answer in the output is not one that `then` explains; empty if it is."""
+        value = number_of(self.measured(output) or "") if self.usual else None
+        if value is None or self.usual[0] <= value <= self.usual[1]:
+            return ""
+        low, high = self.usual
+        span = f"at least {low:,g}" if math.isinf(high) else f"{low:,g} to {high:,g}"
+        return f"This result is unusual: the lesson expects {f'{span} {self.unit}'.rstrip()}."
+
 
 class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A whole file. `needs` are extras of the package. Without `[cluster]`, no cluster is started."""
+    """A whole file. `needs` are extras of the package. Without a `cluster`, none is started; see `load`."""
 
     title: str
-    production: str
-    exercise: str
-    step: Annotated[tuple[Step, ...], Meta(min_length=1)]
+    production: str = ""
+    exercise: str = ""
+    step: tuple[Step, ...] = ()
     name: str = ""
     minutes: Annotated[int, Meta(ge=1)] = 3
     needs: tuple[str, ...] = ()
@@ -146,19 +182,24 @@ class Lesson(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True
 
     @property
     def slides(self) -> int:
-        """How many slides it has: one for each step, one on production systems, and the exercise."""
-        return len(self.step) + 2
+        """How many slides it has: one for each step, one for `production` if it is given, and the last one."""
+        return len(self.step) + 1 + bool(self.production)
 
     def outline(self) -> list[str]:
         """Return the first words of each slide."""
         texts = [
-            step.say or step.ask or step.then or " ".join((*step.do, step.show))
+            step.title
+            or step.say
+            or step.ask
+            or step.then
+            or " ".join((*step.do, step.show, step.expect))
             for step in self.step
         ]
         texts = [
             f"{s.part.title}. {x}" if s.part else x for s, x in zip(self.step, texts, strict=True)
         ]
-        texts += ["What production systems do", "Exercise"]
+        texts += ["What production systems do"] if self.production else []
+        texts.append("Exercise" if self.exercise else "The end")
         return [widths.shorten(unmarked(text), 72) for text in texts]
 
     def unknown_after(self, steps: int) -> frozenset[str] | None:
@@ -200,14 +241,27 @@ def load(path: Path) -> Lesson:
     try:
         document = _printable(read_toml(path, limit=FILE_BYTES_MAX))
         lesson = msgspec.convert(prepared(document | {"name": path.stem}, Lesson), Lesson)
+        if lesson.cluster is None and _needs_cluster(lesson):
+            lesson = replace(lesson, cluster=LessonCluster())
         _check(lesson)
+    except TextError as error:  # it names the file itself
+        raise CommandError(Exit.USAGE, str(error)) from None
     except (OSError, ValueError, msgspec.ValidationError) as error:
         why = re.sub(r"\$\.step\[(\d+)\]\.?", lambda at: f"step {int(at[1]) + 1} ", str(error))
         why = why.replace("$.", "").replace("`", "").strip()
-        if why.endswith(("required field production", "required field exercise")):
-            why += '; a lesson ends with two texts: production = "What real systems do." and exercise = "A task."'
+        if why.endswith("required field title"):
+            why = 'the lesson has no title; make this the first line: title = "My lesson"'
         raise CommandError(Exit.USAGE, f"{path}: {why}") from None
     return lesson.alone(path.part_name) if isinstance(path, PartPath) else lesson
+
+
+def _needs_cluster(lesson: Lesson) -> bool:
+    """Tell whether the steps act on a cluster, and do not start one themselves."""
+    lines = [x.removeprefix("raftdeck ") for step in lesson.step for x in (*step.before, *step.do)]
+    if any(re.match(r"up\b|.* (-c|--cluster)\b", line) for line in lines):
+        return False
+    is_live = any(re.match(_OF_CLUSTER, line) or is_shared(line) for line in lines)
+    return is_live or any(step.expect and not step.answers for step in lesson.step)
 
 
 def _printable(value: Any) -> Any:
@@ -220,19 +274,37 @@ def _printable(value: Any) -> Any:
 
 
 def _check(lesson: Lesson) -> None:
+    if not lesson.step:
+        raise ValueError('the lesson has no steps; add the two lines [[step]] and say = "A text."')
     _check_cluster(lesson.cluster)
     if not set(EXTRAS) >= set(lesson.needs):
         raise ValueError(f"needs: choose from: {', '.join(EXTRAS)}")
     if statements(lesson.title + lesson.production + lesson.exercise):
         raise ValueError("only the texts of a step can have a statement in [[ ]]")
+    names = set[str]()
     for number, step in enumerate(lesson.step, 1):
+        names = set() if step.part or step.cluster else names
         try:
             _check_cluster(step.cluster)
             _check_step(step, lesson)
+            _check_scripted(step, lesson, names)
+            names |= {step.name} - {""}
             _check_terms(step, lesson.unknown_after(number) or frozenset())
         except (ValueError, OverflowError, re.error, CommandError) as error:
             raise ValueError(f"step {number}: {error}") from None
     _check_parts(lesson)
+
+
+def _check_scripted(step: Step, lesson: Lesson, names: set[str]) -> None:
+    for one in step.scripted():
+        if not is_plain(one) and lesson.cluster is None:
+            raise ValueError("`name`, `expect` and a scenario's other keys need a table [cluster]")
+        if one.expect and one.is_directed and not one.expect.startswith(script.LEADER_NOT):
+            raise ValueError(f"expect = {one.expect!r} needs your own nodes; use it in a scenario")
+        if not is_plain(one) or needs_player(one.do, names):
+            check_step(one, names)
+    if step.name and step.replay is not None:
+        raise ValueError("`replay` would lose the `name`; remove one of them")
 
 
 def _check_cluster(shape: LessonCluster | None) -> None:
@@ -294,5 +366,9 @@ def _check_step(step: Step, lesson: Lesson) -> None:
         raise ValueError("`ask` needs `do` or `show`, because the answer must be measured")
     if step.number and re.compile(step.number).groups != 1:
         raise ValueError("`number` needs exactly one group in parentheses")
-    if step.expect and step.expect not in step.answers:
+    if step.expect and step.answers and step.expect not in step.answers:
         raise ValueError("`expect` must be one of `answers`")
+    if step.usual and not (step.number and len(step.usual) == 2 and step.usual[0] <= step.usual[1]):
+        raise ValueError(
+            "`usual` needs `number`, and the lowest and highest answer: usual = [5, 12]"
+        )

@@ -23,6 +23,7 @@ from dashboard.course.lab import PATIENCE_S, DisturbedError, Lab, failure
 from dashboard.course.lesson import Lesson, Step, number_of
 from dashboard.course.raft_experiments import chosen, log_lines, message_lines
 from dashboard.course.restore import restore
+from dashboard.course.scripted import is_plain
 from dashboard.course.statements import ADVICE, await_truth, unmarked
 from wal import WalError
 
@@ -30,6 +31,9 @@ CLOSE: Final = 1.5
 """A predicted number is close if it is wrong by less than this factor."""
 _ANSWERS: Final = (Exit.FAILED, Exit.UNKNOWN, Exit.NO_QUORUM)
 """These exit codes say something about the system. The others say that the command could not run."""
+BUSY: Final = (
+    "Other programs that use the disk or the CPU can cause that. Close them, and try again."
+)
 DRIFT_S: Final = 3.0
 """After a pause, a statement that stays false for so long is not just a late status."""
 
@@ -121,21 +125,21 @@ def play(
             reached(number)
             yield from run.slide(number)
             run.pause()
-        if start < lesson.slides:
+        if lesson.production and start < lesson.slides:
             reached(lesson.slides - 1)
             yield from run.slide(lesson.slides - 1)
             audience.say("What production systems do", "heading")
             audience.say(lesson.production)
             run.pause()
         reached(lesson.slides)
-        if start == lesson.slides or lab.is_disturbed:
+        if start == lesson.slides or lab.is_disturbed or not lesson.production:
             yield from run.slide(lesson.slides)
     except (OSError, WalError, ClientError) as error:
         if isinstance(error, OSError) and is_of_output(error):
             raise
         why = f"the lesson {lesson.name} cannot continue: {error}; see: raftdeck doctor"
         raise CommandError(Exit.UNFIT, why) from None
-    audience.say("Exercise", "heading")
+    audience.say("Exercise" if lesson.exercise else "The end", "heading")
     audience.say(lesson.exercise)
 
 
@@ -185,7 +189,7 @@ class _Run:
                 self._step(number)
             elif self.lab.shape is not None:
                 _heal(self.lab, self.audience)
-                if self.lab.shape.has_writer and number < self.lesson.slides:
+                if self.lab.shape.has_writer and number == len(self.lesson.step) + 1:
                     _read_back(self.lab, self.audience)
         except (DisturbedError, CommandError, ClientError, OSError) as error:
             if self.lab.is_disturbed:
@@ -223,8 +227,8 @@ class _Run:
         step, unknown = self.lesson.step[number - 1], self.lesson.unknown_after(number)
         stated = await_truth(step.say + step.ask, lab)
         audience.begin(step)
-        if step.part is not None:
-            audience.say(step.part.title, "heading")
+        for title in filter(None, (step.part.title if step.part else "", step.title)):
+            audience.say(title, "heading")
         if unknown is not None and step.logs:
             audience.draw(lab.cluster.frame(), unknown)
         audience.say(step.say)
@@ -245,7 +249,10 @@ class _Run:
                 why = f"the lesson expects output like {pattern!r}, but there is none. {ADVICE}"
                 raise CommandError(Exit.FAILED, why)
         await_truth(step.then, lab)
-        audience.say(step.then)
+        if unusual := step.unusual(output):
+            audience.say(f"{unusual} {BUSY}", "warning")
+        else:
+            audience.say(step.then)
 
     def _recover(self, number: int) -> None:
         """After a pause within a step, let the experiment begin in the state that the text has described."""
@@ -317,7 +324,13 @@ def _observed(step: Step, lab: Lab, earlier: list[MessageRecord], seen: list[str
 
 
 def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
-    for number, line in enumerate(step.do, 1):
+    for number, one in enumerate(step.scripted(), 1):
+        if not is_plain(one) or lab.plays(one.do):
+            yield from (
+                x for x in lab.stage.lines(one) if x.startswith("$ ") or re.search(step.only, x)
+            )
+            continue
+        line = one.do.removeprefix("raftdeck ")
         yield f"$ raftdeck {line}"
         code, last = yield from _filtered(lab.run(line), step.only, audience)
         is_answer = step.ask and number == len(step.do) and not step.show

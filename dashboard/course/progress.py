@@ -41,7 +41,7 @@ def note_slide(lesson: Lesson, slide: int) -> None:
     is_finished = slide == lesson.slides or before.is_finished
     places[lesson.name] = _Place(slide, _checksum(lesson, slide), is_finished)
     parts = [(at, step.part.name) for at, step in enumerate(lesson.step, 1) if step.part]
-    for (_, name), (end, _) in pairwise([*parts, (lesson.slides - 1, "")]):
+    for (_, name), (end, _) in pairwise([*parts, (len(lesson.step) + 1, "")]):
         if slide == end == before.slide + 1:  # it has not jumped there
             places[name] = _Place(is_finished=True)
     path = _path()

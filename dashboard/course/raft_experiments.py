@@ -17,7 +17,6 @@ from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.logs import log_text
 from cluster.emulator.status.messages import MessageRecord, filtered, fold
 from cluster.emulator.status.raft_messages import check_kinds
-from cluster.testing.chaos.play.story import Stage
 from cluster.testing.chaos.scenario import files as scenarios
 from cluster.testing.chaos.scenario.script import Step
 from dashboard.course.lab import Lab
@@ -95,11 +94,9 @@ def _names(nodes: Sequence[int]) -> str:
 
 def scenario(lab: Lab, name: str, part: str) -> Iterator[str]:
     """Play the steps of a scenario from the title `part` to the next title, and check what they expect."""
-    # The lab's cluster ends with this process, so its faults need no time limit.
-    stage, steps = Stage(lab.cluster, lab.client, waits=False, fault_s=None), part_of(name, part)
-    for step in steps:
+    for step in part_of(name, part):
         lab.check_interrupt()
-        stage.step(do=step.do, expect=step.expect)
+        list(lab.stage.lines(replace(step, at=0)))
     yield from ()  # the logs and messages of the step show the result
 
 

@@ -16,6 +16,8 @@ import re
 from collections import deque
 from typing import Final
 
+from msgspec.structs import replace
+
 from cluster.client.types import ClientError
 from cluster.common.exits import CommandError, WaitTimeoutError
 from cluster.emulator.status.conditions import parse_conditions
@@ -25,6 +27,7 @@ from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step
+from dashboard.course.scripted import is_plain
 from dashboard.course.statements import await_truth
 
 HASTE_S: Final = 5.0
@@ -110,10 +113,13 @@ class _Replay:
         if gives_up and not lab.cluster.frame().held():
             self._command("net hold all")  # at full speed, a new leader would answer the write
             self._is_holding = True
-        for at, line in enumerate(step.do, 1):
+        for at, one in enumerate(step.scripted(), 1):
             is_answer = step.ask and at == len(step.do) and not step.show
             with contextlib.suppress(*[CommandError] if is_answer else []):
-                self._command(line)
+                if is_plain(one):
+                    self._command(one.do)
+                else:
+                    deque(lab.stage.lines(replace(one, at=0)), 0)
         if gives_up:
             self._write_in_vain(step)
         elif step.show in ("outage", "disks", "write_time", "change_members"):
@@ -148,7 +154,7 @@ class _Replay:
             command = parse_command(line)
         except CommandError:  # it is no fault
             command = None
-        if command is None or lab.shape is None:
+        if command is None or lab.shape is None or lab.plays(line):
             lab.must(line)
             return
         lab.check_interrupt()

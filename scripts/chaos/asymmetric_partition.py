@@ -23,5 +23,4 @@ with Stage.open(__doc__, nodes=5) as stage:
     )
     stage.step(do="net deaf leader", name="old", expect="writes")
     stage.step(expect="leader not old")
-    stage.show("$ raftdeck faults")
-    stage.show(stage.cluster.faults()[-1].proof)
+    stage.step(do="faults")

@@ -17,8 +17,7 @@ with Stage.open(__doc__, nodes=5, power_loss=True) as stage:
         stage.step(expect="writes")
     stage.step(expect="caughtup=all")
     time.sleep(1.5)  # an idle node notes within a second where its log ends
-    stage.show("$ raftdeck faults")
-    stage.show(stage.cluster.faults()[-1].proof)
+    stage.step(do="faults")
 
     stage.say("Its power fails. Entries that it has acknowledged are gone.")
     stage.step(do="disk powercut liar")

@@ -33,9 +33,9 @@ def scenarios(_: click.Context, __: click.Parameter, begun: str) -> list[Complet
 
 def lessons(_: click.Context, __: click.Parameter, begun: str) -> list[CompletionItem]:
     """Offer the lessons of the course, or else paths."""
-    from dashboard.course.catalogue import course, tracks
+    from dashboard.course.catalogue import chaos_scripts, course, tracks
 
-    return _names_or_paths([*course(), *tracks(), "all"], begun)
+    return _names_or_paths([*course(), *tracks(), *chaos_scripts(), "all"], begun)
 
 
 def selectors(context: click.Context, _: click.Parameter, begun: str) -> list[str]:

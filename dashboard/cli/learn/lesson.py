@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import contextlib
 import os
+import shlex
 import signal
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import click
 
@@ -38,19 +39,20 @@ if TYPE_CHECKING:
     "lesson",
     example="raftdeck lesson\nraftdeck lesson from-zero --present   # Raft in ten minutes\nraftdeck lesson raft   # a track\nraftdeck lesson log-optimisations\nraftdeck lesson group-commit   # one part of it\n"
     "raftdeck lesson raft --present   # for a class, with a clicker\n"
+    "raftdeck lesson losing_a_leader.py   # a chaos script\n"
     "raftdeck lesson --copy skeleton   # begin your own Raft node\n"
     "raftdeck lesson group-commit --print > mine.toml   # edit it, then: raftdeck lesson mine.toml",
 )
 @click.argument(
     "name",
     required=False,
-    metavar="[NAME|FILE|TRACK|all]",
+    metavar="[NAME|FILE|TRACK|SCRIPT|all]",
     shell_complete=completers.lessons,
 )
 @click.option(
-    "--list", "listing", is_flag=True, help="List the lessons, or the parts of the lesson NAME."
+    "--list", "listing", is_flag=True, help="List the lessons, their parts, and the chaos scripts."
 )
-@click.option("--print", "printing", is_flag=True, help="Print the file of the lesson.")
+@click.option("--print", "printing", is_flag=True, help="Print the file of the lesson or script.")
 @click.option("--auto", is_flag=True, help="Do not ask and do not wait. Without NAME: all lessons.")
 @click.option("--present", is_flag=True, help="Show a lesson or track to a class, as slides.")
 @click.option(
@@ -68,14 +70,17 @@ if TYPE_CHECKING:
     "--copy", type=click.Choice(["skeleton", "skeleton-js", "skeleton-go", "reference", "full", "quorums", "read-write", "gossip"]),
     help="Write this node of the track own-raft, or this example of a lesson, into the current directory.",
 )  # fmt: skip
+@click.option("--nodes", type=int, metavar="N", help="With a SCRIPT: the size of its cluster.")
+@click.option("--cluster", metavar="NAME", help="With a SCRIPT: use this running cluster.")
 @json_option
 def lesson_command(
-    name: str | None, data: Path | None, copy: str | None, start: int | None, **flags: bool
+    name: str | None, data: Path | None, copy: str | None, start: int | None, **flags: Any
 ) -> int:
     """Take a lesson: predict what will happen, and then measure it on this machine.
 
     Without NAME, you see the four tracks, each with the next lesson to take. A part of a lesson has a NAME too.
-    A lesson starts its own cluster, and removes it at the end.
+    A lesson starts its own cluster, and removes it at the end. --present keeps its recording, for `raftdeck export`.
+    A SCRIPT ends in .py: a chaos script of --list, or your own. To write a lesson, see: raftdeck docs write-a-lesson.
     A FILE can run any command of raftdeck, so read a stranger's file first.
 
     Exits with 1 if an experiment does not give what its lesson expects. Your predictions do not count.
@@ -84,6 +89,11 @@ def lesson_command(
     from dashboard.course.catalogue import source_of, tracks
     from dashboard.course.terminal import Learner, LeftError
 
+    if name and name.endswith(".py"):
+        return _script(name, {**flags, "data": data, "copy": copy, "start": start})
+    if flags["nodes"] is not None or flags["cluster"] is not None:
+        why = "--nodes and --cluster are for a chaos script; a lesson has its table [cluster]"
+        raise CommandError(Exit.USAGE, why)
     if copy is not None:
         if name is not None or data is not None or start or any(flags.values()):
             raise CommandError(Exit.USAGE, "--copy takes no NAME and no other option")
@@ -92,11 +102,10 @@ def lesson_command(
         raise CommandError(
             Exit.USAGE, "give only one of --list, --slides, --print, --auto and --present"
         )
-    if start or flags["slides"]:
-        outline = _outline(name, start, flags)
-        if flags["slides"]:
-            click.echo("\n".join(f"{at:>2}  {text}" for at, text in enumerate(outline, 1)))
-            return Exit.HELD
+    outline = _outline(name, start, flags) if start or flags["slides"] else []
+    if flags["slides"]:
+        click.echo("\n".join(f"{at:>2}  {text}" for at, text in enumerate(outline, 1)))
+        return Exit.HELD
     if flags["printing"] or flags["present"]:
         if name is None or flags["as_json"] or (name == "all" and flags["printing"]):
             what = "one lesson" + " or track" * flags["present"]
@@ -128,13 +137,35 @@ def lesson_command(
         for lesson in choice if is_choice and waits else lessons:
             _take(lesson, learner, data, taken.setdefault(lesson.name, []), start)
     if flags["as_json"]:
-        answers = {
-            key: [asdict(answer) for answer in found]
-            for lesson in lessons
-            for key, found in _by_part(lesson, taken[lesson.name]).items()
-        }
-        print_json({"schema": "raftdeck.lesson/1", "lessons": answers})
+        _print_answers(lessons, taken)
     return _judge([answer for found in taken.values() for answer in found])
+
+
+def _print_answers(lessons: Sequence[Lesson], taken: dict[str, list[Answer]]) -> None:
+    answers = {
+        key: [asdict(answer) for answer in found]
+        for lesson in lessons
+        for key, found in _by_part(lesson, taken[lesson.name]).items()
+    }
+    print_json({"schema": "raftdeck.lesson/1", "lessons": answers})
+
+
+def _script(name: str, options: dict[str, Any]) -> int:
+    """Print a chaos script, or become it. A file of this name comes first, except for printing."""
+    from dashboard.course.catalogue import SCRIPTS, chaos_scripts, find
+
+    given = {key: x for key, x in options.items() if x is not None and x is not False}
+    if given.keys() - {"auto", "nodes", "cluster"} and given.keys() != {"printing"}:
+        why = f"{name} is a chaos script; it takes --auto, --nodes and --cluster, or only --print"
+        raise CommandError(Exit.USAGE, why)
+    is_stock = name in chaos_scripts() and (options["printing"] or not os.path.isfile(name))
+    path = SCRIPTS / name if is_stock else find(name)
+    if options["printing"]:
+        click.echo(path.read_bytes(), nl=False)
+        return Exit.HELD
+    words = [f"--{key}" if x is True else f"--{key}={x}" for key, x in given.items()]
+    python = [sys.executable, "-P"] if is_stock else [sys.executable]  # -P skips _environment.py
+    return os.execv(sys.executable, [*python, str(path.absolute()), *words])
 
 
 def _by_part(lesson: Lesson, answers: list[Answer]) -> dict[str, list[Answer]]:
@@ -285,10 +316,11 @@ def _present_on_dashboard(
     from dashboard.course.terminal import LeftError
     from dashboard.screen.slide_show import SlideShow
 
-    question = "its data will be removed, but your place in the lesson is kept"
+    question = "its data will be removed, but its recording and your place are kept"
     start, reached = shown.start or left_at(lesson) or 1, partial(note_slide, lesson)
     with (
-        _lab(lesson, data, start) as lab,
+        _recorded(lesson) as keep,
+        _lab(lesson, data, start, keep=keep) as lab,
         SlideShow(lesson, lab, way_on=way_on, start=start, reached=reached) as slides,
         live_controller(
             lab.cluster.run_dir, slides=slides, leave_question=question, large=large
@@ -305,8 +337,32 @@ def _present_on_dashboard(
 
 
 @contextlib.contextmanager
+def _recorded(lesson: Lesson) -> Iterator[Callable[[Path], None]]:
+    """Give the function that keeps a cluster's recording, and say afterwards where they are."""
+    from dashboard.course.recordings import Presentation
+
+    kept = Presentation(lesson.name)
+    try:
+        yield kept.keep
+    finally:
+        for problem in kept.problems:
+            note(f"WARNING: {problem}")
+        for path in kept.files:
+            note(f"recording: {path}")
+        if kept.files:
+            run = shlex.quote(str(kept.files[-1]))
+            note(f"list its moments: raftdeck replay {run}")
+            note(f"make a handout: raftdeck export {run} --svg handout.svg")
+
+
+@contextlib.contextmanager
 def _lab(
-    lesson: Lesson, data: Path | None, start: int, warn: Callable[[str], None] = note
+    lesson: Lesson,
+    data: Path | None,
+    start: int,
+    warn: Callable[[str], None] = note,
+    *,
+    keep: Callable[[Path], None] = lambda _: None,
 ) -> Iterator[Lab]:
     """Give a lab that is gone afterwards, also if the terminal is closed."""
     from cluster.bench.harness import running
@@ -324,6 +380,7 @@ def _lab(
                 directory,
                 origin(lesson, start)[1] if start > 1 else lesson.cluster,
                 hurried=start > 1,
+                keep=keep,
             ) as lab,
         ):
             if (load := os.getloadavg()[0]) > 2 * (os.cpu_count() or 1):

@@ -20,6 +20,7 @@ from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, Action
 from cluster.emulator.knobs.table import KNOBS, read_changes
 from cluster.emulator.status.conditions import parse_conditions
 from cluster.emulator.status.selectors import SELECTORS, is_selector
+from cluster.testing.chaos.scenario.moments import IT
 from dashboard.cli.common.commands import path_of
 from dashboard.cli.common.guesses import extra_arguments
 from dashboard.cli.common.output import note
@@ -30,13 +31,16 @@ from dashboard.course.lesson import Lesson, Step
 
 def check_commands(lesson: Lesson, where: str, program: click.Command) -> None:
     """Raise `UsageError` for the first command that `program` would refuse. `where` names the lesson."""
+    names = set[str]()
     for number, step in enumerate(lesson.step, 1):
+        names = set() if step.part or step.cluster else names
         for key, line in _commands(step):
-            if problem := _problem(line, lesson, program):
+            if problem := _problem(line, lesson, program, names | {IT} if step.when else names):
                 text = f"{where}: step {number}: {key} = {line!r}: {problem}"
                 if key != "replay":
                     raise UsageError(text)
                 note(f"WARNING: {text}")  # only a restore runs it, so the lesson can still work
+        names |= {step.name} - {""}
         if step.show == "edit" and f"{SOURCE}/" in step.using["file"]:
             return  # later commands run a changed raftdeck, which may have other verbs
 
@@ -49,15 +53,15 @@ def _commands(step: Step) -> Iterator[tuple[str, str]]:
             yield f"using.{key}", verb + step.using[key]
 
 
-def _problem(line: str, lesson: Lesson, program: click.Command) -> str:
-    """Say what is wrong with a command; empty if nothing is."""
+def _problem(line: str, lesson: Lesson, program: click.Command, names: set[str]) -> str:
+    """Say what is wrong with a command; empty if nothing is. `names` are those of earlier steps."""
     try:
         verb, given = _parsed(program, shlex.split(line.removeprefix("raftdeck ")))
         action = ACTIONS_BY_COMMAND.get(verb)
         if action and given.get("selector") not in OPTIONS["point"].words:  # the old `disk at`
             action.checked({name: given[name] for name in action.options if name in given})
             if lesson.cluster and "cluster" not in given:  # the parts of a recipe have any names
-                _check_selectors(action, given)
+                _check_selectors(action, given, names)
         elif verb == "tune":
             read_changes({name: given[key] for name in KNOBS if (key := f"knob_{name}") in given})
         elif verb == "status" and given.get("wait"):
@@ -107,10 +111,10 @@ def _check_values(ctx: click.Context, given: dict[str, Any]) -> None:
             parameter.type.convert(value, parameter, ctx)
 
 
-def _check_selectors(action: Action, given: dict[str, Any]) -> None:
+def _check_selectors(action: Action, given: dict[str, Any], known: set[str]) -> None:
     names = ["selector", *(name for name in SELECTING if name in action.options)]
     for term in re.findall(r"[^,\s]+", ",".join(given.get(name, "") for name in names)):
-        if not is_selector(term.removeprefix("-")):
+        if not is_selector(term.removeprefix("-")) and term.removeprefix("-") not in known:
             raise UsageError(
-                f"{term!r} is not a selector{choices(term, ['n3', *list(SELECTORS)[1:]])}"
+                f"{term!r} is not a selector{choices(term, [*known, 'n3', *list(SELECTORS)[1:]])}"
             )

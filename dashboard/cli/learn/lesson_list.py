@@ -10,7 +10,7 @@ import click
 from cluster.common.exits import CommandError
 from cluster.common.text import widths
 from dashboard.cli.common.output import note, print_json
-from dashboard.course.catalogue import find, find_all, is_finished, next_of, tracks
+from dashboard.course.catalogue import chaos_scripts, find, find_all, is_finished, next_of, tracks
 from dashboard.course.lesson import Lesson, load
 from dashboard.course.progress import finished
 from dashboard.course.terminal import Learner
@@ -36,7 +36,7 @@ def show_tracks() -> None:
 
 
 def show_lessons(where: str) -> None:
-    """Print the lessons of "all" or of a track. A single lesson is printed with its parts."""
+    """Print the lessons of "all" or of a track, or one lesson, with their parts. "all" includes the chaos scripts."""
     done = finished()
     for name in tracks() if where == "all" else [where]:
         if name in tracks():
@@ -44,11 +44,15 @@ def show_lessons(where: str) -> None:
         lessons = lessons_of(name)
         for lesson in lessons:
             click.echo(f"  {'done' if is_finished(lesson, done) else '':<6}{_row(lesson)}")
-            for part in lesson.parts if len(lessons) == 1 and where != "all" else ():
+            for part in lesson.parts:
                 mark = "done" if {lesson.name, part.name} & done else ""
                 click.echo(
                     f"  {mark:<8}{widths.ljust(part.name, 19)}{part.minutes:>2} min  {part.title}"
                 )
+    if where == "all":
+        click.secho("Chaos scripts", bold=True)
+        for name, subject in chaos_scripts().items():
+            click.echo(f"  {name:<25}{subject.partition(':')[0]}")
     note(_STAR)
 
 
@@ -84,6 +88,7 @@ def print_lessons(lessons: Sequence[Lesson]) -> None:
         ],
         "lessons": [row(piece) for piece in pieces],
         "tracks": [track_row(name) for name in tracks()],
+        "scripts": [{"name": name, "title": title} for name, title in chaos_scripts().items()],
     })  # fmt: skip
 
 

@@ -405,7 +405,7 @@ def test_a_lesson_does_not_begin_on_a_full_disk(monkeypatch, capsys, tmp_path: P
     assert "give --data a directory on another disk" in capsys.readouterr().err
 
 
-def test_a_scenario_adds_no_line_to_a_slide(monkeypatch) -> None:
-    monkeypatch.setattr("dashboard.course.raft_experiments.Stage", stage := Mock())
-    assert not list(experiments.call("scenario", Mock(), {"name": "figure-8", "part": "(b)"}))
-    assert stage().step.call_count == len(part_of("figure-8", "(b)"))
+def test_a_scenario_adds_no_line_to_a_slide() -> None:
+    (lab := Mock()).stage.lines.return_value = ["$ raftdeck node kill n1"]
+    assert not list(experiments.call("scenario", lab, {"name": "figure-8", "part": "(b)"}))
+    assert lab.stage.lines.call_count == len(part_of("figure-8", "(b)"))

@@ -300,9 +300,10 @@ def test_the_commands_of_an_exercise_can_run(lesson: Lesson, tmp_path: Path) -> 
 
 
 @pytest.mark.long(30)
-def test_the_example_of_the_guide_is_a_lesson(tmp_path: Path, data: Path) -> None:
-    page = (ROOT / "docs" / "contributing" / "add-a-lesson.md").read_text()
-    example = page.partition("```toml\n")[2].partition("```")[0]
+@pytest.mark.parametrize("number", [1, 2])
+def test_an_example_of_the_guide_is_a_lesson(number: int, tmp_path: Path, data: Path) -> None:
+    page = (ROOT / "docs" / "how-to" / "write-a-lesson.md").read_text()
+    example = page.split("```toml\n")[number].partition("```")[0]
     assert main(["lesson", small(tmp_path, example), "--data", str(data)]) == 0
 
 
@@ -405,3 +406,46 @@ def test_a_left_lesson_continues_and_its_exercise_keeps_the_learners_files(
         terminal.await_text(r"First\.[\s\S]*continue")
         terminal.press("q\n")
         assert terminal.ends() == 0
+
+
+SCRIPTED = """
+title = "Scripted"
+[[step]]
+do = "net isolate leader"
+name = "old"
+expect = "leader not old"
+[[step]]
+do = "faults"
+proof = ['--for 3600s']
+[[step]]
+before = ["net heal old"]
+do = "node kill old"
+expect = "down=1"
+"""
+
+
+@pytest.mark.long(10, core=True)
+@pytest.mark.parametrize("start", ["1", "3"])
+def test_a_lesson_plays_the_steps_of_a_scenario(start, tmp_path, data, capsys) -> None:
+    path = small(tmp_path, SCRIPTED)
+    assert main(["lesson", path, "--from", start, "--data", str(data)]) == 0
+    assert re.search(r"\$ raftdeck node kill (n\d)\nkill: \1 killed", capsys.readouterr().out)
+
+
+@pytest.mark.long(10, core=True)
+def test_a_presented_lesson_leaves_a_recording_of_each_cluster(tmp_path, data, capfd) -> None:
+    text = 'title = "T"\n[cluster]\nnodes = 1\nwriter = false\n[[step]]\ndo = "node kill n1"\nthen = "Dead."\n'
+    text += '[[step]]\ncluster = { nodes = 2, writer = false }\nsay = "Anew."'
+    with on_terminal(data, small(tmp_path, text), "--present") as terminal:
+        terminal.await_text(r"n: next[\s\S]*Dead\.")
+        terminal.press("n")
+        terminal.await_text(r"Anew\.")
+        terminal.press("q")
+        terminal.await_text("its recording")
+        terminal.press("y")
+        assert terminal.ends() == 0
+        first, second = re.findall(r"recording: (\S+)", terminal.said)
+    assert sorted(Path(first).parent.iterdir()) == [Path(first), Path(second)]
+    assert main(["export", first, "--jsonl", "-"]) == 0
+    assert "n1 killed" in capfd.readouterr().out
+    assert main(["export", second, "--svg", str(tmp_path / "handout.svg")]) == 0

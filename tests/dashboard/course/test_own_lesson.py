@@ -118,9 +118,75 @@ def test_a_command_that_can_work_is_accepted_and_not_run(line, capsys):
     assert capsys.readouterr() == ("", "")
 
 
-def test_a_missing_closing_text_is_explained(tmp_path):
-    with pytest.raises(CommandError, match="ends with two texts: production = "):
-        load(written(tmp_path, LESSON.replace('production = "P"', "")))
+def test_a_title_and_steps_are_a_lesson_also_with_a_bom_and_crlf(tmp_path, capsys):
+    path = written(tmp_path, '\ufefftitle = "T"\r\n[[step]]\r\ntitle = "One"\r\nsay = "First."\r\n')
+    assert main(["lesson", str(path), "--auto", "--data", str(tmp_path)]) == 0
+    assert capsys.readouterr().out.split() == ["T", "One", "First.", "The", "end"]
+    assert load(path).outline() == ["One", "The end"]
+
+
+@pytest.mark.parametrize(
+    ("step", "has_cluster"),
+    [
+        ('do = "disk slow n1"', True),
+        ('do = "kv put a b"', True),
+        ('expect = "writes"', True),
+        ('do = "bench wal"', False),
+        ('do = ["up -d", "status"]', False),
+        ('do = "status --cluster deck"', False),
+    ],
+)
+def test_a_lesson_gets_a_cluster_if_its_steps_need_one(step, has_cluster, tmp_path):
+    assert bool(load(written(tmp_path, LESSON + step)).cluster) == has_cluster
+
+
+@pytest.mark.parametrize(
+    ("text", "words"),
+    [
+        ('title = "T"', "mine.toml: the lesson has no steps; add"),
+        ('[[step]]\nsay = "A."', "mine.toml: the lesson has no title; make"),
+        (LESSON + 'expect = "write"', "step 1: expect: there is no 'write' .did you mean"),
+        (LESSON + 'expect = "leader not old"', "step 1: 'old' is not a selector"),
+        (LESSON + 'expect = "campaigns"', "needs your own nodes"),
+        (LESSON + 'do = "status"\nname = "a"', "status selects no nodes"),
+        (LESSON + 'do = "node kill n1"\nname = "a"\nreplay = []', "would lose the name"),
+        (LESSON + "usual = [1, 2]", "usual needs number"),
+    ],
+)
+def test_a_mistake_is_refused_with_its_place_and_a_remedy(text, words, tmp_path):
+    with pytest.raises(CommandError, match=words):
+        load(written(tmp_path, text))
+
+
+def test_the_steps_of_the_built_in_scenarios_are_steps_of_a_lesson(tmp_path):
+    for name in scenario.names():
+        _, head, steps = scenario.as_short_toml(scenario.load(name)).partition("[[step]]")
+        lesson = load(written(tmp_path, f"{LESSON}[cluster]\n{head}{steps}"))
+        check_commands(lesson, name, raftdeck)
+        played = [(x.do, x.name, x.expect) for step in lesson.step for x in step.scripted()]
+        wanted = [(x.do, x.name, x.expect) for x in scenario.load(name).step]
+        assert [x for x in played if any(x)] == [x for x in wanted if any(x)]
+
+
+@pytest.mark.parametrize(("usual", "is_explained"), [("[4, inf]", True), ("[5, 9]", False)])
+def test_an_explanation_is_left_out_beside_a_number_that_contradicts_it(
+    usual, is_explained, tmp_path, capsys
+):
+    step = f"ask = 'Q?'\nshow = 'store'\nnumber = '(\\d+) operations replayed'\nusual = {usual}"
+    path = written(tmp_path, f'{LESSON}{step}\nthen = "Because."')
+    assert main(["lesson", str(path), "--auto", "--data", str(tmp_path)]) == 0
+    out = capsys.readouterr().out
+    assert ("Because." in out) == is_explained
+    assert ("unusual: the lesson expects 5 to 9." in out) != is_explained
+
+
+def test_the_list_has_the_parts_of_lessons_and_the_chaos_scripts(capsys):
+    assert main(["lesson", "--list"]) == 0
+    assert {"group-commit", "losing_a_leader.py"} <= {*capsys.readouterr().out.split()}
+    assert main(["lesson", "rescue.py", "--print"]) == 0
+    assert "with Stage.open" in capsys.readouterr().out
+    assert main(["lesson", "rescue.py", "--present"]) == Exit.USAGE
+    assert main(["lesson", "ids", "--nodes", "3"]) == Exit.USAGE
 
 
 def test_a_wrong_replay_is_only_a_warning(capsys):

@@ -49,7 +49,7 @@ def _after(step: Step, texts: Mapping[str, str], last_node: int | None) -> dict[
         terms = re.split(",-?", ",".join([selector, *(str(options.get(x, "")) for x in SELECTING)]))
     elif is_add(step.do):
         regions.append(parse_add(step.do).region)
-    else:
+    elif is_tune(step.do):
         changes = parse_tune(step.do).changes
         texts = merged(texts, with_selected(changes, lambda _: [1]))  # any node will do
         regions += [x for x in str(changes.get("load_regions", "")).split(",") if x != "all"]

@@ -9,8 +9,8 @@ The keys of a step take effect in this order:
     send     send requests to a user's nodes (`directed`)
     expect   wait for a write, for a fault to strike, for logs, for a return, or for a condition on the cluster
 
-`raftdeck test` uses `Player` on real nodes, in the simulator and on other products. The demo (`demo.tour`)
-and the stories (`stage`) subclass it to write and report in their own way. The player yields while it waits,
+`raftdeck test` uses `Player` on real nodes, in the simulator and on other products. The demo (`demo.tour`), and the
+chaos scripts and lessons (`story`), subclass it to write and report in their own way. The player yields while it waits,
 so that both real and simulated time can drive it.
 """
 
@@ -37,15 +37,17 @@ from cluster.emulator.knobs.steps import is_tune, parse_tune
 from cluster.emulator.knobs.typed import KnobValues
 from cluster.emulator.status.columns import commit_index
 from cluster.emulator.status.conditions import parse_conditions
+from cluster.emulator.status.elections import explain
 from cluster.emulator.status.expected_catch_up import RETURN_OF, ExpectedCatchUp, parse_return
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.logs import parse_logs
 from cluster.emulator.status.selectors import select
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import without_guesses
+from cluster.emulator.status.tables import headline, lost_quorum, status_table
 from cluster.testing.chaos.evidence.record import SIMULATED, Aim, Evidence, PlayedStep
 from cluster.testing.chaos.play.watch import BUSY_S, Watch, claims_in
-from cluster.testing.chaos.scenario.commands import Command, parse_command
+from cluster.testing.chaos.scenario.commands import Command, is_query, parse_command, parse_query
 from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.testing.chaos.scenario.nemesis import aimed
 from cluster.testing.chaos.scenario.script import (
@@ -69,6 +71,8 @@ SILENCE_S: Final = 1.0
 """How long "no writes" watches."""
 SLOW_SILENCE_S: Final = 4.0
 """The same in a slow cluster, where a write takes a second or two."""
+_TABLE_COLUMNS: Final = 78
+"""With its indentation, a script's table fits 80 columns."""
 _OPTIONAL_S: Final = 2.0
 """How long an optional step is tried."""
 _LATE_S: Final = 0.2
@@ -177,10 +181,12 @@ class Player:
         self.evidence.played.append(played := PlayedStep(stored, at_s, seed=step.seed))
         for text in filter(None, (step.title, step.say)):
             self._announce(text)
-        if step.when:
-            if missed := (yield from self._do_at_moment(step, number, played)):
-                return self._give_up(step, missed)
-        elif step.do:
+        if step.when and (missed := (yield from self._do_at_moment(step, number, played))):
+            return self._give_up(step, missed)
+        if is_query(step.do):
+            if problem := (yield from self._query(step.do)):
+                return Verdict.FAIL, problem
+        elif step.do and not step.when:
             if any(one.when for one in self.evidence.scenario.step):
                 self._claims = claims_in(self.system.frame())
             if error := (yield from self._do_with_retries(step, number, played)):
@@ -208,7 +214,7 @@ class Player:
             raise
         except CommandError as error:
             missed = error
-        if step.do:
+        if step.do and not is_query(step.do):
             self.evidence.aims.append(Aim(f"`{printable(step.when)}`", is_hit=missed is None))
         return missed
 
@@ -230,7 +236,7 @@ class Player:
                     claims_in(watch.frame),
                 )
                 self._announce(f"  when: {moment._replace(selector=self._names[IT])}")
-                if step.do:
+                if step.do and not is_query(step.do):
                     self._do(step, number, played)
             elif self.now() <= deadline or len(watch.due_s) > met:
                 yield from watch.pause(self._busy_s)
@@ -298,6 +304,23 @@ class Player:
             self.evidence.optional.append(result.fault)
         self._report(Command(verb, selector, options), result)
 
+    def _query(self, line: str) -> Generator[None, None, str]:
+        """Show the cluster. Return what `status --wait` has missed, or an empty string."""
+        name, wait, seconds = parse_query(line)
+        self._show_command(line.removeprefix("raftdeck "))
+        usual_s, self._within_s = self._within_s, seconds or self._within_s
+        missed = (yield from self._await(wait)) if wait else ""
+        self._within_s, frame = usual_s, self.system.frame()
+        if name == "status":
+            lines = [*status_table(frame, width=_TABLE_COLUMNS).splitlines(), headline(frame)]
+        elif name == "faults":
+            lines = [str(fault) for fault in frame.faults] or ["no active faults"]
+        else:
+            why = frame.kind.lacks("elections") or explain(frame).why
+            lines = [lost_quorum(frame) or (f"why: {why}" if why else headline(frame))]
+        self._show_lines(lines)
+        return missed
+
     def _named(self, selector: str) -> str:
         """Replace the names of steps, and leave out the nodes of terms such as `-old`. Raises `CommandError`."""
         terms = selector.split(",")
@@ -334,6 +357,9 @@ class Player:
             same = yield from self._until(lambda: not differences(self._reported()))
             found = [] if same else differences(self._reported())
             return f"not within {self._timeout_s:.0f} s: {'; '.join(found)}" if found else ""
+        return (yield from self._await(what))
+
+    def _await(self, what: str) -> Generator[None, None, str]:
         conditions = parse_conditions(what)
         held = yield from self._until(lambda: conditions(self._reported()), pause_s=self.look_s)
         if held:
@@ -482,6 +508,13 @@ class Player:
         names = self.evidence.names.join(result.nodes)
         nodes = "" if selector in (names, "all") else f"  ({names})"
         self._announce(f"  {verb.line(selector, options)}{nodes}")
+
+    def _show_command(self, line: str) -> None:
+        self._announce(f"  {line}")
+
+    def _show_lines(self, lines: list[str]) -> None:
+        for line in lines:
+            self._announce(f"    {line}")
 
     def _announce(self, text: str) -> None:
         if text := printable(text, keep="\n\t"):

@@ -4,7 +4,7 @@ Example:
     with Stage.open(__doc__, nodes=3) as stage:
         stage.say("The leader dies.")
         stage.step(do="node kill leader", expect="writes")
-        stage.show(stage.cluster.faults()[-1])
+        stage.step(do="status")
 """
 
 from __future__ import annotations
@@ -22,6 +22,9 @@ from collections.abc import Generator, Iterator
 from pathlib import Path
 from typing import Final, Self
 
+import msgspec
+from msgspec.structs import replace
+
 from cluster.client.api import Client
 from cluster.client.types import ClientError
 from cluster.common.arguments import check_type
@@ -33,6 +36,7 @@ from cluster.common.exits import (
     WaitTimeoutError,
 )
 from cluster.common.text import widths
+from cluster.common.text.documents import prepared
 from cluster.common.text.plain import printable
 from cluster.emulator.faults.options import SELECTING, Options
 from cluster.emulator.faults.outcome import outcome
@@ -40,12 +44,11 @@ from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.knobs.joining import is_add
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
-from cluster.emulator.status import elections
 from cluster.emulator.status.catch_up import outcome_text
 from cluster.emulator.status.expected_catch_up import RETURN_OF
-from cluster.emulator.status.tables import headline, lost_quorum
+from cluster.emulator.status.tables import headline
 from cluster.testing.chaos.evidence.record import Evidence, PlayedStep
-from cluster.testing.chaos.play.player import Player
+from cluster.testing.chaos.play.player import Player, Problem
 from cluster.testing.chaos.scenario.checks import check_step
 from cluster.testing.chaos.scenario.commands import Command, is_fault, parse_command
 from cluster.testing.chaos.scenario.script import LEADER_NOT, Scenario, Step
@@ -76,6 +79,7 @@ class Stage(Player):
         """The nodes and notes of the latest command."""
         self._waits = waits
         self._fault_s = fault_s
+        self._began_s = monotonic()
         self._steps = 0
         self._shown_step = 0
         self._acked: list[bytes] = []
@@ -126,22 +130,54 @@ class Stage(Player):
         except KeyboardInterrupt, EOFError:
             sys.exit(int(Exit.INTERRUPTED))
 
-    def step(self, *, do: str = "", name: str = "", expect: str = "") -> None:
-        """Run one step, with these keys of a scenario's `[[step]]`. Raises `CommandError`."""
-        for keyword, text in {"do": do, "name": name, "expect": expect}.items():
+    def step(
+        self,
+        *,
+        do: str = "",
+        name: str = "",
+        expect: str = "",
+        say: str = "",
+        title: str = "",
+        at: float = 0,
+        when: str = "",
+        within_s: float | None = None,
+        optional: bool = False,
+        seed: int | None = None,
+        hint: str = "",
+    ) -> None:
+        """Run one step, with the keys of a scenario's `[[step]]`. Raises `CommandError`.
+
+        `do` can also be `kv put KEY VALUE` or `kv get KEY`.
+        """
+        texts = {"do": do, "name": name, "expect": expect, "say": say, "title": title}
+        texts |= {"when": when, "hint": hint}
+        for keyword, text in texts.items():
             check_type(keyword, text or "", str, "a str")
-        step = Step(do=do, name=name, expect=expect)
-        check_step(step, self._names.keys() - {""})
-        self._steps += 1
-        playing, began_ms = self.play_step(step, self._steps), cluster_time.unix_ms()
+        keys = {key: text or "" for key, text in texts.items()}
+        others = {"at": at, "within_s": within_s, "optional": optional, "seed": seed}
         try:
-            while True:
-                next(playing)
-                time.sleep(_POLL_S)
-        except StopIteration as end:
-            if end.value is not None:
-                error = WaitTimeoutError if "=" in expect else OperationFailedError
-                raise error(end.value[1]) from None
+            step = msgspec.convert(prepared(keys | others, Step), Step)
+        except (ValueError, msgspec.ValidationError) as error:
+            raise UsageError(f"step: {str(error).replace('$.', '')}") from None
+        is_request = step.do.removeprefix("raftdeck ").startswith("kv ")
+        shared = replace(step, do="") if is_request else step
+        check_step(shared, self._names.keys() - {""})
+        if title or say:
+            self.say("\n".join(filter(None, (title, say))))
+        if is_request:
+            self._request(step.do)
+        for _ in self._perform(shared):
+            time.sleep(_POLL_S)
+
+    def _perform(self, step: Step) -> Iterator[None]:
+        """Play a checked step without its texts, and yield while it waits. Raises `CommandError`."""
+        while self.now() < self._began_s + step.at:
+            yield
+        self._steps, self._within_s = self._steps + 1, step.within_s
+        expect, began_ms = step.expect, cluster_time.unix_ms()
+        if problem := (yield from self.play_step(step, self._steps)):
+            error = WaitTimeoutError if "=" in expect else OperationFailedError
+            raise error("; ".join(filter(None, (problem[1], step.hint))))
         if "=" in expect or expect.startswith((RETURN_OF, LEADER_NOT)):
             if "=" not in expect:
                 self._show_command("status")
@@ -172,10 +208,7 @@ class Stage(Player):
 
     def explain(self) -> None:
         """Show why the leader was elected. Without a quorum, show which nodes are missing and what to do."""
-        frame = self.cluster.frame()
-        why = elections.explain(frame).why
-        self._show_command("leader why")
-        self.show(lost_quorum(frame) or (f"why: {why}" if why else headline(frame)))
+        self.step(do="leader why")
 
     def wait(self, condition: str) -> None:
         """Wait for a condition of `status --wait`, and show the cluster."""
@@ -188,7 +221,7 @@ class Stage(Player):
         key = key or f"story/{secrets.token_hex(4)}"
         self._show_command(shlex.join(["kv", "put", key, value]))
         began = monotonic()
-        self.client.put(key.encode(), value.encode(), timeout_s)
+        self._put(key.encode(), value.encode(), timeout_s)
         self._acked.append(key.encode())
         self.show(f"a write was acknowledged after {(monotonic() - began) * 1000:.0f} ms")
 
@@ -211,9 +244,30 @@ class Stage(Player):
                 raise OperationFailedError(f"the acknowledged write {key.decode()} is lost")
         sys.stdout.write(f"\nThe end. All {len(self._acked)} acknowledged writes are there.\n")
 
+    def _put(self, key: bytes, value: bytes, timeout_s: float) -> None:
+        self.client.put(key, value, timeout_s)
+
+    def _request(self, line: str) -> None:
+        try:
+            words = shlex.split(line.removeprefix("raftdeck "))
+        except ValueError as error:
+            raise UsageError(f"{line!r}: {error}") from None
+        match words:
+            case ["kv", "put", key, value] if not key.startswith("-"):
+                self.write(key=key, value=value)
+            case ["kv", "get", key] if not key.startswith("-"):
+                self._show_command(shlex.join(words))
+                item = self.client.get(key.encode(), TIMEOUT_S).item
+                self.show(printable(item.value) if item else "no such key")
+            case _:
+                why = "a script has kv put KEY VALUE and kv get KEY; for more, use stage.client"
+                raise UsageError(f"{line!r}: {why}")
+
     def _show_command(self, line: str) -> None:
-        # Only `open` sets `tell`. A lesson draws its own screen, and must not get these lines.
         self.tell(f"$ raftdeck {line}")
+
+    def _show_lines(self, lines: list[str]) -> None:
+        self.show("\n".join(lines))
 
     def _typed(self, step: Step) -> str:
         """Return a command with the same effect in a shell, which does not know the names of steps."""
@@ -244,8 +298,11 @@ class Stage(Player):
     def _default_duration(self, step: Step) -> Options:
         return {} if self._fault_s is None else {"for_ms": self._fault_s * 1000}
 
-    def _give_up(self, step: Step, error: CommandError) -> None:
-        raise error
+    def _give_up(self, step: Step, error: CommandError) -> Problem | None:
+        if not step.optional:
+            raise error
+        self.tell(f"left out: {error}")
+        return None
 
     def _report(self, command: Command, result: ActionResult) -> None:
         self.result = result

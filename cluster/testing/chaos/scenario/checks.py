@@ -20,7 +20,7 @@ from cluster.emulator.status.conditions import parse_conditions
 from cluster.emulator.status.expected_catch_up import RETURN_OF, parse_return
 from cluster.emulator.status.logs import parse_logs
 from cluster.emulator.status.selectors import SELECTORS, is_selector
-from cluster.testing.chaos.scenario.commands import parse_command, parse_send
+from cluster.testing.chaos.scenario.commands import is_query, parse_command, parse_query, parse_send
 from cluster.testing.chaos.scenario.kinds import NEMESES, OF_LINKS
 from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.testing.chaos.scenario.nemesis import sample_command
@@ -99,6 +99,8 @@ def check(scenario: Scenario) -> None:
         known += [step.name] if step.name else []
     for line in scenario.mix:
         try:
+            if is_query(line):
+                raise UsageError("this changes nothing; make it a [[step]]")
             check_step(Step(do=line), ())
         except CommandError as error:
             raise UsageError(f"mix {line!r}: {error}") from None
@@ -242,6 +244,8 @@ def check_step(step: Step, known: Collection[str]) -> None:
         parse_tune(step.do)
     elif is_add(step.do):
         parse_add(step.do)
+    elif is_query(step.do):
+        parse_query(step.do)
     elif step.do:
         _, selector, options = parse_command(step.do)
         peers = [str(options[name]) for name in SELECTING if name in options]
@@ -276,8 +280,9 @@ def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
 
 
 def _check_name(step: Step) -> None:
-    if is_tune(step.do):
-        problem = "tune selects no nodes to name; for a heading, use title"
+    if is_tune(step.do) or is_query(step.do):
+        verb = step.do.removeprefix("raftdeck ").split()[0]
+        problem = f"{verb} selects no nodes to name; for a heading, use title"
     elif not step.do:
         problem = "only a step with `do` has nodes to name; for a heading, use title"
     elif is_selector(step.name):

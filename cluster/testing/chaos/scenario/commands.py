@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from typing import NamedTuple
+from typing import Final, NamedTuple
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import did_you_mean
@@ -11,8 +11,12 @@ from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, Action
 from cluster.emulator.knobs.joining import is_add
 from cluster.emulator.knobs.steps import is_tune
+from cluster.emulator.status.conditions import parse_conditions
 from node.faults.fields import FOR_MS_MAX
-from wal.common.quantities import is_unit
+from wal.common.quantities import is_unit, read_quantity
+
+QUERIES: Final = ("status", "faults", "leader why")
+"""The commands that only show the cluster."""
 
 
 class Command(NamedTuple):
@@ -24,8 +28,32 @@ class Command(NamedTuple):
 
 
 def is_fault(line: str) -> bool:
-    """Tell whether a command is for `parse_command`. The others turn knobs or add nodes."""
-    return not (is_tune(line) or is_add(line))
+    """Tell whether a command is for `parse_command`. The others turn knobs, add nodes or show the cluster."""
+    return not (is_tune(line) or is_add(line) or is_query(line))
+
+
+def is_query(line: str) -> bool:
+    """Tell whether a command is for `parse_query`."""
+    return f"{' '.join(_words(line))} ".startswith(tuple(f"{name} " for name in QUERIES))
+
+
+def parse_query(line: str) -> tuple[str, str, float | None]:
+    """Return one of `QUERIES`, and the values of `status --wait` and `--timeout`. Raises `CommandError` (usage)."""
+    text = " ".join(re.sub(r"[\"']", "", line).split()).removeprefix("raftdeck ")
+    name, *options = text.split(" --")
+    given = dict(re.split("[ =]", f"{option} ", maxsplit=1) for option in options)
+    if name not in QUERIES or given.keys() - ({"wait", "timeout"} if name == "status" else set()):
+        forms = f"{', '.join(QUERIES)}, status --wait CONDITIONS [--timeout S]"
+        raise UsageError(f"{text!r}: a step has only these forms: {forms}")
+    if "wait" in given:
+        parse_conditions(given["wait"].strip())
+    try:
+        seconds = (
+            float(read_quantity(given["timeout"].strip(), "s")) if "timeout" in given else None
+        )
+    except ValueError as error:
+        raise UsageError(f"status --timeout: {error}") from None
+    return name, given.get("wait", "").strip(), seconds
 
 
 def parse_command(line: str) -> Command:
@@ -96,9 +124,11 @@ def _command_choices(words: list[str]) -> str:
     near = did_you_mean(same[0] if same else " ".join(words[:2]), ACTIONS_BY_COMMAND)
     if verbs:
         return f"{near}; {first} has: {', '.join(verbs)}"
-    return (
-        f"{near}; a command begins with: {', '.join(dict.fromkeys(a.group for a in actions))}, tune"
-    )
+    if first == "kv":
+        return '; a test gets its requests from [workload], so check them with expect = "writes"'
+    others = ("tune", *QUERIES)
+    groups = ", ".join([*dict.fromkeys(a.group for a in actions), *others])
+    return f"{near or did_you_mean(first, others)}; a command begins with: {groups}"
 
 
 def ended_after(line: str, lasted_ms: int) -> str:

@@ -280,7 +280,7 @@ class Step(_Table, frozen=True):
 
     @property
     def fault(self) -> str:
-        """`do`, unless that turns knobs or adds nodes."""
+        """`do`, unless that turns knobs, adds nodes or only shows the cluster."""
         return self.do if is_fault(self.do) else ""
 
     @property
@@ -343,7 +343,7 @@ class Scenario(_Table, frozen=True):
 
     @property
     def faults(self) -> list[str]:
-        """The commands that neither turn knobs nor add nodes."""
+        """The commands for which `is_fault` holds."""
         return [line for line in self.commands if is_fault(line)]
 
     @property

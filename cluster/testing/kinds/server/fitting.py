@@ -146,7 +146,7 @@ def _refusal(line: str, *, kind: NodeKind, may_watch: bool) -> str:
     try:
         if is_tune(line):
             parse_tune(line, kind)
-        else:
+        elif is_fault(line):
             verb, _, options = parse_command(line)
             check_fits(verb, options, kind)
             if verb.name in kind.needs_power_loss:

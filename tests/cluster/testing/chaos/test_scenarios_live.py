@@ -190,3 +190,21 @@ def test_a_copy_of_a_script_runs_elsewhere_with_its_own_number_of_nodes(home):
     small = subprocess.run([*command, "--nodes", "2"], cwd=home, capture_output=True, check=False)
     assert small.returncode == 2
     assert b"3 or more nodes" in small.stderr
+
+
+LOOKS = ["faults", "leader why", "status --wait 'up=3' --timeout 30"]
+
+
+@pytest.mark.long(10, core=True)
+def test_a_script_and_a_scenario_show_the_cluster_with_the_same_steps(home):
+    steps = ["net delay n1 --by 1ms", *LOOKS]
+    script = "".join(f"    stage.step(do={x!r})\n" for x in [*steps, "kv put a blue", "kv get a"])
+    head = "from raftdeck import Stage\nwith Stage.open('T', nodes=3) as stage:\n"
+    (home / "mine.py").write_text(head + script)
+    tables = "".join(f'[[step]]\nat = 1\ndo = "{x}"\n' for x in steps)
+    (home / "mine.toml").write_text(f'title = "T"\nseconds = 3\ncluster.nodes = 3\n{tables}')
+    for words in (["test", "mine.toml", "--simulated"], ["lesson", "mine.py", "--auto"]):
+        command = [sys.executable, "-m", "raftdeck", *words]
+        said = subprocess.check_output(command, cwd=home, text=True, stderr=subprocess.STDOUT)
+        assert re.search(r"s left\)[\s\S]*why: [\s\S]*TERM[\s\S]*of 3 nodes healthy", said)
+    assert "$ raftdeck kv get a\n  blue\n" in said

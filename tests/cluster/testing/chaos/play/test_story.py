@@ -13,6 +13,7 @@ from cluster.emulator.faults.result import ActionResult
 from cluster.testing.chaos.play.story import FAULT_S, Stage
 from cluster.testing.chaos.scenario.script import Step
 from dashboard.course import raft_experiments
+from dashboard.course.scripted import LabStage
 
 
 class FakeCluster:
@@ -95,6 +96,12 @@ def test_a_request_without_an_answer_is_not_called_refused(stage, capsys):
     [
         ({"do": "node kill old"}, "no earlier step has this name", Exit.USAGE),
         ({"expect": "write"}, "there is no 'write'", Exit.USAGE),
+        ({"do": "status --watch"}, "a step has only these forms", Exit.USAGE),
+        ({"do": "status --wait helthy=all"}, "healthy", Exit.USAGE),
+        ({"do": "status --wait up=1 --timeout soon"}, "status --timeout", Exit.USAGE),
+        ({"do": "kv del a"}, "use stage.client", Exit.USAGE),
+        ({"within_s": -1}, "within_s", Exit.USAGE),
+        ({"expect": "no writes", "hint": "Look."}, "none was expected; Look.", Exit.FAILED),
         ({"expect": "no writes"}, "none was expected", Exit.FAILED),
     ],
 )
@@ -107,6 +114,7 @@ def test_a_step_that_fails_ends_the_story(stage, keys, text, code):
 def test_a_node_that_a_lesson_kills_stays_down_however_long_the_class_talks(monkeypatch, capsys):
     fake = FakeCluster()
     lab: Any = SimpleNamespace(cluster=fake, client=fake, check_interrupt=lambda: None)
+    lab.stage = LabStage(lab)
     monkeypatch.setattr(raft_experiments, "part_of", lambda *_: [Step(do="node kill n1")])
     list(raft_experiments.scenario(lab, "figure-8", "(b)"))
     assert fake.commands[-1] == ("kill", "n1", {})

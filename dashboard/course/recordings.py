@@ -1,0 +1,46 @@
+"""Keeps the recordings of a presented lesson, whose clusters are removed."""
+
+from __future__ import annotations
+
+import shutil
+import sqlite3
+import time
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from cluster.common.exits import CommandError
+from cluster.common.files.paths import default_data_dir
+from cluster.emulator.recording.schema import RECORDING_DIRECTORY, RECORDING_FILE, open_to_read
+
+PRESENTATIONS_MAX: Final = 30
+"""Two whole tracks. A cluster records about 1 MB per minute, and 64 MiB at most."""
+
+
+class Presentation:
+    """The recordings of one presentation: a file for each of its clusters, in a directory that is named after the time."""
+
+    def __init__(self, lesson_name: str) -> None:
+        self.files: list[Path] = []
+        self.problems: list[str] = []
+        base = default_data_dir("x").parent.parent / "presentations"
+        self._directory = base / f"{time.strftime('%Y%m%d-%H%M%S')}-{lesson_name}"
+
+    def keep(self, data_dir: Path) -> None:
+        """Copy the recording of a cluster that has ended. A failure must not end a class, so it is only noted."""
+        path = self._directory / f"{len(self.files) + 1}.db"
+        try:
+            self._directory.mkdir(parents=True, exist_ok=True)
+            if (source := open_to_read(data_dir / RECORDING_DIRECTORY / RECORDING_FILE)) is None:
+                return
+            # The dashboard still reads the file, so its last frames may be in SQLite's log.
+            with closing(source), closing(sqlite3.connect(path)) as copy:
+                source.backup(copy)
+                copy.execute("PRAGMA journal_mode = DELETE")  # one file, which can be handed out
+        except (OSError, sqlite3.Error, CommandError) as error:
+            self.problems.append(f"cannot keep the recording as {path}: {error}")
+            return
+        self.files.append(path)
+        for old in sorted(self._directory.parent.glob(f"{'[0-9]' * 8}-*"))[:-PRESENTATIONS_MAX]:
+            if old != self._directory:
+                shutil.rmtree(old, ignore_errors=True)
