@@ -6,6 +6,7 @@ from collections.abc import Sequence
 from dataclasses import replace
 from typing import Final
 
+from cluster.common.text.plurals import counted
 from cluster.emulator.faults.guests import effect_of, states_for
 from cluster.emulator.faults.table import Action
 from cluster.emulator.status.frames import ClusterFrame
@@ -155,7 +156,8 @@ def region_view(frame: ClusterFrame, node: int, group: int, actions: Sequence[Ac
 def _outlook(frame: ClusterFrame, node: int, group: int) -> str:
     """Say what a group could still do without this node."""
     if not has_roles(frame) or any(not part.needs_majority for part in frame.parts):
-        return f"{sum(part.fresh for part in frame.nodes if part.node != node)} other nodes run"
+        running = sum(part.fresh for part in frame.nodes if part.node != node)
+        return counted(running, "other node runs", "other nodes run")
     reachable = set(frame.connected(group))
     others = set(frame.connected(group, without=node))
     voters = frame.deciding(group, others)

@@ -45,6 +45,13 @@ NOTICE_MS: Final = 6_000
 FILES_GONE: Final = "this cluster has ended, so its files and keys cannot be read"
 
 
+def _last_down(frame: ClusterFrame) -> int | None:
+    """Return the node whose process has ended last. A dashboard that opens now is likely to restart it."""
+    down = (part for part in listed(frame) if not part.process.state.alive)
+    last = max(down, key=lambda part: part.process.since_unix_ms, default=None)
+    return last.node if last else None
+
+
 class Controller:
     """State and commands. Everything runs on the screen's thread."""
 
@@ -292,15 +299,15 @@ class Controller:
         self._present_run, self._shown_run = self.time.run, shown.supervisor_pid
 
     def keep_selection(self) -> None:
-        """Select the leader when one appears for the first time. Select only nodes of the shown frame."""
+        """At first, select the node that went down last, or else the leader. Select only nodes of the shown frame."""
         if (frame := self.frame) is None:
             return
         self._follow_run(frame)
         known = [part.node for part in listed(frame)]
-        if not self._first_seen and frame.leader() is not None:
+        if not self._first_seen and (first := _last_down(frame) or frame.leader()):
             self._first_seen = True
             if self.dialog is None:  # an open menu keeps its target
-                self.view = replace(self.view, selected=frame.leader() or known[0])
+                self.view = replace(self.view, selected=first)
         if self.view.selected not in known:
             self.view = replace(self.view, selected=known[0])
         if self.view.peer not in known:

@@ -13,6 +13,7 @@ from cluster.bench.harness import Say
 from cluster.bench.paper.run import CASES, PaperBench, Point, smr_vs_wal
 from cluster.bench.report import BenchReport
 from cluster.common.exits import CommandError, Exit
+from cluster.common.text.plurals import counted
 from dashboard.presenter.pages.paper import paper_rows
 from dashboard.presenter.text import Row
 from dashboard.presenter.view import Size
@@ -61,7 +62,7 @@ class PaperApp(StyledApp[None]):
     def add(self, point: Point) -> None:
         """Show the result of a turn."""
         self._points.append(point)
-        self.say(f"measuring {point.nodes} nodes")
+        self.say(f"measuring {counted(point.nodes, 'node')}")
 
     def _ended(self, report: Future[BenchReport]) -> None:
         self._status = (

@@ -13,6 +13,7 @@ from typing import Final, Protocol
 
 from cluster.common.exits import CommandError
 from cluster.common.names import NUMBERED, NodeNames
+from cluster.common.text.plurals import counted
 from cluster.emulator.faults.outcome import outcome
 from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.table import ACTIONS_BY_NAME, Action
@@ -168,7 +169,7 @@ class UndoList:
             self._done.append(Done(opposite, result.nodes, result.fault, now_ms, supervisor_pid))
             undo = f"   u: {'end it' if opposite.ends_faults else opposite.name}"
         if action.name == "disk-powercut" and len(nodes) > 2:  # the fault's event has the details
-            return f"{action.name}: {len(nodes)} nodes lost power{undo}"
+            return f"{action.name}: {counted(len(nodes), 'node')} lost power{undo}"
         notes = "; ".join(line for note in result.notes for line in note.splitlines())
         if len(result.nodes) > 2:  # a note for each node would cover the page
             notes = clip(notes, NOTES_CELLS_MAX)

@@ -10,6 +10,7 @@ from __future__ import annotations
 import threading
 import time
 from bisect import bisect_right
+from collections import deque
 from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
@@ -23,7 +24,7 @@ from cluster.emulator.status.messages import MessageRecord, merged
 from cluster.emulator.supervisor.control import FrameStream
 from dashboard.presenter.history import Sample
 from dashboard.sources.messages import LiveMessages, RecordedMessages
-from dashboard.sources.past import open_life, samples_of
+from dashboard.sources.past import FINE_MS, open_life, samples_of
 from dashboard.sources.source import SourceKind
 from node.system import cluster_time
 
@@ -54,7 +55,8 @@ class LiveSource:
         self._events: tuple[Event, ...] = ()
         self._older_events: tuple[Event, ...] = ()
         """Events from the recording, from before the first received frame."""
-        self._samples: tuple[Sample, ...] = ()
+        self._past: deque[tuple[Sample, ...]] = deque()
+        """Parts of the recorded past that wait for the screen, the newest first."""
         self._recording: Recording | None = None
         """The recording of the present run. Only the screen's thread uses it."""
         self._messages = LiveMessages(run_dir)
@@ -139,7 +141,9 @@ class LiveSource:
 
     def take_past(self) -> Sequence[Sample]:
         """See `FrameSource.take_past`."""
-        samples, self._samples = self._samples, ()
+        samples: tuple[Sample, ...] = ()
+        while self._past:
+            samples = self._past.popleft() + samples
         return samples
 
     def close(self) -> None:
@@ -213,7 +217,7 @@ class LiveSource:
         cluster_time.follow(self._run_dir)
         if self._looking_back is not None:
             self._looking_back.join()
-        self._samples, self._older_events = (), ()
+        self._past, self._older_events = deque(), ()
         self._events, self._newest = first.events, (first,)
         if self._back_ms:
             self._looking_back = threading.Thread(
@@ -222,20 +226,20 @@ class LiveSource:
             self._looking_back.start()
 
     def _look_back(self, first: ClusterFrame) -> None:
-        """Read the earlier frames that the charts and the event list need."""
+        """Read the earlier frames that the charts and the event list need. The charts get their minute first."""
         try:
             recording = open_life(self._run_dir, first)
             if recording is None:
                 return
             with recording:
-                events = recording.events()
+                oldest = first.events[0].sequence if first.events else 0
+                self._older_events = tuple(x for x in recording.events() if x.sequence < oldest)
                 start_ms = first.unix_ms - self._back_ms
-                samples = tuple(samples_of(recording, start_ms, first.unix_ms, self._stopping))
+                middle_ms = max(start_ms, first.unix_ms - FINE_MS)
+                for span in ((middle_ms, first.unix_ms), (start_ms, middle_ms)):
+                    self._past.append(tuple(samples_of(recording, *span, self._stopping)))
         except CommandError:
             return  # `edge` reports it
-        oldest = first.events[0].sequence if first.events else 0
-        self._older_events = tuple(event for event in events if event.sequence < oldest)
-        self._samples = samples
 
 
 def _moment(frame: ClusterFrame) -> int:

@@ -217,7 +217,8 @@ class LagSnapshot:
     def __str__(self) -> str:
         seconds = self.ms / 1000
         time = f"{seconds:.{int(seconds < 2)}f} s" if seconds < 120 else f"{seconds / 60:.0f} min"
-        return f"{time} behind: {self.cause}"
+        work = {"apply": "apply", "disk": "store"}.get(self.cause, "fetch")
+        return f"needs {time} to {work}"
 
 
 @dataclass(frozen=True, slots=True)

@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import asdict, dataclass
 from typing import Any, Final
 
+from cluster.common.text.plurals import counted
 from node.status.returns import FETCHING_ENTRIES, FETCHING_SNAPSHOT, PHASES, ReturnPhase
 
 CAUGHT_UP: Final = "caught up"
@@ -76,9 +77,9 @@ def fetched_text(way: CatchUp) -> str:
     parts = []
     if way.snapshots:
         which = "a snapshot" if way.snapshots == 1 else f"{way.snapshots:,} snapshots"
-        parts.append(f"{which} of {_size(way.snapshot_bytes)}")
+        parts.append(f"{which} of {size_text(way.snapshot_bytes)}")
     if way.entries:
-        parts.append("1 entry" if way.entries == 1 else f"{way.entries:,} entries")
+        parts.append(counted(way.entries, "entry", "entries"))
     return " and ".join(parts) or "it had missed nothing"
 
 
@@ -106,9 +107,10 @@ def _time(seconds: float) -> str:
     return f"{seconds * 1000:.0f} ms" if seconds < 0.9995 else f"{seconds:.1f} s"
 
 
-def _size(size: float) -> str:
+def size_text(size: float) -> str:
+    """Say "812 bytes" or "12 MB"."""
     if size < 100_000:
-        return f"{size:,.0f} bytes"
+        return counted(round(size), "byte")
     return f"{size / 1e6:.1f} MB" if size < 9.95e6 else f"{size / 1e6:,.0f} MB"
 
 
@@ -117,4 +119,4 @@ def _rate(phase: ReturnPhase) -> str:
         return ""
     if rate < 100_000:
         return "<1 kB/s" if rate < 1000 else f"{rate / 1000:.0f} kB/s"
-    return f"{_size(rate)}/s"
+    return f"{size_text(rate)}/s"

@@ -152,11 +152,6 @@ def _behind(reading: Reading) -> int | None:
         return None
     if part.server and part.node in frame.leaders():
         return 0  # a follower may have been asked later, and need not name its leader
-    lag, state = frame.lag(part.node, group), part.group(group)
-    if lag and state and not lag.can_lead:
-        own = min(own, state.durable, state.applied)
-    elif state and part.returning:  # it may have its whole log, and need long to replay it
-        own = min(own, state.applied)
     return (commit_index(frame.around(part.node), group) or 0) - int(own)
 
 
@@ -208,8 +203,8 @@ VOTE: Final = Column("vote", "the node that it voted for in this term")
 LAST: Final = Column("last", "the index of the last entry in its log", _led_index("last"), lines="last\nindex")
 COMMIT: Final = Column("commit", "the last entry that it knows to be committed", _led_index("commit"), "COMMIT", "commit\nindex")
 APPLIED: Final = Column("applied", "the last entry that it has applied", _index("applied"), "APPLIED")
-BEHIND: Final = Column("behind", "the committed entries that it still lacks", _behind, "BEHIND", "entries\nbehind")
-TIME_BEHIND: Final = Column("time behind", "how long this node's commit index lags behind the leader's", lines="time\nbehind")
+BEHIND: Final = Column("behind", "the highest commit index of any node, minus its own", _behind, "BEHIND", "entries\nbehind")
+TIME_BEHIND: Final = Column("time behind", "how old its commit index is, or its time to catch up", lines="time\nbehind")
 WAL_RATE: Final = Column("MB/s", "megabytes that it wrote to its logs in the last second", _WRITTEN, "MB/S", "WAL\nMB/s", _megabytes)
 PER_FSYNC: Final = Column(
     "entries/fsync", "entries and records that shared one fsync of its logs",

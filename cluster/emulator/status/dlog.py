@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final, NamedTuple
 
 from cluster.common.names import NUMBERED
+from cluster.common.text.plurals import counted
 from cluster.emulator.status.frames import ClusterFrame
 from node.dlog.catalog import CATALOG_KEY, REMEDY, UNLISTED
 from node.dlog.records import Nodes
@@ -184,13 +185,14 @@ def awaits_records(report: DlogSnapshot, frame: ClusterFrame) -> bool:
 def missing_records(frame: ClusterFrame) -> list[str]:
     """Say in one line how many released records cannot be read until a member answers, if there are any."""
     count = max((x.missing for x in reports(frame).values() if awaits_records(x, frame)), default=0)
-    return [f"{count:,} records of logs have no copy on the nodes that answer"] if count else []
+    records = counted(count, "record of logs has", "records of logs have")
+    return [f"{records} no copy on the nodes that answer"] if count else []
 
 
 def _lost_records(frame: ClusterFrame) -> list[str]:
     count = max((report.missing for report in reports(frame).values()), default=0)
     line = (
-        f"{count:,} records of logs are lost; `raftdeck dlog consume LOG` names their offsets,"
+        f"{counted(count, 'record of logs is', 'records of logs are')} lost; `raftdeck dlog consume LOG` names their offsets,"
         " and `raftdeck dlog trim` past them ends this warning"
     )
     return [line] if count else []

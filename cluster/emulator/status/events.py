@@ -12,6 +12,11 @@ EXITED: Final = "exited"
 """The kind of event for a server that has ended on purpose, and is restarted."""
 Cause = Literal["user", "system"]
 """The cause of an event: a person (or script) through the supervisor, or anything else."""
+_TOPICS: Final = {
+    "hindered": "unhealthy", "audited": "loss check", "stretched": "timeout", "fault bites": "disk fault",
+    "doubt": "warning", "thawed": "resumed",
+}  # fmt: skip
+"""Recordings and JSON have these kinds, whose names do not explain themselves."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,6 +42,11 @@ class Event:
         """For the end of a process: its exit code, or its signal below zero. Recordings store it in `effect`."""
         found = re.match(r"exit (-?\d+)\b", self.effect)
         return int(found[1]) if found else None
+
+    @property
+    def topic(self) -> str:
+        """The kind as readable text."""
+        return _TOPICS.get(self.kind, self.kind)
 
     @property
     def by(self) -> str:

@@ -10,6 +10,7 @@ from collections.abc import Iterable
 from dataclasses import replace
 from typing import Final, NamedTuple
 
+from cluster.common.text.plurals import counted
 from cluster.emulator.status.catch_up import CatchUp, outcome_text, phases_text
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.node_list import lacks_wal, listed
@@ -205,7 +206,7 @@ def figure_lines(frame: ClusterFrame, group: int) -> list[str]:
             f"written: payload {rate_text(now.user_bytes_per_s)}, WALs {rate_text(now.wal_bytes_per_s)},"
             f" all files {rate_text(now.all_bytes_per_s)}"
             + (
-                f" ({rate_text(zeros)} of it prepares segments)"
+                f" ({rate_text(zeros)} of it preallocates WAL files)"
                 if (zeros := now.prepared_bytes_per_s)
                 else ""
             )
@@ -262,9 +263,9 @@ def disk_line(frame: ClusterFrame, part: NodeFrame) -> str:
             f"{rates.fsyncs_per_s:,.0f} fsyncs/s, median {short_number(disk.fsync_p50_ns / 1e6)} ms,"
             f" p99 {short_number(disk.fsync_p99_ns / 1e6)} ms, {rates.bytes_per_fsync:,.0f} bytes per fsync"
         )
-    changes = "change of a name" if disk.unsynced_names == 1 else "changes of names"
-    names = f" and {disk.unsynced_names:,} {changes}" if disk.unsynced_names else ""
-    risk = f"a power cut would lose {disk.unsynced_bytes:,} bytes{names}"
+    changes = counted(disk.unsynced_names, "change of a name", "changes of names")
+    names = f" and {changes}" if disk.unsynced_names else ""
+    risk = f"a power cut would lose {counted(disk.unsynced_bytes, 'byte')}{names}"
     if disk.doubt:
         risk = f"a power cut would prove nothing: {disk.doubt}"
     written = rate_text(rates.bytes_per_s if rates else None)

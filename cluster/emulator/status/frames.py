@@ -583,7 +583,11 @@ def _obstacle_of(frame: ClusterFrame, node: int, group: int) -> Obstacle | None:
         return Obstacle.NO_RECORDS if _misses_records(frame, node) else None
     leader = frame.leader(part.stuck[0])
     is_unheard = leader is not None and frame.node(leader).fresh and frame.node(leader).misses(node)
-    return Obstacle.UNHEARD if is_unheard else Obstacle.NO_PROGRESS
+    if is_unheard:
+        return Obstacle.UNHEARD
+    # A node confirms no entry while it gets a snapshot, but that is progress.
+    is_fetching = part.snapshot.fetch_size and not part.snapshot.snapshot_problem
+    return Obstacle.NEEDS_SNAPSHOT if is_fetching else Obstacle.NO_PROGRESS
 
 
 def _misses_records(frame: ClusterFrame, node: int) -> bool:

@@ -8,6 +8,7 @@ from itertools import combinations, pairwise
 from typing import Any, Final, cast
 
 from cluster.common.names import NUMBERED, NodeNames
+from cluster.common.text.plurals import counted
 from cluster.emulator.status.device_watch import disk_rate, reaches_rate
 from cluster.emulator.status.emulation import DeviceLoad, Emulation
 from cluster.emulator.status.figures import Figures, figures_of, rate_text
@@ -88,9 +89,7 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
     if load and load.is_overloaded:
         return "the writes arrive faster than they are answered"
     if load and load.writes_per_s:
-        return (
-            f"latency is the limit, with {load.writers:,} writer{'' if load.writers == 1 else 's'}"
-        )
+        return f"latency is the limit, with {counted(load.writers, 'writer')}"
     return (
         "no writes" if figures_of(frame).writes_per_s == 0 else "no saturated device delays writes"
     )

@@ -10,6 +10,7 @@ import struct
 from collections import Counter
 from typing import Final
 
+from cluster.common.text.plurals import counted
 from cluster.common.text.suggestions import did_you_mean
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.symbols import UNKNOWN
@@ -78,7 +79,7 @@ def summary(frame: ClusterFrame) -> str:
         return f"{text}, no broker answers"
     good = sum(state_of(frame, row) == IN_SYNC for row in found.partitions)
     text += f", brokers {frame.names.join(found.brokers, ' ') or 'none'}"
-    text += f", {good} of {len(found.partitions)} partitions in sync"
+    text += f", {good} of {counted(len(found.partitions), 'partition')} in sync"
     rest = found.total - len(found.partitions)
     return text + f", {rest:,} more are not read" * bool(rest)
 

@@ -152,8 +152,9 @@ class LoadFigures:
 
     @property
     def overload(self) -> str:
-        """The queue in words: "812 queued, 40 not sent". Empty while the cluster keeps up."""
-        return f"{self.queued:,} queued, {self.unsent:,} not sent" if self.is_overloaded else ""
+        """The queue in words: "overload: 812 requests wait, 40 dropped". Empty while the cluster keeps up."""
+        dropped = f", {self.unsent:,} dropped" if self.unsent else ""
+        return f"overload: {self.queued:,} requests wait{dropped}" if self.is_overloaded else ""
 
 
 @dataclass(frozen=True, slots=True)

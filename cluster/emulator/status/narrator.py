@@ -104,7 +104,7 @@ def _shows(frame: ClusterFrame, event: Event) -> bool:
 
 
 def _line(event: Event, begin_ms: int, frame: ClusterFrame | None, group: int) -> str:
-    head = f"{clock_text(event.unix_ms, begin_ms):>10}  {event.kind:<11} "
+    head = f"{clock_text(event.unix_ms, begin_ms):>10}  {event.topic:<11} "
     if frame is None:
         return f"{head}{UNKNOWN}  {words(event)}"
     index = highest(frame, "commit", group)

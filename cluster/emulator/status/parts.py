@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
+from cluster.common.text.plurals import counted
 from cluster.emulator.status.frames import ClusterFrame
 
 
@@ -64,9 +65,9 @@ def summary(frame: ClusterFrame) -> str:
     for own in frame.by_part():
         (part,), total = own.parts, len(own.nodes)
         if part.has_roles and not own.leaders():
-            words = [f"{len(own.reachable())} of {total} nodes up"]
+            words = [f"{len(own.reachable())} of {counted(total, 'node')} up"]
         else:
-            words = [f"{len(own.healthy())} of {total} nodes healthy"]
+            words = [f"{len(own.healthy())} of {counted(total, 'node')} healthy"]
         words += [leadership(own), "NO QUORUM" if lacks_quorum(own) else ""]
         text = ", ".join(filter(None, words))
         texts.append(f"{part.name}: {text}" if part.name else text)

@@ -10,6 +10,12 @@ from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.obstacles import Obstacle
 from node.status.metrics import GroupSnapshot
 
+_WORDS: Final = {
+    Obstacle.FAR_BEHIND: "lacks many committed entries",
+    Obstacle.NO_VOTE: "is not a voter yet",
+    Obstacle.NO_RECORDS: "a fault blocks its records of distributed logs",
+}
+"""JSON and metrics have the values of these obstacles, which are too short for a reader."""
 _HARMLESS: Final = (None, Obstacle.NO_VOTE, Obstacle.NO_RECORDS)
 """An outgoing voter still votes, and Raft does not need the records of logs."""
 
@@ -32,7 +38,7 @@ def _only_applies(frame: ClusterFrame, node: int, group: int) -> bool:
 
 
 def lag_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
-    """Return "40 s behind: disk" for a node that is not healthy because of its lag; otherwise ""."""
+    """Return "needs 40 s to store" for a node that is not healthy because of its lag; otherwise ""."""
     lag = frame.lag(node, group)
     is_behind = lag is not None and frame.obstacle(node, group) is Obstacle.FAR_BEHIND
     return str(lag) if is_behind else ""
@@ -40,8 +46,11 @@ def lag_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
 
 def obstacle_text(frame: ClusterFrame, node: int, group: int = 0) -> str:
     """Say what keeps a node from its work; "" if nothing is known."""
-    obstacle = frame.obstacle(node, group)
-    return "" if obstacle is None else lag_text(frame, node, group) or obstacle.value
+    if (obstacle := frame.obstacle(node, group)) is None:
+        return ""
+    if (lag := frame.lag(node, group)) and obstacle is Obstacle.FAR_BEHIND:
+        return f"{lag} {'a snapshot' if lag.cause == 'snapshot' else 'the committed entries'}"
+    return _WORDS.get(obstacle, obstacle.value)
 
 
 def caught_up_in_all_groups(frame: ClusterFrame) -> set[int]:

@@ -24,8 +24,8 @@ class Stretch(NamedTuple):
         return self.set_ms < ELECTION_MS[0]
 
     def __str__(self) -> str:
-        """Return "timeout stretched: 10 → 302 ms"."""
-        return f"timeout stretched: {self.set_ms:,} → {self.used_ms:,} ms"
+        """Return "election timeout 10 → 302 ms: CPU is busy"."""
+        return f"election timeout {self.set_ms:,} → {self.used_ms:,} ms: CPU is busy"
 
 
 def stretch_of(frame: ClusterFrame) -> Stretch | None:

@@ -163,7 +163,7 @@ MEANINGS: Final = {
     "NOT READY": "fails its health check",
     "LEARNER": "gets entries, but has no vote",
     "SNAPSHOT": "waits for a snapshot",
-    "BEHIND": "lacks many entries",
+    "BEHIND": "is slow to fetch, store or apply entries",
     "DISK FULL": "cannot store entries",
     "STALLED": "waits for its disk",
     "STUCK": "stores no new entries",
@@ -189,14 +189,14 @@ def process_standing(process: ProcessTruth) -> Standing:
 
 
 def ending(process: ProcessTruth) -> str:
-    """Say what ended or froze a process: SIGKILL, exit 65, no start; empty if unknown."""
+    """Say what ended or froze a process: SIGKILL, exit 65, could not start; empty if unknown."""
     if process.state is ProcessState.FROZEN:
         return "SIGSTOP"
     if process.signal:
         return _SIGNALS.get(process.signal, f"signal {process.signal}")
     if process.exit_code is not None:  # a simulated process has none
         return f"exit {process.exit_code}"
-    return "no start" if process.state is ProcessState.CRASHED and not process.starts else ""
+    return "could not start" if process.state is ProcessState.CRASHED and not process.starts else ""
 
 
 def votes_needed(votes: int, quorum: int, room: int = 80) -> str:

@@ -6,8 +6,10 @@ from collections.abc import Iterator, Sequence
 from typing import Any, Final
 
 from cluster.common.text import widths
+from cluster.common.text.plurals import counted
 from cluster.emulator.kind.protocol import NodeKind
 from cluster.emulator.status import columns as declared
+from cluster.emulator.status.catch_up import size_text
 from cluster.emulator.status.columns import Column, Reading, role_notes, votes_note
 from cluster.emulator.status.dlog import partitions
 from cluster.emulator.status.frames import ClusterFrame
@@ -79,33 +81,31 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
     """Return one line about the whole cluster."""
     leader, nodes = frame.leader(group), len(frame.nodes)
     state = None if leader is None else frame.node(leader).group(group)
+    total = counted(nodes, "node")
     if not is_plain(frame):
         words = summary(frame)
     elif not has_roles(frame):
-        words = (
-            f"{sum(part.fresh for part in frame.nodes)} of {nodes} nodes up, {why_no_roles(frame)}"
-        )
+        words = f"{sum(part.fresh for part in frame.nodes)} of {total} up, {why_no_roles(frame)}"
     elif frame.is_leader_unknown(group):
         words = "the leader is unknown"
     elif leader is None or state is None:
-        words = f"{len(frame.reachable(group))} of {nodes} nodes up, no leader"
+        words = f"{len(frame.reachable(group))} of {total} up, no leader"
     else:
         healthy = len(frame.healthy(group))
-        words = (
-            f"{healthy} of {nodes} nodes healthy, {frame.names(leader)} leads{in_term(state.term)}"
-        )
+        words = f"{healthy} of {total} healthy, {frame.names(leader)} leads{in_term(state.term)}"
         if frame.is_leader_cut_off(group):
             words += " but is cut off from a majority"
         if unled := leaderless_groups(frame):
             words += f"; no leader in {len(unled)} of {frame.groups} groups"
     if late := frame.late(group):
-        words += f"; late status: {frame.names.join(late, ' ')}"
+        words += f"; no recent status from {frame.names.join(late, ' ')}"
     if are_roles_inferred(frame):
         words += f" ({INFERRED} from messages)"
     if is_plain(frame) and has_roles(frame) and frame.lacks_quorum(group):
-        deciding = frame.deciding(group)
-        which = "nodes" if len(deciding) == nodes else "of " + frame.names.join(deciding, " ")
-        words += f"; NO QUORUM: {frame.quorum(group)} {which} are needed"
+        deciding, needed = frame.deciding(group), frame.quorum(group)
+        among = f"{needed} of {frame.names.join(deciding, ' ')}"
+        which = counted(needed, "node") if len(deciding) == nodes else among
+        words += f"; NO QUORUM: {which} {'is' if needed == 1 else 'are'} needed"
     if failing := [x.node for x in frame.nodes if x.fresh and x.server and x.server.is_failing]:
         words += f"; NOT READY: {frame.names.join(failing, ' ')}"
     if learners := frame.learners(group):
@@ -113,7 +113,7 @@ def headline(frame: ClusterFrame, group: int = 0) -> str:
     if change := frame.voters_change(group):
         words += f"; voters change: {change}"
     if stopped := stopped_partitions(frame):
-        words += f"; log partitions STOPPED: {stopped}"
+        words += f"; STOPPED: {counted(stopped, 'partition')} of distributed logs"
     return (
         f"cluster {frame.name}: {words}{_saved(frame)}"
         f"{'; NOT RECORDED' if frame.recording is False else ''}"
@@ -141,12 +141,13 @@ def knob_lines(knobs: Knobs | None, load: LoadFigures | None, kind: NodeKind) ->
         if knobs.load and load.p50_ms is not None:
             state += f", median {load.p50_ms:.1f} ms, p99 {load.p99_ms:.1f} ms"
         if knobs.load and 0 < load.writers < knobs.writers and not knobs.is_poisson:
-            state += f", only {load.writers:,} writers at this value size"
+            state += f", only {counted(load.writers, 'writer')} at this value size"
         if knobs.load and (load.is_overloaded or load.unsent):
-            state += f", {load.overload or f'{load.unsent:,} not sent earlier'}"
+            earlier = f"an earlier overload dropped {counted(load.unsent, 'request')}"
+            state += f", {load.overload or earlier}"
         state += ", finishing earlier writes" if load.is_finishing else ""
         state += f" ({load.problem})" if load.problem else ""
-        lost = f"{load.lost:,} of {load.acked:,} acknowledged writes lost"
+        lost = f"{load.lost:,} of {counted(load.acked, 'acknowledged write')} lost"
         lines.append(f"load: {state}; {lost}{' so far, still checking' * load.is_auditing}")
         lines += map(_region_line, load.regions)
     return lines
@@ -160,9 +161,9 @@ def _region_line(load: RegionLoad) -> str:
 
 
 def obstacles(frame: ClusterFrame) -> list[str]:
-    """Say of each hindered node what keeps it from its work."""
+    """Say of each unhealthy node what keeps it from its work."""
     return [
-        f"{frame.names(part.node)}{':' if obstacle is Obstacle.NO_PROGRESS else ''} {obstacle_text(frame, part.node)}{fetched(part)}"
+        f"{frame.names(part.node)}{':' if obstacle in (Obstacle.NO_PROGRESS, Obstacle.NO_RECORDS) else ''} {obstacle_text(frame, part.node)}{fetched(part)}"
         for part in frame.nodes
         if (obstacle := frame.obstacle(part.node)) is not None
     ]
@@ -181,7 +182,7 @@ def lost_quorum(frame: ClusterFrame) -> str | None:
     away = [part for part in listed(frame) if part.node in voters and part.node not in up]
     states = ", ".join(f"{frame.names(part.node)} {part.process.state.value}" for part in away)
     return (
-        f"the quorum is lost: {len(up)} of {len(voters)} nodes running, {needed} needed"
+        f"the quorum is lost: {len(up)} of {counted(len(voters), 'node')} running, {needed} needed"
         f" ({states}); {advice(frame, away, needed - len(up))}"
     )
 
@@ -317,7 +318,7 @@ def _remarks(reading: Reading) -> Iterator[str]:
     if part.server and part.server.bypasses:
         yield part.server.bypasses[0]
     if late_ms := frame.late_ms(part):
-        yield f"as of {late_ms / 1000:.1f} s before the others"
+        yield f"reported {late_ms / 1000:.1f} s before the others"
     if part.process.host:
         yield f"on {part.process.host}"
 
@@ -327,7 +328,7 @@ def fetched(part: NodeFrame) -> str:
     own = part.snapshot
     if own is None or not own.fetch_size:
         return ""
-    return f" ({own.fetch_bytes / own.fetch_size:.0%} of {own.fetch_size / 1e6:.0f} MB)"
+    return f" ({own.fetch_bytes / own.fetch_size:.0%} of {size_text(own.fetch_size)} received)"
 
 
 def _role(reading: Reading, note: str) -> str:

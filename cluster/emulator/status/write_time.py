@@ -66,7 +66,7 @@ class WriteTime:
         """Return the line of `raftdeck status`."""
         parts = ", ".join(f"{name} {milliseconds(ms)}" for name, ms in self.parts.items())
         where = "client" if self.at_client else "leader"
-        return f"a write's {milliseconds(self.latency_ms)} ms at the {where}: {parts}"
+        return f"a write takes {milliseconds(self.latency_ms)} ms at the {where}: {parts}"
 
 
 def milliseconds(value: float) -> str:

@@ -11,6 +11,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.common.exits import UsageError
+from cluster.common.text.plurals import counted
 from cluster.emulator.faults.table import POWER_CUTS
 from cluster.emulator.knobs.records import Layout, layout_of
 from cluster.emulator.status.knobs import AUDITED, Audit, Knobs, LoadFigures
@@ -140,17 +141,15 @@ class OwnLoad:
         self._audited, self._audits, self._lost = audit.epoch, self._audits + 1, self._lost + lost
         self._unchecked += audit.lost + audit.vanished - lost
         if lost:
-            writes = (
-                "1 acknowledged write was" if lost == 1 else f"{lost:,} acknowledged writes were"
-            )
+            writes = counted(lost, "acknowledged write was", "acknowledged writes were")
             effect = f"{self._lost:,} of {self._acked:,} in all"
             events.add(AUDITED, f"{writes} LOST", cause="system", effect=effect)
         elif audit.vanished:
-            text = f"keys of the load were removed or lost, with {audit.vanished:,} writes"
+            text = f"keys of the load were removed or lost, with {counted(audit.vanished, 'write')}"
             events.add(AUDITED, text, cause="system")
         elif is_current and self._owes_verdict:
             text = f"no {'further ' * bool(self._lost)}acknowledged write of the load was lost"
-            events.add(AUDITED, text, cause="system", effect=f"{self._acked:,} in all")
+            events.add(AUDITED, text, cause="system", effect=f"{self._acked:,} checked")
         if lost or is_current:
             self._owes_verdict = False
         if is_current and all(process.alive for process in self._operations.processes.values()):

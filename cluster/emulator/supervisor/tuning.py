@@ -28,6 +28,7 @@ from cluster.common.exits import (
     UsageError,
 )
 from cluster.common.files.own_client import client_in
+from cluster.common.text.plurals import counted
 from cluster.emulator.faults.guests import check_watchable
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.emulator.knobs.hardware import check_named_nodes, check_size, with_selected
@@ -341,7 +342,9 @@ class Tuning:
             self._operations.ports.see(self._operations.observer.newest_frame(os.getpid()))
             yield from self._operations.ports.settle()
         if "nodes" in changes:
-            yield from self._members.until_settled(f"the cluster changes to {after.nodes} nodes")
+            yield from self._members.until_settled(
+                f"the cluster changes to {counted(after.nodes, 'node')}"
+            )
         if any(KNOBS[name].part == "records" for name in changes):
             yield from self._until_log_is_made()
         return asdict(self.knobs)
@@ -368,8 +371,8 @@ class Tuning:
         ):
             self._stretch_told_ms = found.used_ms
             self._operations.events.add(
-                STRETCHED, f"{frame.names(found.node)} {found}", cause="system", node=found.node,
-                effect="its main loop is late; see tune --stretch off",
+                STRETCHED, f"{frame.names(found.node)} raised its {found}", cause="system", node=found.node,
+                effect="tune --stretch off prevents this",
             )  # fmt: skip
 
     def _with_knobs(self, frame: ClusterFrame) -> ClusterFrame:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
+from cluster.common.text.plurals import counted
 from cluster.emulator.status.dlog import lacks_catalog
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.nodes import NodeFrame
@@ -107,7 +108,7 @@ def _health(frame: ClusterFrame, picture: Picture, view: View, width: int) -> li
         left += [(" ", "head"), (" LOG STOPPED ", "bad")]
     change = frame.voters_change(view.group)
     if width >= 100 or not change:
-        size = f"{states.nodes} node{'s' * (states.nodes != 1)}: "
+        size = f"{counted(states.nodes, 'node')}: "
         left += [GAP, (size if width >= 100 else "", "head")]
         left += [(counts.strip(), "head" if states.up == states.nodes else "headwarn")]
     if not has_roles(frame):

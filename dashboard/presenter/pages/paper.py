@@ -11,6 +11,7 @@ from cluster.bench.charts import Chart, decade_text, figure
 from cluster.bench.paper.run import CASES, Point
 from cluster.bench.paper.tables import SYSTEMS, claimed
 from cluster.bench.replication.contestants import size_text
+from cluster.common.text.plurals import counted
 from dashboard.presenter.text import Row, Span, box, clip, fit, spread
 from dashboard.presenter.view import Size
 
@@ -33,7 +34,7 @@ def paper_rows(points: Sequence[Point], place: int, status: str, size: Size) -> 
     }
     by_nodes = Chart("MB/s BY NODES", medians | claimed(place))
     rounds = {name: dict(enumerate(own.get(nodes, ()), 1)) for name, own in turns.items()}
-    by_round = Chart("MB/s BY ROUND" + (f", {nodes} nodes" if nodes else ""), rounds)
+    by_round = Chart("MB/s BY ROUND" + (f", {counted(nodes, 'node')}" if nodes else ""), rounds)
     table = _table(by_nodes)
     left, height = size.width * 3 // 5, size.height - len(table) - 2
     charts = _drawn(by_nodes, Size(left, height)), _drawn(by_round, Size(size.width - left, height))

@@ -92,7 +92,7 @@ class Seen(NamedTuple):
 
     @property
     def lag_text(self) -> str:
-        """Such as "40 s behind: disk"; empty for a node that is ready."""
+        """Such as "needs 40 s to store"; empty for a node that is ready."""
         return lag_text(self.frame, self.part.node, self.view.group)
 
     @property
@@ -329,7 +329,7 @@ def unsynced(seen: Seen) -> Span:
     if seen.disk is None:
         return UNKNOWN, "dim"
     if seen.disk.doubt:
-        return "doubt", "warn"
+        return "unsure", "warn"
     return byte_size(seen.disk.unsynced_bytes), "text"
 
 
@@ -375,8 +375,6 @@ def clock(seen: Seen) -> Span:
 def process(seen: Seen) -> Span:
     """From the kernel: the process id, or what ended the process."""
     part, process = seen.part, seen.part.process
-    if late_ms := seen.frame.late_ms(part):
-        return f"{late_ms / 1000:.1f}s old", "stale"
     if process.state in PROCESSES:
         return ending(process) or UNKNOWN, process_standing(process).style
     pid = UNKNOWN if process.pid is None else str(process.pid)  # a simulated node has none

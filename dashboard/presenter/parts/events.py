@@ -1,9 +1,12 @@
-"""The event list: what happened, who caused it, and what followed."""
+"""The event list: what happened, who caused it, and what followed.
+
+A pane has room for a few events. It takes the last failover first (`_failover`), and then the newest others.
+"""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from cluster.emulator.status.events import Event
@@ -30,6 +33,10 @@ INDENT: Final = 12
 """The time and the sign."""
 STEP_SLACK_MS: Final = 250
 """The event of a verb may be this much earlier than the key on our clock, or later than its answer."""
+FAILOVER_MS: Final = 60_000
+"""For this time, later events leave a fault and its election on the screen. The charts show as much."""
+_OF_ELECTION: Final = ("refused", "repaired")
+"""The kinds of an election's details. However late they come, they do not end that time."""
 _DETAIL: Final = re.compile(r" \((observed|signal SIGKILL|exit 0 \(clean\)|pid [^)]*)\)$")
 _EXIT: Final = re.compile(r"exit -?\d+")
 """An effect that repeats the text of its event."""
@@ -54,7 +61,7 @@ def filtered(events: Sequence[Event], words: str) -> list[Event]:
     return [
         event
         for event in events
-        if all(word in f"{event.kind} {event.text}".lower() for word in wanted)
+        if all(word in f"{event.kind} {event.topic} {event.text}".lower() for word in wanted)
     ]
 
 
@@ -83,20 +90,67 @@ def news_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     """
     if view.chosen is not None or view.filter or view.slide or not picture.events:
         return event_rows(picture, view, size)
-    rows: list[Row] = []
+    news: list[Event] = []
     decided: set[int] = set()
-    room = size.height - 2
     for event in reversed(picture.events):
         if event.kind == "leader":
             decided.add(event.group or 0)
         is_decided = event.kind == "refused" and (event.group or 0) in decided
-        if is_decided or _is_of_finished_return(event, picture):
-            continue
-        more = _sentence(event, picture, size.width - 3)
-        if rows and len(rows) + len(more) > room:
-            break
-        rows[:0] = more
+        if not is_decided and not _is_of_finished_return(event, picture):
+            news.append(event)
+    inner = Size(size.width - 3, size.height - 2)
+    rows, _ = _fitted(news, view.group, lambda x: _sentence(x, picture, inner.width), inner)
     return box([("Events", "title")], rows, size.width, size.height, "v: details")
+
+
+def _failover(newest_first: Sequence[Event], group: int) -> list[Event]:
+    """Return the faults since the election before them, and the last election if it has followed them.
+
+    If the user has acted since, the newest event comes first, because it shows the effect.
+    """
+    events = [event for event in newest_first if event.kind not in _OF_ELECTION]
+    found: list[Event] = []
+    has_acted = False
+    for event in events:
+        if event.unix_ms < events[0].unix_ms - FAILOVER_MS:
+            break
+        if event.kind in FAULTS:
+            found.append(event)
+        elif event.kind == "leader" and event.group in (None, group):
+            if found and found[-1].kind in FAULTS:
+                break
+            found = found or [event]
+        has_acted |= not found and event.cause == "user"
+    return [events[0], *found] if has_acted else found
+
+
+def _fitted(
+    newest_first: Sequence[Event], group: int, draw: Callable[[Event], list[Row]], size: Size
+) -> tuple[list[Row], int]:
+    """Return the rows of the events that fit, in the order of time, and the number of these events.
+
+    Each event of the failover gets a row before any gets its second. Others are shown whole or not at all.
+    """
+    failover = _failover(newest_first, group) or newest_first[:1]
+    spare = max(0, size.height - len(failover))
+    shown: dict[Event, list[Row]] = {}
+    for event in failover[: max(0, size.height)]:
+        shown[event] = _cut(draw(event), 1 + spare, size.width)
+        spare -= len(shown[event]) - 1
+    for event in (x for x in newest_first if x not in shown):
+        if len(rows := draw(event)) > spare:
+            break
+        shown[event], spare = rows, spare - len(rows)
+    in_order = sorted(shown, key=newest_first.index, reverse=True)
+    return [row for event in in_order for row in shown[event]], len(shown)
+
+
+def _cut(rows: list[Row], height: int, width: int) -> list[Row]:
+    if len(rows) <= height:
+        return rows
+    kept = fit(rows[height - 1], min(width_of(rows[height - 1]), width - 2))
+    last = fit([*kept, (" …" if plain(kept)[-1:] != "…" else "", "dim")], width)
+    return [*rows[: height - 1], last]
 
 
 def _is_of_finished_return(event: Event, picture: Picture) -> bool:
@@ -130,20 +184,9 @@ def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
 
 
 def newest_event_rows(picture: Picture, view: View, size: Size) -> tuple[list[Row], int]:
-    """Return the rows of the newest events that fit as a whole, and the number of these events."""
-    rows: list[Row] = []
-    shown = 0
-    for event in reversed(filtered(picture.events, view.filter)):
-        more = _rows(event, picture, size.width)
-        if len(rows) + len(more) > size.height:
-            if not rows and size.height > 0:
-                kept = more[size.height - 1]
-                kept = fit(kept, min(width_of(kept), size.width - 2))
-                last = fit([*kept, (" …" if plain(kept)[-1:] != "…" else "", "dim")], size.width)
-                return [*more[: size.height - 1], last], 1
-            break
-        rows, shown = [*more, *rows], shown + 1
-    return rows, shown
+    """Return the rows of the last failover and of the newest events that fit, and the number of these events."""
+    events = filtered(picture.events, view.filter)[::-1]
+    return _fitted(events, view.group, lambda x: _rows(x, picture, size.width), size)
 
 
 def _list(events: list[Event], picture: Picture, view: View, size: Size) -> tuple[list[Row], str]:
@@ -186,7 +229,7 @@ def _rows(event: Event, picture: Picture, inner: int) -> list[Row]:
     columns = [
         *head,
         (padded(text, text_cells), style),
-        (f" {padded(cause, cause_cells)}", "dim"),
+        (f" {padded('' if cause == 'system' else cause, cause_cells)}", "dim"),
         *effect,
     ]
     if width_of(columns) <= inner:

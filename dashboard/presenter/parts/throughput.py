@@ -7,7 +7,8 @@ All tracks have one scale. A track is bright while its node leads, and a dashed 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import groupby
 from typing import Final, NamedTuple
 
 from cluster.emulator.status.events import Event
@@ -22,11 +23,13 @@ from dashboard.presenter.view import Picture
 WINDOW_MS: Final = 60_000
 TICK_MS: Final = 10_000
 NAME_CELLS: Final = 5
+NO_DATA: Final = " no data "
 SCALE_MIN: Final = 10_000
 """Bytes per second. A single put must not look like a full load."""
-_MARKS: Final = {
+MARKS: Final = {
     "killed": "killed", "stopped": "stopped", "crashed": "crashed", "frozen": "frozen",
     "started": "started", "thawed": "resumed", "leader": "elected", "fault": "fault",
+    "forced": "killed", "power cut": "power cut",
 }  # fmt: skip
 """The word for each kind of event that is marked."""
 
@@ -39,6 +42,17 @@ def recent_events(picture: Picture, cells: int, step_ms: int) -> Iterator[tuple[
         if cell < 0:
             return
         yield cell, event
+
+
+def note_gaps(line: list[Span], samples: Sequence[Sample], picture: Picture) -> None:
+    """Write "no data" where the cluster ran but nothing is known, so that nobody reads the gap as idle time."""
+    began_ms, start = (picture.frame and picture.frame.started_unix_ms) or picture.oldest_ms, 0
+    for is_gap, run in groupby(not x.members and x.unix_ms > began_ms for x in samples):
+        length = len(list(run))
+        if is_gap and length >= len(NO_DATA):
+            for cell, sign in enumerate(NO_DATA.center(length, "·"), start):
+                line[cell] = sign, "dim"
+        start += length
 
 
 class Measure(NamedTuple):
@@ -71,6 +85,7 @@ class ThroughputLanes:
 
     def __init__(self, picture: Picture, group: int, cells: int, step_ms: int) -> None:
         self._samples = picture.history.series(picture.now_ms, step_ms, cells)
+        self._picture = picture
         self._leaders = [sample.leader(group) for sample in self._samples]
         self._marks: dict[int | None, dict[int, str]] = {}
         self.measure = measure = measure_of(picture.frame)
@@ -79,7 +94,7 @@ class ThroughputLanes:
             values = (measure.of(x, node) or 0 for x in self._samples for node in x.members)
             self.top = nice_ceiling(max(values, default=0))
         for cell, event in recent_events(picture, cells, step_ms):
-            if event.kind in _MARKS and event.group in (None, group):
+            if event.kind in MARKS and event.group in (None, group):
                 self._marks.setdefault(event.node, {}).setdefault(cell, event.kind)
 
     @property
@@ -95,7 +110,7 @@ class ThroughputLanes:
     def rows(self, node: int, height: int) -> list[list[Span]]:
         """Return a node's track. The marks are in its lowest row, which has the name; a high track adds words."""
         lines = self._lines(node, height)
-        _mark(lines[-1], self._marks.get(node, {}), _MARKS if height > 1 else {})
+        _mark(lines[-1], self._marks.get(node, {}), MARKS if height > 1 else {})
         return [merged(line) for line in lines]
 
     def _lines(self, node: int, height: int) -> list[list[Span]]:
@@ -107,6 +122,7 @@ class ThroughputLanes:
             [(column(v, top, height, line), style) for v, style in zip(values, styles, strict=True)]
             for line in range(height, 0, -1)
         ]
+        note_gaps(lines[-1], self._samples, self._picture)
         for cell, sample in enumerate(self._samples):
             if node in sample.halted:
                 lines[-1][cell] = ("╌", "dim" if node in sample.planned else "down")

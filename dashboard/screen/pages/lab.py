@@ -99,6 +99,10 @@ _KEYS: Final = (
     Key("tab", "chart", "chart the next metric", _chart_next, "chart"),
 )  # fmt: skip
 _OPENER: Final = Key(
-    "K", "lab", "the laboratory: knobs, and their effect", lambda deck: deck.toggle("lab"), "knobs"
+    "K",
+    "lab",
+    "the laboratory: knobs, and their effect",
+    lambda deck: deck.toggle("lab"),
+    "laboratory",
 )
-PAGE: Final = PageSpec("lab", "Tuning lab", _OPENER, _KEYS, wheel=_move, click=_click)
+PAGE: Final = PageSpec("lab", "Laboratory", _OPENER, _KEYS, wheel=_move, click=_click)

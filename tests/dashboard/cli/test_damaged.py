@@ -111,7 +111,7 @@ def test_most_nodes_go_on_without_the_one_whose_disk_is_gone(call, home, tmp_pat
     assert b"2 of 3 nodes up" in out
     assert "n3 cannot be started" in err
     assert "check the disk" in err
-    assert b"CRASHED (no start)" in call("status")[1]
+    assert b"CRASHED (could not start)" in call("status")[1]
     (data / "n3").unlink()
     shutil.move(tmp_path / "n3", data / "n3")
     assert call("node", "start", "n3")[0] == 0

@@ -141,15 +141,16 @@ def test_a_cut_text_shows_that_it_was_cut():
     assert plain(fit([("123456", "text")], 4)) == "123…"
 
 
-def test_a_busy_node_tells_of_an_older_moment_and_its_row_says_so():
+def test_a_busy_node_tells_of_an_older_moment_and_its_row_is_dim():
     frames = frames_of("healthy", 3)
     last = frames[-1]
     late = replace(last.nodes[2], snapshot_age_ms=404)
     frames[-1] = replace(last, nodes=(*last.nodes[:2], late))
     rows = node_rows(picture_of(frames), view_of("healthy"), Size(120, 6), boxed=False)
     cells = plain(rows[5]).split()
-    assert cells[:5] == ["n3", "○", "follower", "0.4s", "old"]
-    assert cells[8:10] == [UNKNOWN, UNKNOWN], "how far it lags is not known"
+    assert cells[:5] == ["n3", "○", "follower", "4003", "7"]
+    assert [style for text, style in rows[5] if text.strip() == "7"] == ["dim"]
+    assert cells[7:9] == [UNKNOWN, UNKNOWN], "how far it lags is not known"
 
 
 def test_silence_between_followers_is_no_cut():

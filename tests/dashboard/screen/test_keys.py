@@ -45,7 +45,7 @@ def test_the_key_of_every_page_opens_it_from_every_other(rig):
 
 def test_a_key_of_another_page_names_that_page(rig):
     rig.press("c")
-    assert rig.controller.view.notice == "c (cut power) works on the page Tuning lab, which K opens"
+    assert rig.controller.view.notice == "c (cut power) works on the page Laboratory, which K opens"
     assert rig.controller.dialog is None
 
 

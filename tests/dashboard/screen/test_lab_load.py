@@ -18,7 +18,7 @@ OPEN_LOOP = Knobs(load=True, rate=500, arrivals="poisson")
 def test_both_pages_show_an_overload_and_the_latency_of_each_region(rig):
     regions = RegionLoad(region="us", p50_ms=92), RegionLoad(region="asia", p50_ms=255)
     for load, words in (
-        (LoadFigures(queued=2_500, unsent=70), "2,500 queued, 70 not sent"),
+        (LoadFigures(queued=2_500, unsent=70), "overload: 2,500 requests wait, 70 dropped"),
         (LoadFigures(regions=regions), "from us 92, asia 255 ms"),
     ):
         show(rig, knobs=OPEN_LOOP, load=load)
@@ -58,7 +58,7 @@ def test_a_sweep_of_the_rate_draws_latency_against_throughput(rig):
 
 def test_the_warning_ends_with_the_overload(rig):
     show(rig, knobs=OPEN_LOOP, load=LoadFigures(unsent=70))
-    assert "not sent" not in screen(rig)
+    assert "overload" not in screen(rig)
 
 
 def test_the_demo_compares_a_slow_disk_with_the_leaders(rig):

@@ -25,9 +25,9 @@ def test_both_pages_tell_of_a_stretched_timeout(rig):
         for x in rig.source.latest().nodes
     )
     show(rig, knobs=Knobs(load=True), nodes=tuple(nodes))
-    assert "timeout stretched: 10 → 302 ms" in screen(rig)
+    assert "election timeout 10 → 302 ms: CPU is busy" in screen(rig)
     rig.press("K")
-    assert "timeout stretched: 10 → 302 ms" in screen(rig)
+    assert "election timeout 10 → 302 ms: CPU is busy" in screen(rig)
 
 
 def test_a_sweep_of_a_timer_has_the_time_without_a_leader_beside_the_elections(rig):

@@ -20,6 +20,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.common.exits import UsageError
+from cluster.common.text.plurals import counted
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.device_watch import DeviceWatch
 from cluster.emulator.status.events import EVENTS_MAX
@@ -37,6 +38,7 @@ from cluster.emulator.status.rates import (
     rates_of,
     remember,
 )
+from cluster.emulator.status.readiness import obstacle_text
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import INFERRED, has_started, in_term
 from cluster.emulator.status.traffic import REPORT_S, ClientFigures
@@ -330,9 +332,9 @@ class Observer:
         """Report the recovery of a new process, if it read a log."""
         wal, node = snapshot.wal, snapshot.node
         if wal.recovered_frames:
-            effect = f"{wal.recovered_frames:,} WAL records in {wal.recovery_ns / 1e6:.0f} ms"
+            effect = f"{counted(wal.recovered_frames, 'WAL record')} read in {wal.recovery_ns / 1e6:.0f} ms"
             if wal.torn_tail_bytes:
-                effect += f" · torn tail of {wal.torn_tail_bytes:,} bytes cut"
+                effect += f" · removed a half-written end of {counted(wal.torn_tail_bytes, 'byte')}"
             text = f"{self._spec.names(node)} recovered its log"
             self._events.add("recovered", text, cause="system", node=node, effect=effect)
 
@@ -351,8 +353,7 @@ class Observer:
             self._events.add("fault bites", text, cause="system", node=node)
         if not after.faults:
             del self._bites[node]
-            operations = "operation" if hit == 1 else "operations"
-            effect = f"{hit:,} {operations} hit" if hit else "it never took effect"
+            effect = f"it affected {counted(hit, 'operation')}" if hit else "it never took effect"
             text = f"{self._spec.names(node)}'s disk is healthy again"
             self._events.add("healed", text, cause="system", node=node, effect=effect)
 
@@ -460,13 +461,13 @@ class Observer:
                 continue
             kind, text = "healed", f"{self._spec.names(part.node)} is healthy again"
             if Obstacle.NO_VOTE in (obstacle, before):
-                votes = "votes now" if obstacle is None else "does not vote"
+                votes = "votes now" if obstacle is None else "is not a voter yet"
                 votes = "is a learner" if part.node in frame.learners() else votes
                 kind, text = "voter", f"{self._spec.names(part.node)} {votes}"
             elif obstacle is not None:
                 kind, text = (
                     "hindered",
-                    f"{self._spec.names(part.node)} is not healthy: {obstacle.value}",
+                    f"{self._spec.names(part.node)} is not healthy: {obstacle_text(frame, part.node)}",
                 )
             elif part.returning and before in (Obstacle.NEEDS_SNAPSHOT, Obstacle.FAR_BEHIND):
                 text += ", and still catching up"

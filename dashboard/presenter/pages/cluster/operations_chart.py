@@ -6,7 +6,7 @@ from cluster.emulator.status.figures import short_number
 from cluster.emulator.status.traffic import ClientFigures
 from dashboard.presenter.pages.cluster.writes_chart import close_ceiling
 from dashboard.presenter.parts.bars import column, merged
-from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, time_axis
+from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, note_gaps, time_axis
 from dashboard.presenter.text import Row, Span, box, fit, rule, scaled
 from dashboard.presenter.view import Picture, Size
 
@@ -18,9 +18,8 @@ def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tup
         return (fit(rule(title, size.width), size.width),)
     cells, bars = size.width - NAME_CELLS - 3, size.height - 3
     step_ms = WINDOW_MS // cells
-    past = [
-        x.clients and x.clients.all for x in picture.history.series(picture.now_ms, step_ms, cells)
-    ]
+    samples = picture.history.series(picture.now_ms, step_ms, cells)
+    past = [x.clients and x.clients.all for x in samples]
     answered = [one.answered_per_s if one else None for one in past]
     errors = [one.errors_per_s if one else 0 for one in past]
     top = close_ceiling(max(filter(None, answered), default=0))
@@ -28,6 +27,8 @@ def operations_rows(picture: Picture, clients: ClientFigures, size: Size) -> tup
     rows: list[Row] = []
     for line in range(bars, 0, -1):
         signs = [(column(v, top, bars, line), "bar" if v else "dim") for v in answered]
+        if line == 1:
+            note_gaps(signs, samples, picture)
         rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
     most = max(errors)
     marks = "".join(column(value, most, 1, 1) if value else " " for value in errors)

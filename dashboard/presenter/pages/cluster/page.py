@@ -83,7 +83,10 @@ def cluster_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     chart = Size(width, max(ROWS_MIN, rest - bottom) if room_max >= ROWS_MIN else int(room_max > 0))
     if has_chart and chart.height:
         clients = frame.clients
-        rows += operations_rows(picture, clients, chart) if clients else writes_rows(picture, chart)
+        if clients:
+            rows += operations_rows(picture, clients, chart)
+        else:
+            rows += writes_rows(picture, chart, view.group)
     bottom = height - len(rows)
     if not (has_room and _have_logs_news(picture, view, seen.values())):
         return rows + news_rows(picture, view, Size(width, bottom))

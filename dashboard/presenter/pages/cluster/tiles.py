@@ -98,7 +98,9 @@ def _with_watched_disks(tiles: tuple[_Tile, ...], seen: Seen) -> tuple[_Tile, ..
     disks = [part.disk for part in frame.nodes if part.fresh and part.disk]
     at_risk = byte_size(sum(disk.unsynced_bytes for disk in disks)) if disks else UNKNOWN
     if commit_index(frame, seen.view.group) is None:
-        commit = _Tile(("A cut would lose", "Unsynced"), (at_risk, "strong"), "of all nodes")
+        commit = _Tile(
+            ("A power cut would lose", "Not synced"), (at_risk, "strong"), "of all nodes"
+        )
     if not cells.counts_entries(frame):
         batching = _Tile(
             ("Bytes per fsync", "Per fsync"), cells.bytes_per_fsync(seen), batching.detail

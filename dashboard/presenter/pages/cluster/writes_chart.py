@@ -1,22 +1,22 @@
-"""Writes per second over the last minute, with their latency and a mark for each change of settings."""
+"""Writes per second over the last minute, with their latency and marks for what has happened."""
 
 from __future__ import annotations
 
 from typing import Final
 
-from cluster.emulator.status.figures import Figures, figures_of, new_values, short_number
+from cluster.emulator.status.figures import Figures, figures_of, short_number
 from cluster.emulator.status.frames import ClusterFrame
-from cluster.emulator.status.knobs import TUNED
-from cluster.emulator.status.symbols import event_sign
+from dashboard.presenter.pages.cluster.marks import draw_marks, legend, marked_events
 from dashboard.presenter.pages.cluster.reads import operations_per_s, title_with_reads, with_reads
 from dashboard.presenter.parts.bars import column, merged, nice_ceiling
-from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, recent_events, time_axis
-from dashboard.presenter.text import Row, Span, box, clip, fit, one_cell, rule, scaled
+from dashboard.presenter.parts.throughput import NAME_CELLS, WINDOW_MS, note_gaps, time_axis
+from dashboard.presenter.text import Row, Span, box, fit, rule, scaled, width_of
 from dashboard.presenter.view import Picture, Size
 
 ROWS_MIN: Final = 4
 """The edges, and two rows of bars."""
-_WORDS_MIN: Final = 8
+_EDGE_CELLS: Final = 8
+"""What a box draws around its title and its note."""
 
 
 def counts_writes(frame: ClusterFrame) -> bool:
@@ -24,7 +24,7 @@ def counts_writes(frame: ClusterFrame) -> bool:
     return frame.load is not None or any(x.reported and x.reported.writes for x in frame.nodes)
 
 
-def writes_rows(picture: Picture, size: Size) -> tuple[Row, ...]:
+def writes_rows(picture: Picture, size: Size, group: int = 0) -> tuple[Row, ...]:
     """Return the chart in exactly `size`. A single row has only the present figures."""
     assert picture.frame is not None
     now = Figures() if picture.problem else figures_of(picture.frame)
@@ -36,25 +36,20 @@ def writes_rows(picture: Picture, size: Size) -> tuple[Row, ...]:
     samples = picture.history.series(picture.now_ms, step_ms, cells)
     values = [sample.figures.writes_per_s for sample in samples]
     top = close_ceiling(max(map(operations_per_s, samples), default=0))
-    events = reversed(list(recent_events(picture, cells, step_ms)))
-    changes = {cell: new_values(event.text) for cell, event in events if event.kind == TUNED}
-    rows: list[Row] = []
     bars = height - (height > 3)  # with room, the marks have a row of their own
-    scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
+    lines = []
     for line in range(height, 0, -1):
         signs = [(column(v, top, bars, line), "bar" if v else "dim") for v in values]
-        signs = with_reads(signs, samples, top, bars, line)
-        for cell in changes:
-            if line == height:
-                signs[cell] = event_sign(TUNED)
-            elif signs[cell][0] == " ":
-                signs[cell] = "┊", "dim"
-        if line == height:
-            _label(signs, changes)
-        rows.append(((f"{scale.get(line, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs)))
-    *upper, edge = box(
-        title, rows, *size, f"{event_sign(TUNED)[0]} setting changed" * bool(changes)
-    )
+        lines.append(with_reads(signs, samples, top, bars, line))
+    note_gaps(lines[-1], samples, picture)
+    draw_marks(lines, marks := marked_events(picture, group, cells, step_ms), picture)
+    scale = {1: "0", bars: scaled(top, NAME_CELLS - 1)}
+    rows = [
+        ((f"{scale.get(height - at, ''):>{NAME_CELLS - 1}} ", "dim"), *merged(signs))
+        for at, signs in enumerate(lines)
+    ]
+    note = legend(marks, size.width - width_of(title) - _EDGE_CELLS)
+    *upper, edge = box(title, rows, *size, note)
     return (*upper, time_axis(edge, step_ms))
 
 
@@ -74,13 +69,3 @@ def close_ceiling(highest: float) -> float:
     """Return a round maximum that the bars almost reach, because there may be only two rows."""
     step = nice_ceiling(highest / 5)
     return max(1, -(-highest // step)) * step
-
-
-def _label(signs: list[Span], changes: dict[int, str]) -> None:
-    """Write each change to the right of its mark, as far as that hides nothing."""
-    for cell, text in changes.items():
-        after = "".join(sign for sign, _ in signs[cell + 1 :])
-        room = len(after) - len(after.lstrip()) - 1
-        if room >= _WORDS_MIN:
-            words = clip(f" {one_cell(text)}", room)
-            signs[cell + 1 : cell + 1 + len(words)] = [(sign, "mark") for sign in words]

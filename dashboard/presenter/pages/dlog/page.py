@@ -8,6 +8,7 @@ from itertools import product
 from math import ceil
 from typing import Final
 
+from cluster.common.text.plurals import counted
 from cluster.emulator.status import dlog, kafka
 from cluster.emulator.status.brokers import NO_LEADER
 from cluster.emulator.status.frames import ClusterFrame
@@ -54,7 +55,7 @@ def dlog_page(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     lines = [_partition(frame, one, up, name_width) for one in found[first : first + room]]
     rows = table(_COLUMNS, lines, size.width - 2)
     active = sum(_state_and_leader(frame, row)[0] == "active" for row in found)
-    title: list[Span] = [_TITLE, (f"  {active} of {total} partitions active", "dim")]
+    title: list[Span] = [_TITLE, (f"  {active} of {counted(total, 'partition')} active", "dim")]
     if waiting := sum(row.unstable > 0 for row in found):
         title.append((f", {waiting} with an open transaction", "dim"))
     scrolls = "pgup pgdn" if len(found) > room else ""

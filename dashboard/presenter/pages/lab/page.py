@@ -14,6 +14,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Final, Literal
 
+from cluster.common.text.plurals import counted
 from cluster.emulator.knobs.table import KNOBS
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.knobs import Knobs
@@ -344,7 +345,7 @@ def _stretched(frame: ClusterFrame) -> list[Span]:
 
 def _lost(frame: ClusterFrame) -> list[Span]:
     lost = frame.load.lost if frame.load else 0
-    return [(f" {lost:,} acknowledged write{'s' * (lost > 1)} LOST ", "bad")] if lost else []
+    return [(f" {counted(lost, 'acknowledged write')} LOST ", "bad")] if lost else []
 
 
 def _load_spans(frame: ClusterFrame, view: View) -> list[Span]:

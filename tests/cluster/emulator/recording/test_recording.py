@@ -49,7 +49,9 @@ def test_a_killed_leader_is_told_with_cause_and_effect_and_is_recorded(tmp_path)
     assert gap, led
     assert 0 < int(gap[1]) <= waited_ms + 1
     assert led.cause == "system"
-    assert re.fullmatch(r"[\d,]+ WAL records in \d+ ms( · torn tail .*)?", recovered.effect)
+    assert re.fullmatch(
+        r"[\d,]+ WAL records? read in \d+ ms( · removed a half-written .*)?", recovered.effect
+    )
 
     state = frame.node(second).group(0)
     assert len(state.log) >= 4, "the log tells of two terms at least"

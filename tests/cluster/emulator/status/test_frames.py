@@ -239,7 +239,7 @@ def test_what_is_not_of_one_moment_is_marked_and_not_compared(make_frame, make_n
     assert [frame.late_ms(part) for part in frame.nodes] == [0, 0, 405]
     lines = [line.split() for line in status_table(frame).splitlines()]
     assert [line[6] for line in lines[2:]] == ["5", "–"]
-    assert " ".join(lines[3]).endswith("running, as of 0.4 s before the others")
+    assert " ".join(lines[3]).endswith("running, reported 0.4 s before the others")
 
 
 def test_a_lost_quorum_names_the_missing_nodes_and_what_to_do(make_frame, make_node):

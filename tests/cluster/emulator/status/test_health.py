@@ -76,6 +76,20 @@ def test_every_view_says_why():
     assert [x.labels["reason"] for x in own_points(frame) if x.family is OBSTACLE] == [why]
 
 
+def test_a_node_that_gets_a_snapshot_is_not_said_to_make_no_progress():
+    frame = watched(*[cluster()] * 3)[-1]
+    fetching = reporting(frame.node(3), fetch_bytes=812, fetch_size=812)
+    row = status_table(changed(frame, fetching)).splitlines()[3]
+    assert row.endswith("running, waits for a snapshot (100% of 812 bytes received)")
+    failing = reporting(fetching, snapshot_problem="the transfer fails")
+    assert changed(frame, failing).obstacle(3) is Obstacle.NO_PROGRESS
+
+
+def test_the_headline_of_a_single_node_is_in_the_singular():
+    alone = frame_of(replace(node_frame(1), snapshot=None, snapshot_age_ms=None))
+    assert headline(alone).endswith("0 of 1 node up, no leader; NO QUORUM: 1 node is needed")
+
+
 def test_followers_that_always_lag_and_move_stay_healthy_also_through_an_election():
     loaded = [cluster(100 * n + 50, (100 * n, 100 * n)) for n in range(1, 5)]
     elected = cluster(600, (0, 0), leader=2, term=4, commit=500)
@@ -148,7 +162,7 @@ def test_a_node_that_a_fault_cuts_off_from_records_is_not_healthy(command, cut):
     assert [node for node in (1, 2, 3) if node not in frame.healthy()] == cut
     assert ALL_WELL(frame) == (not cut)
     for node in cut:
-        assert f"n{node} cut off from a log's sequencer" in ALL_WELL.missing(frame)
+        assert f"n{node}: a fault blocks its records of distributed logs" in ALL_WELL.missing(frame)
         assert standings(frame, 0)[node].word == "NO RECORDS"
     assert ALL_WELL(under(f"net {command}", cluster(20, (20, 20)))), "without a log"
 
@@ -163,7 +177,9 @@ def test_a_partition_is_stopped_if_a_cut_of_records_leaves_no_write_quorum(node,
 
 def test_the_headline_names_stopped_partitions():
     assert "STOPPED" not in headline(with_partition())
-    assert "log partitions STOPPED: 1" in headline(with_partition(problem="no write quorum"))
+    assert "STOPPED: 1 partition of distributed logs" in headline(
+        with_partition(problem="no write quorum")
+    )
 
 
 def with_group_1(third, leading=None):

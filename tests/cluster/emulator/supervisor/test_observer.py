@@ -36,10 +36,13 @@ def told_of(*answers: tuple[int, int]) -> list[str]:
     [
         ([(0, 0), (0, 0)], []),
         ([(0, 0), (1, 0), (1, 0)], []),
-        ([(0, 0), (1, 0), (1, 2), (1, 5), (0, 7)], [BITES, "7 operations hit"]),
+        ([(0, 0), (1, 0), (1, 2), (1, 5), (0, 7)], [BITES, "it affected 7 operations"]),
         ([(0, 0), (1, 0), (0, 0)], ["it never took effect"]),
-        ([(0, 0), (0, 1), (0, 1)], [BITES, "1 operation hit"]),
-        ([(0, 5), (1, 6), (0, 6), (0, 8)], [BITES, "1 operation hit", BITES, "2 operations hit"]),
+        ([(0, 0), (0, 1), (0, 1)], [BITES, "it affected 1 operation"]),
+        (
+            [(0, 5), (1, 6), (0, 6), (0, 8)],
+            [BITES, "it affected 1 operation", BITES, "it affected 2 operations"],
+        ),
     ],
 )
 def test_what_a_fault_did_is_told_even_if_it_was_over_between_two_looks(

@@ -133,7 +133,7 @@ def test_a_node_that_is_far_behind_is_shown_so_and_gets_no_leadership(home):
             for _ in range(300):
                 client.put(b"key", bytes(16_000))
         frame = cluster.wait_for(lambda x: (lag := x.lag(3)) and lag.ms > 60_000, 60)
-        assert " behind: network" in status_table(frame).splitlines()[3]
+        assert " to fetch the committed entries" in status_table(frame).splitlines()[3]
         assert quorum_spans(frame, 0)[0][1] == "headwarn"
         shown = json.loads(call_raftdeck("status", "--json").stdout)
         assert (shown["healthy"], shown["may_fail"], shown["lags"][-1]["can_vote"]) == (
@@ -141,7 +141,7 @@ def test_a_node_that_is_far_behind_is_shown_so_and_gets_no_leadership(home):
             0,
             False,
         )
-        with pytest.raises(CommandError, match=r"n3 did not take over.*behind: network"):
+        with pytest.raises(CommandError, match=r"n3 did not take over.*needs .* to fetch"):
             cluster.node.lead(3)
         cluster.tune(nic="none")
 
@@ -187,7 +187,7 @@ def test_a_node_whose_disk_is_far_behind_with_records_is_not_healthy(home):
             for _ in range(60):
                 producer.send(bytes(50_000)).result()
         frame = cluster.wait_for(lambda x: (lag := x.lag(3)) and lag.ms > 30_000, 25)
-        assert (lag_text(frame, 3)[-4:], spare_nodes(frame)) == ("disk", 0)
+        assert (lag_text(frame, 3)[-5:], spare_nodes(frame)) == ("store", 0)
         cluster.tune(disk="none")
         cluster.wait_for("healthy=all", 60)
 

@@ -18,6 +18,9 @@ from wal.common.quantities import MS, SECOND
 TIMERS = (100, 400, 800)
 SLOW = {"disk": {"disk": "1ms;n3=30kB/s"}, "network": {"nic": "10MB/s;n3=30kB/s"}}
 
+STEPS = {"network": "fetch", "disk": "store", "apply": "apply"}
+"""How a row names each cause of a lag."""
+
 
 def behind(cause, seconds=8):
     """Return a cluster whose n3 has taken less than a third of the load."""
@@ -34,7 +37,7 @@ def test_the_lag_names_its_cause_and_predicts_the_time_to_catch_up(cause):
     world = behind(cause)
     frame = world.frame()
     assert (frame.healthy(), spare_nodes(frame)) == ((1, 2), 0)
-    assert lag_text(frame, 3).endswith(f" s behind: {cause}")
+    assert lag_text(frame, 3).endswith(" s to " + STEPS[cause])
     took = world.wait(lambda: world.core(3).durable_index == world.core(1).log.last_index)
     assert frame.lag(3).ms / 1000 == pytest.approx(took, rel=0.3)
     world.wait(lambda: spare_nodes(world.frame()) == 1, 1)
@@ -181,7 +184,7 @@ def test_a_lag_outlasts_a_change_of_the_leader(cause):
     for _ in range(15):
         assert spare_nodes(world.frame()) <= 0
         world.run_for(0.2)
-    assert lag_text(world.frame(), 3).endswith(cause)
+    assert lag_text(world.frame(), 3).endswith(STEPS[cause])
 
 
 def test_a_node_that_lags_in_one_group_is_unhealthy_and_declines_another():

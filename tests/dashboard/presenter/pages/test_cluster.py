@@ -98,11 +98,11 @@ def test_the_running_time_is_that_of_the_cluster():
     assert "running for 10:00" in plain(screen(started, MIDDLE)[0])
 
 
-def test_a_node_that_replays_its_log_is_behind_by_what_it_has_not_applied():
+def test_a_node_that_replays_its_log_is_behind_only_by_its_commit_index():
     way = CatchUp(2, START_MS, (), "replaying", 0.5, 0)
-    nodes = [node_of(1, 2, 0, role="leader"), node_of(2, 2, 0, behind=0, applied=50_000)]
+    nodes = [node_of(1, 2, 0, role="leader"), node_of(2, 2, 0, behind=1, applied=50_000)]
     frame = frame_of(0, [nodes[0], replace(nodes[1], way_back=way)])
-    assert re.search(r"150,000 +100,000", plain(row_of(screen([frame]), "n2")))
+    assert re.search(r"149,999 +1 +replaying 50%", plain(row_of(screen([frame]), "n2")))
 
 
 def test_an_idle_first_page_is_painted_once_a_second_and_a_change_at_once():

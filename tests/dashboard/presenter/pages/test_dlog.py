@@ -15,9 +15,9 @@ from tests.support.frames import frame_of, node_frame
 @pytest.mark.parametrize(
     ("sessions", "cells", "words"),
     [
-        (None, "active n1", "1 of 1 partitions active"),
+        (None, "active n1", "1 of 1 partition active"),
         (BrokerSessions((1, 2, 3), (3,)), "waiting n3", "silent, but not fenced yet: n3"),
-        (BrokerSessions((1, 2, 3), (2,)), "waiting n3", "0 of 1 partitions active"),
+        (BrokerSessions((1, 2, 3), (2,)), "waiting n3", "0 of 1 partition active"),
         (BrokerSessions((1, 2)), "active n2", "fenced: n3"),
         (BrokerSessions((1,)), "offline", "fenced: n2, n3"),
     ],

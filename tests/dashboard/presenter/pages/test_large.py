@@ -129,13 +129,14 @@ def test_the_name_of_a_command_does_not_run_a_fault_that_contains_it(rig):
     "view", [{"page": "ring"}, {"chosen": 7, "tab": 3}], ids=["newest", "list"]
 )
 @pytest.mark.parametrize("size", [SMALL, MIDDLE], ids=str)
-def test_no_event_is_cut(size, view):
+def test_no_event_is_cut_unless_a_fault_needs_its_row(size, view):
     view = {"filter": "n3"} if size == SMALL and "page" in view else view  # the stage has no pane
     for reason in REASONS.values():
         effect = f"135 ms leaderless: {reason.format(leader='n11', ms=1500)}"
         said = "n3 refuses its vote to n1: your log ends in term 2, mine in 3"
         event = Event(7, START_MS + 9_500, "system", "leader", 2, said, effect)
-        assert f"{said} → {effect}" in words(text_of(nodes_of(3), size, (*EVENTS, event), **view))
+        events = (*(EVENTS if "chosen" in view else EVENTS[:2]), event)
+        assert f"{said} → {effect}" in words(text_of(nodes_of(3), size, events, **view))
 
 
 def test_a_healthy_link_without_a_round_trip_is_not_unknown():

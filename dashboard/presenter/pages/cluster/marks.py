@@ -1,0 +1,76 @@
+"""Marks a chart of the last minute with faults, restarts, new leaders and changes of settings."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import replace
+from typing import Final
+
+from cluster.emulator.status.events import Event
+from cluster.emulator.status.figures import new_values
+from cluster.emulator.status.knobs import TUNED
+from cluster.emulator.status.symbols import event_sign
+from dashboard.presenter.parts.throughput import MARKS, recent_events
+from dashboard.presenter.text import Span, clip, one_cell
+from dashboard.presenter.view import Picture
+
+_WORDS: Final = MARKS | {TUNED: "setting changed"}
+_OWN_TEXT: Final = (TUNED, "fault")
+_LABEL_CELLS_MIN: Final = 8
+
+
+def marked_events(picture: Picture, group: int, cells: int, step_ms: int) -> dict[int, Event]:
+    """Return the events to mark by their cells, the oldest first.
+
+    A failover is shorter than a cell, so an event gives way to a newer one by moving to the left.
+    Events of one kind in one cell get one mark.
+    """
+    found: dict[tuple[int, str], list[Event]] = {}
+    for cell, event in recent_events(picture, cells, step_ms):
+        if event.kind in _WORDS and event.group in (None, group):
+            found.setdefault((cell, event.kind), []).append(event)
+    marks, free = {}, cells
+    for (cell, kind), events in found.items():
+        mark, nodes = events[0], len({event.node for event in events})
+        if kind not in _OWN_TEXT and nodes > 1:
+            mark = replace(mark, node=None, text=f"{nodes} nodes {_WORDS[kind]}")
+        if (free := min(cell, free - 1)) >= 0:
+            marks[free] = mark
+    return dict(reversed(marks.items()))
+
+
+def draw_marks(lines: Sequence[list[Span]], marks: dict[int, Event], picture: Picture) -> None:
+    """Put the signs into the top line, with a dotted line below, and words on the right where they hide nothing."""
+    top = lines[0]
+    for cell, event in marks.items():
+        top[cell] = event_sign(event.kind)
+        for line in lines[1:]:
+            line[cell] = ("┊", "dim") if line[cell][0] == " " else line[cell]
+    labels: list[str] = []
+    for cell, event in marks.items():
+        labels.append(_label(event, picture))
+        if cell + 1 in marks:  # adjacent marks share their words
+            continue
+        after = "".join(sign for sign, _ in top[cell + 1 :])
+        if (room := len(after) - len(after.lstrip()) - 1) >= _LABEL_CELLS_MIN:
+            words = clip(f" {one_cell(', '.join(labels))}", room)
+            style = "mark" if event.kind == TUNED else "text"
+            top[cell + 1 : cell + 1 + len(words)] = [(sign, style) for sign in words]
+        labels = []
+
+
+def _label(event: Event, picture: Picture) -> str:
+    if event.kind == TUNED:
+        return new_values(event.text)
+    if event.kind in _OWN_TEXT or event.node is None:
+        return event.text
+    return f"{picture.names(event.node)} {_WORDS[event.kind]}"
+
+
+def legend(marks: dict[int, Event], room: int) -> str:
+    """Explain the signs: "✖ killed ▲ elected". Those of the oldest events give way."""
+    kinds = dict.fromkeys(event.kind for event in reversed(marks.values()))
+    parts = [f"{event_sign(kind)[0]} {_WORDS[kind]}" for kind in kinds]
+    while len(" ".join(parts)) > room and parts:
+        parts.pop()
+    return " ".join(reversed(parts))
