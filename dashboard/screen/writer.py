@@ -9,12 +9,11 @@ from pathlib import Path
 from typing import Any, Final, Protocol
 
 from cluster.client.api import Client
-from cluster.client.core import group_of
 from cluster.client.types import ClientConfig, ClientError, DefiniteError
 from cluster.common.exits import CommandError
 from cluster.emulator.local import LocalCluster
 from dashboard.presenter.pages.messages.followed_write import Write
-from dashboard.sources.node_files import EntryFinder
+from dashboard.sources.entry_finder import EntryFinder
 from node.system import cluster_time
 
 TIMEOUT_S: Final = 300.0
@@ -88,11 +87,8 @@ class LiveWriter:
 
     def _follow(self, cluster: LocalCluster, write: Write, key: bytes, value: bytes) -> None:
         """Send the write, and look for its entry in the leader's log until the answer is there."""
-        frame = cluster.frame()
-        group = group_of(key, frame.groups)
-        committed = max((s.commit for p in frame.nodes if (s := p.group(group))), default=0)
-        finder = EntryFinder(cluster.spec.data_dir, group, committed, (key, value))
-        answered = threading.Event()
+        finder = EntryFinder(cluster.spec.data_dir, cluster.frame(), key, value)
+        group, answered = finder.group, threading.Event()
         future = self._connected(cluster).put_nowait(key, value)
 
         def note_answer(_: object) -> None:
@@ -105,7 +101,7 @@ class LiveWriter:
             is_over = answered.wait(LOOK_S)
             leader = cluster.frame().leader(group)
             if leader is not None and (found := finder.look(leader)) is not None:
-                self._note(write, group=group, leader=leader, index=found[0], term=found[1])
+                self._note(write, group=group, leader=leader, index=found.index, term=found.term)
         if is_over:
             self._note(write, answer=f"revision {future.result().revision}")
 

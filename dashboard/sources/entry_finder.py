@@ -29,7 +29,7 @@ class Copy(NamedTuple):
 
 
 class EntryFinder:
-    """Follows the WALs of the nodes that ran before the put. For one thread."""
+    """Follows the WALs from where they ended before the put. For one thread."""
 
     def __init__(self, data_dir: Path, before: ClusterFrame, key: bytes, value: bytes) -> None:
         """`before` is the status before the put was sent."""
@@ -42,35 +42,28 @@ class EntryFinder:
             for part in before.nodes
             if part.snapshot and part.group(group)
         }
-        """By node: where its WAL ended."""
-        self._followers = {
-            node: Follower(
-                OsFilesystem(),
-                str(data_dir / NUMBERED(node) / "wal"),
-                Sight(position_at(number_of_position(start), 0), None, None),
-            )
-            for node, start in self.starts.items()
-        }
+        """By running node: where its WAL ended."""
+        self._data_dir = data_dir
+        self._followers: dict[int, Follower] = {}
         self._copies: dict[int, Copy] = {}
 
     def look(self, node: int) -> Copy | None:
         """Read what is new. Return the first such entry that the node has not discarded."""
+        start = self.starts.get(node, 0)
+        if node not in self._followers:
+            first = Sight(position_at(number_of_position(start), 0), None, None, None, False)
+            directory = str(self._data_dir / NUMBERED(node) / "wal")
+            self._followers[node] = Follower(OsFilesystem(), directory, first if start else None)
         with suppress(OSError, WalError):  # a fault has damaged or removed the log
-            for sight in self._followers[node].added() if node in self._followers else ():
+            for sight in self._followers[node].added():
                 header, known = sight.header, self._copies.get(node)
-                if (
-                    header is None
-                    or header.group != self.group
-                    or sight.position < self.starts[node]
-                ):
+                if header is None or header.group != self.group or sight.position < start:
                     continue
                 if known and header.kind is Kind.TRUNCATE and header.base_index <= known.index:
                     del self._copies[node]
                 elif not known and header.kind is Kind.BATCH:
                     for index, action in self._decoder.decode(sight):
-                        if index > self._after and (action.kind, action.operands) == (
-                            "put",
-                            self._operands,
-                        ):
+                        is_same = (action.kind, action.operands) == ("put", self._operands)
+                        if is_same and index > self._after:
                             self._copies.setdefault(node, Copy(index, header.term, sight.position))
         return self._copies.get(node)

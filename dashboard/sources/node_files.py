@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import os
 from collections import defaultdict, deque
-from collections.abc import Callable
 from contextlib import closing
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -20,12 +19,10 @@ from cluster.operate.wal_entries import Commits, Decoded, Outline, shown, take_s
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
 from node.kv.actions import Action
-from node.kv.commands import Opcode, decode
 from node.system.machine import thread_name
 from wal.errors import OtherFormatError
 from wal.filesystem import OsFilesystem, ReadFile
-from wal.frame import Kind, split_batch_body
-from wal.reader import Frame, Stop, read_frames
+from wal.reader import Stop, read_frames
 from wal.recovery import segment_numbers
 from wal.segment import position_at, segment_name
 from wal.tools.survey import Sight
@@ -47,8 +44,6 @@ class Microscope:
 
     node: int
     data_dir: Path
-    on_frame: Callable[[Frame], None] | None = field(default=None, kw_only=True)
-    """Gets each frame that is read."""
     _segment: int = 0
     _offset: int = 0
     _uid: int | None = None
@@ -95,8 +90,6 @@ class Microscope:
             self._total += 1
             added.append(Sight.of(frame))
             outline.take(added[-1])
-            if self.on_frame is not None:
-                self.on_frame(frame)
         self._offset = stop.offset
         self._frames.extend(_kept(sight, outline) for sight in added)
         if status is not None:
@@ -124,38 +117,6 @@ class Microscope:
 
     def _failed(self, problem: str) -> WalSight:
         return WalSight(self.node, self.directory, "", (), 0, "", problem=problem)
-
-
-class EntryFinder:
-    """Finds the entry of a put in the newest segment of a node's log. For one thread."""
-
-    def __init__(self, data_dir: Path, group: int, after: int, put: tuple[bytes, bytes]) -> None:
-        """Look for a key and value in a group's entries after the index `after`."""
-        self._data_dir, self._group, self._after, self._put = data_dir, group, after, put
-        self._microscope: Microscope | None = None
-        self._found: tuple[int, int] | None = None
-
-    def look(self, node: int) -> tuple[int, int] | None:
-        """Read what is new. Return index and term of the first such entry; None if there is none."""
-        if self._microscope is None or self._microscope.node != node:
-            self._microscope = Microscope(node, self._data_dir, on_frame=self._search)
-            self._found = None
-        self._microscope.look()
-        return self._found
-
-    def _search(self, frame: Frame) -> None:
-        kind, group, count, term, first, _ = frame.fields
-        if (kind, group) != (Kind.BATCH, self._group) or first + count <= self._after:
-            return
-        if self._found is not None and first <= self._found[0]:
-            self._found = None  # it was overwritten
-        if self._found is not None:
-            return
-        for index, entry in enumerate(split_batch_body(count, frame.body), first):
-            command = decode(entry, 0, len(entry)) if index > self._after else None
-            if command and (command[0], command[4], command[6]) == (Opcode.PUT, *self._put):
-                self._found = index, term
-                return
 
 
 def _kept(sight: Sight, outline: Outline) -> FrameSight:

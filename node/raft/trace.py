@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections import deque
+from collections.abc import Callable
 from typing import Final
 
 import msgspec
@@ -43,11 +44,15 @@ class Remarks:
         self.waiting: deque[Remark | Explanation] = deque(maxlen=REMARKS_MAX)
         self.overflow = 0
         """How many were pushed out of `waiting`."""
+        self.take: Callable[[], None] = lambda: None
+        """Takes the waiting remarks. While `watched`, it is called at once, so that each gets its own time."""
 
     def add(self, remark: Remark | Explanation) -> None:
         """Keep a remark."""
         self.overflow += len(self.waiting) == REMARKS_MAX
         self.waiting.append(remark)
+        if self.watched:
+            self.take()
 
 
 def compare_logs(log: LogView, last_index: Index, last_term: Term) -> str:

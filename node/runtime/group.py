@@ -498,6 +498,8 @@ class GroupRuntime:
             self._trace(base, waiting, outcomes)
         if waiting is not None:
             assert waiting.term == batch.meta.term, "fail_lost removes batches of other leaders"
+            if self.core.outbox.remarks.watched:
+                remark(self.core, "apply", index=last_index, entries=batch.meta.count)
             self._answer_batch(waiting.pieces, outcomes)
         if self.waits.parked:
             self.waits.notice(self.machine.state)

@@ -550,22 +550,22 @@ class MultiRaft:
         for number, token in stored.tokens:
             group = self.groups[number]
             if self._message_trace.watched:
-                self._note_sync(group.core, token)
+                self._note_sync(group.core, token, now - stored.queued_at)
             group.core.persisted(token, now)
             self._awake[number] = group
         if stored.messages:
             self._transport.send(stored.messages)
 
-    def _note_sync(self, core: Core, token: PersistToken) -> None:
+    def _note_sync(self, core: Core, token: PersistToken, took_ns: int) -> None:
         """Note what a completed write has made durable, before the core learns it."""
         fields: dict[str, int] = {
             "index": token.last_index,
             "entries": max(0, token.last_index - core.durable_index),
+            "took_us": max(0, took_ns // 1000),
         }
         state, known = token.hard_state, core.durable_hard_state
         if (state.term, state.vote) != (known.term, known.vote):
             fields |= {"term": state.term, "vote": state.vote}
-        self._message_trace.take_remarks()
         self._message_trace.did("sync", core.config.group, fields)
 
     def _store_and_send(self, now: int) -> None:

@@ -46,7 +46,7 @@ EXCERPT_BYTES: Final = 300
 NO_ROUTE: Final = "the receiver is down, or its queue is full"
 _RARE: Final = frozenset((PreVote, PreVoteReply, Vote, VoteReply, TimeoutNow, SnapshotOffer))
 _RARE_KINDS: Final = frozenset(kind.__name__ for kind in _RARE)
-_ROUTINE_DEEDS: Final = frozenset(("sync", "commit", "read", "answer"))
+_ROUTINE_DEEDS: Final = frozenset(("sync", "commit", "apply", "read", "answer"))
 
 State = Literal["left", "waiting", "delayed", "held", "dropped", "lost"]
 """Where a sent message is. `waiting`, `delayed` and `held` messages get a later `update`."""
@@ -89,6 +89,7 @@ class MessageTrace:
     def __init__(self, true_ns: Callable[[], int]) -> None:
         """`true_ns` is the machine's monotonic clock, which no fault changes."""
         self.remarks = Remarks()
+        self.remarks.take = self.take_remarks
         self.watched = False
         """Whether frequent messages are noted now."""
         self.next_ns = FOREVER

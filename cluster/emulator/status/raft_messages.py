@@ -100,6 +100,7 @@ _WORDS: Final[Mapping[str, tuple[str, Callable[[Fields], str]]]] = {
     "answer": (READS, "answers a read from its state at index {index}".format_map),
     "sync": (APPENDS, _sync),
     "commit": (APPENDS, "commits to index {index}".format_map),
+    "apply": (APPENDS, "applies to index {index}, and answers".format_map),
 }
 
 

@@ -6,7 +6,7 @@ import contextlib
 import os
 import shlex
 import sys
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -92,32 +92,53 @@ def kv() -> None:
 
 @verb(
     "put",
-    example="raftdeck kv put colour blue\nraftdeck kv put photo --file cat.jpg\ndate | raftdeck kv put now",
+    example="raftdeck kv put colour blue\nraftdeck kv put colour red --explain\n"
+    "raftdeck kv put photo --file cat.jpg\ndate | raftdeck kv put now",
 )
 @click.argument("key")
 @click.argument("value", required=False)
 @_file
 @click.option("--lease", callback=lease_id, metavar="ID", help="Delete KEY when this lease ends.")
+@click.option(
+    "--explain",
+    is_flag=True,
+    help="Print each step of the write, with its time and its place in each WAL.",
+)
 @yes_option
 @timeout_option
 @cluster_option
 @json_option
 def put(
     key: str, value: str | None, path: Path | None, *, timeout: float | None, cluster: str | None,
-    lease: int, as_json: bool, yes: bool = False,
+    lease: int, as_json: bool, explain: bool = False, yes: bool = False,
 ) -> None:  # fmt: skip
     """Set KEY to VALUE, to a file's content, or to standard input. Prints the new revision."""
     from node.kv.model import Put
     from node.kv.outcomes import Outcome
 
     name, content, found = key_of(key), _value(value, path), attach(cluster)
+
+    def write(send: Callable[[], Outcome]) -> None:
+        if not explain:
+            _print_outcome("put", name, send(), as_json=as_json)
+            return
+        from dashboard.cli.everyday.kv_explain import Explanation
+
+        explanation = Explanation(found, name, content)
+        try:
+            outcome = explanation.follow(send)
+        finally:
+            if explanation.steps and not as_json:
+                click.echo("\n".join(explanation.lines()))
+        if as_json:
+            _print_outcome("put", name, outcome, as_json=True, steps=[*explanation.documents()])
+
     if lease:
         with store_of(found, timeout) as store:
-            revision = store.do(Put(name, content, lease)).revision
-        _print_outcome("put", name, Outcome(0, revision), as_json=as_json)
-        return
-    with _writer(found, name, timeout, yes=yes) as client:
-        _print_outcome("put", name, client.put(name, content, timeout), as_json=as_json)
+            write(lambda: Outcome(0, store.do(Put(name, content, lease)).revision))
+    else:
+        with _writer(found, name, timeout, yes=yes) as client:
+            write(lambda: client.put(name, content, timeout))
 
 
 @verb("del", example="raftdeck kv del colour")
@@ -447,12 +468,14 @@ def _past(
         yield from items_of(request, replace(store, mode=mode, node=node).do)
 
 
-def _print_outcome(operation: str, key: bytes, outcome: Outcome, *, as_json: bool) -> None:
+def _print_outcome(
+    operation: str, key: bytes, outcome: Outcome, *, as_json: bool, **more: object
+) -> None:
     code = _CODES[outcome.code]
     if as_json:
         document = {"schema": KV_SCHEMA, "op": operation, "code": code}
         document |= _bytes("key", key) | _bytes("found", outcome.detail)
-        print_json(document | {"revision": outcome.revision})
+        print_json(document | {"revision": outcome.revision} | more)
         return
     if code == "OK":
         click.echo(outcome.revision)

@@ -2,12 +2,14 @@
 
 from raftdeck import open_wal
 
+from cluster.operate.wal_entries import Outline
 from dashboard.sources.node_files import Microscope
 
 
-def test_frames_that_arrive_during_a_look_are_not_called_leftovers(tmp_path):
+def test_frames_that_arrive_during_a_look_are_not_called_leftovers(tmp_path, monkeypatch):
     (tmp_path / "n1").mkdir()
     with open_wal(tmp_path / "n1" / "wal") as log:
         log.append(b"first")
-        sight = Microscope(1, tmp_path, on_frame=lambda _: log.append(b"more")).look()
+        monkeypatch.setattr(Outline, "take_sync", lambda *_: log.append(b"more"))
+        sight = Microscope(1, tmp_path).look()
     assert (sight.tail, sight.torn) == ("newer frames, written just now", False)
