@@ -46,6 +46,7 @@ TABS: Final = ("details", "links", "overview")
 """The panes of a node's page. `View.tab` counts them."""
 SLIDE_LINES: Final = 6
 """With these and a title, a screen of 24 rows still shows five nodes."""
+SOMEBODY: Final = "a user"
 
 
 class Size(NamedTuple):
@@ -166,6 +167,8 @@ class Picture:
     """Events after the cursor. The time line shows them too, and so does the list while it is open."""
     verdict: TourStatus | None = None
     problem: str | None = None
+    actor: str = "you"
+    """Who has caused the events of users: `SOMEBODY`, if the reader can only watch."""
 
     @property
     def names(self) -> NodeNames:

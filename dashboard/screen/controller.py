@@ -23,7 +23,7 @@ from dashboard.presenter.chrome.terms import all_terms, terms_on
 from dashboard.presenter.pages.cluster.page import essence
 from dashboard.presenter.pages.messages.page import Traffic
 from dashboard.presenter.screen import Beside, compose, layout, screen_text
-from dashboard.presenter.view import MessageView, Page, Picture, Size, View
+from dashboard.presenter.view import SOMEBODY, MessageView, Page, Picture, Size, View
 from dashboard.screen.chord import choices_for
 from dashboard.screen.deck import Request
 from dashboard.screen.dialogs import Dialog, Prompt, Question
@@ -145,6 +145,7 @@ class Controller:
             time.history,
             events,
             later=later,
+            actor=SOMEBODY if self.view.readonly else "you",
             now_ms=time.now_ms,
             newest_ms=span[1],
             oldest_ms=span[0],

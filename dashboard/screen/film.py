@@ -16,7 +16,7 @@ from cluster.emulator.status.frames import ClusterFrame
 from dashboard.presenter.history import History
 from dashboard.presenter.screen import Beside, compose, layout, screen_text
 from dashboard.presenter.text import Row, ascii_row, printable
-from dashboard.presenter.view import Mode, Picture, Size, View
+from dashboard.presenter.view import SOMEBODY, Mode, Picture, Size, View
 from dashboard.screen.themes import style_of
 
 
@@ -58,6 +58,7 @@ class Film:
             oldest_ms=self._first_ms,
             epoch_ms=min([self._first_ms, *(event.unix_ms for event in frame.events[:1])]),
             clock_ms=frame.unix_ms,
+            actor=SOMEBODY,
         )
         rows = compose(picture, self._view, self._size, Beside(), self._layout)
         rows = tuple(tuple((printable(text), style) for text, style in row) for row in rows)

@@ -15,7 +15,7 @@ import shlex
 import signal
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -77,22 +77,23 @@ def _bounded(width: int | str, height: int | str) -> tuple[int, int]:
 class DeckServer(Server):
     """Serves the dashboard of one cluster to those who may use its ports and know the token."""
 
-    def __init__(self, run_dir: Path, mode: str, tabs_max: int, users: Guard) -> None:
-        """`mode` is an argument of `dashboard.cli.connect.serve_tab`."""
+    def __init__(self, run_dir: Path, modes: Sequence[str], tabs_max: int, users: Guard) -> None:
+        """Each of `modes`, an argument of `dashboard.cli.connect.serve_tab`, gets its own token and `tabs_max` tabs."""
         program = [sys.executable, "-P", "-m", f"{PREFIX}dashboard.cli.connect.serve_tab"]
-        super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid()), mode]))
-        self._token = secrets.token_urlsafe(24)
+        super().__init__("exec " + shlex.join([*program, str(run_dir), str(os.getpid())]))
+        self._modes = {secrets.token_urlsafe(24): mode for mode in modes}
         self._tabs_max, self._users = tabs_max, users
-        self._sockets: set[web.WebSocketResponse] = set()
+        self._sockets: dict[web.WebSocketResponse, str] = {}
 
-    async def run(self, listener: socket.socket, announce: Callable[[str], None]) -> None:
-        """Serve until SIGINT, SIGTERM or SIGHUP, and then close all tabs. `announce` gets the address."""
+    async def run(self, listener: socket.socket, announce: Callable[[str, str], None]) -> None:
+        """Serve until SIGINT, SIGTERM or SIGHUP, and then close all tabs. `announce` gets each mode and its address."""
         app = web.Application(middlewares=[self._guard])
-        app.router.add_get(f"/{self._token}/", self._page)
-        app.router.add_get(f"/{self._token}/page.js", self._page)
-        app.router.add_get(f"/{self._token}", self._to_page)
-        app.router.add_get(f"/{self._token}/ws", self.handle_websocket)
-        app.router.add_static(f"/{self._token}/static", self.statics_path)
+        for token in self._modes:
+            app.router.add_get(f"/{token}/", self._page)
+            app.router.add_get(f"/{token}/page.js", self._page)
+            app.router.add_get(f"/{token}", self._to_page)
+            app.router.add_get(f"/{token}/ws", self.handle_websocket)
+            app.router.add_static(f"/{token}/static", self.statics_path)
         app.on_shutdown.append(self.on_shutdown)
         ended = asyncio.Event()
         for number in (signal.SIGINT, signal.SIGTERM, signal.SIGHUP):
@@ -101,7 +102,8 @@ class DeckServer(Server):
         await runner.setup()
         try:
             await web.SockSite(runner, listener).start()
-            announce("http://{}:{}/{}/".format(*listener.getsockname(), self._token))
+            for token, mode in self._modes.items():
+                announce(mode, "http://{}:{}/{}/".format(*listener.getsockname(), token))
             await ended.wait()
         finally:
             await runner.cleanup()
@@ -124,7 +126,7 @@ class DeckServer(Server):
         if request.headers.get("Origin", None if "Upgrade" in request.headers else own) != own:
             raise web.HTTPForbidden(text="wrong Origin: only raftdeck's own page may connect\n")
         token = request.raw_path.removeprefix("/").partition("/")[0].encode(errors="replace")
-        if not secrets.compare_digest(token, self._token.encode()):
+        if not any(secrets.compare_digest(token, known.encode()) for known in self._modes):
             raise web.HTTPForbidden(
                 text="wrong token: open the address that raftdeck serve printed\n"
             )
@@ -135,25 +137,26 @@ class DeckServer(Server):
         return web.FileResponse(Path(__file__).with_name(name), headers=HEADERS)
 
     async def _to_page(self, request: web.Request) -> web.Response:
-        raise web.HTTPFound(f"/{self._token}/")
+        raise web.HTTPFound(f"{request.path}/")
 
     async def handle_websocket(self, request: web.Request) -> web.WebSocketResponse:
         """Run a dashboard for as long as the tab is open."""
         websocket = web.WebSocketResponse(heartbeat=15, max_msg_size=MESSAGE_BYTES_MAX)
         await websocket.prepare(request)
-        if len(self._sockets) >= self._tabs_max:
+        mode = self._modes[request.url.parts[1]]
+        if [*self._sockets.values()].count(mode) >= self._tabs_max:
             text = f"Too many tabs are open (--tabs {self._tabs_max}). Close one, and reload this page."
             await websocket.send_bytes(text.encode())
             await websocket.close(code=WSCloseCode.TRY_AGAIN_LATER)
             return websocket
         tab = _Tab(
-            self.command,
+            f"{self.command} {mode}",
             write_bytes=websocket.send_bytes,
             write_str=websocket.send_str,
             close=websocket.close,  # type: ignore[arg-type]  # nobody uses its result
             download_manager=self.download_manager,
         )
-        self._sockets.add(websocket)
+        self._sockets[websocket] = mode
         try:
             query = request.query
             await tab.start(*_bounded(query.get("width", 80), query.get("height", 24)))
@@ -162,5 +165,5 @@ class DeckServer(Server):
             await websocket.close(code=WSCloseCode.UNSUPPORTED_DATA)  # our page did not send that
         finally:
             await tab.stop()
-            self._sockets.discard(websocket)
+            del self._sockets[websocket]
         return websocket

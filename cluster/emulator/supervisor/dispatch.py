@@ -202,7 +202,7 @@ class Dispatcher:
 def _plan_of(request: ActionRequest) -> Plan:
     """Return the planned work that a request is; `NO_PLAN` for all other verbs."""
     if request.action == "stop":
-        return Plan("stopped by a script" if request.step else "stopped by you", "starts again")
+        return Plan("stopped by a script" if request.step else "stopped by a user", "starts again")
     if request.action == "restart":
         words = f"restarts ({request.turn})" if request.turn else "restarts"
         return Plan(words, words, is_rolling=bool(request.turn))

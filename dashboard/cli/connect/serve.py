@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import socket
+from typing import Final
 
 import click
 
@@ -11,6 +12,11 @@ from cluster.common.exits import CommandError, Exit
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import cluster_option
 from dashboard.cli.common.output import note
+
+_RIGHTS: Final = {
+    "faults": "For you, to cause faults and to see the files of nodes:",
+    "read-only": "For viewers, who can only watch:",
+}
 
 
 @verb("serve", example="raftdeck serve\nraftdeck serve --cluster deck --port 0 --allow-faults")
@@ -22,17 +28,18 @@ from dashboard.cli.common.output import note
 @click.option(
     "--allow-faults",
     is_flag=True,
-    help="Let visitors cause faults, set marks, and see the logs and files of nodes.",
+    help="Also print an address whose visitors can cause faults, set marks, and see the logs and files of nodes.",
 )
 @click.option(
     "--tabs", type=click.IntRange(1, 64), default=8, metavar="N",
-    help="Maximum number of open tabs. Each one is a process. [8]",
+    help="Maximum number of open tabs of each address. Each one is a process. [8]",
 )  # fmt: skip
 def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None:
     """Show the dashboard of a running cluster in a browser, until Ctrl-C.
 
     The printed address holds a secret token, and works only on this machine or through an ssh tunnel.
-    Other users of this machine also need `up --open-to`. Visitors can only watch, unless you give --allow-faults.
+    Other users of this machine also need `up --open-to`. Its visitors can only watch. With --allow-faults,
+    there are two addresses: the first is for you, and the second for viewers.
     """
     import asyncio
 
@@ -53,12 +60,12 @@ def serve(cluster: str | None, port: int, allow_faults: bool, tabs: int) -> None
         text = f"port {port}: {os.strerror(error.errno or 0)}; choose another --port, or 0"
         raise CommandError(Exit.UNFIT, text) from None
 
-    def announce(address: str) -> None:
+    def announce(mode: str, address: str) -> None:
+        note(_RIGHTS[mode])
         click.echo(address)
-        rights = "Visitors can cause faults" if allow_faults else "Visitors can only watch"
-        note(f"Open this address in a browser. {rights}. Ctrl-C ends the server, not the cluster.")
 
-    server = DeckServer(run_dir, "faults" if allow_faults else "read-only", tabs, users)
+    note("Open an address in a browser. Ctrl-C ends the server, not the cluster.")
+    server = DeckServer(run_dir, [*_RIGHTS] if allow_faults else ["read-only"], tabs, users)
     with listener:
         asyncio.run(server.run(listener, announce))
     raise KeyboardInterrupt  # only a signal ends the server

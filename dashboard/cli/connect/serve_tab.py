@@ -23,7 +23,7 @@ ALWAYS_REFUSED: Final = {
 }
 """Commands of `dashboard.screen.keymap` that no tab runs, with the reason."""
 READ_ONLY_REFUSED: Final = ALWAYS_REFUSED | {
-    "wal": "read-only: the WAL microscope reads files on the server; it needs serve --allow-faults"
+    "wal": "read-only: the WAL microscope reads files on the server; it needs the first address of serve --allow-faults"
 }
 
 

@@ -42,8 +42,8 @@ _EXIT: Final = re.compile(r"exit -?\d+")
 """An effect that repeats the text of its event."""
 
 
-def cause_of(event: Event, steps: Sequence[UndoStep]) -> str:
-    """Name the cause: a step, you (with the keys, if pressed here), or the system."""
+def cause_of(event: Event, steps: Sequence[UndoStep], actor: str = "you") -> str:
+    """Name the cause: a step, `Picture.actor` (with the keys, if pressed here), or the system."""
     if event.step:
         return event.by
     if event.cause == "system":
@@ -52,7 +52,7 @@ def cause_of(event: Event, steps: Sequence[UndoStep]) -> str:
         near = step.start_ms - STEP_SLACK_MS <= event.unix_ms <= step.end_ms + STEP_SLACK_MS
         if near and event.node in step.nodes:
             return step.cause
-    return event.by
+    return actor
 
 
 def filtered(events: Sequence[Event], words: str) -> list[Event]:
@@ -174,7 +174,7 @@ def _sentence(event: Event, picture: Picture, width: int) -> list[Row]:
     row = [(f"{age:>7} ago ", "dim"), (f"{sign} ", style)]
     row.append((_DETAIL.sub("", event.text), style if is_loud else "text"))
     if event.cause == "user" and not event.step:
-        row.append((f" by {cause_of(event, picture.steps)}", "text"))
+        row.append((f" by {cause_of(event, picture.steps, picture.actor)}", "text"))
     effects = [part for part in event.effect.split(" · ") if part and not _EXIT.fullmatch(part)]
     for place, effect in enumerate(effects):
         if place and width_of(row) + cells(effect) + 2 > width:
@@ -215,7 +215,7 @@ def _list(events: list[Event], picture: Picture, view: View, size: Size) -> tupl
 def _rows(event: Event, picture: Picture, inner: int) -> list[Row]:
     """Return an event in columns if it fits them, and otherwise as running text. Nothing is cut."""
     sign, style = event_sign(event.kind)
-    cause = cause_of(event, picture.steps).removeprefix("step ")
+    cause = cause_of(event, picture.steps, picture.actor).removeprefix("step ")
     stepped = any(other.step for other in picture.events)
     text_cells = 39 if inner >= 100 else 27 if stepped else 29
     cause_cells = STEP_CELLS if stepped else 15 if inner >= 100 else 9

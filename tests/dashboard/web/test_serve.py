@@ -223,6 +223,21 @@ def test_with_allow_faults_the_same_keys_kill_a_node_but_run_no_sql(cluster, pla
 
 
 @pytest.mark.long(10)
+def test_one_server_has_an_address_for_faults_and_one_for_viewers(cluster, place):
+    async def visit(own, shared):
+        async with tab_of(shared) as viewer, tab_of(own) as teacher:
+            await viewer.sees("▲ LEADER")
+            await viewer.types("xk", then="faults are disabled")
+            await teacher.sees("▲ LEADER")
+            await teacher.types("xk", then="KILLED")
+            await viewer.sees("a user")
+            await teacher.types("u", then="▲ LEADER")
+
+    with serving(place, "--allow-faults", "--tabs", "1") as (own, process):
+        asyncio.run(visit(own, URL(process.stdout.readline().strip())))
+
+
+@pytest.mark.long(10)
 def test_tabs_are_bounded_and_a_closed_one_makes_room_even_if_its_process_hangs(cluster, place):
     async def visit(url, server):
         async with tab_of(url) as first:

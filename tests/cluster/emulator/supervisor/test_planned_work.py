@@ -65,7 +65,7 @@ def test_a_clean_stop_is_planned_until_the_node_has_returned_and_a_kill_never_is
         cluster.node.lead(1)
         cluster.node.stop(1)
         frame = cluster.frame()
-        assert [x.process.planned for x in frame.nodes] == ["stopped by you", "", ""]
+        assert [x.process.planned for x in frame.nodes] == ["stopped by a user", "", ""]
         assert (event_sign("stopped")[0], str(standings(frame, 0)[1])) == ("□", "□ STOPPED")
         assert [x.effect for x in frame.events if x.kind == "stopped"] == ["exit 0"]
         cluster.wait_for("leader=1")
