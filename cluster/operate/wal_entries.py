@@ -47,8 +47,8 @@ if TYPE_CHECKING:
 CHARACTERS_MAX: Final = 64
 CHARACTERS_CUT: Final = 40
 """A key or a value with more than the first number of characters is cut to the second."""
-WIDE: Final = 110
-"""Cells. The columns of the frame take 48 and the others 38, so a narrower table leaves the former out."""
+WIDE: Final = 130
+"""Cells. All columns before the operation take 92, so a narrower table leaves out four of them."""
 _CUT_ESCAPE: Final = re.compile(r"\\(x.?|u.{0,3})?$")
 _UNDECODABLE: Final = (WalError, ValueError, struct.error)
 
@@ -70,8 +70,8 @@ class Commits:
     """By term: the highest index that is known to be committed."""
     before: dict[int, tuple[int, int]] = field(default_factory=dict)
     """By term: index and term of the entry before its first one."""
-    leading: tuple[int, int] = (0, 0)
-    """Commit index and term of the newest leader, if it has committed an entry of its own."""
+    pending: tuple[range, int] = (range(0), 0)
+    """The indexes that the newest leader has not committed yet, and its term."""
 
     def commit(self, index: int, term: int) -> None:
         """Note a committed entry."""
@@ -104,7 +104,7 @@ def take_status(evidence: Evidence, frame: ClusterFrame) -> None:
     for group, commits in evidence.items():
         states = [(part, state) for part in frame.nodes if (state := part.last_group(group))]
         newest = max((state.term for _, state in states), default=0)
-        commits.leading = 0, 0
+        commits.pending = range(0), 0
         for part, state in states:
             runs = dict(zip(state.log[::2], state.log[1::2], strict=True))
             for (_, earlier_term), (first, term) in pairwise(runs.items()):
@@ -113,7 +113,7 @@ def take_status(evidence: Evidence, frame: ClusterFrame) -> None:
             commits.commit(state.commit, term)
             has_led = (state.leader or state.lost_leader) == part.node
             if has_led and part.fresh and term == state.term == newest:
-                commits.leading = state.commit, term
+                commits.pending = range(state.commit + 1, state.last + 1), term
 
 
 class Decoded(NamedTuple):
@@ -232,8 +232,8 @@ class Outline:
             index, term
         ):  # a snapshot from the leader discards without a truncation
             return Fate.DISCARDED if index <= group.released else Fate.UNCOMMITTED
-        commit, leaders_term = commits.leading
-        return Fate.UNCOMMITTED if index > commit and term <= leaders_term else Fate.UNKNOWN
+        pending, leaders_term = commits.pending
+        return Fate.UNCOMMITTED if index in pending and term == leaders_term else Fate.UNKNOWN
 
     def decode(self, sight: Sight, entries_max: int | None = None) -> list[tuple[int, Action]]:
         """Return `Decoded.actions`; none for a damaged frame."""
@@ -331,7 +331,8 @@ def table_lines(decoded: Decoded, width: int) -> Iterator[str]:
     if header.count <= 1 or not actions[0][0]:
         yield table_line([*cells, *shared, actions[0][1].text(shown)], width)
         return
-    yield table_line([*cells, *shared, f"{header.count:,} entries:"], width)
+    some = f"{len(actions):,} of " if len(actions) < header.count else ""
+    yield table_line([*cells, *shared, f"{some}{header.count:,} entries:"], width)
     for index, action in actions:
         place = "", "", "", str(header.term), str(index), "", ""
         yield table_line([*place, *shared, f"  {action.text(shown)}"], width)

@@ -85,7 +85,10 @@ class Microscope:
 
     def _read(self, file: ReadFile, status: ClusterFrame | None) -> WalSight:
         stop, outline, added = Stop(self._offset), self._outline, deque[Sight](maxlen=FRAMES_KEPT)
+        head = _reported_head(status, self.node)
         for frame in read_frames(file, self._segment, stop, start=self._offset, uid=self._uid):
+            if frame.position == head:
+                break  # the status knows nothing about the frames from here on
             self._uid = frame.uid
             self._total += 1
             added.append(Sight.of(frame))
@@ -117,6 +120,14 @@ class Microscope:
 
     def _failed(self, problem: str) -> WalSight:
         return WalSight(self.node, self.directory, "", (), 0, "", problem=problem)
+
+
+def _reported_head(status: ClusterFrame | None, node: int) -> int | None:
+    """Return where the log ended when the node reported it; None if that report may be old."""
+    for part in status.nodes if status else ():
+        if part.node == node and part.snapshot and part.fresh and part.process.state.alive:
+            return part.snapshot.wal.head_position
+    return None
 
 
 def _kept(sight: Sight, outline: Outline) -> FrameSight:

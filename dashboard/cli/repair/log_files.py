@@ -125,7 +125,8 @@ def log_directory(given: str) -> str:
             Exit.USAGE, f"{given}: this is a file, not a node's data directory; {hint}"
         ) from None
     except OSError as error:
-        raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}") from None
+        hint = "" if "/" in given else "; name a directory, or a node such as n1, leader or down"
+        raise CommandError(Exit.USAGE, f"{directory}: {error.strerror}{hint}") from None
     marks = () if SPEC_FILE in names else (LOCK_NAME, SEALED_NAME)  # a cluster has a LOCK too
     if not any(segment_number(name) or spare_number(name) or name in marks for name in names):
         if fs.exists(f"{given}/../{LAYOUT_FILE}"):

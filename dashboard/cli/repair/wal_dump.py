@@ -205,7 +205,7 @@ def _write(lines: Iterable[str]) -> None:
     """Print lines. A terminal gets them cut to its width."""
     width = _width()
     for line in lines:
-        sys.stdout.write(widths.clip(line, width) + "\n")
+        sys.stdout.write((line if width == sys.maxsize else widths.clip(line, width)) + "\n")
 
 
 class _Printer:

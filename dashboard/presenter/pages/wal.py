@@ -100,19 +100,21 @@ def microscope_page(
     rows += _frame_list(_calmed(sight, picture, view), chosen, durable, Size(inner, list_room))
     below = Size(inner, size.height - 3 - len(rows))
     if _calmed(sight, picture, view).torn and back == 0:
-        rows.append(
-            fit([("─ ", "frame"), ("the torn bytes ", "bad"), ("─" * inner, "frame")], inner)
-        )
+        rows.append(_rule("the torn bytes ", "bad", inner))
         rows += _hex(sight.end, sight.tail_bytes, below)
     elif sight.frames:
         one = sight.frames[chosen].decoded.sight
         place, kind, *_ = frame_cells(one)
         words = f"{place}  {kind}  sequence {one.sequence:,}  {one.size:,} bytes  ✓ CRC ok "
-        rows.append(fit([("─ ", "frame"), (words, "text"), ("─" * inner, "frame")], inner))
+        rows.append(_rule(words, "text", inner))
         rows += _hex(one.position, sight.frames[chosen].content, below)
     return box(
         title, rows, size.width, size.height, "follows" if back == 0 else f"{back} back, G follows"
     )
+
+
+def _rule(words: str, style: str, inner: int) -> Row:
+    return fit([("─ ", "frame"), (words, style), ("─" * (inner - 2 - len(words)), "frame")], inner)
 
 
 def _batching_rows(picture: Picture, view: View, inner: int) -> list[Row]:

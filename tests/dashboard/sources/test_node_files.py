@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import os
 import threading
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
 from dashboard.sources.node_files import Microscope, read_node_files
+from node.status.metrics import WalSnapshot
+from tests.support.frames import frame_of, node_frame
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record
 from wal.driver import InlineDriver
 from wal.frame import FRAME_BYTES_MIN
@@ -49,6 +52,7 @@ def test_the_microscope_shows_the_frames_that_a_survey_finds(log, tmp_path):
 
 def test_the_microscope_follows_a_log_that_grows(log, tmp_path):
     microscope = Microscope(2, tmp_path)
+    log.flush().wait()
     append(log, 1, [b"one"])
     before = microscope.look()
     append(log, 2, [b"two"])
@@ -58,6 +62,20 @@ def test_the_microscope_follows_a_log_that_grows(log, tmp_path):
     assert (before.frames[-1].decoded.fsync, after.frames[-2].decoded.fsync) == (None, 2)
     assert len(after.frames) > len(before.frames)
     assert after.frames_total == len(after.frames)
+
+
+def test_the_microscope_stops_where_the_nodes_status_ends(log, tmp_path):
+    append(log, 1, [b"one"])
+    part = node_frame(2)
+    wal = WalSnapshot(head_position=log.stats().head, durable_position=log.stats().head)
+    status = frame_of(replace(part, snapshot=replace(part.snapshot, wal=wal)))
+    append(log, 2, [b"two"])
+    microscope = Microscope(2, tmp_path)
+    sight = microscope.look(status)
+    assert b"one" in sight.frames[-1].content
+    assert sight.frames[-1].decoded.fsync
+    assert (sight.torn, sight.tail) == (False, "newer frames, written just now")
+    assert b"two" in microscope.look().frames[-1].content
 
 
 def test_a_torn_tail_is_marked(log, tmp_path):

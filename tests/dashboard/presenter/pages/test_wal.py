@@ -25,7 +25,7 @@ def test_the_microscope_has_room_to_say_what_is_durable(width):
     beside = Beside(sight=wal_sight(frames=frames))
     text = screen_text(compose(picture, View(page="wal", selected=2), Size(width, 24), beside))
     assert re.search(r"7 +100 +1 committed +put colour = blue", text)
-    assert re.search(r"116-123 .* 2 committed +8 entries: NOT DURABLE", text)
+    assert re.search(r"116-123 .* 2 committed +2 of 8 entries: NOT DURABLE", text)
     assert r"put colour = [b]{}\x1b" in text
     assert text.count("NOT DURABLE") == 1
 
