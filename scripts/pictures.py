@@ -109,9 +109,9 @@ SHOTS: Final = {
     ),
     "wal": Shot(
         {"nodes": 3},
-        (("tune --load on --rate 500 --arrivals poisson --sync-ms 10", 5), ("wal", 2)),
-        until=r"(?s).*BATCH",
-        size=(120, 24),
+        (("tune --load on --rate 200 --arrivals poisson --sync-ms 10", 5), ("wal", 2)),
+        until=r"(?s)(.*?\d(&#160;|\s)committed){5}",
+        size=(120, 32),
     ),
     "hardware": Shot(
         {"nodes": 5, "disk": "10MB/s,500iops,2ms", "nic": "2MB/s", "regions": "us:2,eu:2,asia:1"},

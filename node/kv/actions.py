@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
+from contextlib import suppress
 from typing import Final, NamedTuple
 
 from node.kv import model
@@ -64,14 +65,12 @@ class Action(NamedTuple):
 def action_of(entry: Buffer) -> Action:
     """Decode an entry of a Raft log. One that the state machine would refuse has the kind "data"."""
     command = decode(entry, 0, len(entry))
-    try:
+    with suppress(ValueError):  # the request or the membership is malformed
         if command is not None and entry[0] == Opcode.MEMBERSHIP:
             members = unpack_membership(bytes(entry[ENTRY_HEADER_BYTES:]))
             return Action("membership", f"membership: {membership_words(members)}", "members")
         if command is not None:
             return _of_command(command)
-    except ValueError:
-        pass  # the request or the membership is malformed
     return Action("data", "data {}", "invalid", (entry,))
 
 

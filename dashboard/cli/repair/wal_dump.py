@@ -205,7 +205,12 @@ def _write(lines: Iterable[str]) -> None:
     """Print lines. A terminal gets them cut to its width."""
     width = _width()
     for line in lines:
-        sys.stdout.write((line if width == sys.maxsize else widths.clip(line, width)) + "\n")
+        click.echo(line if width == sys.maxsize else widths.clip(line, width))
+
+
+def _write_json(documents: Iterable[Document]) -> None:
+    for document in documents:
+        click.echo(json.dumps(document))
 
 
 class _Printer:
@@ -335,7 +340,7 @@ def _note_no_match(wanted: Filter) -> None:
 @_filter_options
 @click.option("--from", "start", metavar="POSITION", default="0", callback=_position,
               help="Start at SEGMENT[:BYTE].")  # fmt: skip
-@click.option("--limit", type=click.IntRange(1, sys.maxsize), metavar="N",
+@click.option("--limit", type=click.IntRange(min=1), metavar="N",
               help="Stop after N frames; with several logs, after N indexes.")  # fmt: skip
 @json_option
 def dump(**options: Any) -> None:
@@ -367,7 +372,7 @@ def dump(**options: Any) -> None:
             )
         printer = _Printer(log, wanted, options)
         printer.prepare(start)
-        frames = islice(printer.decoded(log.sights(start)), limit)
+        frames = islice(printer.decoded(log.sights(start)), limit and min(limit, sys.maxsize))
         if options["as_json"]:
             _dump_document(log.directory, map(printer.document, frames))
         else:
@@ -383,7 +388,7 @@ def _dump_document(directory: str, frames: Iterator[Document]) -> None:
     click.echo(f'{json.dumps(start)[:-1]}, "frames": [', nl=False)
     try:
         for place, frame in enumerate(frames):
-            sys.stdout.write((",\n" if place else "\n") + json.dumps(frame))
+            click.echo((",\n" if place else "\n") + json.dumps(frame), nl=False)
     except WalError, OSError:
         click.echo("\n]}")  # a document still, of what came before
         raise
@@ -410,7 +415,7 @@ def tail(**options: Any) -> None:
         if len(logs) > 1:
             rows = _compared(logs, wanted, count, from_start=False)
             if options["jsonl"]:
-                sys.stdout.writelines(json.dumps(row) + "\n" for row in rows)
+                _write_json(rows)
             else:
                 _write(_compared_lines(rows))
             return
@@ -419,10 +424,9 @@ def tail(**options: Any) -> None:
         def emit(sights: Iterable[Sight]) -> None:
             frames = printer.decoded(sights)
             if options["jsonl"]:
-                sys.stdout.writelines(json.dumps(printer.document(x)) + "\n" for x in frames)
+                _write_json(map(printer.document, frames))
             else:
                 _write(printer.lines(frames))
-            sys.stdout.flush()
 
         found = newest(log.snapshot, log.directory, count, printer.is_shown)
         start = found[0].position if found else position_at(max(log.segments, default=0), 0)
@@ -485,7 +489,7 @@ def _compared(logs: list[_Log], wanted: Filter, count: int, *, from_start: bool)
     wanted = Filter(group, wanted.indexes, wanted.key, wanted.kinds)
     indexes: set[int] = set()
     for log in logs:
-        for some in batched(_matching(log, wanted), max(count, COMPARED), strict=False):
+        for some in batched(_matching(log, wanted), 10 * COMPARED, strict=False):
             choose = heapq.nsmallest if from_start else heapq.nlargest
             indexes = set(choose(count, indexes.union(some)))
     if not indexes:
