@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections import defaultdict
 from contextlib import suppress
+from dataclasses import dataclass
 from pathlib import Path
-from typing import NamedTuple
 
 from cluster.client.core import group_of
 from cluster.common.names import NUMBERED
@@ -19,7 +19,8 @@ from wal.tools.follow import Follower
 from wal.tools.survey import Sight
 
 
-class Copy(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Copy:
     """An entry in the WAL of one node."""
 
     index: int
