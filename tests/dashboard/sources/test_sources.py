@@ -147,7 +147,12 @@ def test_who_comes_late_looks_back_into_the_recording(held):
         assert moments == [START_MS + ms for ms in (14_800, 14_900, 15_000)]
         assert source.edge == "the recording begins here"
         timeline = Timeline(source)
-        timeline.collect()
+
+        def has_past():
+            timeline.collect()
+            return timeline.history.at(START_MS) is not None
+
+        assert wait_until(has_past)
         rate = timeline.history.commit_rate(0, START_MS + 9_000)
         assert rate == pytest.approx(6_120, rel=0.02), "charts have a past, too"
         assert timeline.event_moment(-1, FAULTS) == START_MS + 9_000
