@@ -24,9 +24,8 @@ with Stage.open(__doc__, nodes=5) as stage:
     stage.step(do="clock drift followers --speed 0", name="rest")
     stage.step(do="clock drift leader --speed 0", name="old")
     (old,) = stage.result.nodes
-    stage.show("$ raftdeck kv get story/colour --mode lease")
-    item = stage.client.get(b"story/colour", mode=LEASE).item  # only a lease read acquires a lease
-    stage.show(f"{item and item.value.decode()} (n{old} holds a lease now)")
+    stage.step(do="kv get story/colour --mode lease")  # only a lease read acquires a lease
+    stage.show(f"n{old} holds a lease now")
     stage.step(do="net isolate old")
     stage.step(do="clock heal rest", expect="writes")
     stage.step(expect="leader not old")

@@ -17,9 +17,8 @@ with Stage.open(__doc__, nodes=5) as stage:
     stage.step(expect="leader=0")
 
     stage.say("Reads stop too: the missing nodes could be alive, and have newer values.")
-    stage.show("$ raftdeck kv get story/colour --timeout 1")
     with stage.refused():
-        stage.client.get(b"story/colour", timeout=1)
+        stage.step(do="kv get story/colour --timeout 1")
 
     stage.say("One node returns, and that is enough.")
     stage.step(do="node start last", expect="writes")

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import asdict, dataclass, field
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -39,7 +39,7 @@ if TYPE_CHECKING:
     "lesson",
     example="raftdeck lesson\nraftdeck lesson from-zero --present   # Raft in ten minutes\nraftdeck lesson raft   # a track\nraftdeck lesson log-optimisations\nraftdeck lesson group-commit   # one part of it\n"
     "raftdeck lesson raft --present   # for a class, with a clicker\n"
-    "raftdeck lesson losing_a_leader.py   # a chaos script\n"
+    "raftdeck lesson losing_a_leader.py -- --nodes 7   # a chaos script\n"
     "raftdeck lesson --copy skeleton   # begin your own Raft node\n"
     "raftdeck lesson group-commit --print > mine.toml   # edit it, then: raftdeck lesson mine.toml",
 )
@@ -49,6 +49,7 @@ if TYPE_CHECKING:
     metavar="[NAME|FILE|TRACK|SCRIPT|all]",
     shell_complete=completers.lessons,
 )
+@click.argument("words", nargs=-1, metavar="[-- SCRIPT_OPTIONS]")
 @click.option(
     "--list", "listing", is_flag=True, help="List the lessons, their parts, and the chaos scripts."
 )
@@ -70,11 +71,14 @@ if TYPE_CHECKING:
     "--copy", type=click.Choice(["skeleton", "skeleton-js", "skeleton-go", "reference", "full", "quorums", "read-write", "gossip"]),
     help="Write this node of the track own-raft, or this example of a lesson, into the current directory.",
 )  # fmt: skip
-@click.option("--nodes", type=int, metavar="N", help="With a SCRIPT: the size of its cluster.")
-@click.option("--cluster", metavar="NAME", help="With a SCRIPT: use this running cluster.")
 @json_option
 def lesson_command(
-    name: str | None, data: Path | None, copy: str | None, start: int | None, **flags: Any
+    name: str | None,
+    words: tuple[str, ...],
+    data: Path | None,
+    copy: str | None,
+    start: int | None,
+    **flags: bool,
 ) -> int:
     """Take a lesson: predict what will happen, and then measure it on this machine.
 
@@ -90,9 +94,10 @@ def lesson_command(
     from dashboard.course.terminal import Learner, LeftError
 
     if name and name.endswith(".py"):
-        return _script(name, {**flags, "data": data, "copy": copy, "start": start})
-    if flags["nodes"] is not None or flags["cluster"] is not None:
-        why = "--nodes and --cluster are for a chaos script; a lesson has its table [cluster]"
+        options = {**flags, "data": data, "copy": copy, "start": start}
+        return _script(name, words, {key for key, value in options.items() if value})
+    if words:
+        why = f"unexpected {words[0]!r}: give one NAME; only a chaos script takes options after --"
         raise CommandError(Exit.USAGE, why)
     if copy is not None:
         if name is not None or data is not None or start or any(flags.values()):
@@ -120,13 +125,7 @@ def lesson_command(
     lessons = lesson_list.lessons_of("all" if name is None else name)
     is_choice = name is None or name in tracks()
     if flags["listing"] or (name is None and not waits and not flags["auto"]):
-        if flags["as_json"]:
-            lesson_list.print_lessons(lessons)
-        elif flags["listing"]:
-            lesson_list.show_lessons(name or "all")
-        else:
-            lesson_list.show_tracks()
-        return Exit.HELD
+        return _list(lessons, name, flags)
     _check_commands(lessons, name or "all")
     learner, taken = Learner(waits=waits), dict[str, list["Answer"]]()
     choice = lesson_list.chosen(name, learner, _require)
@@ -141,6 +140,18 @@ def lesson_command(
     return _judge([answer for found in taken.values() for answer in found])
 
 
+def _list(lessons: Sequence[Lesson], name: str | None, flags: dict[str, bool]) -> int:
+    from dashboard.cli.learn import lesson_list
+
+    if flags["as_json"]:
+        lesson_list.print_lessons(lessons)
+    elif flags["listing"]:
+        lesson_list.show_lessons(name or "all")
+    else:
+        lesson_list.show_tracks()
+    return Exit.HELD
+
+
 def _print_answers(lessons: Sequence[Lesson], taken: dict[str, list[Answer]]) -> None:
     answers = {
         key: [asdict(answer) for answer in found]
@@ -150,20 +161,19 @@ def _print_answers(lessons: Sequence[Lesson], taken: dict[str, list[Answer]]) ->
     print_json({"schema": "raftdeck.lesson/1", "lessons": answers})
 
 
-def _script(name: str, options: dict[str, Any]) -> int:
+def _script(name: str, words: tuple[str, ...], given: set[str]) -> int:
     """Print a chaos script, or become it. A file of this name comes first, except for printing."""
     from dashboard.course.catalogue import SCRIPTS, chaos_scripts, find
 
-    given = {key: x for key, x in options.items() if x is not None and x is not False}
-    if given.keys() - {"auto", "nodes", "cluster"} and given.keys() != {"printing"}:
-        why = f"{name} is a chaos script; it takes --auto, --nodes and --cluster, or only --print"
+    if given not in (set(), {"auto"}, {"printing"}):
+        why = f"{name} is a chaos script; it takes either --auto or --print, and its own options after --"
         raise CommandError(Exit.USAGE, why)
-    is_stock = name in chaos_scripts() and (options["printing"] or not os.path.isfile(name))
+    is_stock = name in chaos_scripts() and ("printing" in given or not os.path.isfile(name))
     path = SCRIPTS / name if is_stock else find(name)
-    if options["printing"]:
+    if "printing" in given:
         click.echo(path.read_bytes(), nl=False)
         return Exit.HELD
-    words = [f"--{key}" if x is True else f"--{key}={x}" for key, x in given.items()]
+    words += ("--auto",) if given else ()
     python = [sys.executable, "-P"] if is_stock else [sys.executable]  # -P skips _environment.py
     return os.execv(sys.executable, [*python, str(path.absolute()), *words])
 

@@ -186,7 +186,7 @@ def test_the_list_has_the_parts_of_lessons_and_the_chaos_scripts(capsys):
     assert main(["lesson", "rescue.py", "--print"]) == 0
     assert "with Stage.open" in capsys.readouterr().out
     assert main(["lesson", "rescue.py", "--present"]) == Exit.USAGE
-    assert main(["lesson", "ids", "--nodes", "3"]) == Exit.USAGE
+    assert main(["lesson", "ids", "--", "--nodes", "3"]) == Exit.USAGE
 
 
 def test_a_wrong_replay_is_only_a_warning(capsys):

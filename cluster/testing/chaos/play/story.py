@@ -26,7 +26,7 @@ import msgspec
 from msgspec.structs import replace
 
 from cluster.client.api import Client
-from cluster.client.types import ClientError
+from cluster.client.types import ClientError, read_mode
 from cluster.common.arguments import check_type
 from cluster.common.exits import (
     CommandError,
@@ -53,6 +53,7 @@ from cluster.testing.chaos.scenario.checks import check_step
 from cluster.testing.chaos.scenario.commands import Command, is_fault, parse_command
 from cluster.testing.chaos.scenario.script import LEADER_NOT, Scenario, Step
 from node.system import cluster_time
+from wal.common.quantities import read_quantity
 from wal.common.system.clock import monotonic
 
 TIMEOUT_S: Final = 30.0
@@ -147,7 +148,7 @@ class Stage(Player):
     ) -> None:
         """Run one step, with the keys of a scenario's `[[step]]`. Raises `CommandError`.
 
-        `do` can also be `kv put KEY VALUE` or `kv get KEY`.
+        `do` can also be `kv put KEY VALUE` or `kv get KEY [--mode MODE] [--timeout S]`.
         """
         texts = {"do": do, "name": name, "expect": expect, "say": say, "title": title}
         texts |= {"when": when, "hint": hint}
@@ -255,13 +256,19 @@ class Stage(Player):
         match words:
             case ["kv", "put", key, value] if not key.startswith("-"):
                 self.write(key=key, value=value)
-            case ["kv", "get", key] if not key.startswith("-"):
+            case ["kv", "get", key, *options] if set(options[::2]) <= {"--mode", "--timeout"}:
+                given = dict(zip(options[::2], [*options[1::2], ""], strict=False))
+                try:
+                    mode = read_mode(given.get("--mode", "linearizable"))
+                    seconds = float(read_quantity(given.get("--timeout", f"{TIMEOUT_S}"), "s"))
+                except ValueError as error:
+                    raise UsageError(f"{line!r}: {error}") from None
                 self._show_command(shlex.join(words))
-                item = self.client.get(key.encode(), TIMEOUT_S).item
+                item = self.client.get(key.encode(), seconds, mode=mode).item
                 self.show(printable(item.value) if item else "no such key")
             case _:
-                why = "a script has kv put KEY VALUE and kv get KEY; for more, use stage.client"
-                raise UsageError(f"{line!r}: {why}")
+                forms = "kv put KEY VALUE and kv get KEY [--mode MODE] [--timeout S]"
+                raise UsageError(f"{line!r}: a script has {forms}; for more, use stage.client")
 
     def _show_command(self, line: str) -> None:
         self.tell(f"$ raftdeck {line}")

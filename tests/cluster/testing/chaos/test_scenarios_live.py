@@ -199,11 +199,14 @@ LOOKS = ["faults", "leader why", "status --wait 'up=3' --timeout 30"]
 def test_a_script_and_a_scenario_show_the_cluster_with_the_same_steps(home):
     steps = ["net delay n1 --by 1ms", *LOOKS]
     script = "".join(f"    stage.step(do={x!r})\n" for x in [*steps, "kv put a blue", "kv get a"])
-    head = "from raftdeck import Stage\nwith Stage.open('T', nodes=3) as stage:\n"
+    head = "from raftdeck import Stage\nwith Stage.open('T') as stage:\n"
     (home / "mine.py").write_text(head + script)
     tables = "".join(f'[[step]]\nat = 1\ndo = "{x}"\n' for x in steps)
     (home / "mine.toml").write_text(f'title = "T"\nseconds = 3\ncluster.nodes = 3\n{tables}')
-    for words in (["test", "mine.toml", "--simulated"], ["lesson", "mine.py", "--auto"]):
+    for words in (
+        ["test", "mine.toml", "--simulated"],
+        ["lesson", "mine.py", "--auto", "--", "-n3"],
+    ):
         command = [sys.executable, "-m", "raftdeck", *words]
         said = subprocess.check_output(command, cwd=home, text=True, stderr=subprocess.STDOUT)
         assert re.search(r"s left\)[\s\S]*why: [\s\S]*TERM[\s\S]*of 3 nodes healthy", said)

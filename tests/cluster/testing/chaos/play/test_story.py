@@ -100,6 +100,8 @@ def test_a_request_without_an_answer_is_not_called_refused(stage, capsys):
         ({"do": "status --wait helthy=all"}, "healthy", Exit.USAGE),
         ({"do": "status --wait up=1 --timeout soon"}, "status --timeout", Exit.USAGE),
         ({"do": "kv del a"}, "use stage.client", Exit.USAGE),
+        ({"do": "kv get a --mode quick"}, "quick", Exit.USAGE),
+        ({"do": "kv get a --timeout"}, "kv get a --timeout", Exit.USAGE),
         ({"within_s": -1}, "within_s", Exit.USAGE),
         ({"expect": "no writes", "hint": "Look."}, "none was expected; Look.", Exit.FAILED),
         ({"expect": "no writes"}, "none was expected", Exit.FAILED),
