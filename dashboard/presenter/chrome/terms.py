@@ -260,6 +260,8 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
     ),
     "wal": (
         Term("frame", "one record of the file: a head, and its payload"),
+        Term("operation", "what the entry does, such as put KEY = VALUE", r"\bput \S+ = \S+"),
+        Term("fate", "whether the entry is committed, not yet, or discarded"),
         Term("batches/fsync", "with writes/request × requests/batch: entries per fsync", r"\brequest\b|×|\bbatches\b"),
         Term("BATCH", "a frame of Raft's entries; 100+20 is 20 from index 100 on"),
         Term("CRC", "a checksum, by which damage is noticed"),
