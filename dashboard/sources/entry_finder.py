@@ -33,10 +33,13 @@ class EntryFinder:
     """Follows the WALs from where they ended before the put. For one thread."""
 
     def __init__(self, data_dir: Path, before: ClusterFrame, key: bytes, value: bytes) -> None:
-        """`before` is the status before the put was sent."""
+        """Call it before the put is sent. `before` is the newest status."""
         self.group = group = group_of(key, before.groups)
         self._operands = key, value
         self._after = max((s.commit for p in before.nodes if (s := p.group(group))), default=0)
+        self._states = [state for part in before.nodes if (state := part.last_group(group))]
+        self._earlier: set[tuple[int, int]] = set()
+        """Index and term of the equal puts that were written after that status, but before this one."""
         self._decoder = Outline("wal", defaultdict(Commits))
         self.starts = {
             part.node: part.snapshot.wal.durable_position
@@ -47,6 +50,18 @@ class EntryFinder:
         self._data_dir = data_dir
         self._followers: dict[int, Follower] = {}
         self._copies: dict[int, Copy] = {}
+        self._is_sent = False
+        for node in self.starts:
+            self.look(node)
+        self._is_sent = True
+
+    def _is_new(self, index: int, term: int) -> bool:
+        """Tell whether no node had an entry before the put. A follower may get an earlier attempt only now."""
+        for state in self._states:
+            runs = zip(state.log[::2], state.log[1::2], strict=True)
+            if index <= state.last and term == max((t for at, t in runs if at <= index), default=0):
+                return False
+        return index > self._after and (index, term) not in self._earlier
 
     def look(self, node: int) -> Copy | None:
         """Read what is new. Return the first such entry that the node has not discarded."""
@@ -65,6 +80,8 @@ class EntryFinder:
                 elif not known and header.kind is Kind.BATCH:
                     for index, action in self._decoder.decode(sight):
                         is_same = (action.kind, action.operands) == ("put", self._operands)
-                        if is_same and index > self._after:
+                        if is_same and not self._is_sent:
+                            self._earlier.add((index, header.term))
+                        elif is_same and self._is_new(index, header.term):
                             self._copies.setdefault(node, Copy(index, header.term, sight.position))
         return self._copies.get(node)

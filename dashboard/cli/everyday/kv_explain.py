@@ -9,6 +9,7 @@ from concurrent.futures import ThreadPoolExecutor
 from math import inf
 from typing import Any, Final, NamedTuple
 
+from cluster.client.types import IndefiniteError
 from cluster.common.exits import UsageError
 from cluster.common.names import NUMBERED
 from cluster.emulator.local import LocalCluster
@@ -47,12 +48,15 @@ class Explanation:
         """In the order of time, when `follow` has ended."""
         self._cluster, self._key, self._value = cluster, key, value
         self._records: list[MessageRecord] = []
+        self._is_durable = True
 
     def follow(self, put: Callable[[], Outcome]) -> Outcome:
         """Make the put. There are steps even if it raises an error."""
         cluster, ended = self._cluster, threading.Event()
         cluster.messages(watch_s=LEASE_S)
-        finder = EntryFinder(cluster.spec.data_dir, cluster.frame(), self._key, self._value)
+        before = cluster.frame()
+        self._is_durable = before.knobs is None or before.knobs.is_durable
+        finder = EntryFinder(cluster.spec.data_dir, before, self._key, self._value)
         with MessageFeed(cluster.run_dir) as feed, ThreadPoolExecutor(1) as pool:
             sent = Step(_now_us(), None, "sent", f"put {shown(self._key)} = {shown(self._value)}")
 
@@ -70,6 +74,9 @@ class Explanation:
                 outcome = put()
                 last = "answered", f"revision {outcome.revision}"
                 return outcome
+            except IndefiniteError, KeyboardInterrupt:
+                last = "failed", "no answer came; the write may still take effect"
+                raise
             finally:
                 ends = [sent, Step(_now_us(), None, *last)]
                 ended.set()
@@ -86,9 +93,10 @@ class Explanation:
             time.sleep(LOOK_S)
             collect()
             copies = {node: copy for node in finder.starts if (copy := finder.look(node))}
-            steps = [*ends, *steps_of(copies, self._records)]
+            steps = [*ends, *steps_of(copies, self._records, is_durable=self._is_durable)]
             done = [step.step for step in steps]
-            if is_late or ("applied" in done and done.count("synced") == len(finder.starts)):
+            stored = done.count("synced") + done.count("written")
+            if is_late or ("applied" in done and stored == len(finder.starts)):
                 break
         for part in self._cluster.frame().nodes:
             if part.node not in copies and (part.group(finder.group) or not part.snapshot):
@@ -114,7 +122,9 @@ class Explanation:
             yield f"{ms:>8}  {who:<6}  {each['step']:<9}  {each['text']}"
 
 
-def steps_of(copies: Mapping[int, Copy], records: Sequence[MessageRecord]) -> Iterator[Step]:
+def steps_of(
+    copies: Mapping[int, Copy], records: Sequence[MessageRecord], *, is_durable: bool = True
+) -> Iterator[Step]:
     """Yield what the nodes did with their copies. The records are those of the entry's group."""
     deeds = [
         (record, node)
@@ -125,17 +135,22 @@ def steps_of(copies: Mapping[int, Copy], records: Sequence[MessageRecord]) -> It
     ]
     # An earlier sync of the same index was that of a discarded entry.
     syncs = {node: record for record, node in deeds if record.kind == "sync"}
+    committed = {(copies[n].index, copies[n].term) for x, n in deeds if x.kind == "commit"}
+    stored, how = "synced", "its fsync has returned"
+    if not is_durable:
+        stored, how = "written", "without an fsync (--sync off): a power cut can lose it"
     for node, copy in copies.items():
         place = "{segment}:{byte}".format_map(place_document(copy.position))
         sync = syncs.get(node)
         at_us = sync.at_us - sync.fields["took_us"] if sync else None
-        yield Step(
-            at_us, node, "appended", f"entry {copy.index} of term {copy.term}, at {place}", copy
-        )
+        words = f"entry {copy.index} of term {copy.term}, at {place}"
+        if committed and (copy.index, copy.term) not in committed:
+            words += "; another attempt was committed"
+        yield Step(at_us, node, "appended", words, copy)
         if sync is not None:
-            yield Step(sync.at_us, node, "synced", "it is on the disk")
+            yield Step(sync.at_us, node, stored, how)
     for kind, step, words in (
-        ("commit", "committed", "a majority has synced it"),
+        ("commit", "committed", f"a majority has {stored} it"),
         ("apply", "applied", "to the leader's key-value store"),
     ):
         yield from [Step(x.at_us, node, step, words) for x, node in deeds if x.kind == kind][:1]

@@ -1,12 +1,17 @@
 """`kv put --explain` on real nodes: its steps agree with Raft's order and with the WALs."""
 
 import json
+from types import SimpleNamespace
 
 import pytest
 
+from cluster.client.types import IndefiniteError
 from cluster.common.exits import Exit
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
+from dashboard.cli.everyday.kv_explain import Explanation
+from dashboard.cli.everyday.kv_explain import steps_of as steps_of_copies
+from dashboard.sources.entry_finder import Copy
 from tests.support.commands import call_raftdeck
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
@@ -53,3 +58,50 @@ def test_a_node_that_is_down_is_missing_and_a_failed_write_has_its_steps(three):
     assert "failed" in result.stdout
     assert "committed" not in result.stdout
     assert "\x1b" not in result.stdout
+
+
+def test_without_fsyncs_no_step_claims_one(three):
+    assert call_raftdeck("tune", "--sync", "off", "--unsafe").returncode == 0
+    steps = steps_of("a", "1")
+    assert "synced" not in json.dumps(steps)
+    assert [step["step"] for step in steps].count("written") >= 2
+
+
+def test_a_repeated_write_is_not_confused_with_its_unanswered_attempt(three):
+    first, second = Explanation(three, b"k", b"v"), Explanation(three, b"k", b"v")
+    with three.client() as client:
+        client.put(b"other", b"")
+        three.net.hold("all")
+        with pytest.raises(IndefiniteError):
+            first.follow(lambda: client.put(b"k", b"v", timeout=2))
+
+        def again():
+            three.net.release("all")
+            return client.put(b"k", b"v")
+
+        second.follow(again)
+    earlier, later = (
+        {(x.copy.index, x.copy.term) for x in y.steps if x.copy} for y in (first, second)
+    )
+    assert earlier
+    assert later
+    assert earlier.isdisjoint(later)
+    assert "may still take effect" in "".join(first.lines())
+
+
+def test_ctrl_c_leaves_the_result_open(three):
+    def interrupted():
+        raise KeyboardInterrupt
+
+    explanation = Explanation(three, b"k", b"v")
+    with pytest.raises(KeyboardInterrupt):
+        explanation.follow(interrupted)
+    assert "may still take effect" in "".join(explanation.lines())
+
+
+def test_the_entry_of_a_deposed_leader_is_set_apart():
+    commit = SimpleNamespace(
+        kind="commit", sender="n2", at_us=5, fields={"index": 19, "entries": 1}
+    )
+    steps = steps_of_copies({1: Copy(18, 1, 0), 2: Copy(19, 2, 0)}, [commit])
+    assert [x.node for x in steps if "another attempt" in x.words] == [1]
