@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import suppress
 from dataclasses import dataclass
-from itertools import batched, groupby, islice, takewhile
+from itertools import batched, groupby, islice, pairwise, takewhile
 from pathlib import Path
 from typing import Any, Final
 
@@ -498,19 +498,35 @@ def _compared(logs: list[_Log], wanted: Filter, count: int, *, from_start: bool)
     span = Filter(group, range(min(indexes), max(indexes) + 1))
     names = [log.node_dir.name for log in logs]
     names = names if len(set(names)) == len(names) else [f"#{n + 1}" for n in range(len(logs))]
-    entries: dict[tuple[int, int], tuple[Document, dict[str, Fate | None]]] = {}
+    entries: dict[tuple[int, int, int], tuple[Document, dict[str, Fate | None]]] = {}
     for name, log in zip(names, logs, strict=True):
         for sight in log.sights():
             actions = [x for x in log.selected(sight, span) or () if x[0] in indexes]
             for index, action in actions:
                 assert sight.header is not None
                 blank: tuple[Document, dict[str, Fate | None]] = _action_document(action), {}
-                _, fates = entries.setdefault((index, sight.header.term), blank)
+                _, fates = entries.setdefault((index, sight.header.term, _digest(action)), blank)
                 fates[name] = log.outline.explain(sight, []).fate
     released = {n: log.outline.groups[group].released for n, log in zip(names, logs, strict=True)}
-    return [
-        _row(*place, fates, released) | words for place, (words, fates) in sorted(entries.items())
-    ]
+    places = sorted(entries, key=lambda place: place[:2])
+    fork = next((a[0] for a, b in pairwise(places) if a[:2] == b[:2]), _INDEX_END)
+    if fork < _INDEX_END:
+        note(
+            f"the logs have different histories: two entries at index {fork} have the same term,"
+            " as after a copy of the cluster has run. Dump each log alone for the fates from there on"
+        )
+    rows = []
+    for place in places:
+        (index, term, _), (words, fates) = place, entries[place]
+        if index >= fork:  # the evidence about one history says nothing about the other
+            fates = {name: x if x is Fate.DISCARDED else Fate.UNKNOWN for name, x in fates.items()}
+        rows.append(_row(index, term, fates, released) | words)
+    return rows
+
+
+def _digest(action: Action) -> int:
+    """Return a hash of the whole operation, since its text is shortened."""
+    return hash(tuple((x.template, *map(bytes, x.operands)) for x in action.with_parts()))
 
 
 def _matching(log: _Log, wanted: Filter) -> Iterator[int]:

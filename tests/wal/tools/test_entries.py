@@ -309,3 +309,18 @@ def test_memory_does_not_grow_with_the_log(tmp_path, verb):
 
     peak(10)  # imports
     assert peak(30_000) < peak(10_000) + (1 << 20)
+
+
+def test_copies_of_a_cluster_that_have_diverged_in_one_term_are_told_apart(tmp_path):
+    logs = [
+        write(tmp_path / name, [puts(1, 1, "a")], [puts(1, 2, "x" * 99 + name)], released=(2, 1))
+        for name in ("b", "c")
+    ]
+    result = run("dump", "--json", *logs)
+    rows = json.loads(result.stdout)["entries"]
+    assert [(row["index"], row["differs"], row["fate"]) for row in rows] == [
+        (1, False, "committed"),
+        (2, True, None),
+        (2, True, None),
+    ]
+    assert "different histories" in result.stderr
