@@ -62,6 +62,11 @@ def _pages() -> dict[str, Path]:
 class _NoPageError(CommandError):
     """No page has a name."""
 
+    def __init__(self, page: str, advice: str, *, was_searched: bool = False) -> None:
+        search = ", and a search finds nothing" * was_searched
+        super().__init__(Exit.USAGE, f"the manual has no page {page!r}{search}; {advice}")
+        self.advice = advice
+
 
 def _find(page: str) -> Path:
     """Return the file for a name, for a path in a help text, or for the target of a link."""
@@ -77,7 +82,7 @@ def _find(page: str) -> Path:
         raise CommandError(Exit.USAGE, f"{page!r} is ambiguous; choose from: {', '.join(found)}")
     close = difflib.get_close_matches(Path(wanted).name, {Path(name).name for name in pages})
     advice = f"did you mean: {' or '.join(close)}" if close else "for the index, run: raftdeck docs"
-    raise _NoPageError(Exit.USAGE, f"the manual has no page {page!r}; {advice}")
+    raise _NoPageError(page, advice)
 
 
 def _search(words: Sequence[str]) -> str:
@@ -136,8 +141,10 @@ def docs(words: tuple[str, ...], path: bool) -> None:
         return
     try:
         click.echo_via_pager(_text(_find(page or _INDEX)))
-    except _NoPageError:
+    except _NoPageError as error:
         # A mistyped `raftdeck docs FILE > FILE` must fail, and not save a list of pages.
-        if page.endswith(_TEXTS + _PICTURES) or not (found := _search(page.split())):
+        if page.endswith(_TEXTS + _PICTURES):
             raise
+        if not (found := _search(page.split())):
+            raise _NoPageError(page, error.advice, was_searched=True) from None
         click.echo(found)

@@ -39,7 +39,7 @@ def test_a_name_a_path_or_a_link_prints_its_file_unchanged(words, file, capsys):
         ("faults", "reference/faults, reference/python/faults"),
         ("tutorail", "did you mean: tutorial"),
         ("pyproject.toml", "has no page"),
-        ("xyzzy leader", "has no page 'xyzzy leader'"),
+        ("xyzzy leader", "has no page 'xyzzy leader', and a search finds nothing; for the index"),
         ("contributing/adr", "contributing/adr/0001-click-for-the-command-line"),
         ("pictures/report.png", str(ROOT / "docs/pictures/report.png")),
         ("../pyproject.toml", "has no page"),
