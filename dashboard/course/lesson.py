@@ -37,7 +37,7 @@ from dashboard.presenter.view import Page
 FILE_BYTES_MAX: Final = 1 << 20
 EXTRAS: Final = ("engines", "analytics", "compression")
 """What a lesson can need."""
-_OF_CLUSTER: Final = r"(kv|load|leader|logs|messages|node|net|status|tune)\b"
+_OF_CLUSTER: Final = r"(archive|client|clock|disk|dlog|endpoints|faults|file|kv|leader|load|logs|mark|messages|net|node|sql|status|tune|view)\b"
 
 
 class Part(Struct, frozen=True, forbid_unknown_fields=True):
@@ -114,9 +114,17 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
         shared = {key: getattr(self, key) for key in keys}
         final = script.Step(do=last, expect="" if self.answers else self.expect, **shared)
         steps = [script.Step(do=line) for line in first]
-        if not final.name and not final.when and not is_shared(last):
-            steps, final = [*steps, script.Step(do=last)], replace(final, do="")
+        needs_shared = self.name or self.when or self.optional or self.seed is not None
+        if not needs_shared and not is_shared(last):
+            steps += [script.Step(at=self.at), script.Step(do=last)]
+            final = replace(final, do="", at=0)
         return [step for step in (*steps, final) if step != script.Step()]
+
+    def played(self) -> list[tuple[script.Step, bool]]:
+        """Return each step of `scripted`, and whether its failure is the answer to `ask`."""
+        steps = self.scripted()
+        last = next((step for step in reversed(steps) if step.do), None)
+        return [(step, step is last and bool(self.ask) and not self.show) for step in steps]
 
     def measured(self, output: str) -> str | None:
         """Return the answer that the output gives: a choice, or a number as it is printed."""

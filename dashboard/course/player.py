@@ -324,7 +324,7 @@ def _observed(step: Step, lab: Lab, earlier: list[MessageRecord], seen: list[str
 
 
 def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
-    for number, one in enumerate(step.scripted(), 1):
+    for one, is_answer in step.played():
         if not is_plain(one) or lab.plays(one.do):
             yield from (
                 x for x in lab.stage.lines(one) if x.startswith("$ ") or re.search(step.only, x)
@@ -333,7 +333,6 @@ def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
         line = one.do.removeprefix("raftdeck ")
         yield f"$ raftdeck {line}"
         code, last = yield from _filtered(lab.run(line), step.only, audience)
-        is_answer = step.ask and number == len(step.do) and not step.show
         if code and (not is_answer or code not in _ANSWERS):
             raise failure(line, code, last)
         if code and step.answers:

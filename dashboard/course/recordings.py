@@ -2,10 +2,9 @@
 
 from __future__ import annotations
 
-import shutil
 import sqlite3
 import time
-from contextlib import closing
+from contextlib import closing, suppress
 from pathlib import Path
 from typing import Final
 
@@ -41,6 +40,10 @@ class Presentation:
             self.problems.append(f"cannot keep the recording as {path}: {error}")
             return
         self.files.append(path)
-        for old in sorted(self._directory.parent.glob(f"{'[0-9]' * 8}-*"))[:-PRESENTATIONS_MAX]:
-            if old != self._directory:
-                shutil.rmtree(old, ignore_errors=True)
+        firsts = sorted(self._directory.parent.glob(f"{'[0-9]' * 8}-{'[0-9]' * 6}-*/1.db"))
+        for old in {first.parent for first in firsts[:-PRESENTATIONS_MAX]} - {self._directory}:
+            with suppress(OSError):  # a directory with a handout stays
+                for file in old.glob("*.db"):
+                    if file.stem.isdecimal():
+                        file.unlink()
+                old.rmdir()

@@ -113,8 +113,7 @@ class _Replay:
         if gives_up and not lab.cluster.frame().held():
             self._command("net hold all")  # at full speed, a new leader would answer the write
             self._is_holding = True
-        for at, one in enumerate(step.scripted(), 1):
-            is_answer = step.ask and at == len(step.do) and not step.show
+        for one, is_answer in step.played():
             with contextlib.suppress(*[CommandError] if is_answer else []):
                 if is_plain(one):
                     self._command(one.do)

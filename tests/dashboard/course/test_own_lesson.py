@@ -189,6 +189,28 @@ def test_the_list_has_the_parts_of_lessons_and_the_chaos_scripts(capsys):
     assert main(["lesson", "ids", "--", "--nodes", "3"]) == Exit.USAGE
 
 
+def test_a_command_waits_for_its_time_and_stays_the_answer():
+    played = Step(ask="Q?", do=("kv put a b",), at=5, expect="writes").played()
+    assert [(x.at, x.do, is_answer) for x, is_answer in played] == [
+        (5, "", False),
+        (0, "kv put a b", True),
+        (0, "", False),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("step", "words"),
+    [
+        ("do = 'net isolate leader --json'", "add --for"),
+        ("do = 'kv put a b'\noptional = true", "kv put"),
+    ],
+)
+def test_a_step_that_would_lose_a_setting_is_refused(step, words, tmp_path, capsys):
+    path = written(tmp_path, f'title = "T"\n[[step]]\n{step}')
+    assert main(["lesson", str(path), "--auto", "--data", str(tmp_path)]) == Exit.USAGE
+    assert words in capsys.readouterr().err
+
+
 def test_a_wrong_replay_is_only_a_warning(capsys):
     check(replay=("node kil n1",))
     assert "WARNING: f: step 1: replay" in capsys.readouterr().err

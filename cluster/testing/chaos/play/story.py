@@ -161,11 +161,15 @@ class Stage(Player):
         except (ValueError, msgspec.ValidationError) as error:
             raise UsageError(f"step: {str(error).replace('$.', '')}") from None
         is_request = step.do.removeprefix("raftdeck ").startswith("kv ")
+        if is_request and (step.when or step.optional):
+            raise UsageError(f"{step.do!r}: only a fault can have `when` or `optional`; remove it")
         shared = replace(step, do="") if is_request else step
         check_step(shared, self._names.keys() - {""})
         if title or say:
             self.say("\n".join(filter(None, (title, say))))
         if is_request:
+            while self.now() < self._began_s + step.at:
+                time.sleep(_POLL_S)
             self._request(step.do)
         for _ in self._perform(shared):
             time.sleep(_POLL_S)
@@ -253,6 +257,11 @@ class Stage(Player):
             words = shlex.split(line.removeprefix("raftdeck "))
         except ValueError as error:
             raise UsageError(f"{line!r}: {error}") from None
+        words[3:] = [
+            x
+            for word in words[3:]
+            for x in (word.split("=", 1) if word.startswith("--") else [word])
+        ]
         match words:
             case ["kv", "put", key, value] if not key.startswith("-"):
                 self.write(key=key, value=value)

@@ -102,6 +102,8 @@ def test_a_request_without_an_answer_is_not_called_refused(stage, capsys):
         ({"do": "kv del a"}, "use stage.client", Exit.USAGE),
         ({"do": "kv get a --mode quick"}, "quick", Exit.USAGE),
         ({"do": "kv get a --timeout"}, "kv get a --timeout", Exit.USAGE),
+        ({"do": "kv get a --mode=quick"}, "linearizable", Exit.USAGE),
+        ({"do": "kv put a b", "optional": True}, "only a fault", Exit.USAGE),
         ({"within_s": -1}, "within_s", Exit.USAGE),
         ({"expect": "no writes", "hint": "Look."}, "none was expected; Look.", Exit.FAILED),
         ({"expect": "no writes"}, "none was expected", Exit.FAILED),
