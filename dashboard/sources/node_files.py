@@ -15,7 +15,8 @@ from typing import Final
 
 from cluster.common.names import NUMBERED
 from cluster.emulator.status.frames import ClusterFrame
-from cluster.operate.wal_entries import Commits, Decoded, Outline, shown, take_status
+from cluster.operate.wal_entries import Commits, Decoded, Outline, take_status
+from cluster.operate.wal_table import shown
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
 from dashboard.presenter.pages.wal import FrameSight, WalSight
 from node.kv.actions import Action

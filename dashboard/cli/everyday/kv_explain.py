@@ -6,16 +6,17 @@ import threading
 import time
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from contextlib import suppress
 from math import inf
 from typing import Any, Final, NamedTuple
 
 from cluster.client.types import IndefiniteError
-from cluster.common.exits import UsageError
+from cluster.common.exits import CommandError, UsageError
 from cluster.common.names import NUMBERED
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.messages import MessageRecord, merged
 from cluster.emulator.supervisor.control import LEASE_S, MessageFeed
-from cluster.operate.wal_entries import shown
+from cluster.operate.wal_table import shown
 from dashboard.sources.entry_finder import Copy, EntryFinder
 from node.kv.outcomes import Outcome
 from node.system import cluster_time
@@ -80,8 +81,10 @@ class Explanation:
             finally:
                 ends = [sent, Step(_now_us(), None, *last)]
                 ended.set()
-                watching.result()
-                self._finish(finder, collect, ends)
+                self.steps = ends
+                with suppress(CommandError):  # the supervisor's end must not hide the put's outcome
+                    watching.result()
+                    self._finish(finder, collect, ends)
 
     def _finish(self, finder: EntryFinder, collect: Callable[[], None], ends: list[Step]) -> None:
         """Wait a little for the nodes that the answer did not need."""

@@ -12,6 +12,7 @@ import click
 
 from cluster.common.exits import CommandError, Exit
 from cluster.common.text.plain import printable
+from cluster.common.text.plurals import counted
 from dashboard.cli.common import completers
 from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb, verb_group
@@ -120,19 +121,15 @@ def _print_backup(backup: Backup, totals: list[GroupTotals], *, as_json: bool) -
     keys = sum(each.keys for each in totals)
     state = "readable, but incomplete" if manifest.missing else "intact"
     click.echo(f"{backup.path}: {state}, {backup.size / 1e6:,.1f} MB, saved {at}")
-    click.echo(f"cluster {spec.name}, {_counted(nodes, 'node')}, id {spec.cluster_id}")
+    click.echo(f"cluster {spec.name}, {counted(nodes, 'node')}, id {spec.cluster_id}")
     where = f"revision {totals[0].revision:,}"
     if len(totals) > 1:
         where = (
             f"{len(totals)} groups, revisions {', '.join(f'{each.revision:,}' for each in totals)}"
         )
     own = " (with those of the logs)" if manifest.totals else ""
-    click.echo(f"{_counted(keys, 'key')}{own}, {where}")
+    click.echo(f"{counted(keys, 'key')}{own}, {where}")
     _print_logs(manifest, manifest.losses)
-
-
-def _counted(count: int, noun: str) -> str:
-    return f"{count:,} {noun}{'s' * (count != 1)}"
 
 
 def _logs_document(manifest: Manifest, losses: list[Loss]) -> dict[str, Any]:
@@ -143,8 +140,8 @@ def _logs_document(manifest: Manifest, losses: list[Loss]) -> dict[str, Any]:
 
 def _print_logs(manifest: Manifest, losses: list[Loss]) -> None:
     for log in manifest.totals:
-        archived = f", {_counted(log.archived_rows, 'archived row')}" if log.archived_rows else ""
-        click.echo(printable(f"log {log.name}: {_counted(log.records, 'record')}{archived}"))
+        archived = f", {counted(log.archived_rows, 'archived row')}" if log.archived_rows else ""
+        click.echo(printable(f"log {log.name}: {counted(log.records, 'record')}{archived}"))
     for loss in losses:
         click.echo(printable(f"not kept: {loss.text}"))
 
@@ -208,7 +205,7 @@ def _print_made(
     usual = spec.data_dir == default_data_dir(spec.name)
     where = f"--name {spec.name}" if usual else f"--data {shlex.quote(str(spec.data_dir))}"
     click.echo(
-        f"cluster {spec.name}: {what}, {_counted(spec.nodes, 'node')}, new id {spec.cluster_id}"
+        f"cluster {spec.name}: {what}, {counted(spec.nodes, 'node')}, new id {spec.cluster_id}"
     )
     if spec.learners:
         click.echo(f"learners: {spec.names.join(spec.learners, ', ')}")

@@ -11,6 +11,8 @@ from typing import Final
 import click
 
 from cluster.common.exits import CommandError, Exit
+from cluster.common.names import NUMBERED
+from cluster.common.text.plurals import counted
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import (
@@ -253,11 +255,11 @@ def _stat_lines(document: Document) -> Iterator[str]:
         at = document["torn_tail"]["at"]
         yield f"torn tail  {at['segment']}, byte {at['byte']}"
     for group in () if records else document["groups"]:
-        yield (
-            f"group {group['group']:<4} term {group['term']}, vote {group['vote']},"
-            f" released {group['released']}, last {group['last']},"
-            f" {group['batches']} batches, {group['bytes']} bytes"
-        )
+        vote = f"vote for {NUMBERED(group['vote'])}" if group["vote"] else "no vote"
+        first, last = group["released"] + 1, group["last"]
+        entries = f"entries {first} to {last}" if first <= last else f"no entries after {last}"
+        size = f"{counted(group['batches'], 'batch', 'batches')}, {group['bytes']} bytes"
+        yield f"group {group['group']:<4} term {group['term']}, {vote}, {entries}, {size}"
 
 
 # ---- repair ------------------------------------------------------------------------------------

@@ -12,7 +12,8 @@ from typing import Final
 from cluster.emulator.status.batching import batching_of
 from cluster.emulator.status.node_list import lacks_wal
 from cluster.emulator.status.symbols import UNKNOWN
-from cluster.operate.wal_entries import TITLES, Decoded, Fate, table_line, table_lines
+from cluster.operate.wal_entries import Decoded, Fate
+from cluster.operate.wal_table import TITLES, table_line, table_lines
 from dashboard.presenter.pages.node import position_text
 from dashboard.presenter.parts.panels import advice
 from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted

@@ -14,7 +14,8 @@ import pytest
 
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
-from cluster.operate.wal_entries import Commits, Outline, shown, take_status
+from cluster.operate.wal_entries import Commits, Outline, take_status
+from cluster.operate.wal_table import shown
 from dashboard.cli.main import main
 from node.kv import commands, model
 from node.kv.actions import action_of

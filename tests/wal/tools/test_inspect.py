@@ -201,7 +201,7 @@ def test_stat_says_whose_log_it_is_and_what_is_in_it(node: Path) -> None:
     result = run("stat", node)
     assert result.returncode == 0
     assert result.stdout.startswith(f"owner      n3 of cluster {IDENTITY.cluster_id.hex()}\n")
-    assert "group 4    term 0, vote 0, released 0, last 2, 1 batches, 208 bytes" in result.stdout
+    assert "group 4    term 0, no vote, entries 1 to 2, 1 batch, 208 bytes" in result.stdout
     document = json.loads(run("stat", "--json", node).stdout)
     assert document["schema"] == "raftdeck.wal.stat/1"
     assert document["segments"] == 2

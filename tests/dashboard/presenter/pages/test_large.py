@@ -139,6 +139,15 @@ def test_no_event_is_cut_unless_a_fault_needs_its_row(size, view):
         assert f"{said} → {effect}" in words(text_of(nodes_of(3), size, events, **view))
 
 
+def test_a_long_election_leaves_a_row_to_its_fault():
+    killed = Event(6, START_MS + 9_400, "user", "killed", 1, "n1 killed")
+    elected = Event(7, START_MS + 9_500, "system", "leader", 2, "n2 leads", "very long " * 200)
+    shown = words(text_of(nodes_of(3), MIDDLE, (*EVENTS, killed, elected), page="ring"))
+    assert "n1 killed" in shown
+    assert "n2 leads → very long" in shown
+    assert shown.count("very long") < 200
+
+
 def test_a_healthy_link_without_a_round_trip_is_not_unknown():
     assert re.search(r"│ n1 +■ +ok ", text_of(nodes_of(3), MIDDLE, page="link"))
 

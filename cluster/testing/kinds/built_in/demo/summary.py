@@ -120,7 +120,7 @@ class DemoSummary:
         for place, way in enumerate(self.returns):
             at_s = (way.began_unix_ms - self.began_unix_ms) / 1000
             yield f"{'' if place else 'catch-up':<13}n{way.node} {outcome_text(way)} (from {at_s:.1f} s)"
-        yield "node         lives    fsyncs   entries/fsync   WAL MB/s"
+        yield "node        starts    fsyncs   entries/fsync   WAL MB/s"
         for total in self.totals:
             row = self._node_row(total)
             per_fsync = row["entries_per_fsync"]
