@@ -37,7 +37,7 @@ from dashboard.presenter.view import Page
 FILE_BYTES_MAX: Final = 1 << 20
 EXTRAS: Final = ("engines", "analytics", "compression")
 """What a lesson can need."""
-_OF_CLUSTER: Final = r"(archive|client|clock|disk|dlog|endpoints|faults|file|kv|leader|load|logs|mark|messages|net|node|sql|status|tune|view)\b"
+_OF_CLUSTER: Final = r"(archive|client|clock|disk|dlog(?! lab)|endpoints|faults|file|kv|leader|load|logs|mark|messages|net|node|sql|status|tune|view)\b"
 
 
 class Part(Struct, frozen=True, forbid_unknown_fields=True):

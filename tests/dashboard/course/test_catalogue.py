@@ -75,8 +75,13 @@ def test_a_list_has_the_order_of_its_track_or_lesson_and_fits_80_columns(capsys,
         assert max(map(len, lines)) < 80
         return [line.split()[0] for line in lines]
 
-    assert names("storage") == ["storage", *tracks()["storage"].lessons]
-    assert set(names("all")) == {*tracks(), *(path.stem for path in find_all("all"))}
+    def with_parts(where):
+        lessons = map(load, find_all(where))
+        return [name for x in lessons for name in (x.name, *(part.name for part in x.parts))]
+
+    assert names("storage") == ["storage", *with_parts("storage")]
+    scripts = {name for name in names("all") if name.endswith(".py")}
+    assert set(names("all")) - scripts - {"scripts"} == {*tracks(), *with_parts("all")}
     for lesson in map(load, find_all("all")):
         assert names(lesson.name) == [lesson.name, *(part.name for part in lesson.parts)]
 

@@ -131,6 +131,8 @@ def test_a_title_and_steps_are_a_lesson_also_with_a_bom_and_crlf(tmp_path, capsy
         ('do = "disk slow n1"', True),
         ('do = "kv put a b"', True),
         ('expect = "writes"', True),
+        ('do = "dlog ls"', True),
+        ('do = "dlog lab"', False),
         ('do = "bench wal"', False),
         ('do = ["up -d", "status"]', False),
         ('do = "status --cluster deck"', False),
