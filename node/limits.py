@@ -67,6 +67,8 @@ REQUEST_HEADER_BYTES_MAX: Final = 128
 
 # --- sessions -------------------------------------------------------------------------
 
+SINGLE_WRITES_MAX: Final = 256
+"""Outcomes that a group keeps of writes without a session."""
 SESSIONS_MAX: Final = 4_096
 """Sessions of one group. A new one replaces the least recently used."""
 

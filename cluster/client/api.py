@@ -344,6 +344,12 @@ class Client(Closing):
         return future
 
 
+def for_one_write(client: Client) -> Client:
+    """Return a new client, whose first put or delete then takes one commit, because it opens no session."""
+    client._engine.expect_one_write()
+    return client
+
+
 class _AsyncCall(Call):
     """A call, and the asyncio future that it completes in the event loop."""
 

@@ -344,6 +344,11 @@ class ClientCore:
             event = min(event, pipeline.next_event())
         return None if event == NEVER else event
 
+    def expect_one_write(self, unix_us: int) -> None:
+        """Send the first write as a single write (`node.kv.sessions`), if it can be one. That needs a `nonce`."""
+        assert self._shared.nonce
+        self._shared.single_clock = unix_us
+
     def close_sessions(self) -> None:
         """Close all sessions, so that the nodes can delete their answers. The next polls send this."""
         for pipeline in self._pipelines.values():

@@ -23,6 +23,7 @@ from collections import deque
 from collections.abc import Callable
 from dataclasses import replace
 from sys import is_finalizing
+from time import time_ns
 from typing import Final
 
 from cluster.client.bulk import Listed
@@ -129,6 +130,10 @@ class Engine:
         self._connections = Connections(endpoints, messages_max * int(endpoints.groups))
         self._start()
         _engines.add(self)
+
+    def expect_one_write(self) -> None:
+        """See `ClientCore.expect_one_write`. Call it before the first operation."""
+        self._core.expect_one_write(time_ns() // 1000)
 
     def _start(self) -> None:
         self._thread = _ClientThread(target=self._run, name="raftdeck-client", daemon=True)

@@ -58,7 +58,14 @@ from cluster.client.types import (
     Result,
 )
 from cluster.client.window import Window
-from node.kv.commands import SESSION_ID, Operation, OutcomeCode, entry_header
+from node.kv.commands import (
+    SESSION_ID,
+    SINGLE_ID_MIN,
+    Operation,
+    OutcomeCode,
+    encode_single,
+    entry_header,
+)
 from node.kv.outcomes import Outcomes
 from node.limits import REPLIES_PER_SESSION_MAX
 from node.raft.types import NO_NODE, GroupId, NodeId
@@ -210,10 +217,21 @@ class Pipeline:
                 if flight is not None:
                     return flight
             elif not any(isinstance(flight, OpenFlight) for flight in writes.flights):
-                return OpenFlight(self._shared.session_nonce())
+                return self._single_write() or OpenFlight(self._shared.session_nonce())
         if self._reads and ((free := size - len(reads.flights)) > 0 or self._may_widen(reads)):
             return self._build_read(free)
         return None
+
+    def _single_write(self) -> WriteFlight | None:
+        """Build a request that needs no session, if the caller has asked for one and the next write can be one."""
+        shared, waiting = self._shared, self._writes[0]
+        clock, shared.single_clock = shared.single_clock, 0
+        if not clock or isinstance(waiting, BulkPart) or not isinstance(waiting.subject, Operation):
+            return None
+        if (entry := encode_single(waiting.subject, shared.nonce, clock)) is None:
+            return None
+        body = struct.pack("<I", len(entry)) + entry
+        return WriteFlight([self._writes.popleft()], (SINGLE_ID_MIN, clock), 1, body)
 
     def _may_widen(self, window: Window) -> bool:
         at = window.pace.further_at(self._shared, window.flights)

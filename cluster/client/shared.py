@@ -27,6 +27,7 @@ class Shared[PipelineT]:
         "pending_bytes",
         "requests",
         "round_trips",
+        "single_clock",
     )
 
     def __init__(
@@ -57,6 +58,8 @@ class Shared[PipelineT]:
         self.pending = 0
         self.pending_bytes = 0
         self.next_request_id = 1
+        self.single_clock = 0
+        """See `ClientCore.expect_one_write`."""
 
     def answer_ns_max(self) -> int:
         """Return the time in which a ready node answers a small request, at any distance."""

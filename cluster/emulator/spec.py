@@ -1,6 +1,6 @@
 """`ClusterSpec`: the settings of a cluster, stored as `CLUSTER.json` in its data directory.
 
-    {"format": 7, "cluster_id": "0f…", "name": "deck", "nodes": 5, "groups": 1,
+    {"format": 8, "cluster_id": "0f…", "name": "deck", "nodes": 5, "groups": 1,
      "members": [1, 2, 3, 5, 6], "leaving": [], "last_node": 6,
      "heartbeat_ms": 50, "election_ms_min": 150, "election_ms_max": 300,
      "wal": {"segment_bytes": 67108864, "fill_step_bytes": 4194304, "prepare": "recycle", …},
@@ -49,7 +49,7 @@ KEEPERS_S: Final = 80.0
 taken more than 30 s."""
 HOSTS_FILE: Final = "hosts.json"
 """See `cluster.emulator.supervisor.hosts.placement`."""
-SPEC_FORMAT: Final = 7
+SPEC_FORMAT: Final = 8
 """The version of the whole data directory. Every release checks it before it starts a node, so it must rise with
 any stored format that an earlier release would misread (`tests/releases/test_mark.py`)."""
 SPEC_BYTES_MAX: Final = 64 << 10

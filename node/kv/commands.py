@@ -10,7 +10,7 @@
      4   4   expect_len       CAS: length of the expected value; noop: see `encode_noop`; else 0
      8   8   session          0 only for noop and open_session, and inside a batch
     16   8   seq              per session, from 1
-    24   8   acked_below      replies below this sequence number may be dropped; ≤ seq
+    24   8   acked_below      replies below this sequence number may be dropped; ≤ seq; 0 in a single write
     32   …   key, expected value, value (the rest of the entry)
 
 A client builds an `Operation`, which checks the sizes. When it sends the operation, it packs the
@@ -19,6 +19,9 @@ calls `decode`, which returns None for anything that `encode` cannot have produc
 
 The value of a batch is its nested entries, each after a u32 length. The detail of an OK outcome is the u64 session
 id for an open_session, and the result as msgpack for a request.
+
+A single write is a put or a delete whose client has opened no session (`node.kv.sessions`). Its `session` is a random
+number from SINGLE_ID_MIN on, and its `seq` is the client's clock. Only `CLUSTER.json` from version 8 on allows it.
 
 Versions: an open_session of version 0 has no nonce. A noop of version 1 never has flag bit 1 (`as_first_of_term`), and
 a request of version 1 always has the flags 0. These entries are still read.
@@ -65,6 +68,9 @@ MULTI_OUTCOME: Final = struct.Struct("<IB")
 """Start of a BATCH_ABORTED detail: position and outcome code of the operation that failed. Its own
 detail follows.
 """
+
+SINGLE_ID_MIN: Final = 7 << 60
+"""Above the ids of all opened sessions (`node.kv.ids`). Ids end below 2^63, because engines store them with a sign."""
 
 _U64_MAX: Final = (1 << 64) - 1
 
@@ -349,6 +355,14 @@ def encode_ledger_start() -> bytes:
     return encode_open_session(nonce=LEDGER_NONCE)
 
 
+def encode_single(operation: Operation, nonce: int, clock: int) -> bytes | None:
+    """Encode a single write; None unless the operation is a put or a delete, whose outcomes are small."""
+    if operation.opcode not in (Opcode.PUT, Opcode.DELETE):
+        return None
+    header = entry_header(operation, SINGLE_ID_MIN | nonce % (1 << 60), clock, 0)
+    return b"".join([header, *operation.body])
+
+
 def encode_close_session(session: int, seq: int) -> bytes:
     """Encode the entry that closes a session. `seq` is the next number of the session."""
     return _HEADER.pack(Opcode.CLOSE_SESSION, 0, 0, 0, session, seq, seq)
@@ -419,6 +433,9 @@ def decode(body: Buffer, start: int, end: int) -> Command | None:
         return None
     opcode, flags, key_len, expect_len, session, seq, acked_below = unpack_header(body, start)
     if session == 0 or not 0 < acked_below <= seq:
+        if SINGLE_ID_MIN <= session < 1 << 63 and seq and not acked_below and opcode != _OP_CAS:
+            fields = _decode_fields(body, start, end)
+            return None if fields is None else (opcode, session, seq, 0, *fields, ())
         return None if session or seq or acked_below else _decode_unstamped(body, start, end)
     if opcode == _OP_PUT:
         value_start = key_start + key_len

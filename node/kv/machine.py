@@ -324,6 +324,8 @@ class KeyValueMachine:
         """Apply the entry at `index`. `command` is None if the entry could not be decoded."""
         if command is None:
             return Outcome(_BAD_OPERATION, self.revision)
+        if command[1] and not command[3]:
+            return self._apply_single(command)
         if command[1]:
             return (yield from self._apply_once(index, command))
         if command[0] == _OP_OPEN_SESSION:
@@ -340,6 +342,19 @@ class KeyValueMachine:
             if renews_leases(command[6]):
                 yield from self.state.renew_all()
         return Outcome(_OK, self.revision)
+
+    def _apply_single(self, command: Command) -> Outcome:
+        """Apply a put or a delete without a session, unless it was or may have been applied before."""
+        opcode, write_id, clock, _, key, _, value, _ = command
+        session = self._sessions.single(write_id, clock)
+        if session is None:
+            return Outcome(_SESSION_EXPIRED, self.revision)
+        if (outcome := session.known(clock)) is None:
+            if opcode == _OP_PUT:
+                self.state.put(key, value, self.revision + 1)
+            code = _OK if opcode == _OP_PUT else self._apply_conditional(command)[0]
+            session.keep(clock, outcome := Outcome(code, self.revision))
+        return outcome
 
     def _apply_once(self, index: int, command: Command) -> Steps[Outcome]:
         """Apply a command of a session, unless its sequence number was applied before."""

@@ -23,6 +23,12 @@ All limits depend only on committed entries, so all replicas evict the same thin
 
 A client closes its session when it ends. Then nothing is kept for it, and no later operation of the
 session is applied.
+
+A client with one write saves the commit that opens a session, and sends a *single write*. It has a random id and the
+client's clock, and the table keeps the outcomes of the SINGLE_WRITES_MAX with the latest clocks. Once it is full, it
+refuses an unknown write unless its clock is later than one that is kept. So a copy of a forgotten write is always
+refused. A wrong clock only causes refusals, after which the client opens a session (Liskov, Shrira and Wroclawski,
+"Efficient at-most-once messages based on synchronized clocks", 1991).
 """
 
 from __future__ import annotations
@@ -36,6 +42,7 @@ from typing import Final
 
 import msgspec
 
+from node.kv.commands import SINGLE_ID_MIN
 from node.kv.outcomes import Outcome
 from node.kv.records import SavedSession
 from node.limits import (
@@ -44,6 +51,7 @@ from node.limits import (
     REPLY_BYTES,
     REPLY_DETAILS_BYTES_MAX,
     SESSIONS_MAX,
+    SINGLE_WRITES_MAX,
 )
 
 _OK: Final = 0
@@ -194,11 +202,13 @@ class SessionBounds:
 class SessionTable:
     """All sessions of one group, the least recently used first."""
 
-    __slots__ = ("_bounds", "_changed", "_saved", "_sessions", "size")
+    __slots__ = ("_bounds", "_changed", "_saved", "_sessions", "_single_clocks", "size")
 
     def __init__(self, bounds: SessionBounds | None = None) -> None:
         self._bounds = SessionBounds() if bounds is None else bounds
         self._sessions: OrderedDict[int, Session] = OrderedDict()
+        self._single_clocks: dict[int, int] = {}
+        """By the id of each single write. It is stored as a session, but counts towards no other limit."""
         self._saved: set[int] = set()
         """The sessions that have a record."""
         self._changed: set[int] = set()
@@ -207,7 +217,7 @@ class SessionTable:
         """Approximate memory of all kept outcomes in bytes."""
 
     def __len__(self) -> int:
-        return len(self._sessions)
+        return len(self._sessions) - len(self._single_clocks)
 
     def __contains__(self, session_id: int) -> bool:
         return session_id in self._sessions
@@ -222,12 +232,28 @@ class SessionTable:
         assert session_id not in self._sessions, "two clients must not share a session"
         self._sessions[session_id] = Session()
         self._changed.add(session_id)
-        if len(self._sessions) > self._bounds.sessions:
+        if len(self) > self._bounds.sessions:
             self._evict()
+
+    def single(self, write_id: int, clock: int) -> Session | None:
+        """Return the session that keeps the outcome of a single write; None if the write may have been forgotten."""
+        clocks = self._single_clocks
+        if write_id in clocks:
+            return self._sessions[write_id] if clocks[write_id] == clock else None
+        if len(clocks) >= SINGLE_WRITES_MAX:
+            earliest, its_id = min(zip(clocks.values(), clocks, strict=True))
+            if clock <= earliest:
+                return None
+            self.close(its_id)
+        session = self._sessions[write_id] = Session()
+        session.floor = clocks[write_id] = clock
+        self._changed.add(write_id)
+        return session
 
     def close(self, session_id: int) -> None:
         """Forget a session that exists."""
-        self.size -= self._sessions.pop(session_id).size
+        session = self._sessions.pop(session_id)
+        self.size -= 0 if self._single_clocks.pop(session_id, 0) else session.size
         assert self._sessions or not self.size, "`size` is the sum over all sessions"
         if session_id in self._saved:
             self._changed.add(session_id)
@@ -236,7 +262,7 @@ class SessionTable:
 
     def touch(self, session_id: int) -> Session | None:
         """Return a session and mark it as the most recently used one; None if it does not exist."""
-        session = self._sessions.get(session_id)
+        session = self._sessions.get(session_id) if session_id < SINGLE_ID_MIN else None
         if session is not None:
             self._sessions.move_to_end(session_id)
             self._changed.add(session_id)
@@ -277,7 +303,7 @@ class SessionTable:
         self.size -= session.raise_floor(floor)
 
     def _evict(self) -> None:
-        self.close(next(iter(self._sessions)))
+        self.close(next(number for number in self._sessions if number < SINGLE_ID_MIN))
 
     def take_changes(self) -> Iterator[tuple[int, SavedSession | None]]:
         """Yield the sessions that have changed since the last call. None: it was closed."""
@@ -307,7 +333,10 @@ class SessionTable:
                 session.keep(seq, Outcome(code, revision, detail))
             session.used, session.floor, session.newest = saved.used, saved.floor, saved.newest
             self._saved.add(saved.id)
-            self.size += session.size
+            if saved.id >= SINGLE_ID_MIN:
+                self._single_clocks[saved.id] = saved.floor
+            else:
+                self.size += session.size
 
     def answers(self) -> Iterator[object]:
         """Yield what each session would answer. Two tables are equal exactly if this is equal."""

@@ -43,6 +43,7 @@ STORED[4] = STORED[3] | {"flags of each opcode": [4, 2, 1, 1, 2, 0, 1, 256, 4]}
 STORED[5] = STORED[4] | {"logs": f"{STORED[4]['logs']} Placement:3"}
 STORED[6] = STORED[5]
 STORED[7] = STORED[6] | {"logs": STORED[6]["logs"].replace("Totals:3", "Totals:4")}
+STORED[8] = STORED[7] | {"single writes": [Opcode.PUT, Opcode.DELETE]}
 
 
 def decodable_flags(opcode):
@@ -63,6 +64,11 @@ def stored_formats():
     return {
         "versions": [getattr(import_module(module), name) for module, name in places],
         "flags of each opcode": [decodable_flags(opcode) for opcode in Opcode],
+        "single writes": [
+            opcode
+            for opcode in Opcode
+            if decode(struct.pack("<BBHIQQQc", opcode, 0, 1, 0, 7 << 60, 1, 0, b"k"), 0, 33)
+        ],
         "requests": fields(get_args(Write)),
         "state": fields(get_args(Record)),
         "logs": fields(LOG_VALUES),

@@ -26,7 +26,7 @@ HEARTBEATS: Final = "heartbeats"
 RUN_MAX: Final = 3
 """A run is folded if one kind occurs more often than this on one link within `PAUSE_US`."""
 SLOW_RUN_MAX: Final = 18
-"""The same limit for a whole run. In a slow cluster, one `kv put` sends up to 6 Appends on a link: 3 entries
+"""The same limit for a whole run. In a slow cluster, one `kv cas` sends up to 6 Appends on a link: 3 entries
 (it opens a session, writes, and closes it), and a probe after each. So three such commands stay unfolded."""
 PAUSE_US: Final = 1_000_000
 """A pause of this length ends a run of appends, so that single writes stay visible."""

@@ -407,11 +407,12 @@ def _writer(
 
     It asks only on a terminal, because scripts have always been able to change such a key by its name.
     """
+    from cluster.client.api import for_one_write
     from node.kv.reserved import is_reserved
 
     if not is_reserved(key):
         with _client(cluster) as client:
-            yield client
+            yield for_one_write(client)
         return
     from cluster.operate.replaced import keep_value
 

@@ -7,6 +7,7 @@ import struct
 import pytest
 
 from cluster.client import pipeline as client_pipeline
+from cluster.client.core import ClientCore
 from cluster.client.types import (
     LINEARIZABLE,
     ClientConfig,
@@ -20,13 +21,15 @@ from node.kv.commands import OutcomeCode
 from node.kv.machine import KeyValueMachine
 from node.kv.outcomes import Outcome
 from node.kv.sessions import SessionBounds
-from node.limits import KEY_BYTES_MAX, REPLIES_PER_SESSION_MAX
+from node.limits import KEY_BYTES_MAX, REPLIES_PER_SESSION_MAX, SINGLE_WRITES_MAX
 from node.raft.types import GroupId, NodeId
 from node.wire.client import (
     Status,
 )
 from tests.cluster.client_script import (
+    CLUSTER,
     MS,
+    NODES,
     SECOND,
     Script,
     Sent,
@@ -54,6 +57,33 @@ def test_the_first_write_opens_a_session_then_goes_out():
     (completion,) = s.ok(s.poll_one())
     assert (completion.ticket, completion.result) == (ticket, Outcome(OutcomeCode.OK, 1))
     assert s.core.next_deadline() is None
+
+
+def for_one_write() -> Script:
+    s = Script(ClientCore(CLUSTER, NODES, 1, ClientConfig(), nonce=(1 << 64) - 1))
+    s.core.expect_one_write(5)
+    return s
+
+
+def test_a_single_write_needs_no_session_and_its_retry_is_not_applied_again():
+    s = for_one_write()
+    s.put()
+    s.apply(s.poll_one())  # the answer is lost
+    assert s.poll(wait_ns=SECOND) == []
+    (completion,) = s.ok(s.poll_one(wait_ns=100 * MS))
+    assert (completion.result, s.version()) == (Outcome(OutcomeCode.OK, 1), 1)
+    s.core.close_sessions()
+    assert s.poll() == []
+
+
+def test_a_single_write_from_a_slow_clock_goes_through_a_session():
+    s = for_one_write()
+    for number in range(SINGLE_WRITES_MAX):
+        s.machine._sessions.single(commands.SINGLE_ID_MIN + number, 9)
+    s.put()
+    assert s.ok(s.poll_one()) == s.ok(s.poll_one()) == []
+    (completion,) = s.ok(s.poll_one())
+    assert (completion.result, s.version()) == (Outcome(OutcomeCode.OK, 1), 1)
 
 
 def test_what_waits_while_the_window_is_full_goes_out_as_one_request():
