@@ -309,6 +309,10 @@ def _check_scripted(step: Step, lesson: Lesson, names: set[str]) -> None:
             raise ValueError("`name`, `expect` and a scenario's other keys need a table [cluster]")
         if one.expect and one.is_directed and not one.expect.startswith(script.LEADER_NOT):
             raise ValueError(f"expect = {one.expect!r} needs your own nodes; use it in a scenario")
+        if one.do and not is_plain(one) and one.do.removeprefix("raftdeck ").startswith("kv "):
+            raise ValueError(
+                f"{one.do!r}: only a fault can have `name`, `when`, `optional` or `seed`; remove it"
+            )
         if not is_plain(one) or needs_player(one.do, names):
             check_step(one, names)
     if step.name and step.replay is not None:

@@ -14,6 +14,8 @@ from cluster.emulator.recording.schema import RECORDING_DIRECTORY, RECORDING_FIL
 
 PRESENTATIONS_MAX: Final = 30
 """Two whole tracks. A cluster records about 1 MB per minute, and 64 MiB at most."""
+_LIST: Final = ".kept"
+"""Has the name of its directory, and then those of the recordings."""
 
 
 class Presentation:
@@ -40,10 +42,23 @@ class Presentation:
             self.problems.append(f"cannot keep the recording as {path}: {error}")
             return
         self.files.append(path)
-        firsts = sorted(self._directory.parent.glob(f"{'[0-9]' * 8}-{'[0-9]' * 6}-*/1.db"))
-        for old in {first.parent for first in firsts[:-PRESENTATIONS_MAX]} - {self._directory}:
-            with suppress(OSError):  # a directory with a handout stays
-                for file in old.glob("*.db"):
-                    if file.stem.isdecimal():
-                        file.unlink()
-                old.rmdir()
+        with suppress(OSError):
+            names = [self._directory.name, *(file.name for file in self.files)]
+            (self._directory / _LIST).write_text("\n".join(names), "utf-8")
+            self._make_room()
+
+    def _make_room(self) -> None:
+        """Remove the oldest recordings. What the teacher has added, copied, renamed or linked stays."""
+        lists = sorted(self._directory.parent.glob(f"*/{_LIST}"))
+        found = [
+            (x, x.read_text("utf-8", "replace").split("\n"))
+            for x in lists
+            if not x.parent.is_symlink()
+        ]
+        ours = [(x, names[1:]) for x, names in found if names[0] == x.parent.name]
+        for listing, names in ours[:-PRESENTATIONS_MAX]:
+            if (old := listing.parent) != self._directory:
+                for file in [x for x in old.iterdir() if x.name in names or x == listing]:
+                    file.unlink()
+                with suppress(OSError):
+                    old.rmdir()

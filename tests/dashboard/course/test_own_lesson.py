@@ -204,7 +204,7 @@ def test_a_command_waits_for_its_time_and_stays_the_answer():
     ("step", "words"),
     [
         ("do = 'net isolate leader --json'", "add --for"),
-        ("do = 'kv put a b'\noptional = true", "kv put"),
+        ("do = 'kv put a b'\noptional = true", "only a fault can have"),
     ],
 )
 def test_a_step_that_would_lose_a_setting_is_refused(step, words, tmp_path, capsys):
