@@ -10,6 +10,7 @@ from __future__ import annotations
 
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, fields, replace
+from functools import lru_cache
 from typing import Final, Literal, get_args
 
 import msgspec
@@ -264,6 +265,7 @@ def policy_of_text(text: str, base: SyncPolicy | None = None) -> SyncPolicy:
     return replace(base, **changes)  # type: ignore[arg-type]  # _value_of gives each field its type
 
 
+@lru_cache(maxsize=8)  # every status of a node has it
 def text_of_policy(policy: SyncPolicy) -> str:
     """Return the text for `policy_of_text`: the fields that differ from the default."""
     values = ((field, getattr(policy, field.name)) for field in fields(policy))

@@ -32,6 +32,8 @@ class Upkeep:
         self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
         self._sockets_at = self._tell_at = self._stalls_told = self._failed_told = 0
         self._fetch_told = self._damage_told = ""
+        self._socket_paths = [lane_path(config.run_dir, config.node, lane) for lane in LANES]
+        self._snapshot_directory = config.data_dir / SNAPSHOT_DIRECTORY
 
     def look(self, now: int) -> None:
         """Run all checks. A busy node calls this ten times a second."""
@@ -45,8 +47,7 @@ class Upkeep:
         if now < self._sockets_at:
             return None
         self._sockets_at, config = now + _TELL_NS, self._config
-        paths = (lane_path(config.run_dir, config.node, lane) for lane in LANES)
-        lost = next(filterfalse(has_socket, paths), None)
+        lost = next(filterfalse(has_socket, self._socket_paths), None)
         return lost if lost and (config.run_dir / f"n{config.node}.json").exists() else None
 
     def _look_at_snapshot(self) -> None:
@@ -55,7 +56,7 @@ class Upkeep:
         Without its snapshot a node cannot start again. The state is still in memory, so the
         snapshot is written again.
         """
-        directory = self._config.data_dir / SNAPSHOT_DIRECTORY
+        directory = self._snapshot_directory
         if not directory.exists():
             if not self._config.data_dir.exists():
                 return  # the log is gone too, and the guard's next check ends the node

@@ -34,7 +34,7 @@ import msgspec
 import zmq
 
 from node.raft.types import FOREVER
-from node.transport.sockets import Dialer, has_message
+from node.transport.sockets import Dialer, has_message, send_parts
 from node.transport.tcp import dial
 
 if TYPE_CHECKING:
@@ -309,7 +309,7 @@ class AdminLane:
     def _send(self, client: bytes, answer: Reply) -> bool:
         reply = encode_reply(answer)
         try:
-            self._socket.send_multipart([client, reply], zmq.NOBLOCK)
+            send_parts(self._socket, (client, reply))
             self.frames_out += 1
             self.bytes_out += len(reply)
         except zmq.ZMQError:  # the queue is full, or the client is gone

@@ -152,6 +152,9 @@ def drain(router: Socket, bytes_max: int) -> Inbox:
         inbox.size += sum(map(len, parts), len(sender))
         inbox.frames += 1
         inbox.has_more = inbox.size >= bytes_max or inbox.frames >= DRAIN_FRAMES_MAX
+        # A lone message is the usual case, and asking costs a third of a receive that fails.
+        if inbox.frames == 1 and not inbox.has_more and not has_message(router):
+            break
     return inbox
 
 
