@@ -24,7 +24,7 @@ from cluster.emulator.load.arrivals import PoissonArrivals
 from cluster.emulator.load.audit import AuditedKeys, key_of
 from cluster.emulator.load.reads import MODES, Answers, CheckedReads, ReadsAndWrites
 from cluster.emulator.load.regions import Latencies, TimedRegions, region_load
-from cluster.emulator.load.run import LatencyHistogram, Load, LoadPlan, Writable
+from cluster.emulator.load.run import OPEN_BYTES_MAX, LatencyHistogram, Load, LoadPlan, Writable
 from cluster.emulator.load.timing import WriteTiming
 from cluster.emulator.load.window import SendWindow
 from cluster.emulator.load.writers import Connect, Placement, Writers
@@ -38,8 +38,8 @@ IN_FLIGHT_MIN: Final = 64
 OPEN_AHEAD_S: Final = 2.5
 OPEN_AHEAD_BYTES: Final = 256 << 10
 """Poisson arrivals in flight: these bytes, plus what the cluster answers in that time. A change must wait for them."""
-BYTES_MAX: Final = 16 << 20
-"""The values of one size together, which also bounds those under way. A leader sends no more than this ahead."""
+BYTES_MAX: Final = OPEN_BYTES_MAX
+"""The values of one size together, which also bounds those under way."""
 WINDOW_S: Final = LOAD_WINDOW_S
 PUT_TIMEOUT_S: Final = 300.0
 """A put waits through an outage, or while somebody delivers its messages by hand."""

@@ -3,15 +3,16 @@
 A **closed loop** keeps a fixed number of operations outstanding. The next operation follows an answer,
 so a cluster that stalls is not buried. An **open loop** (`LoadPlan.rate`) submits each operation when
 it is due, even if earlier ones are not answered yet. Its latencies count from that moment, so a stall
-shows in every operation that it delays. At most `outstanding` operations wait for an answer. Others
-that are due wait for room, and are submitted as soon as there is some. With `LoadPlan.arrivals`, the
-operations of an open loop become due at random times.
+shows in every operation that it delays. The operations that wait for an answer are limited in number
+and in bytes. Others that are due take no memory, and are submitted as soon as there is room. With
+`LoadPlan.arrivals`, the operations of an open loop become due at random times.
 
 `cluster.emulator.load.probe` measures availability instead, with one write at a time.
 
 Threads. `run` belongs to the caller's thread. It submits the first operations, and in an open loop
 those that become due. Answers arrive on the client's thread, which submits the next operations at once:
-that is faster than waking the caller's thread for each. One lock guards both.
+that is faster than waking the caller's thread for each. Only one thread submits at a time, and it holds no
+lock meanwhile: a submission may be slow, and the client sends nothing while its thread waits in a callback.
 """
 
 from __future__ import annotations
@@ -45,6 +46,12 @@ if TYPE_CHECKING:
 LOAD_SCHEMA: Final = "raftdeck.load/1"
 OUTSTANDING_MAX: Final = 16_384
 """A quarter of the operations that a client can hold (65,536)."""
+OPEN_BYTES_MAX: Final = 16 << 20
+"""An open loop submits no more while its pending puts have this size. A leader sends no more than this ahead."""
+CLOSED_BYTES_MAX: Final = 256 << 20
+"""The same for a closed loop, whose caller has chosen the concurrency: 64 of the largest values."""
+_ADAPTIVE_MIN, _ADAPTIVE_BYTES_MIN = 1_024, 1 << 20
+"""`LoadPlan.is_adaptive` applies only beyond one of these, so that a high latency alone does not slow the start."""
 TICK_S: Final = 0.1
 """How often `tick` reports the progress."""
 _FULL_PAUSE_S: Final = 0.005
@@ -136,6 +143,9 @@ class LoadPlan:
     """Whether each read is a single get that only the observer times. It needs a `bulk` of 1."""
     arrivals: PoissonArrivals | None = field(default=None, kw_only=True)
     """Replaces the even intervals of `rate`. It needs a `bulk` of 1 too."""
+    is_adaptive: bool = field(default=False, kw_only=True)
+    """Whether to keep only as many operations pending as the cluster has acknowledged, on average, in half of the
+    timeout. In an overload, further ones would time out in the client's queue."""
 
     def __post_init__(self) -> None:
         """Refuse a bulk that could never be submitted."""
@@ -166,8 +176,7 @@ class LoadReport:
     last_error: str | None = None
     rate: float | None = None
     unsent: int = 0
-    """Operations that were due (`rate`) within `seconds`, and could not be submitted, because too many
-    were pending."""
+    """Operations that were due (`rate`) within `seconds`, and could not be submitted, for lack of room."""
 
     def encode(self) -> dict[str, Any]:
         """Return the JSON document of `raftdeck load --json`."""
@@ -189,8 +198,14 @@ class Load:
         self._rng = random.Random(plan.seed)
         self._written = list(plan.existing)
         """Keys that can be read."""
-        self._lock = threading.RLock()
-        """Guards the fields below. Reentrant, because an operation may end while it is submitted."""
+        is_open = plan.rate is not None and not plan.is_ceiling
+        self._bytes_max = OPEN_BYTES_MAX if is_open else CLOSED_BYTES_MAX
+        fitting = self._bytes_max * plan.workload.items // max(1, plan.workload.value_bytes)
+        self._bulk = max(1, min(plan.bulk, fitting))
+        self.submitted = self._submitted_bytes = self._reads = 0
+        """Only the submitting thread changes these."""
+        self._lock = threading.Lock()
+        """Guards the fields below."""
         self._submitting = False
         self._stopped = False
         """Whether the submitting has ended."""
@@ -202,13 +217,11 @@ class Load:
         """When the run began, and when the last answer arrived (monotonic ns)."""
         self._end = math.inf
         """When `seconds` end (monotonic ns)."""
-        self._outstanding = 0
+        self._ended_count = self._ended_bytes = 0
         self._skipped_ns = 0
         self._latencies = LatencyHistogram()
-        self.submitted = 0
         self.acked = 0
         self._unsent = 0
-        self._reads = 0
         self._bytes = 0
         self._definite = 0
         self._indefinite = 0
@@ -280,17 +293,17 @@ class Load:
 
     def _submit_and_pause(self) -> float:
         """Submit what is due. Return how long the caller's thread may sleep (s)."""
+        self._submit_due()
         with self._lock:
-            self._submit_due()
             now = time.monotonic_ns()
             early_s = (self._due_ns(now) - now) / 1e9
-            is_full = self._outstanding + self._plan.bulk > self._plan.outstanding
+            is_blocked = self._submitting or self._is_full(now)
         if early_s > 0:
             return min(early_s, TICK_S)
         if self._plan.rate is None or self._stopped:
             return TICK_S
         # After an answer, the client's thread submits what is due by then. Later ones are this thread's job.
-        return _FULL_PAUSE_S if is_full else 0
+        return _FULL_PAUSE_S if is_blocked else 0
 
     def _due_ns(self, now: int) -> int:
         """Return when the next operation is due; in a closed loop always now."""
@@ -300,36 +313,51 @@ class Load:
             return self._plan.arrivals.first_ns(now)
         return self._started + self._skipped_ns + int(self.submitted / self._plan.rate * 1e9)
 
+    def _is_full(self, now: int) -> bool:
+        """Tell whether the next bulk must wait for an answer."""
+        plan, pending = self._plan, self.submitted - self._ended_count
+        size = self._submitted_bytes - self._ended_bytes
+        if plan.is_adaptive and (pending >= _ADAPTIVE_MIN or size >= _ADAPTIVE_BYTES_MIN):
+            per_s = self.acked * 1e9 / max(1, now - self._started)
+            if pending >= per_s * plan.timeout_s / 2:
+                return True
+        return pending + self._bulk > plan.outstanding or size >= self._bytes_max
+
     def _submit_due(self) -> None:
-        """Submit operations until none is due or too many are pending. The caller holds the lock."""
-        if self._submitting:
-            return  # an operation ended while it was submitted; the loop below continues
-        self._submitting = True
-        plan = self._plan
-        try:
-            while not self._stopped:
-                now = time.monotonic_ns()
-                due = now if plan.rate is None else self._due_ns(now)
-                full = self._outstanding + plan.bulk > plan.outstanding
-                if due >= self._end or (full and now >= self._end):
-                    self._stopped = True
-                    self._unsent = self._due_in_all() - self.submitted
-                elif full or due > now:
-                    break
-                elif plan.arrivals is not None:
-                    self._submit(plan.arrivals.take())
-                elif plan.is_ceiling:
+        """Submit operations until none is due or there is no room."""
+        with self._lock:
+            if self._submitting:
+                return  # that loop, on this thread or another, finds the new room
+            due = self._take_due()
+        while due is not None:
+            try:
+                self._submit(due)
+            except Exception as error:  # it would be lost on the client's thread; `run` raises it
+                self._failure, self._stopped = error, True
+            with self._lock:
+                due = self._take_due()
+
+    def _take_due(self) -> int | None:
+        """Return when the next operation was due, if the caller is to submit it now. The caller holds the lock."""
+        plan, self._submitting = self._plan, False
+        if not self._stopped:
+            now = time.monotonic_ns()
+            due = now if plan.rate is None else self._due_ns(now)
+            full = self._is_full(now)
+            if due >= self._end or (full and now >= self._end):
+                self._stopped = True
+                self._unsent = self._due_in_all() - self.submitted
+            elif not full and due <= now:
+                self._submitting = True
+                if plan.arrivals is not None:
+                    return plan.arrivals.take()
+                if plan.is_ceiling:
                     self._skipped_ns += max(0, now - due - _LATE_NS_MAX)
-                    self._submit(now)
-                else:
-                    self._submit(due)
-        except (
-            Exception
-        ) as error:  # the error would be lost on the client's thread, so `run` raises it
-            self._failure, self._stopped = error, True
-        self._submitting = False
-        if self._stopped and not self._outstanding:
+                    return now
+                return due
+        if self._stopped and self.submitted == self._ended_count:
             self._over.set()
+        return None
 
     def _due_in_all(self) -> int:
         """Return how many operations were planned within `seconds`."""
@@ -342,7 +370,7 @@ class Load:
     def _submit(self, due: int) -> None:
         """Submit one bulk, of gets or of puts."""
         plan = self._plan
-        count = plan.bulk
+        count = self._bulk
         if plan.operations is not None:
             count = min(count, plan.operations - self.submitted)
             if self.submitted + count == plan.operations:
@@ -364,7 +392,6 @@ class Load:
         future = self._client.get_many_nowait(keys, self._plan.timeout_s, mode=self._plan.mode)
         self.submitted += len(keys)
         self._reads += len(keys)
-        self._outstanding += len(keys)
         future.add_done_callback(partial(self._bulk_ended, len(keys), (), operations, due))
 
     def _get_one(self, key: bytes) -> None:
@@ -373,7 +400,6 @@ class Load:
         future = self._client.get_nowait(key, self._plan.timeout_s, mode=self._plan.mode)
         self.submitted += 1
         self._reads += 1
-        self._outstanding += 1
         future.add_done_callback(partial(self._one_ended, 0, operation, None))
 
     def _put(self, items: Sequence[Item], due: int) -> None:
@@ -386,8 +412,10 @@ class Load:
         operations = [] if observer is None else [observer.submitted(*item) for item in items]
         future = self._client.put_many_nowait(items, self._plan.timeout_s)
         self.submitted += len(items)
-        self._outstanding += len(items)
-        future.add_done_callback(partial(self._bulk_ended, len(items), items, operations, due))
+        self._submitted_bytes += (size := sum(map(len, chain.from_iterable(items))))
+        future.add_done_callback(
+            partial(self._bulk_ended, len(items), items, operations, due, size=size)
+        )
 
     def _put_one(self, item: Item, due: int) -> None:
         """Submit a put with its own future. A bulk of one put would take twice as long."""
@@ -397,8 +425,8 @@ class Load:
         operation = None if self._observer is None else self._observer.submitted(key, value)
         future = self._client.put_nowait(key, value, self._plan.timeout_s)
         self.submitted += 1
-        self._outstanding += 1
-        future.add_done_callback(partial(self._one_ended, len(key) + len(value), operation, due))
+        self._submitted_bytes += (size := len(key) + len(value))
+        future.add_done_callback(partial(self._one_ended, size, operation, due))
 
     # ---- answers, on the client's thread ---------------------------------------------------
 
@@ -410,7 +438,7 @@ class Load:
             self._observer.answered(operation, answer := error or future.result())
             if self.timing is not None and due is not None and not isinstance(answer, ClientError):
                 self.timing.ended[answer.revision] = due, time.monotonic_ns()
-        self._ended(1, 0 if error else size, due, {0: error} if error else {})
+        self._ended(1, size, size if error else 0, due, {0: error} if error else {})
 
     def _bulk_ended(
         self,
@@ -419,6 +447,8 @@ class Load:
         operations: Sequence[Any],
         due: int,
         future: ClientFuture[BulkResult[Any]],
+        *,
+        size: int = 0,
     ) -> None:
         """Handle the end of `count` gets, or of the puts of `items`."""
         refused = future.exception()
@@ -429,19 +459,18 @@ class Load:
             for place, operation in enumerate(operations):
                 answer = errors.get(place) or future.result()[place]
                 self._observer.answered(operation, answer)
-        acked = items
-        if errors:
-            acked = [item for place, item in enumerate(items) if place not in errors]
-        self._ended(count, sum(map(len, chain.from_iterable(acked))), due, errors)
+        failed = sum(len(part) for place in errors for part in items[place]) if items else 0
+        self._ended(count, size, failed, due, errors)
 
     def _ended(
-        self, count: int, size: int, due: int | None, errors: Mapping[int, ClientError]
+        self, count: int, size: int, failed: int, due: int | None, errors: Mapping[int, ClientError]
     ) -> None:
-        """Count finished operations, and submit the next ones. `size`: acknowledged bytes."""
+        """Count finished operations, and submit the next ones. Of their `size` bytes, `failed` were not acknowledged."""
         with self._lock:
             self._last = time.monotonic_ns()
-            self._outstanding -= count
-            self._bytes += size
+            self._ended_count += count
+            self._ended_bytes += size
+            self._bytes += size - failed
             for error in errors.values():
                 if isinstance(error, DefiniteError):
                     self._definite += 1
@@ -452,7 +481,7 @@ class Load:
             self.acked += acked
             if acked and due is not None:
                 self._latencies.add(self._last - due, acked)
-            self._submit_due()
+        self._submit_due()
 
     def _report(self) -> LoadReport:
         plan = self._plan

@@ -53,11 +53,10 @@ class Writers:
         """See `Writable`."""
         with self._lock:
             connection = self._with_room(region_of(key, self.placement.regions))
-            future = connection.client.put_nowait(key, value, timeout)
-            if self.placement.client_batching:
-                return future
+        future = connection.client.put_nowait(key, value, timeout)
+        if not self.placement.client_batching:
             connection.pending.add(future)
-        future.add_done_callback(connection.pending.discard)
+            future.add_done_callback(connection.pending.discard)
         return future
 
     def get_nowait(self, key: bytes, timeout: float, /, *, mode: ReadMode) -> Any:

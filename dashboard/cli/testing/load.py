@@ -52,7 +52,7 @@ KEYS_MAX: Final = 10_000_000
     "--outstanding",
     type=click.IntRange(1, 16_384),
     metavar="N",
-    help="Operations that wait for an answer at the same time. [64; with --rate: at most 16384]",
+    help="Operations that wait for an answer at the same time. [64; with --rate: as many as the cluster answers in time]",
 )
 @click.option(
     "--reads",
@@ -114,11 +114,15 @@ def load(
 
     Without --rate, a new operation starts when an old one is answered. With --rate, operations start
     at fixed times. Their latency counts from these times, so it also shows how long an operation had
-    to wait while the cluster was slow.
+    to wait while the cluster was slow. Above the cluster's capacity, the load sends what the cluster
+    takes, and counts the rest as not sent.
+
+    Writes that wait for an answer hold about 256 MiB at most, and 16 MiB with --rate.
     """
     from cluster.emulator.load.run import OUTSTANDING_MAX, Interrupted, Load, LoadPlan
     from cluster.emulator.load.workload import OWN_PREFIX
 
+    is_adaptive = outstanding is None and rate is not None
     if outstanding is None:
         outstanding = 64 if rate is None else OUTSTANDING_MAX
     if bulk > outstanding:
@@ -145,6 +149,7 @@ def load(
             bulk=bulk,
             rate=rate,
             mode=mode,
+            is_adaptive=is_adaptive,
         )
         run = Load(client, plan, record)
         try:
@@ -243,6 +248,6 @@ def _print(report: LoadReport, cluster: LocalCluster | None = None, *, as_json: 
     if emulated:
         note(f"emulated hardware: {emulated['hardware']}\nlimit: {emulated['limit']}")
     if report.unsent:
-        note(f"{report.unsent:,} were not sent in time: the cluster is too slow for this rate")
+        note(f"{report.unsent:,} were not sent: --rate is above what this run could reach")
     if report.last_error:
         note(f"last error: {report.last_error}")

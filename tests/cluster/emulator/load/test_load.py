@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Iterator
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -12,12 +13,13 @@ from cluster.client.types import DefiniteError, IndefiniteError
 from cluster.emulator.load.run import Load, LoadPlan, LoadReport
 from cluster.emulator.load.workload import Item, Workload, WorkloadError, synthetic
 from tests.cluster.fake_client import FakeClient
+from wal.common.quantities import SECOND
 
 WAIT_S = 20
 
 
-def plan(**options: Any) -> LoadPlan:
-    return LoadPlan(synthetic(10, 10), **options)
+def plan(value_bytes: int = 10, **options: Any) -> LoadPlan:
+    return LoadPlan(synthetic(10, value_bytes), **options)
 
 
 def load(client: Any, **options: Any) -> Load:
@@ -134,3 +136,54 @@ def test_an_input_that_fails_under_way_ends_the_load() -> None:
     client: Any = FakeClient()
     with pytest.raises(WorkloadError, match="became shorter"):
         Load(client, broken).run()
+
+
+@pytest.mark.parametrize(
+    ("options", "expected"),
+    [
+        ({"rate": 1e6}, [1] * 16),
+        ({"rate": 1e6, "bulk": 500}, [16]),
+        ({}, [1] * 256),
+        ({"bulk": 500}, [256]),
+    ],
+)
+def test_pending_puts_are_limited_in_bytes(options: dict[str, Any], expected: list[int]) -> None:
+    client = FakeClient(prompt=False)
+    running = Background(client, value_bytes=1 << 20, outstanding=500, operations=500, **options)
+    running.wait_for_tick()
+    running.wait_for_tick()
+    assert client.bulks == expected
+    client.prompt = True
+    client.answer(IndefiniteError("failed puts make room too"))
+    report = running.end()
+    assert (report.indefinite, report.acked) == (sum(expected), 500 - sum(expected))
+
+
+def test_an_answer_is_counted_while_another_thread_submits() -> None:
+    acked = []
+
+    class Slow(FakeClient):
+        def put_nowait(self, *put: Any) -> Any:
+            if self.bulks:
+                answering = threading.Thread(target=self.answer)
+                answering.start()
+                answering.join(WAIT_S)
+                acked.append(run.acked)
+                self.prompt = True
+            return super().put_nowait(*put)
+
+    run = load(Slow(prompt=False), operations=2)
+    assert (run.run().acked, acked) == (2, [1])
+
+
+def test_an_adaptive_load_sends_ahead_what_was_acknowledged_in_half_the_timeout(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    clock = SimpleNamespace(monotonic_ns=lambda: SECOND)
+    monkeypatch.setattr("cluster.emulator.load.run.time", clock)
+    client = FakeClient(prompt=False)
+    run = load(client, rate=1e5, timeout_s=6, outstanding=16_384, is_adaptive=True)
+    run._submit_and_pause()
+    assert run.submitted == 1_024
+    client.answer()
+    assert run.submitted - run.acked == 3 * 1_024
