@@ -48,7 +48,8 @@ def test_arrivals_queue_up_during_an_outage_and_count_as_late(cluster):
     cluster.node.kill(1)
     frame = cluster.wait_for(lambda x: x.load.unsent and not x.load.writes_per_s, 60)
     assert QUEUE_MAX <= frame.load.queued <= QUEUE_MAX + KEYS
-    assert f"{frame.load.queued:,} queued" in knob_lines(frame.knobs, frame.load, frame.kind)[-1]
+    line = knob_lines(frame.knobs, frame.load, frame.kind)[-1]
+    assert f"overload: {frame.load.queued:,} requests wait" in line
     cluster.node.start(1)
     acked = frame.load.acked + 3_000
     late = cluster.wait_for(lambda x: x.load.acked > acked and not x.load.is_auditing, 60).load
