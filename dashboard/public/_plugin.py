@@ -15,10 +15,11 @@ import os
 import random
 import shlex
 import sys
-from collections.abc import Generator, Iterator
+from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass
+from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
-from types import CodeType
+from types import CodeType, ModuleType
 from typing import TYPE_CHECKING, Any, Final
 
 import pytest
@@ -47,6 +48,27 @@ class _Test:
 
 
 _TEST: Final = pytest.StashKey[_Test]()
+
+
+class _PlainImports:
+    """Finds our modules before pytest does, which would rewrite all modules of a plugin's package (seconds of CPU)."""
+
+    def find_spec(
+        self, name: str, path: Sequence[str] | None, target: ModuleType | None = None
+    ) -> ModuleSpec | None:
+        """See `importlib.abc.MetaPathFinder`."""
+        is_ours = name.startswith(f"{__package__}.")
+        return PathFinder.find_spec(name, path, target) if is_ours else None
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_load_initial_conftests(early_config: pytest.Config) -> None:
+    """Turn off the rewriting of our assertions, before a `conftest.py` imports raftdeck."""
+    sys.meta_path.insert(0, finder := _PlainImports())
+
+    @early_config.add_cleanup
+    def remove() -> None:
+        sys.meta_path[:] = [x for x in sys.meta_path if x is not finder]
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
