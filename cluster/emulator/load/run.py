@@ -293,7 +293,9 @@ class Load:
 
     def _submit_and_pause(self) -> float:
         """Submit what is due. Return how long the caller's thread may sleep (s)."""
-        self._submit_due()
+        with self._lock:
+            due = None if self._submitting else self._take_due()
+        self._submit_from(due)
         with self._lock:
             now = time.monotonic_ns()
             early_s = (self._due_ns(now) - now) / 1e9
@@ -323,12 +325,8 @@ class Load:
                 return True
         return pending + self._bulk > plan.outstanding or size >= self._bytes_max
 
-    def _submit_due(self) -> None:
-        """Submit operations until none is due or there is no room."""
-        with self._lock:
-            if self._submitting:
-                return  # that loop, on this thread or another, finds the new room
-            due = self._take_due()
+    def _submit_from(self, due: int | None) -> None:
+        """Submit what `_take_due` has returned, and go on until nothing is due or there is no room."""
         while due is not None:
             try:
                 self._submit(due)
@@ -481,7 +479,9 @@ class Load:
             self.acked += acked
             if acked and due is not None:
                 self._latencies.add(self._last - due, acked)
-        self._submit_due()
+            # A loop that is submitting, on this thread or another, finds the new room itself.
+            due = None if self._submitting else self._take_due()
+        self._submit_from(due)
 
     def _report(self) -> LoadReport:
         plan = self._plan
