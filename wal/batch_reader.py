@@ -7,25 +7,29 @@ failed read is damage only if the wanted record is still live afterwards.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import closing, suppress
 from typing import Final, NamedTuple
 
-from wal.errors import CorruptLogError
+from wal.errors import CorruptLogError, FrameError
 from wal.filesystem import ReadFilesystem
-from wal.frame import Kind, split_batch_body
+from wal.frame import Kind, entry_of_batch_body, split_batch_body
 from wal.reader import Frame, Stop, read_frames
 from wal.segment import number_of_position, offset_of_position, position_at, segment_name
 
+_BATCH: Final = int(Kind.BATCH)
 _CHUNK_BYTES: Final = 64 << 10
 """Small, because a queue often reads a single record."""
+_LOOKUP_BYTES: Final = 4 << 10
+"""The index is exact to 1 KiB. A frame that does not fit takes a second read."""
 
 
 class Batch(NamedTuple):
     """The records of one append."""
 
     base_index: int
-    position: int
     records: list[memoryview]
+
+
+_NO_BATCH: Final = Batch(0, [])
 
 
 class BatchReader:
@@ -35,13 +39,21 @@ class BatchReader:
         self,
         fs: ReadFilesystem,
         directory: str,
-        span_of: Callable[[int], tuple[int, int]],
+        position_before: Callable[[int], int],
         trimmed: Callable[[], int],
     ) -> None:
-        """`span_of` returns base index and position of a batch shortly before an index."""
-        self._fs, self._directory, self._span_of, self._trimmed = fs, directory, span_of, trimmed
-        self._recent = Batch(0, 0, [])
-        """The next read often starts in this batch, or right behind it."""
+        """`position_before` returns the position of a batch shortly before an index."""
+        self._fs, self._directory = fs, directory
+        self._position_before, self._trimmed = position_before, trimmed
+        self._recent = _NO_BATCH
+        """The next read often starts in this batch."""
+
+    def read(self, index: int) -> bytes | None:
+        """Return one record; None if it is trimmed."""
+        for frame in self._frames(index, _LOOKUP_BYTES):
+            _, _, count, _, base, _ = frame.fields
+            return entry_of_batch_body(count, frame.body, index - base)
+        return None
 
     def read_from(self, index: int) -> Iterator[Batch]:
         """Yield the batch with a record, and some that follow it; nothing if the record is trimmed."""
@@ -49,37 +61,36 @@ class BatchReader:
         if 0 <= index - recent.base_index < len(recent.records):
             yield recent
             return
-        base, position = self._span_of(index)
-        if base < recent.base_index <= index:
-            position = recent.position
-        wanted, stop = index, Stop()
-        for frame in self._frames(position, stop):
+        for frame in self._frames(index, _CHUNK_BYTES):
             _, _, count, _, base, _ = frame.fields
-            if base > index:
-                break
-            if (
-                base + count > index and frame.body
-            ):  # a batch without a body stands for lost records
-                index = base + count
-                self._recent = recent = Batch(
-                    base, frame.position, split_batch_body(count, frame.body)
-                )
-                yield recent
-        if index == wanted and index > self._trimmed():
-            end = position_at(number_of_position(position), stop.offset)
-            reason = f"record {index} cannot be read: {stop.reason}"
-            raise CorruptLogError(self._directory, end, reason, cause=stop.cause)
+            self._recent = recent = Batch(base, split_batch_body(count, frame.body))
+            yield recent
 
     def drop_records(self) -> None:
         """Free the memory of the batch that was read last."""
-        self._recent = self._recent._replace(records=[])
+        self._recent = _NO_BATCH
 
-    def _frames(self, position: int, stop: Stop) -> Iterator[Frame]:
-        """Yield the batches from a position to the end of its segment, if that still exists."""
+    def _frames(self, index: int, chunk_bytes: int) -> Iterator[Frame]:
+        """Yield the batch with a record, and those that follow it in its segment without a gap."""
+        position, wanted, stop = self._position_before(index), index, Stop()
         number, start = number_of_position(position), offset_of_position(position)
-        path = f"{self._directory}/{segment_name(number)}"
-        with suppress(FileNotFoundError), closing(self._fs.open_read(path)) as file:
-            for frame in read_frames(file, number, stop, start=start, chunk_bytes=_CHUNK_BYTES):
-                kind, _, _, _, _, _ = frame.fields
-                if kind == Kind.BATCH:
+        file = None
+        try:
+            file = self._fs.open_read(f"{self._directory}/{segment_name(number)}")
+            for frame in read_frames(file, number, stop, start=start, chunk_bytes=chunk_bytes):
+                kind, _, count, _, base, size = frame.fields
+                # A batch without a body stands for lost records.
+                if kind == _BATCH and size and base + count > index:
+                    if base > index:
+                        break
+                    index = base + count
                     yield frame
+        except FileNotFoundError:
+            stop.cause = FrameError("its segment is missing")
+        finally:
+            if file is not None:
+                file.close()
+        if index == wanted and index > self._trimmed():
+            reason = f"record {index} cannot be read: {stop.reason}"
+            end = position_at(number, stop.offset)
+            raise CorruptLogError(self._directory, end, reason, cause=stop.cause)

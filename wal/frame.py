@@ -33,7 +33,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from enum import IntEnum
-from struct import Struct, error
+from struct import Struct, error, unpack_from
 from typing import Final, NamedTuple
 
 import msgspec
@@ -55,7 +55,10 @@ _HEADER_AND_CRC: Final = Struct(_HEADER.format + "I")
 _PREFIX: Final = Struct("<QQQI")
 _CRC: Final = Struct("<I")
 _FIELDS: Final = Struct("<5xB2xIIQQ8xI20x")
-_HEAD: Final = Struct("<QQQIIIBBHIIQQQIIQII")
+_HEAD: Final = Struct("<QQQIIIBB2xIIQQ8xIIQII")
+_CHECKED: Final = Struct("<37xBHIIQQQII")
+_FRAME_CRC_AT: Final = _PREFIX.size
+_HEADER_CRC_AT: Final = PREFIX_BYTES + _HEADER.size
 _VOTE: Final = Struct("<Q")
 _FLAGS: Final = Struct("<H")
 _FLAGS_AT: Final = 6
@@ -251,18 +254,29 @@ def release_record(group: int, index: int, term: int) -> Record:
     return record_of(RecordHeader(Kind.RELEASE, group, term=term, base_index=index))
 
 
-def split_batch_body(count: int, body: Buffer) -> list[memoryview]:
-    """Return the entries of a batch body. `FrameError` if the lengths do not match its size."""
-    view = memoryview(body)
+def _entry_lengths(count: int, view: memoryview) -> tuple[int, ...]:
     if count * 4 > len(view):
         raise FrameError(
             f"a batch body of {len(view)} bytes is too short for {count} entry lengths"
         )
-    lengths = Struct(f"<{count}I").unpack_from(view)
+    lengths = unpack_from(f"<{count}I", view)
     if sum(lengths) != len(view) - count * 4:
         raise FrameError("the entry lengths of a batch do not match the size of its body")
+    return lengths
+
+
+def entry_of_batch_body(count: int, body: memoryview, place: int) -> bytes:
+    """Return one entry of a batch body, counted from 0. Raises as `split_batch_body` does."""
+    lengths = _entry_lengths(count, body)
+    start = count * 4 + sum(lengths[:place])
+    return bytes(body[start : start + lengths[place]])
+
+
+def split_batch_body(count: int, body: Buffer) -> list[memoryview]:
+    """Return the entries of a batch body. `FrameError` if the lengths do not match its size."""
+    view = memoryview(body)
     entries, start = [], count * 4
-    for length in lengths:
+    for length in _entry_lengths(count, view):
         entries.append(view[start : start + length])
         start += length
     return entries
@@ -304,22 +318,29 @@ def decode_head(
     This does the work of `decode_prefix` and `RecordHeader.unpack` in one call, because a recovery does
     it once per frame. The 96 bytes are at `offset`. Raises FrameError, OtherFormatError.
     """
-    head = _HEAD.unpack_from(view, offset)
-    uid, sequence, durable_pos, frame_len, frame_crc, magic, version, kind = head[:8]
-    start = offset + PREFIX_BYTES
-    bound = view[start : start + HEADER_BYTES - _CRC.size]
+    (
+        uid, sequence, durable_pos, frame_len, frame_crc, magic, version, kind, group, count, term,
+        base_index, payload_len, payload_crc, reserved, reserved_too, header_crc,
+    ) = _HEAD.unpack_from(view, offset)  # fmt: skip
+    bound = view[offset + PREFIX_BYTES : offset + _HEADER_CRC_AT]
     computed = crc(bound, 0)
-    if computed != head[18]:
-        raise FrameError("header CRC mismatch", head[18], computed)
+    if computed != header_crc:
+        raise FrameError("header CRC mismatch", header_crc, computed)
     if magic == MAGIC and version != VERSION:
         raise _foreign(magic, version, kind)  # the frame CRC may belong to another format
-    computed = crc(bound, crc(view[offset : start - _CRC.size], 0))
+    computed = crc(bound, crc(view[offset : offset + _FRAME_CRC_AT], 0))
     if computed != frame_crc:
         raise FrameError("frame CRC mismatch", frame_crc, computed)
-    if magic != MAGIC or version != VERSION or kind not in _KINDS or head[16] or head[17]:
+    if magic != MAGIC or version != VERSION or kind not in _KINDS or reserved or reserved_too:
         raise _foreign(magic, version, kind)
-    fields = kind, head[9], head[10], head[11], head[12], head[14]
-    return uid, sequence, durable_pos, frame_len, head[15], fields
+    fields = kind, group, count, term, base_index, payload_len
+    return uid, sequence, durable_pos, frame_len, payload_crc, fields
+
+
+def header_of_head(head: Buffer) -> RecordHeader:
+    """Return the header in 96 bytes that `decode_head` has checked."""
+    kind, flags, group, count, term, index, time_ms, size, crc = _CHECKED.unpack_from(head)
+    return RecordHeader(_KINDS[kind], group, count, term, index, time_ms, size, crc, flags)
 
 
 def decode_prefix(buffer: Buffer) -> FramePrefix:

@@ -218,9 +218,7 @@ class Wal:
         self._check_open()
         if not (index := self._records.as_index("index", index, self._records.last)):
             raise ValueError("index 0 does not exist; records are numbered from 1")
-        for _, record in self._records.between(index, index):
-            return record
-        raise self._records.released(index)
+        return self._records.read(index)
 
     def read_next(
         self, start: int | None = None, *, timeout_s: float | None = None

@@ -30,16 +30,16 @@ class Records:
         self, log: Log, fs: Filesystem, trimmed: int, check_open: Callable[[], None]
     ) -> None:
         """`trimmed` is the index in the bookmark. `check_open` raises once the log is closed."""
-        group = log.group(GROUP)
-        assert isinstance(group, SparseGroupLog)
+        self._log = log
+        group = self._group()
         self.trimmed = max(trimmed_index(group), trimmed)
         """The records up to this index are gone."""
         self.last = max(group.last_index, self.trimmed)
         """The index of the newest acknowledged record, even if it was trimmed."""
         self.waiters: set[threading.Lock] = set()
         """One held lock for each `read_next` that waits."""
-        self._log, self._lost, self._check_open = log, group.lost, check_open
-        self._reader = BatchReader(fs, log.directory, self.span_of, lambda: self.trimmed)
+        self._lost, self._check_open = group.lost, check_open
+        self._reader = BatchReader(fs, log.directory, self._position_before, lambda: self.trimmed)
 
     def count(self) -> int:
         """Return how many records are neither trimmed nor lost."""
@@ -47,11 +47,19 @@ class Records:
         lost = sum(len(range(max(first, each.start), each.stop)) for each in self._lost)
         return self.last + 1 - first - lost
 
+    def read(self, index: int) -> bytes:
+        """Return an acknowledged record. Raises ReleasedError."""
+        record = self._reader.read(index) if self.live_from(index) == index else None
+        if record is None or index <= self.trimmed:
+            self._check_open()
+            raise self.released(index)
+        return record
+
     def between(self, index: int, last: int) -> Iterator[tuple[int, bytes]]:
         """Yield the live records from `index` to `last`."""
         while (index := self.live_from(index)) <= last:
             self._check_open()
-            for base, _, records in self._reader.read_from(index):
+            for base, records in self._reader.read_from(index):
                 while index < base + len(records):
                     self._check_open()
                     if self.trimmed < index <= last:
@@ -77,10 +85,17 @@ class Records:
 
     def span_of(self, index: int) -> tuple[int, int]:
         """Return base index and position of a batch at most 1 MiB before a record; zeros if it is released."""
+        span = self._group().span_of(index)
+        return (0, 0) if span is None else (span.base_index, span.position)
+
+    def _position_before(self, index: int) -> int:
+        return self._group().position_before(index)
+
+    def _group(self) -> SparseGroupLog:
+        """A new log has its group only after the first append."""
         group = self._log.group(GROUP)
         assert isinstance(group, SparseGroupLog)
-        ref = group.start_for(index)
-        return (0, 0) if ref is None else (ref.base_index, ref.position)
+        return group
 
     def as_index(self, name: str, value: int, highest: int) -> int:
         """Check an argument that is an index up to `highest`."""

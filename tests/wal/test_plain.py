@@ -478,13 +478,13 @@ def test_read_next_waits_for_an_append_or_for_close():
 def test_a_read_of_a_record_that_is_trimmed_meanwhile_never_returns_the_next_one(tmp_path):
     with open_wal(tmp_path) as log:
         log.append_many([b"one", b"two"])
-        read_from = log._records._reader.read_from
+        read = log._records._reader.read
 
         def trim_after_reading(index):
-            batch = next(read_from(index))
+            record = read(index)
             log.trim(1)
-            yield batch
+            return record
 
-        log._records._reader.read_from = trim_after_reading
+        log._records._reader.read = trim_after_reading
         with pytest.raises(ReleasedError):
             log.read(1)
