@@ -23,7 +23,7 @@ from wal.frame import (
     RecordHeader,
     decode_head,
     decode_prefix,
-    frame_size,
+    header_of_head,
 )
 from wal.segment import position_at
 
@@ -48,7 +48,7 @@ class Frame(NamedTuple):
     @property
     def header(self) -> RecordHeader:
         """The complete record header."""
-        return RecordHeader.unpack(self.head[PREFIX_BYTES:])
+        return header_of_head(self.head)
 
     def begins_segment(self, number: int) -> bool:
         """Tell whether this is the checkpoint of a segment, and not that of an earlier use of its file."""
@@ -117,7 +117,7 @@ def read_frames(
         try:
             own, number_of, durable, length, payload_crc, fields = decode_head(chunk, place, crc)
             _, _, _, _, _, body_bytes = fields
-            room = frame_size(body_bytes)
+            room = (length + 7) & ~7  # `frame_size` without a call
             if length != FRAME_BYTES_MIN + body_bytes or offset + room > size:
                 raise FrameError(f"invalid frame length {length}")
             if uid is not None and own != uid:
@@ -140,7 +140,8 @@ def read_frames(
             break
         uid, sequence = own, number_of + 1
         head = chunk[place : place + FRAME_BYTES_MIN]
-        yield Frame(first + offset, own, number_of, durable, fields, head, body)
+        # This takes half as long as `Frame(…)`.
+        yield tuple.__new__(Frame, (first + offset, own, number_of, durable, fields, head, body))
         offset += room
         stop.offset = offset
 

@@ -316,7 +316,7 @@ class _Recovery:
                 if frame.position >= tell_at:
                     tell_at = frame.position + CHUNK_BYTES
                     self._tell_progress(offset_of_position(frame.position))
-                kind, group, *_ = fields = frame.fields
+                kind, group, _, _, _, _ = fields = frame.fields
                 if kind == Kind.CHECKPOINT:
                     self._take_checkpoint(frame, checkpoint)
                 elif kind not in _OWN:

@@ -20,9 +20,16 @@ from typing import Final, NamedTuple
 from wal.bookmark import BOOKMARK_NAME
 from wal.errors import CorruptLogError, FrameError, OtherFormatError
 from wal.filesystem import ReadFile, ReadFilesystem
-from wal.frame import FRAME_BYTES_MIN, PREFIX_BYTES, RecordHeader, decode_prefix, frame_size
+from wal.frame import (
+    FRAME_BYTES_MIN,
+    PREFIX_BYTES,
+    RecordHeader,
+    decode_prefix,
+    frame_size,
+    header_of_head,
+)
 from wal.group_log import BatchRef, GroupLog
-from wal.reader import Frame, Stop, read_frames, scan_frames
+from wal.reader import CHUNK_BYTES, Frame, Stop, read_frames, scan_frames
 from wal.recovery import Recovered, recover, segment_numbers
 from wal.segment import (
     SEALED_NAME,
@@ -135,9 +142,10 @@ def _read_end(file: ReadFile, number: int) -> _End:
     stop, size = Stop(), file.size()
     start, limit = 0, size
     with suppress(FrameError, OtherFormatError):  # the reader of the snapshot reports them
-        frames = read_frames(file, number, stop)
-        if (first := next(frames, None)) is not None and first.begins_segment(number):
-            for _ in frames:
+        first = next(read_frames(file, number, stop), None)
+        if first is not None and first.begins_segment(number):
+            durable = _durable_offset(file, number, first.uid)
+            for _ in read_frames(file, number, stop, start=durable, uid=first.uid):
                 pass
             start = stop.offset - stop.offset % _PAGE_BYTES
             if decode_checkpoint(first.body).recycled:  # leave out the data of the earlier use
@@ -147,6 +155,18 @@ def _read_end(file: ReadFile, number: int) -> _End:
     offsets = reversed(range(start, limit, _PAGE_BYTES))
     pages = ((at, file.pread(_PAGE_BYTES, at).ljust(_PAGE_BYTES, b"\0")) for at in offsets)
     return _End(start, size, {at: page for at, page in pages if page != _BLANK})
+
+
+def _durable_offset(file: ReadFile, number: int, uid: int) -> int:
+    """Return how far a segment is durable according to one of its last frames. That part never changes."""
+    for offset in reversed(range(0, file.size(), CHUNK_BYTES)):
+        chunk = file.pread(CHUNK_BYTES, offset)
+        place = len(chunk)
+        while (place := chunk.rfind(uid.to_bytes(8, "little"), 0, place)) >= 0:
+            with suppress(FrameError):
+                durable = decode_prefix(chunk[place : place + FRAME_BYTES_MIN]).durable_pos
+                return max(0, min(durable - position_at(number, 0), offset + place))
+    return 0
 
 
 @dataclass(slots=True)
@@ -228,7 +248,8 @@ class Sight(NamedTuple):
     @classmethod
     def of(cls, frame: Frame) -> Sight:
         """Return the sight of a valid frame."""
-        return cls(frame.position, frame.header, frame.sequence, None, False, frame)
+        fields = frame.position, header_of_head(frame.head), frame.sequence, None, False, frame
+        return tuple.__new__(cls, fields)  # half the time of `cls(…)`
 
     @property
     def size(self) -> int | None:
@@ -237,12 +258,13 @@ class Sight(NamedTuple):
 
 
 def walk(
-    fs: ReadFilesystem, directory: str, start: int = 0, sealed_end: int = 0
+    fs: ReadFilesystem, directory: str, start: int = 0, sealed_end: int = 0, *, seeks: bool = False
 ) -> Iterator[Sight]:
     """List the frames of a log from position `start` on, with damaged places.
 
     After damage, the frames of the same use of the file continue. Frames of an earlier use of a recycled
-    file are not listed. Raises OtherFormatError, OSError.
+    file are not listed. With `seeks`, `start` must be the position of a valid frame, and the frames before it are
+    not read. Raises OtherFormatError, OSError.
     """
     numbers = [n for n in segment_numbers(fs, directory) if n >= number_of_position(start)]
     for place, number in enumerate(numbers):
@@ -253,19 +275,19 @@ def walk(
         except FileNotFoundError:
             continue  # released meanwhile
         with closing(file):
-            for sight in _walk_segment(file, number, proof):
+            offset = max(0, start - position_at(number, 0)) if seeks else 0
+            for sight in _walk_segment(file, number, proof, offset):
                 if sight.position >= start:
                     yield sight
 
 
-def _walk_segment(file: ReadFile, number: int, proof: int) -> Iterator[Sight]:
+def _walk_segment(file: ReadFile, number: int, proof: int, start: int) -> Iterator[Sight]:
     """List the frames of one segment. Everything before `proof` was durable."""
     uid = _own_uid(file, number)
-    offset: int | None = 0 if uid is not None else None
+    offset: int | None = start if uid is not None else None
     while offset is not None:
         stop = Stop()
-        for frame in read_frames(file, number, stop, start=offset, uid=uid):
-            yield Sight.of(frame)
+        yield from map(Sight.of, read_frames(file, number, stop, start=offset, uid=uid))
         rest = [
             (later, prefix.durable_pos)
             for later, prefix in scan_frames(file, stop.offset + 8)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import heapq
 from collections.abc import Iterator
-from itertools import batched, pairwise
+from dataclasses import replace
+from itertools import batched, pairwise, takewhile
 from typing import Final
 
 import click
@@ -22,17 +23,27 @@ from dashboard.cli.repair.wal_logs import (
     note_no_match,
 )
 from node.kv.actions import Action
+from node.limits import MIB
 from wal.frame import Kind
 from wal.tools.show import Document
+from wal.tools.survey import Sight
 
 COMPARED: Final = 1_000
 """Indexes that `dump` shows side by side, without --limit. They are in memory."""
+_Extents = dict[int, tuple[int, int, int]]
+"""For each MiB of a log: the position of a group's first batch there, and the range of its indexes."""
 
 
 def compared(logs: list[Log], wanted: Filter, count: int, *, from_start: bool) -> list[Document]:
     """Return a row for each distinct entry at the first or the last `count` matching indexes."""
-    for log in logs:
-        log.study()
+    group = wanted.group or 0
+    names_group, wanted = wanted.group is not None, replace(wanted, group=group)
+    indexes: set[int] = set()
+    extents = [_Extents() for _ in logs]
+    for log, own in zip(logs, extents, strict=True):
+        for some in batched(_study(log, wanted, own), 10 * COMPARED, strict=False):
+            choose = heapq.nsmallest if from_start else heapq.nlargest
+            indexes = set(choose(count, indexes.union(some)))
     cluster_id = next((log.cluster_id for log in logs if log.cluster_id), "")
     for log in logs:
         if log.is_plain or not log.outline.is_raft or log.cluster_id not in ("", cluster_id):
@@ -40,25 +51,19 @@ def compared(logs: list[Log], wanted: Filter, count: int, *, from_start: bool) -
                 f"{log.directory}: only the Raft logs of one cluster can be compared; name it alone"
             )
     ask_nodes(logs)
-    group = wanted.group or 0
-    if wanted.group is None and len(logs[0].outline.evidence) > 1:
+    if not names_group and len(logs[0].outline.evidence) > 1:
         note("this is Raft group 0; choose another with --group")
-    wanted = Filter(group, wanted.indexes, wanted.key, wanted.kinds)
-    indexes: set[int] = set()
-    for log in logs:
-        for some in batched(_matching(log, wanted), 10 * COMPARED, strict=False):
-            choose = heapq.nsmallest if from_start else heapq.nlargest
-            indexes = set(choose(count, indexes.union(some)))
     if not indexes:
         note_no_match(wanted)
         return []
-    span = Filter(group, range(min(indexes), max(indexes) + 1))
+    span = range(min(indexes), max(indexes) + 1)
+    in_span = Filter(group, span)
     names = [log.node_dir.name for log in logs]
     names = names if len(set(names)) == len(names) else [f"#{n + 1}" for n in range(len(logs))]
     entries: dict[tuple[int, int, int], tuple[Document, dict[str, Fate | None]]] = {}
-    for name, log in zip(names, logs, strict=True):
-        for sight in log.sights():
-            actions = [x for x in log.selected(sight, span) or () if x[0] in indexes]
+    for name, log, own in zip(names, logs, extents, strict=True):
+        for sight in _sights_with(span, log, own):
+            actions = [x for x in log.selected(sight, in_span) or () if x[0] in indexes]
             for index, action in actions:
                 assert sight.header is not None
                 blank: tuple[Document, dict[str, Fate | None]] = action_document(action), {}
@@ -86,14 +91,30 @@ def _digest(action: Action) -> int:
     return hash(tuple((x.template, *map(bytes, x.operands)) for x in action.with_parts()))
 
 
-def _matching(log: Log, wanted: Filter) -> Iterator[int]:
-    """Yield the indexes of the matching entries."""
+def _study(log: Log, wanted: Filter, extents: _Extents) -> Iterator[int]:
+    """Let a log learn from all its frames, fill `extents`, and yield the indexes of the matching entries."""
+    within = wanted.indexes or range(INDEX_END)
     for sight in log.sights():
+        log.take(sight)
+        header, position = sight.header, sight.position
+        if header is None or header.kind is not Kind.BATCH or header.group != wanted.group:
+            continue
+        start, stop = header.base_index, header.base_index + header.count
+        if sight.damage is None:
+            first, low, high = extents.get(position // MIB) or (position, start, stop)
+            extents[position // MIB] = first, min(low, start), max(high, stop)
         if wanted.needs_entries:
             yield from (index for index, _ in log.selected(sight, wanted) or () if index)
-        elif (header := sight.header) and header.kind is Kind.BATCH and wanted.admits(sight):
-            indexes = range(header.base_index, header.base_index + header.count)
-            yield from (x for x in indexes if wanted.indexes is None or x in wanted.indexes)
+        else:
+            yield from range(max(start, within.start), min(stop, within.stop))
+
+
+def _sights_with(span: range, log: Log, extents: _Extents) -> Iterator[Sight]:
+    """Yield the frames of the part of a log that has the entries of some indexes."""
+    found = [at for at, low, high in extents.values() if low < span.stop and high > span.start]
+    if found:
+        sights = log.sights(found[0], seeks=True)
+        yield from takewhile(lambda x: x.position // MIB <= found[-1] // MIB, sights)
 
 
 def _row(

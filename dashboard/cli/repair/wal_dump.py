@@ -75,13 +75,19 @@ def _width() -> int:
 def _write(lines: Iterable[str]) -> None:
     """Print lines. A terminal gets them cut to its width."""
     width = _width()
-    for line in lines:
-        click.echo(line if width == sys.maxsize else widths.clip(line, width))
+    _echo(f"{line if width == sys.maxsize else widths.clip(line, width)}\n" for line in lines)
 
 
 def _write_json(documents: Iterable[Document]) -> None:
-    for document in documents:
-        click.echo(json.dumps(document))
+    _echo(f"{json.dumps(document)}\n" for document in documents)
+
+
+def _echo(texts: Iterable[str]) -> None:
+    """Print texts and flush once. `click.echo` makes two system calls for each."""
+    try:
+        sys.stdout.writelines(texts)
+    finally:
+        sys.stdout.flush()
 
 
 class _Printer:
@@ -246,8 +252,7 @@ def _dump_document(directory: str, frames: Iterator[Document]) -> None:
     start = {"schema": "raftdeck.wal.dump/1", "directory": directory}
     click.echo(f'{json.dumps(start)[:-1]}, "frames": [', nl=False)
     try:
-        for place, frame in enumerate(frames):
-            click.echo((",\n" if place else "\n") + json.dumps(frame), nl=False)
+        _echo((",\n" if place else "\n") + json.dumps(frame) for place, frame in enumerate(frames))
     except WalError, OSError:
         click.echo("\n]}")  # a document still, of what came before
         raise
@@ -290,7 +295,7 @@ def tail(**options: Any) -> None:
         found = newest(log.snapshot, log.directory, count, printer.is_shown)
         start = found[0].position if found else position_at(max(log.segments, default=0), 0)
         printer.prepare(start)
-        emit(log.sights(start) if found else ())
+        emit(log.sights(start, seeks=_is_whole(found[0])) if found else ())
         if options["follow"]:
             _follow(printer, emit, options["idle"])
         elif count and not found:

@@ -53,7 +53,7 @@ class Filter:
         """Tell from the header whether a frame may match. Any entry may have been in an unreadable one."""
         if (header := sight.header) is None:
             return True
-        if self.group not in (None, group_of(sight)):
+        if self.group is not None and self.group != group_of(sight):
             return False
         first, wanted = header.base_index, self.indexes
         return wanted is None or (
@@ -94,19 +94,23 @@ class Log:
                 self.is_damaged = True
         self._proved_end = self.outline.durable
 
-    def sights(self, start: int = 0) -> Iterator[Sight]:
-        """Yield the frames from a position on, and note any damage."""
-        for sight in walk(self.snapshot, self.directory, start, self._proved_end):
+    def sights(self, start: int = 0, *, seeks: bool = False) -> Iterator[Sight]:
+        """Yield the frames from a position on, and note any damage. See `walk` for `seeks`."""
+        for sight in walk(self.snapshot, self.directory, start, self._proved_end, seeks=seeks):
             self.is_damaged = self.is_damaged or sight.proved
             yield sight
 
     def study(self, start: int = 0) -> None:
         """Read from the segment of `start` to the end, because later records decide the fate of an entry."""
         for sight in walk(self.snapshot, self.directory, start >> 32 << 32):
-            self.outline.take(sight)
-            if not self.node and sight.frame and sight.frame.begins_segment(sight.position >> 32):
-                owner = decode_checkpoint(sight.frame.body).identity
-                self.cluster_id, self.node = owner.cluster_id.hex(), owner.node
+            self.take(sight)
+
+    def take(self, sight: Sight) -> None:
+        """Learn from the next frame."""
+        self.outline.take(sight)
+        if not self.node and sight.frame and sight.frame.begins_segment(sight.position >> 32):
+            owner = decode_checkpoint(sight.frame.body).identity
+            self.cluster_id, self.node = owner.cluster_id.hex(), owner.node
 
     def selected(self, sight: Sight, wanted: Filter) -> list[tuple[int, Action]] | None:
         """Return the matching actions of a frame; None if the frame is not shown."""
@@ -114,8 +118,10 @@ class Log:
             return None
         if sight.header is None or sight.damage:
             return []
-        kind = sight.header.kind
-        return [x for x in self.outline.decode(sight) if wanted.matches(kind, *x)] or None
+        kind, actions = sight.header.kind, self.outline.decode(sight)
+        if wanted.indexes is None and not wanted.needs_entries:
+            return actions or None
+        return [x for x in actions if wanted.matches(kind, *x)] or None
 
     def decoded(self, sights: Iterable[Sight], wanted: Filter) -> Iterator[Decoded]:
         """Yield the matching frames with their meaning."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import json
 import re
 import tracemalloc
@@ -9,6 +10,7 @@ from collections import defaultdict
 from contextlib import redirect_stdout
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -24,7 +26,16 @@ from node.status.metrics import GroupSnapshot
 from tests.releases.history import RELEASES, unpack
 from tests.wal.support import IDENTITY, batch, fill_segments, open_log
 from tests.wal.tool import flip, run
-from wal import CorruptLogError, Log, LogIdentity, OsFilesystem, RecordHeader, batch_record, recover
+from wal import (
+    CorruptLogError,
+    Log,
+    LogIdentity,
+    OsFilesystem,
+    RecordHeader,
+    batch_record,
+    reader,
+    recover,
+)
 from wal.compression import Codec, compress
 from wal.frame import Kind, frame_head, hard_state_record, padding_for, record_of, truncate_record
 from wal.tools.survey import recover_sparsely, walk
@@ -310,6 +321,25 @@ def test_memory_does_not_grow_with_the_log(tmp_path, verb):
 
     peak(10)  # imports
     assert peak(30_000) < peak(10_000) + (1 << 20)
+
+
+@pytest.mark.parametrize(
+    ("words", "logs", "walks"), [(["verify"], 1, 1), (["dump"], 1, 2), (["tail", "-n", "5"], 2, 1)]
+)
+def test_a_command_walks_a_log_no_more_often_than_it_must(
+    tmp_path, monkeypatch, words, logs, walks
+):
+    count, directories = 600, [tmp_path / f"n{number}" for number in range(logs)]
+    for directory in directories:
+        open_log(directory=directory)[0].abort()
+        append_frames(
+            directory, (batch_record(0, 1, index, [bytes(7_200)]) for index in range(1, count + 1))
+        )
+    monkeypatch.setattr(reader, "decode_head", decode := Mock(wraps=reader.decode_head))
+    with redirect_stdout(out := io.StringIO()):
+        assert main(["wal", *words, *map(str, directories)]) == 0
+    assert "intact" in out.getvalue() or f" {count} " in out.getvalue()
+    assert walks <= decode.call_count / (logs * count) < walks + 0.3
 
 
 def test_copies_of_a_cluster_that_have_diverged_in_one_term_are_told_apart(tmp_path):
