@@ -6,6 +6,7 @@ has to look at the list again. It then has each record exactly once.
 
 from __future__ import annotations
 
+import sys
 from bisect import bisect_left
 from collections import defaultdict
 from collections.abc import Iterable, Mapping
@@ -61,18 +62,20 @@ def read_log(
     lost: list[Gap] | None = None,
     *,
     compacted: list[Gap] | None = None,
+    enough: int = sys.maxsize,
 ) -> tuple[pa.Table, int]:
     """Read the first committed records of a span from the nodes. Also return the offset after them.
 
     Raises `ClientError`. The span must end at a last stable offset. With `lost`, it skips lost records, and
-    adds their offsets to that list. It adds those that compaction has removed to `compacted`.
+    adds their offsets to that list. It adds those that compaction has removed to `compacted`. It stops early
+    once it has passed `enough` offsets.
     """
     reader = Reader(admin.session.router, log, number, span.start, admin.transactions)
 
     async def read() -> tuple[list[Batch], int]:
         batches: list[Batch] = []
         size = 0
-        while reader.offset < span.stop and size < STEP_BYTES:
+        while reader.offset < min(span.stop, span.start + enough) and size < STEP_BYTES:
             try:
                 more = [x for x in await reader.read(admin.deadline()) if x.head.offset < span.stop]
             except DataLossError as gap:
@@ -218,14 +221,18 @@ class Source:
         own = self.segments[number]
         return own[0].start if own else self.places[number].start
 
-    def tail(self) -> pa.Table:
-        """Look, and return the committed rows behind the segments."""
+    def tail(self, enough: int = sys.maxsize) -> pa.Table:
+        """Look, and return the committed rows behind the segments.
+
+        It may leave out the rows of a partition after the first `enough`, if they cannot add columns.
+        """
         while True:
             self.look()
             try:
-                for number in self.places:
-                    self._follow(number)
-                break
+                ended = [self._follow(number, max(enough, SAMPLE)) for number in self.places]
+                if all(ended) or not (self._declared() or newest_columns(self._admin, self.log)):
+                    break
+                enough = sys.maxsize  # any record may have an Avro schema with another field
             except TrimmedError:
                 continue
         table = self._catalog.tables().get(id_of(self.log))
@@ -252,8 +259,11 @@ class Source:
             found.append(f"{name}: compaction has removed records whose keys have newer ones")
         return found
 
+    def _declared(self) -> Columns:
+        return self.avro.columns(part for parts in self._tails.values() for part in parts)
+
     def _columns(self, table: Table | None) -> Columns:
-        declared = self.avro.columns(part for parts in self._tails.values() for part in parts)
+        declared = self._declared()
         if table and table.columns is not None:
             columns = evolved(table.columns, declared)
             if columns == table.columns and not self.integers:
@@ -298,13 +308,16 @@ class Source:
         if span and last != span[-1]:
             self._epochs[number] = span[-1], self._epoch_at(number, span[-1])
 
-    def _follow(self, number: int) -> None:
+    def _follow(self, number: int, enough: int) -> bool:
+        """Read until the tail of a partition has `enough` rows. Tell whether it is complete."""
         place, archived = self.places[number], self.segments[number]
         start = max(place.start, archived[-1].end if archived else 0)
         self._check_tail(number, range(start, place.stable))
         lost = self._lost[number] = joined((max(x, start), y) for x, y in self._lost[number])
         parts = self._tails[number] = [*_from(self._tails[number], start)]
         while (offset := max(start, self._read_to.get(number, 0))) < place.stable:
+            if (missing := enough - sum(map(len, parts))) <= 0:
+                return False
             rows, end = read_log(
                 self._admin,
                 self.log,
@@ -312,6 +325,7 @@ class Source:
                 range(offset, place.stable),
                 lost,
                 compacted=self._compacted[number],
+                enough=max(missing, SAMPLE),
             )
             if len(rows):
                 self._guessed = self._guessed if sum(map(len, parts)) >= SAMPLE else None
@@ -322,6 +336,7 @@ class Source:
                 raise LogError(
                     f"{name} has over 2 GiB that are not archived; see: raftdeck archive add {name}"
                 )
+        return True
 
     def read(self, number: int, offset: int, rows_max: int) -> tuple[pa.Table, int]:
         """Return the next rows of a partition, as of the last `look`, and the offset after them.

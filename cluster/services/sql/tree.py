@@ -24,6 +24,9 @@ _LITERALS_MAX: Final = 100
 """The tree omits the rest of a longer list, which would only cost time."""
 _EXPLAIN: Final = ("explain", "analyze", "verbose", "format", "tree", "indent", "pgjson")
 _STARTS: Final = ("select", "with", "values", "from", "describe", "desc", "(")
+_PICKS: Final = (
+    "select", "star", "column", "alias", "identifier", "literal", "from", "table", "tablealias", "limit", "offset",
+)  # fmt: skip
 _SIGNS: Final = ("+", "-", "*", "/", "%", ",", ")", "=", "<", ">", "<=", ">=", "<>", "!=", "::")
 _RESERVED: Final = frozenset(
     "select distinct from where and or not on having qualify case when then else end between like"  # noqa: SIM905
@@ -156,6 +159,16 @@ def _tokens(query: str) -> Iterator[Token]:
         if listed <= _LITERALS_MAX:
             yield token
     yield tokens[-1]
+
+
+def rows_needed(query: str) -> int | None:
+    """Return LIMIT plus OFFSET if a query only picks columns of one table, so that any rows answer it."""
+    tree = tree_of(query)
+    if tree is None or not tree.args.get("limit") or any(x.key not in _PICKS for x in tree.walk()):
+        return None
+    counts = [x.expression for x in tree.find_all(exp.Limit, exp.Offset)]
+    is_known = all(x and x.is_number and x.name.isdecimal() and len(x.name) < 19 for x in counts)
+    return sum(int(x.name) for x in counts) if is_known else None
 
 
 def span_of(node: exp.Expr) -> tuple[int, int]:

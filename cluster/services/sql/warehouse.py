@@ -8,11 +8,13 @@ from __future__ import annotations
 
 import contextlib
 import os
+import sys
 import tempfile
 import threading
 from collections.abc import Callable, Container, Iterator, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import accumulate
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, NamedTuple
 
@@ -63,7 +65,7 @@ from cluster.services.sql.segments import (
 )
 from cluster.services.sql.source import Source
 from cluster.services.sql.syntax import quoted
-from cluster.services.sql.tree import tree_of
+from cluster.services.sql.tree import rows_needed, tree_of
 from cluster.services.sql.view_rows import typed_rows, unpacked
 from cluster.services.sql.views import query_of
 from cluster.services.sql.windows import State
@@ -202,10 +204,13 @@ class Warehouse(Closing):
         query, uses = uses_in(query, logs)
         check_depth(query)
         context, self.warnings = plain_engine(self._threads, spills=not self._only_logs), []
+        is_plain = bool(uses) and all(use == Use(use.log) for use in uses.values())
+        needed = rows_needed(query) if is_plain else None
+        enough = sys.maxsize if needed is None else needed
         with contextlib.ExitStack() as stack:
             for log in {use.log for use in uses.values()}:
                 try:
-                    table_of = self._open(context, logs[log], stack)
+                    table_of = self._open(context, logs[log], stack, enough)
                 except QueryError:
                     if _has_table(query, [name for name, use in uses.items() if use.log == log]):
                         raise
@@ -222,12 +227,19 @@ class Warehouse(Closing):
             yield parts.schema, parts
 
     def _open(
-        self, context: datafusion.SessionContext, log: LogSpec, stack: contextlib.ExitStack
+        self,
+        context: datafusion.SessionContext,
+        log: LogSpec,
+        stack: contextlib.ExitStack,
+        enough: int,
     ) -> Callable[[Use], datafusion.DataFrame]:
-        """Fix the rows of a log or a view for one query, which may use them several times."""
+        """Fix the rows of a log or a view for one query, which may use them several times.
+
+        Of a log with more than `enough` rows, some may be left out.
+        """
         view, state = self._judge_view(log)
         if view is None or view.kind != "sql":
-            return partial(self._table, context, self._pin(log, stack))
+            return partial(self._table, context, self._pin(log, stack, enough))
         query = query_of(view)
         if query.is_grouped:
             if state is None:
@@ -284,22 +296,24 @@ class Warehouse(Closing):
         rows = polars.concat([*parts, polars.DataFrame(pinned.tail).lazy()])
         return guarded_polars(rows, spec.name, pinned.unfit, pinned.binary)
 
-    def _pin(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
+    def _pin(self, log: LogSpec, stack: contextlib.ExitStack, enough: int = sys.maxsize) -> _Pinned:
         """Read a column of floats as int, if only that type holds all its numbers."""
-        pinned, unread = self._counted(log, stack)
+        pinned, unread = self._counted(log, stack, enough)
         source, misfits = self._sources[log.name], unread.misfits()
         if long := {x.column for x in misfits if x.reason == TOO_LONG}:
             source.integers |= long
-            pinned, unread = self._counted(log, stack)
+            pinned, unread = self._counted(log, stack, enough)
         if fractional := source.integers & {x.column for x in unread.misfits()}:
             source.integers -= fractional
-            pinned, unread = self._counted(log, stack)
+            pinned, unread = self._counted(log, stack, enough)
         self.warnings += [*source.warnings, *unread.warnings(log.name)]
         unfit = sorted({x.column for x in unread.misfits()})
         return pinned._replace(unfit=unfit, binary=unread.binary())
 
-    def _counted(self, log: LogSpec, stack: contextlib.ExitStack) -> tuple[_Pinned, Unread]:
-        pinned, unread = self._link(log, stack), Unread()
+    def _counted(
+        self, log: LogSpec, stack: contextlib.ExitStack, enough: int
+    ) -> tuple[_Pinned, Unread]:
+        pinned, unread = self._link(log, stack, enough), Unread()
         unread.add(pinned.tail)
         for segment in pinned.segments:
             if (key := (segment.file, pinned.tail.schema)) not in self._unread:
@@ -307,16 +321,20 @@ class Warehouse(Closing):
             unread.merge(self._unread[key])
         return pinned, unread
 
-    def _link(self, log: LogSpec, stack: contextlib.ExitStack) -> _Pinned:
+    def _link(
+        self, log: LogSpec, stack: contextlib.ExitStack, enough: int = sys.maxsize
+    ) -> _Pinned:
         source = self._sources.get(log.name)
         if source is None or id_of(source.log) != id_of(log):
             source = self._sources[log.name] = Source(self._admin, self._directory, log)
         missing = None
         while True:
-            tail = source.tail()
+            tail = source.tail(enough)
             segments = [
                 segment for own in source.segments.values() for segment in own if segment.rows
             ]
+            before = accumulate((x.rows for x in segments), initial=0)
+            segments = [x for x, rows in zip(segments, before, strict=False) if rows < enough]
             if not segments:
                 return _Pinned(self._directory, [], tail)
             pins = Path(

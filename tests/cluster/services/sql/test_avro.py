@@ -95,3 +95,14 @@ def test_columns_and_views_follow_the_evolution_of_a_schema(
     assert not warehouse.warnings
     assert_equal(warehouse, "v", query)
     assert first.value in warehouse.frame("log").collect()["_value"]
+
+
+def test_a_limit_has_the_columns_of_schemas_after_the_sample(
+    admin, encoder, warehouse, monkeypatch
+):
+    monkeypatch.setattr("cluster.services.sql.source.SAMPLE", 1)
+    monkeypatch.setattr("cluster.client.dlog.reader.HEADS_MAX", 1)
+    (old, encode_old), (new, encode_new) = encoder(id="long"), encoder(id="long", hot="boolean")
+    for record in [framed(old, encode_old(id=1))] * 3 + [framed(new, encode_new(id=2, hot=True))]:
+        write(admin, [record], partition=0)
+    assert warehouse.sql("SELECT id, hot FROM log LIMIT 1").to_pylist() == [{"id": 1, "hot": None}]
