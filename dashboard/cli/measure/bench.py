@@ -667,6 +667,32 @@ def sim_command(**options: Any) -> int:
     return execute(SimBench, sections, options, quick={"seeds": 100, "rounds": 3})
 
 
+@_bench(
+    "wide",
+    "Measure each command and class at a usual size, and at ten times that.",
+    "--only wal",
+    "--only etcd --python ../old/.venv/bin/python",
+)
+@parts_option(
+    "wal", "rows", "columns", "keys", "calls", "history", "dlog", "etcd", "sim", "crash", "fixture"
+)
+@amount_option("--scale", 0.001, 100, "Multiply the usual sizes by this factor. [1]", metavar="X")
+@click.option(
+    "--python", type=click.Path(path_type=Path, exists=True, dir_okay=False, executable=True), metavar="FILE",
+    help="Measure the raftdeck that is installed for this Python. [this raftdeck]",
+)  # fmt: skip
+@report_options
+def wide_command(**options: Any) -> int:
+    """Measure the CPU time and the peak memory of commands, classes and gateways, and how they grow.
+
+    The usual tool for the same job runs beside them if it is installed: etcd, etcdctl, kcat or SQLite.
+    All parts together take about three minutes.
+    """
+    from cluster.bench.wide import WideBench, sections
+
+    return execute(WideBench, sections, options)
+
+
 @_bench("check", "Measure how long `raftdeck check` takes.", "--quick", "--labelled DIR --json")
 @flag("--quick", "One round: under a minute.")
 @count_option("--operations", least=100, text="Operations in the checked history. [100000]")
