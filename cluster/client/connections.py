@@ -19,7 +19,7 @@ from cluster.common.arguments import check_has, check_number, check_type
 from cluster.common.files.arrivals import DIRECT, open_arrivals
 from cluster.common.files.network import read_allowance, read_round_trips
 from cluster.common.files.paths import nodes_of
-from node.limits import WRITE_DETAILS_BYTES_MAX
+from node.limits import MIB, WRITE_DETAILS_BYTES_MAX
 from node.raft.types import Buffer, NodeId
 from node.system.descriptors import shortage
 from node.system.lane_paths import lane_endpoint
@@ -216,7 +216,7 @@ class Connections:
         socket.setsockopt(zmq.RECONNECT_IVL, _RECONNECT_MS)
         socket.setsockopt(zmq.SNDHWM, self._messages_max)
         socket.setsockopt(zmq.RCVHWM, self._messages_max)
-        socket.setsockopt(zmq.MAXMSGSIZE, WRITE_DETAILS_BYTES_MAX)
+        socket.setsockopt(zmq.MAXMSGSIZE, WRITE_DETAILS_BYTES_MAX + MIB)  # with the other parts
         self._dialers[node] = dial(socket, self._via or address)
         self.sockets[node] = socket
         self._waiter.add_socket(node, socket)

@@ -44,7 +44,7 @@ from cluster.common.closing import EXITING
 from node.kv.commands import Operation
 from node.raft.types import NodeId
 from node.transport.sockets import receive_parts
-from node.wire.client import ReplyOrigin
+from node.wire.client import ReplyOrigin, split_reply
 from wal.common.system.clock import monotonic_ns
 
 _HIGH_WATER_MARK: Final = 64
@@ -289,7 +289,7 @@ class Engine:
             parts = receive_parts(self._connections.sockets[node])
             if not parts:
                 return
-            self._core.receive(node, parts, now)
+            self._core.receive(node, split_reply(parts), now)
             if self._core.pending <= enough:
                 break
         self._connections.may_have_more(node)

@@ -21,7 +21,7 @@ import zmq
 from node.limits import KIB, UNSENT_REPLIES_BYTES_BUSY, UNSENT_REPLIES_BYTES_MAX
 from node.raft.types import Buffer
 from node.transport.sockets import Socket, has_message, send_parts
-from node.wire.client import Status, WireError, decode_origin, encode_refusal
+from node.wire.client import Status, WireError, decode_origin, encode_refusal, join_reply
 from wal.common.quantities import MS
 
 BUSY_TEXT: Final = "too many replies wait for their clients"
@@ -60,7 +60,7 @@ class ReplyQueues:
         if client in self.clients:
             return self._add(client, parts)
         try:
-            send_parts(self._router, [client, *parts])
+            send_parts(self._router, (client, join_reply(parts)))
         except zmq.Again:
             return self._add(client, parts)
         except zmq.ZMQError:
@@ -78,7 +78,7 @@ class ReplyQueues:
             waiting = len(queue)
             while queue:
                 try:
-                    send_parts(self._router, [client, *queue[0]])
+                    send_parts(self._router, (client, join_reply(queue[0])))
                     self.frames_out += 1
                     self.bytes_out += sum(map(len, queue[0]))
                 except zmq.Again:

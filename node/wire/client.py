@@ -22,6 +22,9 @@ A reply is full after `READ_REPLY_BYTES_MAX`, and the client then repeats the re
     [2, start, end, limit]    [revision, items, more]    an empty end: no bound; limit 0: the server's limit
     [3, bytes]                [bytes]                    a query of `node.kv.model`, and its result
 
+A reply travels as one frame, a msgpack list of its parts (`join_reply`). With several frames, libzmq aborts the client's
+process if a node disconnects while the client is between two of them, because clients' sockets are IMMEDIATE.
+
 A client with `via` sends a part with a `TARGET` in front of each request (`node.transport.forwarding`).
 A client that names its region has the ZeroMQ identity `@REGION/RANDOM`.
 
@@ -64,6 +67,10 @@ from node.raft.types import NO_NODE, NO_TERM, Buffer, GroupId, NodeId, Term
 
 WIRE_VERSION: Final = 2
 """Version 1 had lengths and entries of a WRITE in two parts, and no runs."""
+join_reply: Final = msgspec.msgpack.Encoder().encode
+_PARTS: Final = msgspec.msgpack.Decoder(
+    Annotated[list[memoryview], msgspec.Meta(min_length=1, max_length=4)]
+)
 TARGET: Final = struct.Struct("<I")
 """The node that a relayed request is meant for. No header is so short."""
 REGION_MARK: Final = b"@"
@@ -398,6 +405,14 @@ def _reply_header(origin: ReplyOrigin, status: Status, text: str) -> bytes:
             text,
         )
     )
+
+
+def split_reply(frames: Sequence[Buffer]) -> Sequence[Buffer]:
+    """Undo `join_reply` without a copy. Anything else is returned as it is, for the decoder to judge."""
+    try:
+        return _PARTS.decode(frames[0]) if len(frames) == 1 else frames
+    except msgspec.DecodeError:
+        return frames
 
 
 def decode_origin(header: Buffer) -> ReplyOrigin:

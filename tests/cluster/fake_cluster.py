@@ -24,6 +24,7 @@ from node.wire.client import (
     encode_read_reply,
     encode_refusal,
     encode_write_reply,
+    join_reply,
 )
 
 CLUSTER = bytes(range(16))
@@ -117,11 +118,13 @@ class FakeCluster:
             self._lock.notify_all()
             parts = self._answer(node, request, fate)
             if fate == "hold" and node == self.leader:
-                self._held.append((node, lambda: router.send_multipart([client, *parts])))
+                self._held.append(
+                    (node, lambda: router.send_multipart([client, join_reply(parts)]))
+                )
                 return
         if fate not in ("drop", "mute"):
             for _ in range(2 if fate == "twice" else 1):
-                router.send_multipart([client, *parts])
+                router.send_multipart([client, join_reply(parts)])
 
     def _answer(self, node: int, request: WriteRequest | ReadRequest, fate: str) -> list:
         anywhere = isinstance(request, ReadRequest) and not request.needs_leader

@@ -6,7 +6,7 @@ import contextlib
 import os
 import threading
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Sequence
 from concurrent.futures import Future
 from sys import is_finalizing
 from typing import Any, Final
@@ -22,9 +22,16 @@ from node.dlog import messages
 from node.dlog.loop import Later, Loop
 from node.dlog.messages import Failed, Reply, Request
 from node.dlog.refusals import Problem
-from node.raft.types import NodeId
+from node.raft.types import Buffer, NodeId
 from node.transport.sockets import receive_parts
-from node.wire.client import DlogRequest, Refusal, Status, decode_reply, encode_dlog_request
+from node.wire.client import (
+    DlogRequest,
+    Refusal,
+    Status,
+    decode_reply,
+    encode_dlog_request,
+    split_reply,
+)
 from wal.common.mutex import Mutex
 from wal.common.quantities import MS
 from wal.common.system.clock import monotonic_ns, time_ns
@@ -130,7 +137,7 @@ class Session:
         ready, lost = connections.wait(loop.next_deadline)
         for node in ready:
             while parts := receive_parts(connections.sockets[node]):
-                self._receive(node, parts)
+                self._receive(node, split_reply(parts))
         now = monotonic_ns()
         if now >= connections.members_at:
             lost += connections.follow_members(now) or ()
@@ -141,7 +148,7 @@ class Session:
             loop.spawn(self._inbox.popleft())
         loop.run(now)
 
-    def _receive(self, node: int, parts: list[memoryview]) -> None:
+    def _receive(self, node: int, parts: Sequence[Buffer]) -> None:
         if len(parts) == 2:
             number, reply = messages.decode(*parts)
             assert isinstance(reply, Reply)

@@ -26,7 +26,13 @@ from node.raft.messages import Append, AppendReply, Heartbeat, Message, PreVote,
 from node.raft.types import GroupId, Index, NodeId, Term
 from node.system.lane_paths import Lane, lane_endpoint, lane_path
 from node.transport.admin import Malformed, decode_request, encode_request
-from node.wire.client import TARGET, encode_read_request, encode_write_request
+from node.wire.client import (
+    TARGET,
+    encode_read_request,
+    encode_write_request,
+    join_reply,
+    split_reply,
+)
 from node.wire.client import WireError as RequestError
 from node.wire.client import decode_reply as decode_client_reply
 from node.wire.client import decode_request as decode_client_request
@@ -386,13 +392,13 @@ class LyingRelay:
                     awaited.add(decode_client_request(frame).request_id)
                     self._back.send_multipart(frame)
                     continue
-                reply = self._back.recv_multipart()
+                reply = [*map(bytes, split_reply(self._back.recv_multipart()))]
                 for lie in self._lies_about(reply):
                     if not _is_believable(lie, awaited):
-                        self._front.send_multipart([client, *lie])
+                        self._front.send_multipart([client, join_reply(lie)])
                         self.told += 1
                 awaited.discard(decode_client_reply(reply).origin.request_id)
-                self._front.send_multipart([client, *reply])
+                self._front.send_multipart([client, join_reply(reply)])
 
     def _lies_about(self, reply: Frame) -> Iterator[Frame]:
         for lie in mutants(self._rng.getrandbits(32), [reply], self._lies):

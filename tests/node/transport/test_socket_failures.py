@@ -38,6 +38,7 @@ from node.wire.client import (
     decode_reply,
     encode_read_reply,
     encode_read_request,
+    split_reply,
 )
 from tests.node.rig import CLUSTER, read_of
 from tests.support.handshakes import fail_handshake, fail_next_handshake
@@ -100,7 +101,7 @@ def read_numbers(lane, dealer, count):
     while len(numbers) + lane.dropped < count:
         lane.send_unsent()
         if dealer.poll(1):
-            numbers.append(int(dealer.recv_multipart()[0]))
+            numbers.append(int(bytes(split_reply(dealer.recv_multipart())[0])))
     return numbers
 
 
@@ -143,7 +144,7 @@ def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, sou
     assert lane.unsent.size < UNSENT_REPLIES_BYTES_BUSY + 2 * MIB
     for number in numbers:
         until(lambda: (lane.send_unsent(), reader.poll(1))[1])
-        parts = reader.recv_multipart()
+        parts = split_reply(reader.recv_multipart())
         if source == "map":
             answered = (reply := decode_reply(parts)).origin.request_id
             busy += getattr(reply, "status", None) is Status.BUSY
