@@ -143,7 +143,8 @@ def converted(cells: pa.Array, form: Format) -> pa.Array:
         return pa.nulls(len(cells))
     cells = pc.utf8_trim_whitespace(cells)
     shapes = _Shapes(cells)
-    cells = pc.if_else(shapes.matching(f"{_MISSING}|"), _NULL, cells)
+    if shapes.first(absent := f"{_MISSING}|") >= 0:
+        cells = pc.if_else(shapes.matching(absent), _NULL, cells)
     if form.grouping and shapes.first(rf".*(?:[+,{_MINUS}]|{form.grouping}).*") >= 0:
         cells = pc.replace_substring_regex(cells, rf"^\+|{form.grouping}", "")
         cells = pc.replace_substring(pc.replace_substring(cells, ",", "."), _MINUS, "-")

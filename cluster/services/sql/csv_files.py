@@ -27,6 +27,10 @@ _SEPARATORS: Final = ("\t", ";", ",", "|")
 """If two fit equally well, the earlier one wins."""
 _SAMPLE_LINES: Final = 200
 _BATCH_CHARACTERS: Final = 1 << 20
+_COLUMN_CHARACTERS: Final = 2_048
+"""Each column of a batch costs about 1 ms, however few its cells are. So a wide file gets larger batches."""
+_BATCH_CHARACTERS_MAX: Final = 8 << 20
+"""About 100 MB, if the cells are short strings of Python."""
 _NUMBER: Final = re.compile(r"[+-]?[\d.,]*\d")
 _FIGURE: Final = re.compile(r"\W{0,3}\d")
 """The beginning of a number, a price or a date."""
@@ -193,7 +197,7 @@ def _has_title(rows: list[Row], titles: int, plain: list[Row]) -> bool:
 
 def _used(cells: list[str]) -> int:
     """Return the width of a row without the empty cells at its end."""
-    return max(at for at, cell in enumerate(cells, 1) if cell.strip())
+    return next(at for at in range(len(cells), 0, -1) if cells[at - 1].strip())
 
 
 def _header_in(rows: list[list[str]]) -> int:
@@ -235,6 +239,7 @@ def _batches(
     """Yield the line numbers and the cells of the rows that have data."""
     numbers, batch, size, width = list[int](), list[list[str]](), 0, len(header.cells)
     odd, first, last = Counter[str](), dict[str, int](), header
+    size_max = min(max(_BATCH_CHARACTERS, width * _COLUMN_CHARACTERS), _BATCH_CHARACTERS_MAX)
     for row in rows:
         number, cells, _ = row
         text = "".join(cells)
@@ -255,7 +260,7 @@ def _batches(
         numbers.append(number)
         batch.append(cells)
         size += len(text) + width
-        if size > _BATCH_CHARACTERS:
+        if size > size_max:
             yield numbers, batch
             numbers, batch, size = [], [], 0
     if batch:

@@ -79,7 +79,8 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
     start, dates, numbers = file.tell(), _Dates(), types.numbers()
     for number, line, fields in _objects(path):
         dates.add({x: y for x, y in fields.items() if x not in numbers}, number)
-        if repeated := _repeated(line):
+        # Each name has a colon, so most lines need no second, slower parse.
+        if line.count(":") > len(fields) and (repeated := _repeated(line)):
             reason = f'"{repeated[0]}" is repeated in one object; rename or remove one'
             raise TextError(path, reason, line=number)
         refusals = {}
@@ -213,7 +214,7 @@ def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:
         begin += piece
     split = _items_of if begin.lstrip().startswith("[") else lines_of
     for number, line in split(chain((begin,), pieces), path):
-        if (fields := object_of(line)) is None or not all(map(is_unicode, fields)):
+        if (fields := object_of(line)) is None or not is_unicode("".join(fields)):
             reason = "it is not a JSON object; write one object on each line (JSON Lines), or one array of objects"
             raise TextError(path, reason, line=number)
         if line.count("{") + line.count("[") > DEPTH_MAX:

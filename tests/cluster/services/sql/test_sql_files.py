@@ -24,7 +24,7 @@ from cluster.common.exits import Exit
 from cluster.common.text.plain import TextError
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
-from cluster.services.sql import csv_files
+from cluster.services.sql import csv_files, json_files
 from cluster.services.sql.files import Files
 from cluster.services.sql.json_files import _items_of
 from cluster.services.sql.warehouse import Warehouse, plan
@@ -47,7 +47,7 @@ def query(text):
 
 @pytest.fixture(params=[1, 1_000], ids=["many batches", "one batch"])
 def read(tmp_path, monkeypatch, request):
-    monkeypatch.setattr(csv_files, "_BATCH_CHARACTERS", request.param)
+    monkeypatch.setattr(csv_files, "_BATCH_CHARACTERS_MAX", request.param)
 
     def read(content, name="My menu.csv"):
         (tmp_path / name).write_bytes(content if isinstance(content, bytes) else content.encode())
@@ -573,3 +573,22 @@ def test_a_json_array_may_be_cut_into_pieces_anywhere(size):
     assert items(f" [{first} ,\n\n {{\n}},{{}}]\n") == [(1, first), (3, "{\n}"), (4, "{}")]
     with pytest.raises(TextError, match=r"line 2: .*Expecting value \(column 11\)"):
         items(f'[{first},\n{{}}, {{"a": ?}}, {first}]')
+
+
+def test_ten_times_the_columns_need_no_more_batches(tmp_path, monkeypatch):
+    monkeypatch.setattr(csv_files, "_BATCH_CHARACTERS", 1_000)
+    batches = []
+    for width in (3, 30):
+        rows = [[f"c{at}" for at in range(width)], *[["1234"] * width] * 1_000]
+        (path := tmp_path / "wide.csv").write_text("\n".join(map(",".join, rows)))
+        csv_files.convert_csv({path: {}}, target := tmp_path / "wide.parquet")
+        batches.append(pq.read_metadata(target).num_row_groups)
+    assert batches == [3, 3]
+
+
+def test_only_a_json_line_that_may_repeat_a_name_is_searched_for_one(tmp_path, monkeypatch):
+    searched = []
+    monkeypatch.setattr(json_files, "_repeated", searched.append)
+    (path := tmp_path / "menu.jsonl").write_text('{"a": 1, "b": 2}\n{"a": 1, "a": 1}\n')
+    json_files.convert_json({path: {}}, tmp_path / "copy.jsonl")
+    assert [line.strip() for line in searched] == ['{"a": 1, "a": 1}']
