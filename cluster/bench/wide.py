@@ -220,6 +220,8 @@ def _measure_part(part: Part, plain: Shell, rows: dict[str, Row], key: str) -> N
                 rows[what]["note"] = f"{case.needs} is not installed"
                 continue
             take(shell, rows[what], key, case.run)
+            if key not in rows[what]:
+                return  # later cases may wait for what this one should have written
             if case.tool and shell.has(case.tool_needs):
                 rows[what]["tool"] = case.tool
                 take(shell, rows[what], f"tool_{key}", case.tool_run)
