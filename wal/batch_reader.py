@@ -47,11 +47,22 @@ class BatchReader:
         self._position_before, self._trimmed = position_before, trimmed
         self._recent = _NO_BATCH
         """The next read often starts in this batch."""
+        self._looked_up = range(0)
+        """The indexes of the batch of the last lookup."""
 
     def read(self, index: int) -> bytes | None:
-        """Return one record; None if it is trimmed."""
+        """Return one record; None if it is trimmed.
+
+        The second lookup in a row in one batch keeps that batch, so that a loop does not verify it for each record.
+        """
+        base, records = self._recent
+        if 0 <= index - base < len(records):
+            return bytes(records[index - base])
         for frame in self._frames(index, _LOOKUP_BYTES):
             _, _, count, _, base, _ = frame.fields
+            if count > 1 and index in self._looked_up:
+                self._recent = Batch(base, split_batch_body(count, frame.body))
+            self._looked_up = range(base, base + count)
             return entry_of_batch_body(count, frame.body, index - base)
         return None
 

@@ -69,3 +69,16 @@ def test_the_index_takes_less_than_a_hundredth_of_the_log(body_bytes):
         assert tracemalloc.get_traced_memory()[0] < log_bytes / 100
     finally:
         tracemalloc.stop()
+
+
+@pytest.mark.parametrize("step", [1, -1])
+def test_a_loop_over_the_records_of_an_append_does_not_read_it_for_each(tmp_path, step):
+    fs, records = Counting(), [b"%100d" % number for number in range(1_000)]
+    with open_wal(tmp_path, POLICY, fs=fs) as log:
+        indexes = [*log.append_many(records[:500]), *log.append_many(records[500:])]
+        fs.bytes_read = 0
+        assert [log.read(index) for index in indexes[::step]] == records[::step]
+        assert fs.bytes_read < 3 * sum(map(len, records))
+        log.trim(indexes[-1])
+        with pytest.raises(ReleasedError):
+            log.read(indexes[::step][-1])
