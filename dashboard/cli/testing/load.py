@@ -223,6 +223,15 @@ def _emulation(cluster: LocalCluster, report: LoadReport) -> dict[str, str]:
     }
 
 
+def _unsent_line(report: LoadReport) -> str:
+    from cluster.emulator.load.run import OUTSTANDING_MAX
+
+    line = f"{report.unsent:,} more were not sent: --rate is above what this run could reach"
+    if report.outstanding < OUTSTANDING_MAX:
+        return f"{line} with --outstanding {report.outstanding}"
+    return line
+
+
 def _print(report: LoadReport, cluster: LocalCluster | None = None, *, as_json: bool) -> None:
     from dashboard.presenter.text import byte_rate
 
@@ -248,6 +257,6 @@ def _print(report: LoadReport, cluster: LocalCluster | None = None, *, as_json: 
     if emulated:
         note(f"emulated hardware: {emulated['hardware']}\nlimit: {emulated['limit']}")
     if report.unsent:
-        note(f"{report.unsent:,} were not sent: --rate is above what this run could reach")
+        note(_unsent_line(report))
     if report.last_error:
         note(f"last error: {report.last_error}")
