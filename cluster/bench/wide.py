@@ -1,4 +1,4 @@
-"""`bench wide`: what each command and public class costs at a usual size, and at ten times that.
+"""`bench wide`: what commands and public classes cost at a usual size, and at ten times that.
 
 The cases are shell commands in `wide.toml`. They use only raftdeck's commands and public names, so they run on any
 version: `--python` selects the installation. Each part gets a new directory and a new cluster for each size.
@@ -11,14 +11,17 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import secrets
 import shutil
 import signal
 import subprocess
 import sys
 import tomllib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from itertools import groupby
+from operator import itemgetter
 from pathlib import Path
 from typing import Any, Final, NamedTuple
 
@@ -27,17 +30,19 @@ import psutil
 from cluster.bench.children import STOP_TIMEOUT_S, ChildError, wait_or_kill
 from cluster.bench.clusters import bench_spec
 from cluster.bench.harness import Bench, Needs, Results, Row, Say, temporary
-from cluster.bench.page import Columns, Section, table
+from cluster.bench.page import Section
 from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.peers.side import Product
 from cluster.bench.report import BenchReport, limit, quotient, required, rounded
 from cluster.bench.start import NODES, await_put, scratch
+from cluster.common.exits import CommandError, Exit
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.children.environment import module_environment
 from cluster.testing.kinds.server.layout import read_layout
 from node.limits import MIB
 
 GROWTH: Final = 10
+_SIZES: Final = ("usual", "tenfold")
 _COMMAND_TIMEOUT_S: Final = 600
 _METER: Final = """
 import os, sys
@@ -167,6 +172,7 @@ class WideBench(Bench):
 
     def measure(self, say: Say) -> Results:
         """No result has a goal, but every case must succeed."""
+        facts = self._other_installation() if self.python else {}
         rows: list[Row] = []
         for name in dict.fromkeys(self.parts):
             part = PARTS[name]
@@ -181,13 +187,27 @@ class WideBench(Bench):
                 }
                 for what in part.cases
             }
-            for key, size in (("usual", usual), ("tenfold", GROWTH * usual)):
+            for key, size in zip(_SIZES, (usual, GROWTH * usual), strict=True):
                 say(f"{name}: {size:,} {part.unit}")
                 with temporary(self.directory / name) as directory:
                     _measure_part(part, Shell(directory, self._environment(size)), own, key)
             rows += [row | {"growth": _growth(row)} for row in own.values()]
         failed = required(limit("failed_cases", sum("error" in row for row in rows), 0))
-        return Results(rows, [failed], {"measured_python": str(self.python)} if self.python else {})
+        return Results(rows, [failed], facts)
+
+    def _other_installation(self) -> dict[str, str]:
+        """Name what `python` runs. Raises `CommandError` unless that is raftdeck."""
+        try:
+            answer = Shell(self.directory, self._environment(1)).output("raftdeck --version")
+        except ChildError as error:
+            answer = str(error)
+        if not (found := re.fullmatch(r"raftdeck (\S+)\n", answer)):
+            raise CommandError(
+                Exit.USAGE,
+                f"--python {self.python} cannot run raftdeck: {answer.strip() or 'it printed no version'};"
+                " pass the Python of an environment in which raftdeck is installed",
+            )
+        return {"measured_python": str(self.python), "measured_version": found[1]}
 
     def _environment(self, size: int) -> dict[str, str]:
         python = (self.python or Path(sys.executable)).absolute()
@@ -221,7 +241,10 @@ def _measure_part(part: Part, plain: Shell, rows: dict[str, Row], key: str) -> N
                 continue
             take(shell, rows[what], key, case.run)
             if key not in rows[what]:
-                return  # later cases may wait for what this one should have written
+                # Later cases may wait for what this one should have written.
+                for later in list(rows)[list(rows).index(what) + 1 :]:
+                    rows[later]["note"] = f"skipped after the failure of {what}"
+                return
             if case.tool and shell.has(case.tool_needs):
                 rows[what]["tool"] = case.tool
                 take(shell, rows[what], f"tool_{key}", case.tool_run)
@@ -268,37 +291,46 @@ def _total_s(cost: Row | None) -> float | None:
     return None if cost is None else cost["cpu_s"] + (cost["cluster_cpu_s"] or 0)
 
 
-def _growth(row: Row) -> float | None:
-    return rounded(quotient(_total_s(row.get("tenfold")), _total_s(row.get("usual"))), 1)
+def _growth(row: Mapping[str, Any], side: str = "") -> float | None:
+    usual, tenfold = (_total_s(row.get(side + key)) for key in _SIZES)
+    return rounded(quotient(tenfold, usual), 1)
 
 
 def sections(report: BenchReport) -> list[Section]:
-    """Return the results for people."""
-
-    def pair(name: str, digits: int, side: str = "") -> Callable[[Mapping[str, Any]], str]:
-        def cell(row: Mapping[str, Any]) -> str:
-            values = [row.get(side + key, {}).get(name) for key in ("usual", "tenfold")]
-            return " → ".join(f"{value:.{digits}f}" for value in values if value is not None)
-
-        return cell
-
+    """Return the results for people: a table for each part."""
     text = (
         "Each pair is the cost at the usual size, and at ten times that. CPU and MB belong to the command, and"
         " include Python's start. GROWTH compares the CPU times of command and cluster together: 10 is linear."
+        " An indented row is the usual tool for the case above it."
     )
-    columns: Columns = {
-        "CASE": "case",
-        "SIZE": lambda row: f"{row['size']:,} {row['unit']}",
-        "CPU s": pair("cpu_s", 2),
-        "CLUSTER s": pair("cluster_cpu_s", 2),
-        "PEAK MB": pair("peak_mb", 0),
-        "GROWTH": "growth",
-        "TOOL": "tool",
-        "ITS CPU s": pair("cpu_s", 2, "tool_"),
-        "ITS CLUSTER s": pair("cluster_cpu_s", 2, "tool_"),
-        "ITS MB": pair("peak_mb", 0, "tool_"),
-    }
-    notes = [
-        f"{x['case']}: {note}." for x in report.rows if (note := x.get("error") or x.get("note"))
+    parts = groupby(report.rows, itemgetter("part"))
+    return [
+        Section("Commands and classes", [text]),
+        *(_section(name, list(rows)) for name, rows in parts),
     ]
-    return table("Commands and classes", report.rows, columns, text, *notes)
+
+
+def _section(part: str, rows: Sequence[Mapping[str, Any]]) -> Section:
+    fields = {"CPU s": ("cpu_s", 2), "CLUSTER s": ("cluster_cpu_s", 2), "PEAK MB": ("peak_mb", 0)}
+    if all(row.get(key, {}).get("cluster_cpu_s") is None for row in rows for key in _SIZES):
+        del fields["CLUSTER s"]
+
+    def pair(row: Mapping[str, Any], side: str, name: str, digits: int) -> str:
+        values = [row.get(side + key, {}).get(name) for key in _SIZES]
+        if values == [None, None]:
+            return "–"
+        return " → ".join("–" if x is None else f"{x:.{digits}f}" for x in values)
+
+    def line(title: str, row: Mapping[str, Any], side: str, growth: float | None) -> list[str]:
+        pairs = (pair(row, side, name, digits) for name, digits in fields.values())
+        return [title, *pairs, ("–" if growth is None else f"{growth:.1f}").rjust(len("GROWTH"))]
+
+    lines = []
+    for row in rows:
+        lines.append(line(row["case"], row, "", row["growth"]))
+        if "tool" in row:
+            lines.append(line(f"  {row['tool']}", row, "tool_", _growth(row, "tool_")))
+    size, unit = rows[0]["size"], rows[0]["unit"]
+    notes = [f"{x['case']}: {note}." for x in rows if (note := x.get("error") or x.get("note"))]
+    title = f"{part}: {size:,} → {GROWTH * size:,} {unit}"
+    return Section(title, notes, ("CASE", *fields, "GROWTH"), lines)

@@ -669,7 +669,7 @@ def sim_command(**options: Any) -> int:
 
 @_bench(
     "wide",
-    "Measure each command and class at a usual size, and at ten times that.",
+    "Measure commands and classes at a usual size, and at ten times that.",
     "--only wal",
     "--only etcd --python ../old/.venv/bin/python",
 )
@@ -685,7 +685,8 @@ def sim_command(**options: Any) -> int:
 def wide_command(**options: Any) -> int:
     """Measure the CPU time and the peak memory of commands, classes and gateways, and how they grow.
 
-    The usual tool for the same job runs beside them if it is installed: etcd, etcdctl, kcat or SQLite.
+    Each case runs at a usual size, and at ten times that.
+    The usual tool for the same job runs beside it if it is installed: etcd, etcdctl, kcat or SQLite.
     All parts together take about three minutes.
     """
     from cluster.bench.wide import WideBench, sections

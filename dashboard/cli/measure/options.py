@@ -37,7 +37,9 @@ def choices_option(name: str, field: str, choices: Sequence[str], text: str) -> 
 
 def parts_option(*parts: str) -> Decorator:
     """Return `--only`."""
-    return choices_option("--only", "parts", parts, "Run only this part.")
+    return choices_option(
+        "--only", "parts", parts, "Run only this part; may be given more than once."
+    )
 
 
 def numbers_option(name: str, most: int, text: str) -> Decorator:
