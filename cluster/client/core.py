@@ -321,7 +321,7 @@ class ClientCore:
             pipeline.not_sent(flight, outgoing.request_id, now)
 
     def stamps(self, outgoing: Outgoing) -> Iterator[tuple[Ticket, int, int]]:
-        """Yield (ticket, session, sequence number) of the single writes in a request from the last poll."""
+        """Yield (ticket, session, sequence number) of the writes outside a bulk, in a request from the last poll."""
         found = self._shared.requests.get(outgoing.request_id)
         if found is not None and isinstance(found[1], WriteFlight):
             yield from found[1].stamps()

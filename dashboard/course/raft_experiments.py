@@ -31,7 +31,7 @@ def write(
     wait_s: Annotated[float, Meta(gt=0, le=60)] = 20,
     key: Annotated[str, Meta(min_length=1)] = "colour",
 ) -> Iterator[str]:
-    """Set a key to each of the values `colours`, with the lab's client. A command would also open a session."""
+    """Set a key to each of the values `colours`, with the lab's client."""
     for colour in colours:
         began = time.monotonic()
         try:

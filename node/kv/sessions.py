@@ -27,8 +27,9 @@ session is applied.
 A client with one write saves the commit that opens a session, and sends a *single write*. It has a random id and the
 client's clock, and the table keeps the outcomes of the SINGLE_WRITES_MAX with the latest clocks. Once it is full, it
 refuses an unknown write unless its clock is later than one that is kept. So a copy of a forgotten write is always
-refused. A wrong clock only causes refusals, after which the client opens a session (Liskov, Shrira and Wroclawski,
-"Efficient at-most-once messages based on synchronized clocks", 1991).
+refused (Liskov, Shrira and Wroclawski, "Efficient at-most-once messages based on synchronized clocks", 1991). A clock
+that was set back causes refusals. The client then opens a session, unless an earlier attempt is unanswered: then the
+outcome is unknown.
 """
 
 from __future__ import annotations
@@ -254,7 +255,7 @@ class SessionTable:
         """Forget a session that exists."""
         session = self._sessions.pop(session_id)
         self.size -= 0 if self._single_clocks.pop(session_id, 0) else session.size
-        assert self._sessions or not self.size, "`size` is the sum over all sessions"
+        assert not self.size or len(self), "`size` is the sum over all sessions"
         if session_id in self._saved:
             self._changed.add(session_id)
         else:

@@ -30,7 +30,7 @@ def newest(
     while numbers:
         first = numbers[-min(back, len(numbers))]
         wanted = filter(is_wanted, walk(snapshot, directory, position_at(first, 0)))
-        sights = deque((Sight(*sight[:-1]) for sight in wanted), maxlen=count)
+        sights = deque((sight._replace(frame=None) for sight in wanted), maxlen=count)
         if len(sights) == count or back >= len(numbers):
             return list(sights)
         back *= 2

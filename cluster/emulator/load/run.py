@@ -295,14 +295,14 @@ class Load:
         """Submit what is due. Return how long the caller's thread may sleep (s)."""
         with self._lock:
             due = None if self._submitting else self._take_due()
-        self._submit_from(due)
+        self._submit_from(due, time.monotonic_ns() + TICK_S * 1e9)
         with self._lock:
             now = time.monotonic_ns()
             early_s = (self._due_ns(now) - now) / 1e9
             is_blocked = self._submitting or self._is_full(now)
         if early_s > 0:
             return min(early_s, TICK_S)
-        if self._plan.rate is None or self._stopped:
+        if (self._plan.rate is None and is_blocked) or self._stopped:
             return TICK_S
         # After an answer, the client's thread submits what is due by then. Later ones are this thread's job.
         return _FULL_PAUSE_S if is_blocked else 0
@@ -325,14 +325,20 @@ class Load:
                 return True
         return pending + self._bulk > plan.outstanding or size >= self._bytes_max
 
-    def _submit_from(self, due: int | None) -> None:
-        """Submit what `_take_due` has returned, and go on until nothing is due or there is no room."""
+    def _submit_from(self, due: int | None, until_ns: float = 0) -> None:
+        """Submit what `_take_due` has returned, and go on until nothing is due or there is no room.
+
+        The caller's thread also stops at `until_ns`, because a fast cluster would keep it from its ticks.
+        """
         while due is not None:
             try:
                 self._submit(due)
             except Exception as error:  # it would be lost on the client's thread; `run` raises it
                 self._failure, self._stopped = error, True
             with self._lock:
+                if until_ns and not self._stopped and time.monotonic_ns() >= until_ns:
+                    self._submitting = False
+                    return
                 due = self._take_due()
 
     def _take_due(self) -> int | None:

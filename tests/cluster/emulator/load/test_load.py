@@ -187,3 +187,8 @@ def test_an_adaptive_load_sends_ahead_what_was_acknowledged_in_half_the_timeout(
     assert run.submitted == 1_024
     client.answer()
     assert run.submitted - run.acked == 3 * 1_024
+
+
+def test_a_load_ticks_although_every_answer_comes_at_once() -> None:
+    run = load(FakeClient(prompt=True), operations=300_000)
+    assert run.run(lambda _: run.stop()).acked < 300_000
