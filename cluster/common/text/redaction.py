@@ -101,4 +101,7 @@ def _known_words() -> frozenset[str]:
     ]
     with contextlib.suppress(OSError):  # then `doctor`'s kind of file system may be removed
         texts += [mount.fstype.partition(".")[0] for mount in psutil.disk_partitions(all=True)]
-    return frozenset(_WORD.findall(" ".join(texts)))
+    pieces = {
+        piece for text in texts for piece in text.split()
+    }  # a list of all words would take 50 MB
+    return frozenset(_WORD.findall(" ".join(pieces)))
