@@ -31,6 +31,9 @@ def shared(module_home):
     spec = ClusterSpec("clients", module_home / "data", 3, preferred_leader=2, **apis, **PATIENT)
     with LocalCluster.launch(spec) as running:
         running.wait_ready(WAIT_S)
+        # A later handover would fail a read with "leader changed", as in etcd.
+        running.wait_for(lambda frame: frame.leader(0) == 2, WAIT_S)
+        running.wait_ready(WAIT_S)
         yield running
 
 

@@ -81,7 +81,7 @@ def test_a_list_has_the_order_of_its_track_or_lesson_and_fits_80_columns(capsys,
 
     assert names("storage") == ["storage", *with_parts("storage")]
     scripts = {name for name in names("all") if name.endswith(".py")}
-    assert set(names("all")) - scripts - {"scripts"} == {*tracks(), *with_parts("all")}
+    assert set(names("all")) - scripts - {"Chaos"} == {*tracks(), *with_parts("all")}
     for lesson in map(load, find_all("all")):
         assert names(lesson.name) == [lesson.name, *(part.name for part in lesson.parts)]
 
