@@ -54,11 +54,13 @@ def stored(servers):
     """Return the values in the topic."""
     with Consumer(servers | {"group.id": "kitchen", "enable.partition.eof": True}) as consumer:
         consumer.assign([TopicPartition("orders", 0, 0)])
-        values = []
-        while not (record := consumer.poll(WAIT_S)).error():
+        values: list[bytes | None] = []
+        while (record := consumer.poll(WAIT_S)) is not None:
+            if error := record.error():
+                assert error.code() == KafkaError._PARTITION_EOF
+                return values
             values.append(record.value())
-        assert record.error().code() == KafkaError._PARTITION_EOF
-        return values
+        raise TimeoutError("the end of the topic was not reached")
 
 
 @pytest.fixture

@@ -44,14 +44,14 @@ class Remarks:
         self.waiting: deque[Remark | Explanation] = deque(maxlen=REMARKS_MAX)
         self.overflow = 0
         """How many were pushed out of `waiting`."""
-        self.take: Callable[[], None] = lambda: None
+        self.take: Callable[[], None] | None = None
         """Takes the waiting remarks. While `watched`, it is called at once, so that each gets its own time."""
 
     def add(self, remark: Remark | Explanation) -> None:
         """Keep a remark."""
         self.overflow += len(self.waiting) == REMARKS_MAX
         self.waiting.append(remark)
-        if self.watched:
+        if self.watched and self.take is not None:
             self.take()
 
 

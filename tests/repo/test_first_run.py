@@ -58,7 +58,9 @@ def test_concurrent_first_runs_install_at_most_100_mb_once(first_run):
 
 def test_the_demo_and_the_readmes_example_need_nothing_more(checkout):
     assert INSTALLING not in run("scripts/demo", *SHORT_DEMO, cwd=checkout, **OFFLINE)
-    assert INSTALLING not in run_example(checkout, "README.md", **OFFLINE)
+    said = run_example(checkout, "README.md", code=1, **OFFLINE)  # it shows a mistake
+    assert "fails if the first Produce on `orders`" in said
+    assert INSTALLING not in said
     assert INSTALLING not in run(".venv/bin/raftdeck", "doctor", cwd=checkout, **OFFLINE)
 
 

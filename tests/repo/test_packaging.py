@@ -150,7 +150,7 @@ def test_the_wheel_from_the_sdist_has_every_source_file(wheel: Path):
         packed = {name for name in archive.namelist() if ".dist-info/" not in name}
     sources = {
         f"raftdeck/{path.relative_to(ROOT)}".replace("dashboard/public/", "")
-        for package in ("cluster", "node", "wal", "dashboard", "docs")
+        for package in ("cluster", "node", "wal", "dashboard", "docs", "scripts/chaos")
         for path in (ROOT / package).rglob("*")
         if path.is_file() and "__pycache__" not in path.parts
     }

@@ -17,7 +17,6 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from cluster.common.text.plurals import counted
 from cluster.external.tracer import contents, first_model
 from cluster.external.tracer.entries import with_dependents
 from cluster.external.tracer.journal import Notes
@@ -42,7 +41,7 @@ class Lost(NamedTuple):
 
     def __str__(self) -> str:
         """Return one readable line."""
-        data = f"{counted(self.size, 'byte')} in {counted(self.writes, 'write')}"
+        data = f"{_counted(self.size, 'byte')} in {_counted(self.writes, 'write')}"
         if not self.size:
             data = (
                 "1 change of a length"
@@ -53,6 +52,10 @@ class Lost(NamedTuple):
         if parts := [text for text, count in ((data, self.writes), (names, self.names)) if count]:
             return f"lost {', and '.join(parts)}"
         return "lost nothing"
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"1 {noun}" if count == 1 else f"{count:,} {noun}s"
 
 
 class Unsynced:

@@ -173,6 +173,9 @@ def _script(name: str, words: tuple[str, ...], given: set[str]) -> int:
     if "printing" in given:
         click.echo(path.read_bytes(), nl=False)
         return Exit.HELD
+    if b"Stage" not in path.read_bytes():
+        why = f"{name} is no chaos script, because it uses no Stage; see: raftdeck docs lessons"
+        raise CommandError(Exit.USAGE, why)
     words += ("--auto",) if given else ()
     python = [sys.executable, "-P"] if is_stock else [sys.executable]  # -P skips _environment.py
     return os.execv(sys.executable, [*python, str(path.absolute()), *words])

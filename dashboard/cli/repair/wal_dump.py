@@ -46,6 +46,7 @@ from wal.tools.survey import Sight
 
 POLL_S: Final = 0.2
 """How often a followed log is looked at."""
+ECHOED_MAX: Final = 256
 FOLLOWED_MAX: Final = 256
 """Frames that `tail --follow` holds in memory."""
 KINDS: Final = [
@@ -83,11 +84,16 @@ def _write_json(documents: Iterable[Document]) -> None:
 
 
 def _echo(texts: Iterable[str]) -> None:
-    """Print texts and flush once. `click.echo` makes two system calls for each."""
+    """Print texts in batches, because `click.echo` makes two system calls. An error does not lose the earlier ones."""
+    batch: list[str] = []
     try:
-        sys.stdout.writelines(texts)
+        for text in texts:
+            batch.append(text)
+            if len(batch) == ECHOED_MAX:
+                joined, batch = "".join(batch), []
+                click.echo(joined, nl=False)
     finally:
-        sys.stdout.flush()
+        click.echo("".join(batch), nl=False)
 
 
 class _Printer:

@@ -69,7 +69,7 @@ def test_a_node_is_elected_by_hand_and_a_write_is_followed_to_its_commit(tmp_pat
             with cluster.client() as client:
                 assert client.get(b"colour").item.value == b"blue"
             press(controller, "r", "enter")
-            assert "load: 5 writes/s" in wait_for(cluster, controller, " commit in ")
+            assert "load: 5 writes/s" in wait_for(cluster, controller, " apply in ")
             cluster.wait_for(lambda frame: frame.load.acked >= 5, PATIENCE_S)
         finally:
             source.close()

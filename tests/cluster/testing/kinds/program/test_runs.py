@@ -3,6 +3,7 @@
 import json
 import os
 import signal
+import subprocess
 import sys
 
 import pytest
@@ -14,6 +15,7 @@ from cluster.testing.chaos.runner import run_scenario
 from cluster.testing.chaos.scenario.files import load
 from cluster.testing.fixture import Deck, VerdictError
 from dashboard.cli.main import main
+from tests.support.commands import RAFTDECK
 from tests.support.paths import GUEST_NODES
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
@@ -105,10 +107,12 @@ def test_nodes_that_never_talk_pass_a_partition(run):
     assert "\nsend n" in err
 
 
-def test_the_log_lines_of_runs_at_once_name_their_run(node, tmp_path, capfd):
+def test_the_log_lines_of_runs_at_once_name_their_run(node, tmp_path):
+    """In a child: this process may have a fork server, whose workers print to an earlier test's stderr."""
     flags = "-w echo -n 1 --time-limit 1 --log-stderr --seed 1 --repeat 2 --jobs 2"
-    main(["test", "--out", str(tmp_path / "runs"), "--bin", node, *flags.split()])
-    lines = [x for x in capfd.readouterr().err.splitlines() if "got an echo" in x]
+    command = [*RAFTDECK, "test", "--out", str(tmp_path / "runs"), "--bin", node, *flags.split()]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    lines = [x for x in done.stderr.splitlines() if "got an echo" in x]
     assert {x.partition(":")[0] for x in lines} == {"echo, seed 1", "echo, seed 2"}
 
 
