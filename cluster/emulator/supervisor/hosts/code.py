@@ -7,12 +7,22 @@ import socket
 from functools import cache
 from pathlib import Path
 
+from node import limits
 from wal.common.installation import PREFIX, ROOT
 
 
 def packages() -> list[Path]:
-    """Return the directories from which this process imports the packages that a host needs."""
-    return [ROOT] if PREFIX else [ROOT / name for name in ("cluster", "node", "wal")]
+    """Return the directories from which this process imports the packages that a host needs.
+
+    On a host, they have no common root, because Ray unpacks each into a directory of its own.
+    """
+    if PREFIX:
+        return [ROOT]
+    return [
+        Path(__file__).resolve().parents[3],
+        Path(limits.__file__).resolve().parent,
+        ROOT / "wal",
+    ]
 
 
 @cache
