@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cached_property
 from itertools import cycle, filterfalse
 from pathlib import Path
 from typing import Final
@@ -32,8 +33,14 @@ class Upkeep:
         self._groups_in_turn = cycle(map(GroupId, range(config.groups + config.dlog_groups)))
         self._sockets_at = self._tell_at = self._stalls_told = self._failed_told = 0
         self._fetch_told = self._damage_told = ""
-        self._socket_paths = [lane_path(config.run_dir, config.node, lane) for lane in LANES]
-        self._snapshot_directory = config.data_dir / SNAPSHOT_DIRECTORY
+
+    @cached_property
+    def _socket_paths(self) -> list[Path]:
+        return [lane_path(self._config.run_dir, self._config.node, lane) for lane in LANES]
+
+    @cached_property
+    def _snapshot_directory(self) -> Path:
+        return self._config.data_dir / SNAPSHOT_DIRECTORY
 
     def look(self, now: int) -> None:
         """Run all checks. A busy node calls this ten times a second."""

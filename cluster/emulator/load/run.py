@@ -54,6 +54,7 @@ _ADAPTIVE_MIN, _ADAPTIVE_BYTES_MIN = 1_024, 1 << 20
 """`LoadPlan.is_adaptive` applies only beyond one of these, so that a high latency alone does not slow the start."""
 TICK_S: Final = 0.1
 """How often `tick` reports the progress."""
+_IN_A_ROW_MAX: Final = 1_024
 _FULL_PAUSE_S: Final = 0.005
 """How often an open loop without room checks whether it has caught up."""
 _LATE_NS_MAX: Final = 50_000_000
@@ -295,7 +296,7 @@ class Load:
         """Submit what is due. Return how long the caller's thread may sleep (s)."""
         with self._lock:
             due = None if self._submitting else self._take_due()
-        self._submit_from(due, time.monotonic_ns() + TICK_S * 1e9)
+        self._submit_from(due, self.submitted + _IN_A_ROW_MAX)
         with self._lock:
             now = time.monotonic_ns()
             early_s = (self._due_ns(now) - now) / 1e9
@@ -325,10 +326,10 @@ class Load:
                 return True
         return pending + self._bulk > plan.outstanding or size >= self._bytes_max
 
-    def _submit_from(self, due: int | None, until_ns: float = 0) -> None:
+    def _submit_from(self, due: int | None, until: float = math.inf) -> None:
         """Submit what `_take_due` has returned, and go on until nothing is due or there is no room.
 
-        The caller's thread also stops at `until_ns`, because a fast cluster would keep it from its ticks.
+        The caller's thread also stops when `submitted` reaches `until`, because a fast cluster would keep it from its ticks.
         """
         while due is not None:
             try:
@@ -336,7 +337,7 @@ class Load:
             except Exception as error:  # it would be lost on the client's thread; `run` raises it
                 self._failure, self._stopped = error, True
             with self._lock:
-                if until_ns and not self._stopped and time.monotonic_ns() >= until_ns:
+                if self.submitted >= until and not self._stopped:
                     self._submitting = False
                     return
                 due = self._take_due()
