@@ -9,18 +9,32 @@ from __future__ import annotations
 import re
 import time
 from collections.abc import Collection, Iterator
-from typing import TYPE_CHECKING
+from typing import Protocol
 
+from cluster.client.api import Client
+from cluster.client.future import ClientFuture
 from cluster.common.exits import CommandError
 from cluster.emulator.faults.options import SELECTING, Options
+from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.play.story import Stage
 from cluster.testing.chaos.scenario.checks import check_step
 from cluster.testing.chaos.scenario.commands import is_fault, parse_command
 from cluster.testing.chaos.scenario.script import Step
 from node.faults.fields import FOR_MS_MAX
 
-if TYPE_CHECKING:
-    from dashboard.course.lab import Lab
+
+class _Lab(Protocol):
+    """What a stage needs of `dashboard.course.lab.Lab`, which owns it."""
+
+    @property
+    def cluster(self) -> LocalCluster: ...
+
+    @property
+    def client(self) -> Client: ...
+
+    def check_interrupt(self) -> None: ...
+
+    def answer[T](self, future: ClientFuture[T]) -> T: ...
 
 
 def is_shared(line: str) -> bool:
@@ -54,7 +68,7 @@ def needs_player(line: str, names: Collection[str]) -> bool:
 class LabStage(Stage):
     """The stage of a lab's cluster. It collects its lines, because a lesson draws its own screen."""
 
-    def __init__(self, lab: Lab) -> None:
+    def __init__(self, lab: _Lab) -> None:
         super().__init__(lab.cluster, lab.client, waits=False, fault_s=FOR_MS_MAX // 1000)
         self._lab, self._lines = lab, list[str]()
         self.tell = self.show

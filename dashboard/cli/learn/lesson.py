@@ -174,7 +174,7 @@ def _script(name: str, words: tuple[str, ...], given: set[str]) -> int:
         click.echo(path.read_bytes(), nl=False)
         return Exit.HELD
     if b"Stage" not in path.read_bytes():
-        why = f"{name} is no chaos script, because it uses no Stage; see: raftdeck docs lessons"
+        why = f"{name} is not a chaos script, because it does not use Stage; see: raftdeck docs lessons"
         raise CommandError(Exit.USAGE, why)
     words += ("--auto",) if given else ()
     python = [sys.executable, "-P"] if is_stock else [sys.executable]  # -P skips _environment.py

@@ -14,6 +14,7 @@ from click.core import ParameterSource
 
 from cluster.common.exits import CommandError, Exit, is_of_output
 from cluster.common.files.paths import LAYOUT_FILE, SPEC_FILE
+from cluster.common.names import NUMBERED
 from dashboard.cli.common import progress
 from dashboard.cli.common.clusters import attach, only_cluster
 from dashboard.cli.common.output import note, print_json
@@ -32,7 +33,7 @@ def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
     """Add DIR, which may also select one node of `--cluster`."""
 
     def resolve(context: click.Context, _: click.Parameter, given: str) -> str:
-        found = _directories(context, [given])
+        found = directories_of(context, [given])
         if len(found) > 1:
             raise click.UsageError(f"{given!r} selects {len(found)} nodes; name one, such as n1")
         return found[0]
@@ -41,11 +42,9 @@ def directory_argument(function: Callable[..., Any]) -> Callable[..., Any]:
 
 
 def directories_argument(function: Callable[..., Any]) -> Callable[..., Any]:
-    """Add one or more DIR, each of which may also select nodes of `--cluster`."""
-    return click.argument(
-        "directories", metavar="DIR|NODE...", nargs=-1, required=True,
-        callback=lambda context, _, given: _directories(context, given),
-    )(_with_cluster(function))  # fmt: skip
+    """Add one or more DIR, each of which may also select nodes of `--cluster`; see `directories_of`."""
+    argument = click.argument("directories", metavar="DIR|NODE...", nargs=-1, required=True)
+    return argument(_with_cluster(function))
 
 
 def _with_cluster(function: Callable[..., Any]) -> Callable[..., Any]:
@@ -56,7 +55,7 @@ def _with_cluster(function: Callable[..., Any]) -> Callable[..., Any]:
     return cluster(function)
 
 
-def _directories(context: click.Context, words: Sequence[str]) -> list[str]:
+def directories_of(context: click.Context, words: Sequence[str]) -> list[str]:
     """Replace selectors by the directories of their nodes. Without --cluster, an existing path wins."""
     if context.resilient_parsing:
         return list(words)
@@ -78,8 +77,8 @@ def _directories(context: click.Context, words: Sequence[str]) -> list[str]:
 
 def _nodes(cluster: str, selector: str) -> list[str]:
     """Return the names of the selected nodes. Names and `all` need no running cluster."""
-    if re.fullmatch(r"[nN]?[0-9]+", selector):
-        return [f"n{selector.lstrip('nN')}"]
+    if re.fullmatch(r"[nN]?[0-9]{1,9}", selector):
+        return [NUMBERED(int(selector.lstrip("nN")))]
     from cluster.emulator.spec import load_spec
     from cluster.emulator.status.selectors import select
     from cluster.operate.stored import find_stored

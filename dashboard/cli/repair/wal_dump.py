@@ -26,7 +26,7 @@ from cluster.operate.wal_table import TITLES, table_line, table_lines
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
-from dashboard.cli.repair.log_files import directories_argument, hex_option, told
+from dashboard.cli.repair.log_files import directories_argument, directories_of, hex_option, told
 from dashboard.cli.repair.wal_compare import COMPARED, compared, compared_lines
 from dashboard.cli.repair.wal_logs import (
     INDEX_END,
@@ -185,7 +185,8 @@ def _filter_options(function: Callable[..., Any]) -> Callable[..., Any]:
 def _opened(options: dict[str, Any]) -> tuple[list[Log], Filter]:
     evidence = defaultdict[int, Commits](Commits)
     key = None if options["key"] is None else os.fsencode(options["key"])
-    logs = [Log(given, evidence) for given in options["directories"]]
+    directories = directories_of(click.get_current_context(), options["directories"])
+    logs = [Log(given, evidence) for given in directories]
     single = {"frames": "--frames", "as_hex": "--hex", "start": "--from", "follow": "--follow"}
     for name, flag in single.items():
         if len(logs) > 1 and options.get(name):

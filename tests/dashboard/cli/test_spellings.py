@@ -221,7 +221,9 @@ def test_the_wal_verbs_take_the_name_of_a_node_unless_a_directory_has_it(
         "cluster.operate.stored.find_stored", lambda name: SimpleNamespace(data_dir=tmp_path / name)
     )
     monkeypatch.setattr(log_files, "only_cluster", lambda: "t")
-    assert parsed("wal dump N2")["directories"] == [str(tmp_path / "t" / "n2")]
+    assert parsed("wal stat N2")["directory"] == str(tmp_path / "t" / "n2")
+    with VERBS[path := split("wal dump")[0]].command.make_context(path[-1], ["N2"]) as context:
+        assert log_files.directories_of(context, ["N2"]) == [str(tmp_path / "t" / "n2")]
     (tmp_path / "n2").mkdir()
     assert parsed("wal stat n2")["directory"] == "n2"
     assert parsed("wal stat n2 --name t")["directory"] == str(tmp_path / "t" / "n2")
