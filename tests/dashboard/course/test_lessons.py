@@ -445,7 +445,8 @@ def test_a_presented_lesson_leaves_a_recording_of_each_cluster(tmp_path, data, c
         terminal.press("y")
         assert terminal.ends() == 0
         first, second = re.findall(r"recording: (\S+)", terminal.said)
-    assert sorted(Path(first).parent.iterdir()) == [Path(first), Path(second)]
+    kept = [Path(first).with_name(".kept"), Path(first), Path(second)]
+    assert sorted(Path(first).parent.iterdir()) == kept
     assert main(["export", first, "--jsonl", "-"]) == 0
     assert "n1 killed" in capfd.readouterr().out
     assert main(["export", second, "--svg", str(tmp_path / "handout.svg")]) == 0

@@ -244,7 +244,7 @@ def test_faults_end_in_the_node_by_themselves_and_a_short_write_is_written_again
 
     load.cluster.act("disk-slow", "all", for_ms=3_000, delay_ms=20)
     load.wait(lambda _: len(ends()) == NODES, "it did not end")
-    assert all(" hit" in text for text in ends())
+    assert all("it affected" in text for text in ends())
     before = len(load.events("fault bites"))
     load.cluster.act("disk-short", "all", seed=7)
     load.wait(lambda _: len(load.events("fault bites")) == before + NODES, "it never took effect")

@@ -5,6 +5,7 @@ strikes on a fast machine and on a slow one.
 """
 
 import json
+import mmap
 import os
 import signal
 
@@ -29,9 +30,11 @@ def never_end(*_arguments, **_more):
 
 
 def take_memory(*_arguments, **_more):
+    """Map it, because after earlier tests malloc may keep what is freed."""
     taken = []
     while True:
-        taken.append(b"x" * (1 << 20))
+        taken.append(mmap.mmap(-1, 1 << 20, mmap.MAP_PRIVATE))
+        taken[-1].write(b"x" * (1 << 20))
 
 
 @pytest.fixture(params=[never_end, take_memory])
