@@ -126,12 +126,19 @@ class _Trials:
         agreed = found.pop()
         return self._nodes.election([agreed[0]], 0) if agreed and agreed[0] and not found else None
 
+    def _has(self, node: int, index: int, term: int) -> bool:
+        state, _ = wait_until(lambda: self._nodes.state(node), "the new leader does not answer")
+        runs = zip(state.log[::2], state.log[1::2], strict=True)
+        return [its for first, its in runs if first <= index][-1:] == [term] and state.last >= index
+
     def _crash(
         self, old: Election, others: list[int], short: list[int]
     ) -> tuple[float, int] | None:
         """Return None if the leader has changed before."""
         pid = self._cluster.frame().node(old.node).process.pid
         assert pid is not None
+        if (before := self._nodes.state(old.node)) is None:
+            return None
         time.sleep((1 + random.random()) * HEARTBEAT_MS / 1e3)
         if (same := self._nodes.election([old.node], 0)) is None or same.term != old.term:
             return None
@@ -141,6 +148,8 @@ class _Trials:
             while time.monotonic() < began_s + ELECTION_S_MAX:
                 time.sleep(LOOK_S)
                 if new := self._nodes.election(others, old.term):
+                    if new.node in short and self._has(new.node, before[0].last, old.term):
+                        return None  # a leader that nobody has seen has given it the entry
                     if new.node in short:
                         raise ChildError(f"{NUMBERED(new.node)} has won, but should lack an entry")
                     took_ms = 1e3 * (new.led_s - began_s) + (BROADCAST_MS - self._case.sync_ms) / 2

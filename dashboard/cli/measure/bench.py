@@ -687,7 +687,7 @@ def wide_command(**options: Any) -> int:
 
     Each case runs at a usual size, and at ten times that.
     The usual tool for the same job runs beside it if it is installed: etcd, etcdctl, kcat or SQLite.
-    All parts together take about three minutes.
+    All parts together take about four minutes.
     """
     from cluster.bench.wide import WideBench, sections
 
