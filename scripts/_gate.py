@@ -38,7 +38,6 @@ GUARD_SKIPS = (
     r"^less than 5 GiB are free",
     r"^the hard limit of descriptors is too low",
     r"^(rocksdict|Ray) has no build for this Python",
-    r"^the first release needs a Python with pidfds",
     r"^this test is process 1 itself",
 )
 """Patterns of what a machine may lack or refuse, even in a run that installs its tools."""

@@ -1,4 +1,4 @@
-"""Lets earlier commits store data, and keeps the result as samples.
+"""Lets a release store data, and keeps the result as samples.
 
     python -m tests.releases.history COMMIT      writes samples/COMMIT.tar.xz
     python -m tests.releases.history COMMIT-topics      writes a sample with only Kafka's topics
@@ -21,7 +21,7 @@ HERE = Path(__file__).parent
 ROOT = HERE.parent.parent
 RELEASES = (
     "b343ef3", "a8dceb0", "01cf2b8", "7d409996", "b5828a6", "c2ccc13", "3b16d36", "3d4768f", "aaf4771", "42c4aa2",
-    "965030e6",
+    "965030e6", "7f3f2408", "9f74e8086",
 )  # fmt: skip
 SNAPSHOT_FORMATS = {"b343ef3": 1, "b871365": 2, "a35100a": 3, "7d40999": 4} | dict.fromkeys(
     RELEASES[1:], 4
@@ -65,12 +65,7 @@ def store_with(commit, directory, *words):
         code = Path(name) / "code"
         check_out(commit, code)
         own = {"PYTHONPATH": str(code), "XDG_RUNTIME_DIR": name, "XDG_STATE_HOME": name}
-        command = [
-            sys.executable,
-            "-P",
-            HERE / "store.py",
-            *(words if commit in RELEASES else ["keys"]),
-        ]
+        command = [sys.executable, "-P", HERE / "store.py", *words]
         subprocess.run(command, cwd=directory, env=os.environ | own, check=True)
 
 

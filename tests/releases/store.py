@@ -1,9 +1,8 @@
-"""Stores data with an earlier release. It runs on that release's code, so it uses only what that has.
+"""Stores data with the last release. It runs on that release's code, so it uses only what that has.
 
-    cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py [keys|sample]
+    cd EMPTY && PYTHONPATH=CHECKOUT python -P store.py usual|sample|topics
 
-`keys` stores only the keys, for the commits that introduced snapshot formats 2 and 3 and `CLUSTER.json` 2.
-`sample` adds what takes long or needs Go: views, the directories of runs, BadgerDB, packets, emulated hardware,
+`sample` adds what takes long or needs Go: views, the directories of runs, BadgerDB, real servers, emulated hardware,
 a learner and a search.
 """
 
@@ -12,17 +11,12 @@ import subprocess
 import sys
 from contextlib import closing, contextmanager, suppress
 from http.client import HTTPConnection
-from importlib.util import find_spec
 from pathlib import Path
 
-from cluster.local import LocalCluster
-from cluster.spec import ClusterSpec
-
+from cluster.emulator.local import LocalCluster
+from cluster.emulator.spec import ClusterSpec
 from wal import SyncPolicy
 
-IS_FIRST = find_spec("cluster.dlog") is None
-HAS_MAIN = find_spec("dashboard.public") or find_spec("dashboard.entry")
-MAIN = "dashboard.cli.main" if HAS_MAIN else "dashboard.cli"
 SMALL = SyncPolicy(segment_bytes=64 << 10, fill_step_bytes=16 << 10)
 
 
@@ -52,7 +46,13 @@ prove = { command = "grep upgraded starts" }
 
 
 def raftdeck(*words, code=0):
-    command = [sys.executable, "-P", "-c", f"import sys, {MAIN} as m; sys.exit(m.main())", *words]
+    command = [
+        sys.executable,
+        "-P",
+        "-c",
+        "import sys, dashboard.cli.main as m; sys.exit(m.main())",
+        *words,
+    ]
     done = subprocess.run(command, check=False, stdout=subprocess.PIPE, text=True)
     assert done.returncode == code, done
     return done.stdout
@@ -73,12 +73,13 @@ def cluster_with_keys(name, **settings):
                 client.put(b"filler", bytes(16 << 10))
             client.delete(b"filler")
             client.put(b"key/last", b"\xff after the snapshot")
+        raftdeck("kv", "put", "single", "without a session", "--cluster", name)
         cluster.mark("the keys are stored")
         yield cluster
 
 
 def store_logs(name):
-    from cluster.dlog.transactional import TransactionalProducer
+    from cluster.client.dlog.transactional import TransactionalProducer
 
     def run(*words):
         return raftdeck(*words, "--cluster", name)
@@ -138,16 +139,11 @@ def store_through_ports(cluster):
 
 
 def store_simulator_files():
-    if find_spec("cluster.sim.world").submodule_search_locations:
-        from cluster.sim.world.plan import draw_plan
-        from cluster.sim.world.plan_file import encode_plan
-    else:
-        from cluster.sim.plan import draw_plan
-        from cluster.sim.plan_file import encode_plan
+    from cluster.testing.sim.world.plan import draw_plan
+    from cluster.testing.sim.world.plan_file import encode_plan
 
-    run = ["sim"] if IS_FIRST else ["sim", "run"]
-    raftdeck(*run, "--seeds", "1", "--jobs", "1", "--corpus", "corpus.json")
-    raftdeck(*run, "--seeds", "1", "--jobs", "1", "--resume", "progress.json")
+    raftdeck("sim", "run", "--seeds", "1", "--jobs", "1", "--corpus", "corpus.json")
+    raftdeck("sim", "run", "--seeds", "1", "--jobs", "1", "--resume", "progress.json")
     Path("schedule.json").write_text(encode_plan(draw_plan(4)))
 
 
@@ -168,11 +164,10 @@ def store_queue():
 
 
 def store_program_schedule():
-    from cluster.sim.guests.plan import draw_guest_plan
-    from cluster.sim.guests.processes import Processes, command_for
-    from cluster.sim.guests.world import run_guest
-    from cluster.sim.world.plan_file import encode_plan
-
+    from cluster.testing.sim.guests.plan import draw_guest_plan
+    from cluster.testing.sim.guests.processes import Processes, command_for
+    from cluster.testing.sim.guests.world import run_guest
+    from cluster.testing.sim.world.plan_file import encode_plan
     from dashboard.course.own_raft import REFERENCE
 
     plan = draw_guest_plan(4)
@@ -266,21 +261,17 @@ def store_topics():
                 producer.send(name, b"1", b"key", timestamp_ms=1_000).get(60)
 
 
-def main():
-    if sys.argv[1:] == ["topics"]:
-        store_topics()
-        return
-    if sys.argv[1:] == ["keys"]:
-        with cluster_with_keys("memory", nodes=1):
-            return
+def store_proxied_server():
+    Path("web.toml").write_text(RECIPE)
+    raftdeck("up", "--detach", "--server", "web.toml", "-n", "2", "--data", "proxied")
+    raftdeck("down")
+
+
+def store_usual():
     with cluster_with_keys("memory", nodes=1):
         raftdeck("load", "--cluster", "memory", "--ops", "40", "--keys", "3", "--value-bytes", "16",
                  "--history", "history.jsonl")  # fmt: skip
     store_simulator_files()
-    if IS_FIRST:
-        raftdeck("up", "--detach", "--data", "memory")  # a second run in the recording
-        raftdeck("down", "--cluster", "memory")
-        return
     for engine in ("lmdb", "rocksdb", "rocksdb-blob"):
         with cluster_with_keys(engine, nodes=1, engine=engine):
             continue
@@ -288,26 +279,26 @@ def main():
         store_logs("ledger")
         await_segment(cluster)
         raftdeck("snapshot", "save", "ledger.backup", "--cluster", "ledger")
-    if hasattr(ClusterSpec, "realistic"):  # the release that brought users and codecs
-        ports = {"etcd": True, "etcd_port": 0, "kafka": True, "kafka_port": 0}
-        with cluster_with_keys("ports", nodes=1, **ports) as cluster:
-            store_through_ports(cluster)
-    if find_spec("wal.plain"):  # the release that brought `open_wal`
-        store_replaced_members()
-        store_queue()
-        store_program_schedule()
-    if sys.argv[1:] == ["sample"] and find_spec("cluster.switch"):  # 0.9.0 brought it
-        store_packets()
-    if sys.argv[1:] == ["sample"] and find_spec("cluster.shrink"):  # 0.13.0 has it
-        store_hardware()
-    if sys.argv[1:] == ["sample"] and find_spec("cluster.search"):  # 0.14.0 brought it
-        store_learner()
-        store_search()
-    if sys.argv[1:] == ["sample"] and find_spec("node.engines.go_program"):  # 0.6.0 brought it
-        store_views()
-        store_runs()
-        with cluster_with_keys("badger", nodes=1, engine="badger"):
-            return
+    ports = {"etcd": True, "etcd_port": 0, "kafka": True, "kafka_port": 0}
+    with cluster_with_keys("ports", nodes=1, **ports) as cluster:
+        store_through_ports(cluster)
+    store_replaced_members()
+    store_queue()
+    store_program_schedule()
 
 
-main()
+def store_sample():
+    store_usual()
+    store_packets()
+    store_proxied_server()
+    store_hardware()
+    store_learner()
+    store_search()
+    store_views()
+    store_runs()
+    with cluster_with_keys("badger", nodes=1, engine="badger"):
+        return
+
+
+PARTS = {"usual": store_usual, "sample": store_sample, "topics": store_topics}
+PARTS[sys.argv[1]]()

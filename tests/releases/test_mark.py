@@ -89,7 +89,10 @@ def test_a_start_marks_the_directory_although_no_setting_changes(release, tmp_pa
     spec = load_spec(data)
     before = version_of(data)
     prepare_data_dir(spec)
-    assert before == 5 if release in since("aaf4771") else before < 5
+    if release in since("7f3f2408"):
+        assert before >= 7
+    else:
+        assert before == 5 if release in since("aaf4771") else before < 5
     assert version_of(data) == SPEC_FORMAT
     assert load_spec(data) == spec
     assert (spec.realistic, spec.strict, spec.kafka_dead_brokers) == (True, True, "omitted")

@@ -1,10 +1,10 @@
 """The present code opens what each release has stored, and continues with it."""
 
 import json
-import signal
 import subprocess
 import sys
-from contextlib import contextmanager
+from contextlib import closing, contextmanager
+from http.client import HTTPConnection
 
 import pytest
 from kafka import KafkaConsumer
@@ -14,6 +14,7 @@ from cluster.client.types import Range
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.recording.reader import list_recordings
 from cluster.emulator.spec import load_spec
+from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.sim.guests.plan import GuestPlan
 from cluster.testing.sim.guests.processes import Processes, command_for
 from cluster.testing.sim.guests.world import run_guest
@@ -62,12 +63,8 @@ def check_first_formats(stored):
         raftdeck("sim", "run", "--seeds", 1, "--jobs", 1, option, stored / name)
 
 
-@pytest.mark.skipif(
-    not hasattr(signal, "pidfd_send_signal"),
-    reason="the first release needs a Python with pidfds; test_samples.py still opens what it stored",
-)
 def test_what_the_first_release_stored_opens(tmp_path):
-    store_with("b343ef3", tmp_path)
+    unpack("b343ef3", tmp_path)
     originals = {path: path.read_bytes() for path in tmp_path.glob("memory/recording/*")}
     check_first_formats(tmp_path)
     assert {path: path.read_bytes() for path in originals} == originals
@@ -78,7 +75,7 @@ def test_what_the_first_release_stored_opens(tmp_path):
 @pytest.mark.parametrize("release", RELEASES[1:])
 def test_what_a_later_release_stored_opens(release, tmp_path):
     if release == RELEASES[-1]:  # this also keeps `store.py` working
-        store_with(release, tmp_path)
+        store_with(release, tmp_path, "usual")
     else:
         unpack(release, tmp_path)
     check_first_formats(tmp_path)
@@ -184,6 +181,23 @@ def test_servers_on_packets_restart_with_their_addresses_and_changed_arguments(r
         ["10.77.0.1 first", "10.77.0.1 later"],
         ["10.77.0.2 first", "10.77.0.2 upgraded later", "10.77.0.2 upgraded later"],
     ]
+
+
+@needs_packets
+@pytest.mark.parametrize("release", since("9f74e8086"))
+def test_servers_behind_the_proxy_restart_with_their_ports(release, tmp_path):
+    data = unpack(release, tmp_path) / "proxied"
+    ports = json.loads((data / "ports.json").read_text())
+    for node in ports.values():
+        node["client"] = free_ports(2)  # the stored ones may be taken on this machine
+    (data / "ports.json").write_text(json.dumps(ports))
+    with LocalCluster.launch(
+        load_spec(data), NodeProgram.of_server(tmp_path / "web.toml")
+    ) as cluster:
+        cluster.wait_ready()
+        with closing(HTTPConnection("127.0.0.1", ports["2"]["client"][0])) as connection:
+            connection.request("GET", "/")
+            assert connection.getresponse().status == 200
 
 
 @pytest.mark.parametrize("release", since("aaf4771"))

@@ -101,6 +101,19 @@ def test_snapshot_and_log_have_all_keys(commit, version, tmp_path):
     assert machine.state.get(b"key/00").version == 2
 
 
+@pytest.mark.parametrize(("release", "version"), [("7f3f2408", 7), ("9f74e8086", 8)])
+def test_a_sample_has_the_directory_version_of_its_release(release, version, tmp_path):
+    data = unpack(release, tmp_path) / "memory"
+    assert json.loads((data / "CLUSTER.json").read_text())["format"] == version
+    assert load_spec(data).nodes == 1
+
+
+@pytest.mark.parametrize("release", since("9f74e8086"))
+def test_a_write_without_a_session_is_replayed(release, tmp_path):
+    machine = replayed(unpack(release, tmp_path) / "memory")[0]
+    assert values(machine, b"single", b"singlf") == {b"single": b"without a session"}
+
+
 @pytest.mark.parametrize("engine", SAMPLED_ENGINES)
 def test_an_engine_opens_without_a_rebuild_and_gets_a_version(engine, second):
     told = []

@@ -238,7 +238,7 @@ def test_a_damaged_frame_has_no_fate_and_the_others_are_still_decoded(tmp_path):
     assert re.search(r"body CRC mismatch \([^)]*\)\n.*put b = v", result.stdout)
 
 
-@pytest.mark.parametrize("sample", [RELEASES[0], RELEASES[-1], f"{RELEASES[-1]}-topics"])
+@pytest.mark.parametrize("sample", [RELEASES[0], RELEASES[-1], "965030e6-topics"])
 def test_every_record_of_an_earlier_release_is_decoded(sample, tmp_path):
     logs = [x for x in unpack(sample, tmp_path).glob("*/n1/*") if x.name in ("wal", "dlog")]
     documents = [json.loads(run("dump", "--json", log).stdout) for log in logs]
