@@ -11,12 +11,14 @@ import traceback
 from collections import deque
 from collections.abc import Callable
 from multiprocessing.connection import Connection, wait
+from multiprocessing.process import BaseProcess
 from typing import Final, Generic, TypeVar, cast
 
 import psutil
 
 from cluster.common.closing import Closing
 from cluster.common.exits import CommandError, UnfitEnvironmentError
+from cluster.common.workers import worker_context
 from node.system.machine import usable_cpu_numbers
 
 Tag = TypeVar("Tag")
@@ -59,7 +61,7 @@ class Jobs(Closing, Generic[Tag, Result]):
     def __init__(self, *, has_workers: bool = True) -> None:
         """Without workers, a run is played in this process, when its outcome is called."""
         self._has_workers = has_workers
-        self._workers: dict[Connection, tuple[Tag, multiprocessing.Process]] = {}
+        self._workers: dict[Connection, tuple[Tag, BaseProcess]] = {}
         self._ended: deque[tuple[Tag, Callable[[], Result]]] = deque()
 
     @property
@@ -74,7 +76,7 @@ class Jobs(Closing, Generic[Tag, Result]):
             return
         ours, theirs = multiprocessing.Pipe(duplex=False)
         with theirs:
-            worker = multiprocessing.Process(target=_work, args=(play, theirs))
+            worker = worker_context().Process(target=_work, args=(play, theirs))
             worker.start()
             self._workers[ours] = tag, worker
 

@@ -23,6 +23,7 @@ from threading import Thread
 from time import monotonic, process_time
 from typing import Any, Final, Protocol
 
+from cluster.common.workers import worker_context
 from cluster.external.maelstrom.program import Command
 from cluster.testing.sim.campaigns.campaign import Campaign, SeedFailure, outcome_of
 from cluster.testing.sim.campaigns.conversion import read_document, write_document
@@ -171,7 +172,10 @@ def spread(
     else:
         is_over = RawValue(c_bool)
         with ProcessPoolExecutor(
-            jobs, initializer=_end_with_campaign, initargs=(is_over, shared_flags())
+            jobs,
+            worker_context(),
+            initializer=_end_with_campaign,
+            initargs=(is_over, shared_flags()),
         ) as pool:
             try:
                 _spread(iter(chunks), lambda *x: pool.submit(run_chunk, *x), jobs * _AHEAD, take)
@@ -202,7 +206,7 @@ def _run_checked(manifest: Manifest, *chunk: Any) -> Campaign:
 def _end_with_campaign(is_over: c_bool, interrupts: list[c_bool]) -> None:
     """End this worker when the campaign's process is killed. A pool's worker would wait forever.
 
-    `die_with_parent` does not fit: since Python 3.14, the parent of a worker is a fork server.
+    `die_with_parent` does not fit: the parent of a worker is a fork server.
     """
     global _is_over  # noqa: PLW0603 - shared memory reaches a worker only through its initializer
     _is_over = is_over
