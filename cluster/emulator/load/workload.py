@@ -122,12 +122,12 @@ def synthetic(keys: int, value_bytes: int, seed: int = 0) -> Workload:
         raise WorkloadError(f"a load needs at least 1 key, not {keys}")
     if not 0 <= value_bytes <= VALUE_BYTES_MAX:
         raise WorkloadError(f"a value must have 0 to {VALUE_BYTES_MAX} bytes, not {value_bytes}")
-    names = [b"key-%08d" % number for number in range(keys)]
     noise = random.Random(seed).randbytes(_NOISE_BYTES + value_bytes)
 
     def read(number: int) -> Iterator[Item]:
         first = (number - 1) * keys
-        for serial, key in enumerate(names, first):
+        for serial in range(first, first + keys):
+            key = b"key-%08d" % (serial - first)
             # A serial number makes the values different. The bytes after it cannot be compressed.
             offset = serial * 4_099 % _NOISE_BYTES
             head = struct.pack("<Q", serial)[:value_bytes]

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import hashlib
 import os
+import tracemalloc
 from itertools import islice
 from pathlib import Path
 
@@ -237,3 +238,14 @@ def test_synthetic_values_have_the_size_asked_for(size):
 def test_synthetic_bounds_are_clear_errors(number, size):
     with pytest.raises(WorkloadError):
         synthetic(number, size)
+
+
+def test_a_synthetic_workload_makes_each_key_only_when_it_is_written():
+    tracemalloc.start()
+    try:
+        first = next(iter(synthetic(1_000_000, 16)))
+        _, peak = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert first.key == b"key-00000000"
+    assert peak < 10_000_000
