@@ -1,36 +1,78 @@
-"""Hides passwords and tokens in a command line."""
+"""Hides passwords and tokens in a command line. Reports travel further than command lines, as into the logs of CI."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Sequence
-from itertools import pairwise
 from typing import Final
 
+HIDDEN: Final = "***"
 _SECRET: Final = re.compile(
-    r"(?i)passw|passphrase|secret|credential|jaas|(pass|pwd|token|masterauth|cookie)$"
-    r"|(api|access|account|auth|private|master|encryption|license)[-_.]?key$"
+    r"(?i)passw|passphrase|secret|credential|jaas|oauthbearer\.config"
+    r"|(pass|pwd|token|bearer|masterauth|cookie|authorization|user\.info|key\.pem)$"
+    r"|(api|access|account|auth|private|master|encryption|license|keystore)[-_.]?key$"
 )
-"""In the name of an option. Reports travel further than command lines, as into the logs of CI."""
-_FIELD: Final = re.compile(r"""([\w.-]+)(?:["']\s*:|: )\s*""")
-"""The name before a value in JSON, in YAML or in a header."""
+"""In the name of an option, a property, a variable or a header whose whole value is secret."""
+_LOGIN: Final = re.compile(r"(?i:user|login|auth|-cert)$|^-[a-zA-Z#]*[uUE]$")
+"""The name of an option or a variable whose value is NAME:PASSWORD, as in etcdctl and curl."""
+_ATTACHED_LOGIN: Final = re.compile(r"-[a-zA-Z#]*?[uUE][^\s:=]*:")
+"""The beginning of curl's `-uNAME:PASSWORD`."""
+_NAME: Final = re.compile(r"""([\w.-]+)(=|\\?["']\s*:\s*|: +|(?<=Authorization):)""", re.IGNORECASE)
+"""The name before a value: in an assignment, in JSON, in YAML or in a header."""
+_URL_PASSWORD: Final = re.compile(
+    r"""(://[^\s/:@]*:)(?!\d+(?:/|,\w+://))(?:(?!://).)+(?=@)|((?:^|[\s="'])[\w.-]+:)[^\s/]+(?=@[\w\[])"""
+)
+"""With or without a scheme. A password may contain / and @, but digits before a path are a port."""
 
 
 def masked(words: Sequence[str]) -> list[str]:
-    """Return the words with *** in place of each secret."""
-    return [_masked(before, word) for before, word in pairwise(["", *words])]
+    """Return the words with *** in place of each secret.
+
+    A word may be a script, as after `sh -c`. Nobody knows where a secret ends there, so the rest of the word is hidden.
+    """
+    shown = []
+    for at, word in enumerate(words):
+        text = _URL_PASSWORD.sub(lambda found: (found[1] or found[2]) + HIDDEN, word)
+        start = _secret_start(words[max(0, at - 2) : at], text)
+        shown.append(text if start is None else text[:start] + HIDDEN)
+    return shown
 
 
-def _masked(before: str, word: str) -> str:
-    if before.startswith("-") and "=" not in before and _SECRET.search(before) and word[:2] != "--":
-        return "***"
-    word = re.sub(r"(://[^/:@]*:)[^/]+@", r"\1***@", word)
-    for field in _FIELD.finditer(word):
-        if _SECRET.search(field[1]) or field[1].lower() == "authorization":
-            word = f"{word[: field.end()]}***"
-            break
-    parts = word.split("=")
-    for at, name in enumerate(parts[:-1], 1):
+def _secret_start(before: Sequence[str], word: str) -> int | None:
+    """Return where the first secret in a word begins. `before` are the two words that precede it."""
+    starts = [_start_after_options(before, word), _start_after_name(word)]
+    earlier: list[str] = []
+    for piece in re.finditer(r"\S+", word):
+        if earlier and (start := _start_after_options(earlier[-2:], piece[0])) is not None:
+            starts.append(piece.start() + start)
+        earlier.append(piece[0])
+    return min((start for start in starts if start is not None), default=None)
+
+
+def _start_after_options(before: Sequence[str], word: str) -> int | None:
+    if found := _ATTACHED_LOGIN.match(word):
+        return found.end()
+    option = before[-1] if before else ""
+    is_value = option.startswith("-") and "=" not in option and not word.startswith("--")
+    if is_value and _SECRET.search(option):
+        return 0
+    adds_user = list(before) == ["user", "add"]  # etcdctl user add NAME:PASSWORD
+    if adds_user or (is_value and _LOGIN.search(option)):
+        return _after_colon(word, 0)
+    return None
+
+
+def _start_after_name(word: str) -> int | None:
+    for found in _NAME.finditer(word):
+        name, separator = found.groups()
         if _SECRET.search(name):
-            return "=".join([*parts[:at], "***"])
-    return word
+            return found.end()
+        if separator == "=" and _LOGIN.search(name) and (start := _after_colon(word, found.end())):
+            return start
+    return None
+
+
+def _after_colon(word: str, login_start: int) -> int | None:
+    """Return where the password of NAME:PASSWORD begins."""
+    found = re.compile(r"[^\s:&]*:").match(word, login_start)
+    return found and found.end()
