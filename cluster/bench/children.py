@@ -69,7 +69,7 @@ def run_python(*words: str) -> str:
     ) as child:  # fmt: skip
         try:
             output, errors = child.communicate()
-        finally:  # after SIGKILL alone, an interrupted `up --detach` would leave its cluster
+        finally:  # SIGTERM lets an interrupted `up --detach` wait for the end of its cluster
             child.terminate()
             wait_or_kill(child, 90)
     if child.returncode:

@@ -6,7 +6,7 @@
         cluster.net.delay("follower", by="50ms", seconds=2)
 
 `launch` keeps a lifeline: when this process ends, however it ends, the cluster goes down.
-`launch_detached` keeps none. Both go on with the cluster that the data directory holds, if its name,
+`launch_detached` and `detach` give it up. Both launches go on with the cluster that the data directory holds, if its name,
 nodes and groups are those of the spec. `attach` finds a running cluster by its name or data directory.
 """
 
@@ -251,9 +251,9 @@ class LocalCluster:
         cls, spec: specs.ClusterSpec, program: processes.NodeProgram | None = None
     ) -> Self:
         """Start a cluster that continues after this process ends. `program`: see `launch`."""
-        from cluster.emulator.supervisor.launch import start_supervisor
-
-        return cls(start_supervisor(spec, None, program))
+        cluster = cls.launch(spec, program)
+        cluster.detach()
+        return cluster
 
     @classmethod
     def attach(cls, where: str | os.PathLike[str] | None = None) -> Self:
@@ -270,6 +270,15 @@ class LocalCluster:
             with contextlib.suppress(CommandError):  # it has ended already
                 self.down()
         self.close()
+
+    def detach(self) -> None:
+        """Let a cluster from `launch` continue after this process ends, as one from `launch_detached` does."""
+        if self._lifeline >= 0:
+            with contextlib.suppress(BrokenPipeError):  # it has ended already
+                os.write(self._lifeline, b".")
+            forks.close(self._lifeline)
+            self._lifeline = -1
+            self._owned = False
 
     def close(self) -> None:
         """Disconnect. A cluster from `launch` then ends by itself."""

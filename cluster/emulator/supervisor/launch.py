@@ -41,7 +41,7 @@ LAUNCH_TIMEOUT_S: Final = 20.0
 ERROR_BYTES_MAX: Final = 64 << 10
 
 
-def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgram | None) -> Path:
+def start_supervisor(spec: ClusterSpec, lifeline: int, program: NodeProgram | None) -> Path:
     """Start a supervisor and wait for its report; return the run directory.
 
     A data directory that holds a cluster keeps its id, so that clients find the same cluster.
@@ -71,11 +71,10 @@ def start_supervisor(spec: ClusterSpec, lifeline: int | None, program: NodeProgr
     check_socket_paths(run_dir, spec.nodes)
     raise_descriptor_limit()  # for the launcher's own clients
     report_read, report_write = os.pipe()
-    passed = [report_write] + ([] if lifeline is None else [lifeline])
+    passed = [report_write, lifeline]
     command = [sys.executable, "-P", "-m", f"{__package__}.main", "--spec", "-"]
     command += ["--data-dir", str(spec.data_dir), "--run-dir", str(run_dir)]
-    command += ["--report-fd", str(report_write)]
-    command += [] if lifeline is None else ["--lifeline-fd", str(lifeline)]
+    command += ["--report-fd", str(report_write), "--lifeline-fd", str(lifeline)]
     command += [] if program is None else ["--node-program", program.encode()]
     try:
         process = subprocess.Popen(

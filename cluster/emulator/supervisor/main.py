@@ -322,8 +322,8 @@ class Supervisor:
         self._take_requests()
         if stops := signals & STOP_SIGNALS:
             self._leave(self._down_reason() or f"it got {signal.Signals(min(stops)).name}")
-        elif self._lifelines & ready.keys():
-            self._leave("the program that started it has ended")
+        for lifeline in self._lifelines & ready.keys():
+            self._read_lifeline(lifeline)
         if self._ports.are_eager:
             self._next_poll_s = min(self._next_poll_s, time.monotonic() + 2 * LOOK_NS_WATCHED / 1e9)
         if time.monotonic() >= self._next_poll_s:
@@ -658,6 +658,13 @@ class Supervisor:
         self._tuning.close()
         self._lifelines.clear()
         self._leaving = self._faults.end_and_then(self._operations.stop_all())
+
+    def _read_lifeline(self, lifeline: int) -> None:
+        """A byte detaches the cluster from its launcher (`LocalCluster.detach`). End of file stops it."""
+        if os.read(lifeline, 1):
+            self._lifelines.discard(lifeline)
+        else:
+            self._leave("the program that started it has ended")
 
     def _aftermath(self, verb: str) -> str:
         """Say what the next start does about a command that is given up. It knows only what `Members` has stored."""

@@ -27,6 +27,7 @@ if TYPE_CHECKING:
     from cluster.emulator.local import LocalCluster
     from cluster.emulator.spec import ClusterSpec
     from cluster.emulator.status.frames import ClusterFrame
+    from cluster.emulator.supervisor.children.processes import NodeProgram
     from wal.policy import SyncPolicy
 
 SILENT_S: Final = 5.0
@@ -141,7 +142,7 @@ def up(
     changes the engine. With --server, the
     default name is that of the server.
     """
-    from cluster.emulator.local import LocalCluster, remove_leftovers
+    from cluster.emulator.local import remove_leftovers
 
     for name in remove_leftovers():
         note(f"removed the run directory of cluster {name!r}, whose supervisor died")
@@ -160,12 +161,11 @@ def up(
         note(f"warning: {warning}")
     note_release_of(spec.name)
     began = time.monotonic()
-    launch = LocalCluster.launch_detached if detach else LocalCluster.launch
-    with progress.showing("starting the supervisor"):
-        cluster = launch(spec, program)
-    advise_on(str(spec.data_dir) if settings["data"] else spec.name)
+    # With --detach too, the cluster ends with this process until the command has announced it.
+    cluster = _launch(spec, program)
     with contextlib.closing(cluster):
         try:
+            advise_on(str(spec.data_dir) if settings["data"] else spec.name)
             _warn_of_settings(cluster.spec)
             with progress.showing("waiting until the nodes are ready"):
                 frame = cluster.wait_ready(timeout, most=most)
@@ -175,11 +175,34 @@ def up(
         except BaseException as error:
             _give_up(cluster, error)
             raise
-        if detach:  # from here on it is nobody's but its own: a closed stdout does not end it
-            _announce(cluster, frame, time.monotonic() - began, as_json=as_json)
-            for event in frame.events:  # `_watch` shows all events
-                if event.kind == "doubt":
-                    note(f"warning: {event.text}")
+        if detach:
+            _hand_over(cluster, frame, time.monotonic() - began, as_json=as_json)
+
+
+def _launch(spec: ClusterSpec, program: NodeProgram | None) -> LocalCluster:
+    from cluster.emulator.local import LocalCluster
+
+    try:
+        with progress.showing("starting the supervisor"):
+            return LocalCluster.launch(spec, program)
+    except KeyboardInterrupt:
+        note("interrupted: the cluster stops")
+        raise
+
+
+def _hand_over(
+    cluster: LocalCluster, frame: ClusterFrame, ready_s: float, *, as_json: bool
+) -> None:
+    """Announce a cluster, and leave it running. Ctrl-C still stops it, but a closed stdout does not."""
+    try:
+        _announce(cluster, frame, ready_s, as_json=as_json)
+        for event in frame.events:  # `_watch` shows all events
+            if event.kind == "doubt":
+                note(f"warning: {event.text}")
+    except KeyboardInterrupt as error:
+        _give_up(cluster, error)
+    finally:
+        cluster.detach()
 
 
 def _warn_of_settings(spec: ClusterSpec) -> None:

@@ -140,6 +140,25 @@ def test_a_reader_that_leaves_early_does_not_end_a_detached_cluster(call, home, 
     assert call("down")[0] == 0
 
 
+@pytest.mark.long(3)
+@pytest.mark.parametrize("number", [signal.SIGINT, signal.SIGKILL])
+def test_an_up_that_ends_before_it_announces_a_detached_cluster_stops_it(home, tmp_path, number):
+    """The signal comes while the command connects to its new supervisor."""
+    program = f"""
+import os, sys
+from cluster.emulator.supervisor.control import Control
+from dashboard.cli.main import main
+Control.greet = lambda _: os.kill(os.getpid(), {int(number)}) or __import__("time").sleep(60)
+sys.exit(main())
+"""
+    command = [sys.executable, "-c", program, "up", "-n", "1", "-d", "--data", tmp_path / "data"]
+    done = subprocess.run(command, capture_output=True, text=True, check=False)
+    assert wait_until(lambda: not processes_naming(str(home)))
+    assert list_runs() == []
+    if number == signal.SIGINT:
+        assert (done.returncode, "the cluster stops" in done.stderr) == (130, True)
+
+
 # --- foreground -----------------------------------------------------------------------
 
 
