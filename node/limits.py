@@ -148,13 +148,18 @@ REPLY_TEXT_BYTES_MAX: Final = 1 * KIB
 
 CLIENT_HIGH_WATER_MARK: Final = 2 * REQUESTS_IN_FLIGHT_MAX
 """Replies that ZeroMQ queues per client: a full window of writes and one of reads. ZeroMQ cannot count bytes, so
-further replies wait in `node.transport.replies`.
+further replies wait in `node.transport.replies`."""
 
-These 64 are outside the limits below. For a client that does not read, ZeroMQ holds up to 64 × READ_REPLY_BYTES_MAX =
-1 GiB of replies to reads, or 64 × WRITE_DETAILS_BYTES_MAX = 4 GiB of replies to writes. With values of 1 MiB, a reply to
-a read has about 4 MiB, which makes 256 MiB. pyzmq reports the release of a message only through a thread of its own
-(see `node.transport.sockets.send_parts`), and a lower mark would still count for each client.
-"""
+SMALL_REPLY_BYTES_MAX: Final = 16 * KIB
+"""The node does not track what becomes of a smaller reply in ZeroMQ, which would cost more than sending it. So each
+connection can hold 64 × 16 KiB = 1 MiB outside the limits below."""
+
+HANDED_BYTES_SHARED: Final = 4 * READ_REPLY_BYTES_MAX
+"""Larger replies that ZeroMQ may hold for any clients, 64 MiB (`node.transport.handed_over`)."""
+
+HANDED_BYTES_MAX: Final = 3 * WRITE_DETAILS_BYTES_MAX
+"""Larger replies that ZeroMQ may hold in all, 192 MiB: the shared part, and one read of 4 MiB for each of 32 further
+clients. They count towards the two limits below."""
 
 UNSENT_REPLIES_BYTES_BUSY: Final = 8 * READ_REPLY_BYTES_MAX
 """When more replies wait in a node, 128 MiB, it answers BUSY instead of queuing more large ones. A refusal wastes the

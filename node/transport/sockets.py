@@ -161,8 +161,8 @@ def drain(router: Socket, bytes_max: int) -> Inbox:
 def send_parts(socket: Socket, parts: Sequence[Any]) -> None:
     """Send a message. Raises ZMQError if it cannot be queued; then no part was sent.
 
-    A part that was received is shared with ZeroMQ. Any other part is copied. To share it, pyzmq would start
-    a thread for the whole process, which is not safe across a fork or at exit.
+    A `Frame`, and a part that was received, is shared with ZeroMQ. Any other part is copied. To share it, pyzmq would
+    start a thread for the whole process, which is not safe in a user's program, which may fork.
     """
     left = len(parts)
     for part in parts:

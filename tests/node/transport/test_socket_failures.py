@@ -131,7 +131,10 @@ def test_a_full_nic_drops_a_reply_and_does_not_count_it_as_sent(place):
 
 @pytest.mark.long(1)
 @pytest.mark.parametrize("source", ["map", "log"])
-def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, source):
+def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, source, monkeypatch):
+    monkeypatch.setattr(
+        "node.transport.replies._STALLED_NS", FOREVER
+    )  # however slow the machine is
     lane = ClientLane(router := place.router(), CLUSTER)
     lane.unsent.refuse_log_read = messages.refuse_read
     reader, numbers, busy = place.client(router, b"reader"), range(1, 501), 0
@@ -358,3 +361,31 @@ def test_a_listener_discards_the_parts_of_a_sender_that_died_halfway(place):
         assert router.recv_multipart()[1:] == [b"whole"]
     place.client(router, b"next")
     assert not drain(router, MIB).messages
+
+
+def test_clients_that_stop_reading_share_one_bound_and_do_not_block_a_reader(place, monkeypatch):
+    monkeypatch.setattr("node.transport.handed_over.HANDED_BYTES_SHARED", 4 * MIB)
+    monkeypatch.setattr("node.transport.handed_over.HANDED_BYTES_MAX", 12 * MIB)
+    monkeypatch.setattr("node.transport.replies.UNSENT_REPLIES_BYTES_MAX", 16 * MIB)
+    lane = ClientLane(router := place.router(), CLUSTER)
+    suspended = [b"suspended %d" % number for number in range(4)]
+    for name in suspended:
+        dealer = place.dealer()
+        dealer.routing_id, dealer.rcvhwm = name, 1
+        dealer.connect(place.endpoint)
+        dealer.send(b"hello")
+        router.recv_multipart()
+        reply_numbers(lane, name, 30, MIB)
+    # Beside the node, each client's own ZeroMQ holds up to two replies.
+    assert lane.bytes_out < (12 + 2 * len(suspended) + 1) * MIB
+    assert lane.unsent.size <= 16 * MIB
+
+    reader = place.client(router, b"reader")
+    for number in range(20):
+        lane.reply(b"reader", [b"%d" % number, LARGE])
+        until(lambda: (lane.send_unsent(), reader.poll(1))[1])
+        assert bytes(split_reply(reader.recv_multipart())[0]) == b"%d" % number
+
+    for dealer in place.sockets[1:]:
+        dealer.close(0)
+    until(lambda: (lane.send_unsent(), lane.unsent.size)[1] == 0)
