@@ -12,6 +12,7 @@ import os
 import socket
 import struct
 import weakref
+from ipaddress import ip_address
 from pathlib import Path
 from typing import Final, Literal
 
@@ -74,14 +75,21 @@ class SocketUsers:
             with contextlib.suppress(psutil.Error):  # it has ended, or is another user's
                 process = psutil.Process(pid)
                 for one in process.net_connections("tcp"):
-                    ends = [
-                        (getattr(end, "ip", "").removeprefix("::ffff:"), getattr(end, "port", 0))
-                        for end in (one.laddr, one.raddr)
-                    ]
-                    if ends == [caller, own]:
+                    if _is_same(one.laddr, caller) and _is_same(one.raddr, own):
                         self._last_pid = pid
                         return int(process.uids().effective)
         return "unknown"
+
+
+def _is_same(listed: tuple[str, int] | tuple[()], address: Address) -> bool:
+    """Tell whether one end of a socket, as psutil lists it, is an IPv4 address with its port.
+
+    An IPv6 socket that is connected to 127.0.0.1 has the address ::ffff:127.0.0.1 on Linux, and ::127.0.0.1 on macOS.
+    """
+    if not listed or listed[1] != address[1]:  # a listener has no remote end
+        return False
+    wanted = address[0]
+    return ip_address(listed[0]) in map(ip_address, (wanted, f"::ffff:{wanted}", f"::{wanted}"))
 
 
 def _id_of_unmapped_users() -> int | None:
