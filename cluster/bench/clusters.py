@@ -19,6 +19,7 @@ from cluster.common.exits import OperationFailedError
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from node.config import EVERYBODY
 from node.raft.types import NodeId
 from node.system.counters import cpu_seconds
 
@@ -31,12 +32,18 @@ def bench_spec(nodes: int, directory: Path, on: str = "", **settings: Any) -> Cl
     return ClusterSpec(name, directory / name, nodes, on=on, is_scratch=bool(on), **settings)
 
 
+def peer_spec(nodes: int, directory: Path, **settings: Any) -> ClusterSpec:
+    """Return a new cluster of another product. It shares the bench's private loopback (`Needs.has_servers`)."""
+    return bench_spec(nodes, directory, open_to=EVERYBODY, **settings)
+
+
 @contextlib.contextmanager
 def launched(
     directory: Path, nodes: int = 3, program: NodeProgram | None = None, **settings: Any
 ) -> Iterator[LocalCluster]:
     """Give a cluster that is ready, and remove its files afterwards. A client's error becomes a `ChildError`."""
-    spec = bench_spec(nodes, directory, **settings)
+    make_spec = peer_spec if program and program.server else bench_spec
+    spec = make_spec(nodes, directory, **settings)
     try:
         with LocalCluster.launch(spec, program) as cluster:
             cluster.wait_ready(READY_TIMEOUT_S)

@@ -19,6 +19,8 @@ from cluster.bench.children import ChildError
 from cluster.bench.report import BenchReport, Ratio, commit, machine, median
 from cluster.common import features
 from cluster.common.exits import UnfitEnvironmentError, is_of_output
+from cluster.external.loopback import enter_new_loopback
+from node.config import EVERYBODY, OWNER
 
 Row = dict[str, Any]
 Say = Callable[[str], None]
@@ -35,6 +37,8 @@ class Needs:
 
     disk_bytes: int = 0
     linux: bool = False
+    has_servers: bool = False
+    """It starts other products' servers, which serve every user who reaches their ports."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -76,11 +80,16 @@ class Bench(ABC):
         """Measure all cases, and leave no process behind."""
 
 
-def run_bench(bench: Bench, say: Say) -> BenchReport:
-    """Run a bench, or refuse it before it starts. Raises `CommandError`."""
+def run_bench(bench: Bench, say: Say, *, open_to: str = OWNER) -> BenchReport:
+    """Run a bench, or refuse it before it starts. Raises `CommandError`.
+
+    A bench with other products' servers moves this process into a private loopback for good, unless `open_to` is `all`.
+    """
     needs = bench.needs()
     if needs.linux:
         features.require("benches that read the kernel's counters", f"bench {bench.name}")
+    if needs.has_servers and open_to != EVERYBODY:
+        enter_new_loopback()
     with running(bench.directory, needs.disk_bytes, say) as facts:
         found = bench.measure(say)
     if bench.is_quick:

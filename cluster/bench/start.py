@@ -22,7 +22,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.bench.children import ANSWER_TIMEOUT_S, run_python, wait_until
-from cluster.bench.clusters import bench_spec, restart_seconds
+from cluster.bench.clusters import peer_spec, restart_seconds
 from cluster.bench.harness import Bench, Needs, Results, Say, by_turns, temporary, timed
 from cluster.bench.page import Columns, Section, spread_of, table
 from cluster.bench.peers.etcd import newest_etcd
@@ -62,7 +62,7 @@ class StartBench(Bench):
     def needs(self) -> Needs:
         """See `Bench`."""
         require_extra("etcd", "aetcd")
-        return Needs(NODES * 256 * MIB)
+        return Needs(NODES * 256 * MIB, has_servers=newest_etcd() is not None)
 
     def measure(self, say: Say) -> Results:
         """No figure has a goal."""
@@ -123,7 +123,7 @@ def _round(directory: Path, etcd: Path | None) -> dict[str, float]:
         up_s, run_dir = timed(up, directory, "--etcd", "--etcd-port", "0")
         seconds["up_etcd"] = up_s + timed(await_put, Published.read(run_dir, "etcd").ports[1])[0]
     if etcd is not None:
-        spec = bench_spec(NODES, directory)
+        spec = peer_spec(NODES, directory)
         with (
             temporary(directory),
             LocalCluster.launch(spec, Product(etcd).direct(directory)) as cluster,

@@ -28,7 +28,7 @@ from typing import Any, Final, NamedTuple
 import psutil
 
 from cluster.bench.children import STOP_TIMEOUT_S, ChildError, wait_or_kill
-from cluster.bench.clusters import bench_spec
+from cluster.bench.clusters import peer_spec
 from cluster.bench.harness import Bench, Needs, Results, Row, Say, temporary
 from cluster.bench.page import Section
 from cluster.bench.peers.etcd import newest_etcd
@@ -168,7 +168,8 @@ class WideBench(Bench):
 
     def needs(self) -> Needs:
         """See `Bench`."""
-        return Needs(2_048 * MIB, linux=True)
+        wants_etcd = any(PARTS[name].beside_etcd for name in self.parts)
+        return Needs(2_048 * MIB, linux=True, has_servers=wants_etcd and newest_etcd() is not None)
 
     def measure(self, say: Say) -> Results:
         """No result has a goal, but every case must succeed."""
@@ -277,7 +278,7 @@ def _our_cluster(shell: Shell, flags: str | None) -> Iterator[Shell]:
 
 @contextlib.contextmanager
 def _real_etcd(shell: Shell, etcd: Path) -> Iterator[Shell]:
-    spec = bench_spec(NODES, shell.directory)
+    spec = peer_spec(NODES, shell.directory)
     with LocalCluster.launch(spec, Product(etcd).direct(shell.directory)) as cluster:
         ports = [node["client"].inner for node in read_layout(spec.data_dir).values()]
         for port in ports:

@@ -47,6 +47,7 @@ from cluster.testing.explore.exploration import Exploration
 from cluster.testing.kinds.built_in.pool import Borrowed, ClusterPool, can_share
 from cluster.testing.kinds.server.clients.program import ClientArgument, with_client
 from cluster.testing.kinds.server.settings import take_server
+from node.config import OWNER
 from node.hardware.notation import texts_of
 from node.system import cluster_time, forks
 from wal import SyncPolicy
@@ -195,11 +196,13 @@ class Deck:
         workload: str | None = None,
         network: str | None = None,
         hardware: str | None = None,
+        open_to: str = OWNER,
     ) -> RunResult:
         """Run a scenario, by its name or file. Raises `VerdictError` if the verdict is not `pass`.
 
         A `client` of the `server` sends the `workload`. The default is that of the scenario, or else the client's.
         `network` is "proxy" or "packets", and overrides the server's recipe. `hardware` is a preset or a file.
+        `open_to` names the other users who may use the cluster's ports.
         """
         __tracebackhide__ = True
         if workload is not None and client is None:
@@ -210,9 +213,14 @@ class Deck:
             server, None, {"network": network} if network else {}, client, workload
         )
         given = Overrides(kind=located(workload) if workload else None, hardware=hardware)
-        plan = plan_test(
-            TestRequest(scenario=scenario, overrides=given, bin=bin_of(bin), program=program)
+        request = TestRequest(
+            scenario=scenario,
+            overrides=given,
+            bin=bin_of(bin),
+            program=program,
+            settings={} if open_to == OWNER else {"open_to": open_to},
         )
+        plan = plan_test(request)
         directory = new_directory(Path(expand_home(self.out)), found.name, self.seed)
         return self._demand(run_plan(plan, self.seed, directory))
 

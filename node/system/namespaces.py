@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
+import socket
+import struct
 from pathlib import Path
 from typing import Final, Literal
 
@@ -11,6 +14,9 @@ from wal.common.system import libc
 
 _NEW_USER: Final = 0x1000_0000
 _NEW_NET: Final = 0x4000_0000
+_SET_FLAGS: Final = 0x8914
+_SET_ADDRESS: Final = 0x8916
+_UP: Final = 0x41
 
 
 def leave_the_machine() -> None:
@@ -27,6 +33,17 @@ def leave_the_machine() -> None:
         Path("/proc/self/setgroups").write_text("deny")
         Path("/proc/self/uid_map").write_text(f"{user} {user} 1")
         Path("/proc/self/gid_map").write_text(f"{group} {group} 1")
+
+
+def move_to_private_loopback() -> None:
+    """Move this process into a new network namespace that has only loopback. See `leave_the_machine`."""
+    leave_the_machine()
+    with socket.socket(type=socket.SOCK_DGRAM) as control:
+        fcntl.ioctl(control, _SET_FLAGS, struct.pack("16sH22x", b"lo", _UP))
+        # If 127.0.0.1 is the only address, glibc concludes that there is no IPv4. With AI_ADDRCONFIG, as in
+        # Node.js, `getaddrinfo` then fails even for "localhost".
+        second = struct.pack("16sH2x4s16x", b"lo:1", socket.AF_INET, socket.inet_aton("127.0.0.2"))
+        fcntl.ioctl(control, _SET_ADDRESS, second)
 
 
 def new_network() -> int:

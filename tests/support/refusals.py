@@ -13,8 +13,9 @@ from tests.support.paths import ROOT
 from tests.support.tools import need
 
 NOBODY = 65_534
-AS_A_USER = ("unshare", "--map-user=65534", "--map-group=65534")
-"""In such a namespace, root has another id and no capabilities, but still owns its files."""
+AS_A_USER = ("unshare", "--map-user=1", "--map-group=1")
+"""In such a namespace, root is the user `daemon` without capabilities, but still owns its files. `NOBODY` would not do,
+because the namespace shows all other users under that id."""
 
 
 def need_tracing() -> None:

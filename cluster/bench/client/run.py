@@ -16,15 +16,18 @@ from typing import Final
 
 from cluster.bench.children import ChildError
 from cluster.bench.client import client, server
-from cluster.bench.harness import Bench, Results, Row, Say, by_turns
+from cluster.bench.harness import Bench, Needs, Results, Row, Say, by_turns
 from cluster.bench.page import Section
 from cluster.bench.report import BenchReport, judge, median
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.chaos.evidence.record import new_directory
-from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.plan.planning import plan_test
+from cluster.testing.chaos.plan.request import TestRequest
+from cluster.testing.chaos.runner import run_plan
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.testing.check.finding import Verdict
 from cluster.testing.kinds.server.clients.program import with_client
+from node.config import EVERYBODY
 
 OPERATIONS_PER_S_GOAL: Final = 2_000
 
@@ -38,6 +41,10 @@ class ClientBench(Bench):
     clients: int = 6
     seconds: float = 3.0
     rounds: int = 5
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(has_servers=True)
 
     def measure(self, say: Say) -> Results:
         """Each round has a new server."""
@@ -61,9 +68,11 @@ def _round(bench: ClientBench, program: NodeProgram) -> Row:
         cluster=ScenarioCluster(nodes=1, server="registers"),
         workload=Traffic(kind="lin-kv", rate=0, concurrency=bench.clients),
     )
+    settings = {"open_to": EVERYBODY}  # see `peer_spec`
+    request = TestRequest(scenario=scenario, program=program, settings=settings)
     directory = new_directory(bench.directory, scenario.name, 1)
     try:
-        result = run_scenario(scenario, 1, directory, program=program)
+        result = run_plan(plan_test(request), 1, directory)
     finally:
         shutil.rmtree(directory)
     if result.verdict is not Verdict.PASS:

@@ -69,7 +69,8 @@ class DlogBench(Bench):
         if self.on and "failover" in self.parts:
             text = "the part failover needs one clock for all nodes; leave out --on, or choose another part"
             raise UsageError(text)
-        return Needs(4_000 * MIB, linux="speed" in self.parts)
+        has_nats = "failover" in self.parts and jetstream.program() is not None
+        return Needs(4_000 * MIB, linux="speed" in self.parts, has_servers=has_nats)
 
     def measure(self, say: Say) -> Results:
         """Run the parts."""

@@ -15,6 +15,7 @@ from cluster.bench.peers.speed import EtcdSide, compared_etcd
 from cluster.bench.report import judge, limit, quotient
 from cluster.bench.start import await_put, scratch, up
 from cluster.testing.kinds.server.layout import read_layout
+from node.config import EVERYBODY
 
 
 def measure_proxy(directory: Path, rounds: int, seconds: float, say: Say) -> Results:
@@ -59,6 +60,7 @@ def _added_by_up(directory: Path) -> float:
 
     with scratch(directory), ThreadPoolExecutor(1) as pool:
         ready, began_s = pool.submit(ready_s), time.time()
-        run_dir = up(directory, "--server", str(compared_etcd()), "--etcd-port", "0")
+        server = "--server", str(compared_etcd()), "--etcd-port", "0"
+        run_dir = up(directory, *server, "--open-to", EVERYBODY)  # see `peer_spec`
         ended_s = time.time()
         return started_s(run_dir) - began_s + max(0, ended_s - ready.result())

@@ -36,6 +36,7 @@ from cluster.client.api import Client
 from cluster.client.store import Store, with_prefix
 from cluster.common.exits import OperationFailedError
 from cluster.common.files.endpoints import HOST
+from cluster.emulator.kind.engines import require_engine
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import require_extra
 from node.config import ENGINES_WITHOUT_GO
@@ -91,10 +92,14 @@ class EtcdBench(Bench):
 
     def needs(self) -> Needs:
         """See `Bench`."""
-        if set(self.parts) != {"keys"}:
+        has_real_etcd = set(self.parts) != {"keys"}
+        if "keys" in self.parts:
+            for engine in self.engines:
+                require_engine(engine)
+        if has_real_etcd:
             require_extra("etcd", "aetcd")
             require_etcd()
-        return Needs(10_000 * self.keys)
+        return Needs(10_000 * self.keys, has_servers=has_real_etcd)
 
     def measure(self, say: Say) -> Results:
         """Run the parts."""

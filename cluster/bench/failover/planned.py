@@ -17,7 +17,7 @@ from statistics import median
 from typing import Any, Final, NamedTuple
 
 from cluster.bench.clusters import READY_TIMEOUT_S
-from cluster.bench.harness import Bench, Results, Say
+from cluster.bench.harness import Bench, Needs, Results, Say
 from cluster.bench.page import Section, table
 from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.replication.emulated import emulated, run_load
@@ -55,11 +55,16 @@ class PlannedBench(Bench):
     rounds: int = 3
     peers: bool = False
 
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        if self.peers:
+            require("etcd", "aetcd")
+        return Needs(has_servers=self.peers)
+
     def measure(self, say: Say) -> Results:
         """Measure every case on each preset and side."""
         sides: dict[str, Path | None] = {"ours": None}
         if self.peers:
-            require("etcd", "aetcd")
             if (program := newest_etcd()) is None:
                 raise MissingExtraError(f"etcd is missing; {install_hint('peers')}")
             sides["etcd"] = program

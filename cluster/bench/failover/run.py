@@ -33,7 +33,7 @@ from typing import Any, Final
 from cluster.bench.failover.ours import OurSide
 from cluster.bench.failover.outage import Outage
 from cluster.bench.failover.peers import EtcdSide
-from cluster.bench.harness import Bench, Results, Say, by_turns
+from cluster.bench.harness import Bench, Needs, Results, Say, by_turns
 from cluster.bench.page import Section, table
 from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.report import BenchReport, Ratio, limit, rounded
@@ -63,6 +63,10 @@ class FailoverBench(Bench):
     directory: Path
     rounds: int = 50
     peers: bool = False
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(has_servers=self.peers)
 
     def measure(self, say: Say) -> Results:
         """Measure every case on every side, by turns."""

@@ -77,7 +77,8 @@ class KafkaBench(Bench):
         if {"flight", "copies"} & {*self.parts}:
             require_extra("analytics", "datafusion")
             require_extra("flight", "grpc")
-        return Needs(disk_bytes)
+        has_real_kafka = bool({"real", "flight", "transactions"} & {*self.parts})
+        return Needs(disk_bytes, has_servers=has_real_kafka)
 
     def measure(self, say: Say) -> Results:
         """Raises `CommandError` with `Exit.FAILED` for a wrong answer. Only the part `transactions` has goals."""

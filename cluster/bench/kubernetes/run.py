@@ -81,7 +81,7 @@ class KubernetesBench(Bench):
         require_extra("etcd", "aetcd")
         for engine in self.engines:
             require_engine(engine)
-        return Needs(4 << 30, linux="written" in self.parts)
+        return Needs(4 << 30, linux="written" in self.parts, has_servers=True)
 
     def measure(self, say: Say) -> Results:
         """Run the parts. Each turn is a row."""

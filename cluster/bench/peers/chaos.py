@@ -36,6 +36,7 @@ from cluster.testing.chaos.scenario.files import load
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.testing.check.finding import Verdict
 from cluster.testing.kinds.server.inspector import ServerInspector
+from node.config import EVERYBODY
 
 SCENARIOS: Final = (
     "power-cut-all", "power-cut-partition", "restart-all-skewed", "pause-leader-read",
@@ -63,7 +64,7 @@ class PeersBench(Bench):
             self.directory.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             raise UnfitEnvironmentError(str(error)) from None
-        return Needs()
+        return Needs(has_servers=True)
 
     def measure(self, say: Say) -> Results:
         """Run each scenario on each product."""
@@ -104,7 +105,9 @@ def run_on(
 ) -> RunResult:
     """Do what `run_scenario` does. That would refuse PySyncObj, which has only a part of etcd's API."""
     scenario = replace(scenario, cluster=replace(scenario.cluster, server=product.recipe.stem))
-    evidence, spec = Evidence(scenario, seed), Plan(scenario=scenario).spec(seed, directory)
+    evidence = Evidence(scenario, seed)
+    plan = Plan(scenario=scenario, settings={"open_to": EVERYBODY})  # see `peer_spec`
+    spec = plan.spec(seed, directory)
     with LocalCluster.launch(spec, product.behind_proxies(directory)) as cluster:
         inspector = ServerInspector(cluster, evidence)
         with Run(cluster, evidence, directory, inspector=inspector) as run:

@@ -16,7 +16,7 @@ from typing import Any, Final
 
 from cluster.bench.charts import Chart
 from cluster.bench.clusters import READY_TIMEOUT_S
-from cluster.bench.harness import Bench, Results, Say
+from cluster.bench.harness import Bench, Needs, Results, Say
 from cluster.bench.page import Section, table
 from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.replication.emulated import emulated
@@ -46,6 +46,10 @@ class BatchingBench(Bench):
     directory: Path
     with_peers: bool = False
     seconds: float = 15
+
+    def needs(self) -> Needs:
+        """See `Bench`."""
+        return Needs(has_servers=self.with_peers)
 
     def measure(self, say: Say) -> Results:
         """Measure each rate with the cluster's own load."""

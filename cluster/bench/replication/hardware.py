@@ -9,7 +9,8 @@ record of `far-log` waits a tenth of a round trip for its batch.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+import contextlib
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -108,6 +109,17 @@ SETTINGS: Final[Mapping[str, Setting]] = {
         _CLASSROOM, Load(KIB, 3_000), "kafka", seconds=24, warm_s=10
     ),  # three of its requests
 }
+
+
+def install_clients(rows: Iterable[str]) -> None:
+    """Install the clients that these rows need, while the bench can still reach the network."""
+    apis = {SETTINGS[name].api for name in rows if name in SETTINGS}
+    if newest_etcd() is not None:
+        apis.add("etcd")
+    for api in sorted(apis):
+        for extra in _EXTRAS.get(api, ()):
+            with contextlib.suppress(ExtraError):  # the row says why it was not measured
+                require(*extra)
 
 
 def measure_setting(name: str, directory: Path, seconds: float, say: Say) -> Row:

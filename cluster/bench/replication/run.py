@@ -20,10 +20,16 @@ from typing import Any, Final
 
 from cluster.bench.clusters import READY_TIMEOUT_S, bench_spec
 from cluster.bench.harness import LEAST_S, Bench, Needs, Results, Row, Say, temporary
+from cluster.bench.peers.etcd import newest_etcd
 from cluster.bench.peers.speed import EtcdSide, SyncObjSide, require_benchmark, require_peers
 from cluster.bench.replication import full_card, writers
 from cluster.bench.replication.contestants import STATE_BYTES, BareSide, Case, OurSide, take_turns
-from cluster.bench.replication.hardware import SETTINGS, hardware_ratios, measure_setting
+from cluster.bench.replication.hardware import (
+    SETTINGS,
+    hardware_ratios,
+    install_clients,
+    measure_setting,
+)
 from cluster.bench.replication.snapshot import measure_snapshot, snapshot_ratios
 from cluster.bench.report import Ratio, judge, limit, median, quotient
 from cluster.common.exits import UsageError
@@ -108,7 +114,11 @@ class ReplicationBench(Bench):
         nodes = max(filter(self.cases, self.nodes), default=0)
         nodes = max(nodes, 2 * max(self.writer_nodes) * ("writers" in self.parts))
         largest = max(nodes * NODE_BYTES, 3 * (NODE_BYTES + (LOG_STATES + 4) * state))
-        return Needs(largest, linux=True)
+        has_servers = "peers" in self.parts
+        if "hardware" in self.parts:
+            install_clients(self.rows or SETTINGS)
+            has_servers |= newest_etcd() is not None
+        return Needs(largest, linux=True, has_servers=has_servers)
 
     def measure(self, say: Say) -> Results:
         """Run the parts."""

@@ -24,9 +24,8 @@ from node.system.sockets import peer_has_closed
 class Guard:
     """Make it in the network namespace of its ports. For one thread."""
 
-    def __init__(self, run_dir: Path, open_to: str, *, admits_closed: bool = False) -> None:
-        """`admits_closed`: serve what a caller has sent before it closed, although its user is unknown then."""
-        self._run_dir, self._admits_closed = run_dir, admits_closed
+    def __init__(self, run_dir: Path, open_to: str) -> None:
+        self._run_dir = run_dir
         self._users = None if open_to == EVERYBODY else SocketUsers()
         self._allowed: set[int | None] = {0, os.geteuid(), *user_ids(open_to).values()}
         self._reported: dict[tuple[User, int], str] = {}
@@ -42,7 +41,7 @@ class Guard:
             user = "closed"
         if not isinstance(user, int):
             user = "closed" if peer_has_closed(connection) else "unknown"
-        if user == "closed" and (self._admits_closed or not _has_bytes(connection)):
+        if user == "closed" and not _has_bytes(connection):
             return True  # without bytes, it only tried whether the port is open
         return not self._judge(user, own[1])
 
@@ -59,7 +58,11 @@ class Guard:
             return text
         is_news = len(self._reported) < REFUSALS_MAX
         if user == "closed":
-            text = f"dropped a request at port {port}: its caller had closed the connection, so its user is unknown"
+            text = (
+                f"dropped a request at port {port}: its user is unknown, because the caller has closed the connection"
+                " or runs on another system, as a Windows program does under WSL 2; to serve such callers, the owner"
+                " stops the cluster, and starts it with --open-to all"
+            )
         else:
             refusal = Refusal(name_of(user) if isinstance(user, int) else None, port)
             (text,) = describe_refusals([refusal])

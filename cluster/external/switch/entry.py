@@ -1,5 +1,7 @@
 """How a process gets into the network of a cluster. The switch hands out the namespaces at a socket in the run directory.
 
+Without a switch, real servers share a private loopback (`cluster.external.loopback`), and the run directory has links to it.
+
 This file is also the script behind `command_inside`, so it imports only the standard library.
 """
 
@@ -16,6 +18,9 @@ from collections.abc import Sequence
 
 CLIENTS = 0
 """In place of a node: the namespace of all clients."""
+LOOPBACK = -1
+"""In place of a node: the private loopback of a cluster without a switch."""
+LOOPBACK_FILES = {"user": "loopback.user", "net": "loopback.net"}
 SUBNET = "10.77.0."
 CLIENTS_NUMBER = 100
 """The end of the clients' address."""
@@ -43,16 +48,29 @@ def address_of(node: int) -> str:
 
 
 def command_inside(run_dir: StrPath, node: int, words: Sequence[str]) -> list[str]:
-    """Return a command that runs `words` in the namespace of a node or of `CLIENTS`, in the same process."""
+    """Return a command that runs `words` in the namespace of a node, `CLIENTS` or `LOOPBACK`, in the same process."""
     return [sys.executable, "-IS", __file__, os.fspath(run_dir), str(node), *words]
 
 
 def enter(run_dir: StrPath, node: int) -> None:
     """Move this process, which must have only one thread, into a namespace. Raises OSError."""
+    if node == LOOPBACK:
+        _enter_loopback(run_dir)
+        return
     with contextlib.closing(Ticket(run_dir, node, ENTER)) as ticket:
         set_namespace(ticket.own, NEW_NET)
     with contextlib.suppress(OSError):  # the hosts meet the same refusal, and log it
         take_names(run_dir, node)
+
+
+def _enter_loopback(run_dir: StrPath) -> None:
+    # Open both first: from inside the user namespace, the supervisor's descriptors are out of reach.
+    with (
+        open(os.path.join(run_dir, LOOPBACK_FILES["user"]), "rb") as user,
+        open(os.path.join(run_dir, LOOPBACK_FILES["net"]), "rb") as network,
+    ):
+        _join_user(user.fileno())
+        set_namespace(network.fileno(), NEW_NET)
 
 
 def take_names(run_dir: StrPath, node: int) -> None:

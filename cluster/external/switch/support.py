@@ -25,8 +25,7 @@ try:
     leave_the_machine()
     wires.Wire(1)
 except OSError as error:
-    step = error.filename or (error.strerror.partition(":")[0] if ":" in error.strerror else "ioctl")
-    print(json.dumps([str(step), error.errno]))
+    print(json.dumps([error.errno, error.strerror, error.filename], default=str))
 """
 _TUN: Final = "/dev/net/tun"
 _DOCKER: Final = f"docker run --security-opt seccomp=unconfined --device {_TUN}"
@@ -38,10 +37,15 @@ _ELSEWHERE: Final = "use a Linux that allows user namespaces, outside a chroot o
 
 
 class Obstacle(NamedTuple):
-    """Why `network = "packets"` cannot work here, and what the user can do."""
+    """Why raftdeck cannot make network namespaces here, and what the user can do."""
 
     reason: str
     remedy: str
+
+
+NOT_LINUX: Final = Obstacle(
+    "only Linux has network namespaces", f"use a virtual machine, or {_DOCKER}"
+)
 
 
 def refusal() -> str:
@@ -53,18 +57,29 @@ def refusal() -> str:
 def obstacle() -> Obstacle | None:
     """Make a namespace and its interface in a child. Return None if that works."""
     if sys.platform != "linux":
-        return Obstacle("only Linux has network namespaces", f"use a virtual machine, or {_DOCKER}")
+        return NOT_LINUX
     command = [sys.executable, "-I", "-c", _TRIAL, str(IMPORT_ROOT)]
     trial = subprocess.run(
         command, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False
     )
-    if trial.returncode:  # a filter may kill instead of refusing
-        said = trial.stderr.strip().rpartition("\n")[2] or f"exit code {trial.returncode}"
-        return Obstacle(f"a trial of network namespaces has crashed ({said})", _ELSEWHERE)
+    if trial.returncode:
+        return crashed(trial.stderr, trial.returncode)
     if not trial.stdout:
         return None
-    step, number = json.loads(trial.stdout)
-    return explain(step, number, Restrictions())
+    return obstacle_in(OSError(*json.loads(trial.stdout)))
+
+
+def crashed(stderr: str, exit_code: int) -> Obstacle:
+    """Explain the end of a child that tried to make a namespace. A seccomp filter may kill instead of refusing."""
+    said = stderr.strip().rpartition("\n")[2] or f"exit code {exit_code}"
+    return Obstacle(f"a trial of network namespaces has crashed ({said})", _ELSEWHERE)
+
+
+def obstacle_in(error: OSError) -> Obstacle:
+    """Explain the error of a step that makes a namespace or its interface."""
+    call, colon, _ = str(error.strerror).partition(":")
+    step = str(error.filename or (call if colon else "ioctl"))
+    return explain(step, error.errno or 0, Restrictions())
 
 
 def explain(step: str, number: int, system: Restrictions) -> Obstacle:

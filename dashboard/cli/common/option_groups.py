@@ -63,7 +63,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         **_SERVER,
         "Your own node": f"--bin --latency --latency-dist {_OUTPUT}",
         **_REQUESTS,
-        "Where it runs": "--cluster --engine --on",
+        "Where it runs": "--cluster --engine --on --open-to",
         **_HARDWARE,
         "Results": "--out --junit --json --search --shrink --shrink-seconds",
     },

@@ -24,6 +24,7 @@ from dashboard.cli.measure.options import (
     html_option,
     html_report_options,
     numbers_option,
+    open_to_option,
     parts_option,
     read_policies,
     report_options,
@@ -92,6 +93,7 @@ def _bench(name: str, summary: str, *examples: str) -> Callable[[Callable[..., i
     "--seconds", 0.1, 60, "Length of each measurement; in `matrix` an eighth of it. [2; --quick: 1]"
 )
 @on_option("our nodes")
+@open_to_option
 @html_report_options
 def replication_command(*, peers: bool, **options: Any) -> int:
     """Compare a cluster with the bare pipe: the same work without Raft.
@@ -148,6 +150,7 @@ def policies_command(**options: Any) -> int:
 @_bench("start", "Measure how long clusters, nodes and commands take to start.", "--quick")
 @flag("--quick", "Three rounds: half a minute.")
 @rounds_option("15; --quick: 3")
+@open_to_option
 @report_options
 def start_command(**options: Any) -> int:
     """Measure what tests and scripts wait for: `up`, `up --etcd`, a restart, `kv put` and `status`.
@@ -277,6 +280,7 @@ def badger_command(**options: Any) -> int:
 @rounds_option()
 @count_option("--keys", least=1_000, text="In `keys`: their number. [1000000]")
 @seconds_option("5; --quick: 2")
+@open_to_option
 @report_options
 def etcd_command(**options: Any) -> int:
     """Measure etcd's API and model. It takes about 15 minutes.
@@ -311,6 +315,7 @@ def etcd_command(**options: Any) -> int:
 )
 @count_option("--objects", most=50_000, text="In `written`: the number of ConfigMaps. [2500]")
 @rounds_option("5")
+@open_to_option
 @report_options
 def kubernetes_command(**options: Any) -> int:
     """Run a real kube-apiserver on etcd and on raftdeck. It takes about 45 minutes.
@@ -331,6 +336,7 @@ def kubernetes_command(**options: Any) -> int:
 @parts_option("records", "idle", "metadata", "real", "flight", "copies", "transactions")
 @rounds_option("5")
 @seconds_option("5; --quick: 2")
+@open_to_option
 @report_options
 def kafka_command(**options: Any) -> int:
     """Measure the Kafka brokers with confluent-kafka. It takes about three minutes.
@@ -383,6 +389,7 @@ def guests_command(**options: Any) -> int:
     "--seconds", type=click.FloatRange(1, 60), metavar="S", help="Length of each test. [3]"
 )
 @rounds_option("5")
+@open_to_option
 @report_options
 def client_command(**options: Any) -> int:
     """Measure how many operations per second a test can send through a client in Python.
@@ -401,6 +408,7 @@ def client_command(**options: Any) -> int:
 @rounds_option("5; --quick: 2; --emulated: 3")
 @seconds_option("2; --quick: 0.5; --emulated: 8")
 @on_option("the nodes")
+@open_to_option
 @html_report_options
 def dlog_command(*, emulated: bool, **options: Any) -> int:
     """Measure the distributed log. It takes about two minutes.
@@ -539,6 +547,7 @@ def scale_command(path: Path, nodes: tuple[int, ...], **options: Any) -> int:
     "Also measure SQLite, LMDB and RocksDB, if they are installed; with --batching, etcd.",
 )
 @output_option("--svg", CHART, "Write the charts to this file.")
+@open_to_option
 @report_options
 def wal_command(*, peers: bool, batching: bool = False, **options: Any) -> int:
     """Measure the write-ahead log: each optimisation alone, and all together.
@@ -597,6 +606,7 @@ def dashboard_command(*, lab: bool, **options: Any) -> int:
     "--planned",
     "Instead, measure a transfer, a clean stop and a rolling restart under load, on emulated hardware, in 3 rounds.",
 )
+@open_to_option
 @report_options
 def failover_command(*, thesis: bool = False, planned: bool = False, **options: Any) -> int:
     """Kill, freeze, stall and replace the leader of three nodes, again and again.
@@ -637,6 +647,7 @@ def failover_command(*, thesis: bool = False, planned: bool = False, **options: 
     "--out", type=click.Path(path_type=Path), default="raftdeck-runs", metavar="DIR",
     help="Where each run gets its report. [raftdeck-runs]",
 )  # fmt: skip
+@open_to_option
 @json_option
 def peers_command(out: Path, first: int, *, chaos: bool, **options: Any) -> int:
     """Run eight scenarios on raftdeck, etcd and PySyncObj, with the same workload and checkers.
@@ -681,6 +692,7 @@ def sim_command(**options: Any) -> int:
     "--python", type=click.Path(path_type=Path, exists=True, dir_okay=False, executable=True), metavar="FILE",
     help="Measure the raftdeck that is installed for this Python. [this raftdeck]",
 )  # fmt: skip
+@open_to_option
 @report_options
 def wide_command(**options: Any) -> int:
     """Measure the CPU time and the peak memory of commands, classes and gateways, and how they grow.

@@ -8,6 +8,7 @@ import shutil
 import tempfile
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final
 
@@ -17,13 +18,14 @@ from cluster.common.exits import CommandError, Exit
 from cluster.common.files.output_files import write_output
 from cluster.common.files.output_kinds import BENCH_REPORT, CHART, OutputKind
 from dashboard.cli.common.output import note, print_json
+from node.config import OWNER
 
 if TYPE_CHECKING:
     from cluster.bench.harness import Bench, Say
     from cluster.bench.page import Section
     from cluster.bench.report import BenchReport
 
-_NO_FIELDS: Final = frozenset({"quick", "data", "as_json", "html", "svg"})
+_NO_FIELDS: Final = frozenset({"quick", "data", "as_json", "html", "svg", "open_to"})
 
 
 def only_given(options: Mapping[str, Any]) -> dict[str, Any]:
@@ -50,7 +52,8 @@ def execute(
     with contextlib.ExitStack() as stack:
         if "data" in options:
             fields["directory"] = stack.enter_context(scratch(options["data"]))
-        report = (run or run_bench)(make(**fields), note)
+        run = run or partial(run_bench, open_to=options.get("open_to") or OWNER)
+        report = run(make(**fields), note)
     if options.get("quick"):
         report = replace(report, machine={**report.machine, "quick": True})
     return conclude(report, list(sections(report)), options)

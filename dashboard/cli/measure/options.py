@@ -10,8 +10,9 @@ from typing import Final
 import click
 
 from cluster.common.files.output_kinds import BENCH_REPORT
-from dashboard.cli.common.options import Decorator, all_of, json_option
+from dashboard.cli.common.options import Decorator, Setting, all_of, json_option, option_of
 from dashboard.cli.common.output_option import output_option
+from node.config import OWNER
 from wal.common.quantities import read_whole, unit_in_name
 
 
@@ -96,6 +97,15 @@ data_option: Final = click.option(
     "--data",
     type=click.Path(path_type=Path, file_okay=False),
     help="Directory for temporary files, on the disk to be measured. [the state directory]",
+)
+open_to_option: Final = option_of(
+    Setting(
+        "open_to",
+        str,
+        "`all` runs other products' servers where every user can reach them, and needs no network namespace.",
+        OWNER,
+        "USERS",
+    )
 )
 report_options: Final = all_of(data_option, json_option)
 html_report_options: Final = all_of(html_option, report_options)

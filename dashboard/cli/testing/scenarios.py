@@ -28,7 +28,7 @@ from dashboard.cli.common.clusters import attach
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option, on_option
 from dashboard.cli.common.output import note, print_json
-from dashboard.cli.common.settings import hardware_options
+from dashboard.cli.common.settings import hardware_options, setting_option
 from dashboard.cli.common.workloads import NameOrFile
 from dashboard.cli.testing import grading, searching, shrinking
 from dashboard.cli.testing.results import junit_option
@@ -140,6 +140,7 @@ if TYPE_CHECKING:
 @searching.option
 @shrinking.options
 @servers.server_options
+@setting_option("open_to")
 @own_client.client_options
 @own_client.timeout_option
 @guests.program_options
@@ -224,6 +225,7 @@ def _request_of(given: Mapping[str, Any]) -> TestRequest:
         program=own_client.take_client(rest, servers.take_server(rest)),
         bin=guests.command_of(given) or (),
         overrides=guests.overrides_of(given),
+        settings={"open_to": given["open_to"]} if given["open_to"] else {},
         on=given["on"],
         is_simulated=given["simulated"],
     )

@@ -23,7 +23,6 @@ from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.inject.damage import wipe
 from cluster.emulator.supervisor.inject.faults import Faults, Running
 from cluster.emulator.supervisor.operations import Operation, Operations, sleep
-from cluster.external.switch.entry import CLIENTS, command_inside
 from cluster.testing.kinds.server.changes import (
     Change,
     read_changes,
@@ -41,7 +40,7 @@ from cluster.testing.kinds.server.fault_format import (
 from cluster.testing.kinds.server.host.programs import environment_for
 from cluster.testing.kinds.server.host.starts import SHOWN_BYTES
 from cluster.testing.kinds.server.host.steps import RETRY_S, SET_UP_FILE, tail
-from cluster.testing.kinds.server.layout import read_layout
+from cluster.testing.kinds.server.layout import beside_servers, read_layout
 from cluster.testing.kinds.server.placeholders import FILES, Filler, Server
 from node.raft.types import FOREVER
 from node.system.guarded import guarded_process
@@ -237,8 +236,7 @@ class _Target:
         except (CommandError, OSError) as error:
             raise _StepError(f"{where}: {error}") from None
         program = os.path.basename(words[0])
-        if self._spec.kind.has_switch:
-            words = command_inside(self._run_dir, CLIENTS, words)
+        words = beside_servers(self._spec, self._run_dir, words)
 
         def is_cut_off() -> bool:
             return not place.startswith("end") and monotonic() >= self._fault.cut_off_s

@@ -28,8 +28,9 @@ from cluster.common.files.paths import LAYOUT_FILE, make_private, run_root
 from cluster.common.text.suggestions import choices
 from cluster.emulator.kind.parts import part_named
 from cluster.emulator.spec import ClusterSpec
-from cluster.external.switch.entry import address_of
+from cluster.external.switch.entry import CLIENTS, LOOPBACK, address_of, command_inside
 from cluster.external.switch.names import NAMED_FILE
+from node.config import EVERYBODY
 from node.identity import write_atomically
 
 _NUMBERS: Final = range(10_000, 20_000)
@@ -67,6 +68,20 @@ def read_layout(data_dir: Path) -> Layout:
         return {}
     except (OSError, msgspec.DecodeError) as error:
         raise UnfitEnvironmentError(f"{path}: {error}; restore it from a copy") from None
+
+
+def has_private_loopback(open_to: str, *, has_switch: bool) -> bool:
+    """Tell whether the servers share a private loopback. On the switch, each has a private network anyway."""
+    return not has_switch and open_to != EVERYBODY
+
+
+def beside_servers(spec: ClusterSpec, run_dir: Path, words: list[str]) -> list[str]:
+    """Return a command that runs `words` where the addresses of a recipe's placeholders can be reached."""
+    if spec.kind.has_switch:
+        return command_inside(run_dir, CLIENTS, words)
+    if has_private_loopback(spec.open_to, has_switch=False):
+        return command_inside(run_dir, LOOPBACK, words)
+    return words
 
 
 def host_of(node: int, *, has_switch: bool) -> str:

@@ -11,12 +11,11 @@ import msgspec
 from cluster.common.names import NUMBERED
 from cluster.common.text.plain import printable
 from cluster.emulator.local import LocalCluster
-from cluster.external.switch.entry import CLIENTS, command_inside
 from cluster.testing.kinds.server.changes import steps_in_force, with_program
 from cluster.testing.kinds.server.fault_format import Proof, judge_output
 from cluster.testing.kinds.server.host.programs import environment_for
 from cluster.testing.kinds.server.host.steps import tail
-from cluster.testing.kinds.server.layout import read_layout
+from cluster.testing.kinds.server.layout import beside_servers, read_layout
 from cluster.testing.kinds.server.placeholders import Filler, Server
 from node.config import NodeConfig
 from node.system.guarded import guarded_process
@@ -46,9 +45,7 @@ def query(cluster: LocalCluster, node: int, call: Proof) -> str:
     spec, server = cluster.spec, server_at(cluster, node)
     server = with_program(server, steps_in_force(server, spec.data_dir, node))
     filler = Filler(server, spec.node_config(node, cluster.run_dir), read_layout(spec.data_dir))
-    words = filler.words(call.command)
-    if spec.kind.has_switch:
-        words = command_inside(cluster.run_dir, CLIENTS, words)
+    words = beside_servers(spec, cluster.run_dir, filler.words(call.command))
     try:
         output = _output(words, filler, call)
         judge_output(call, output, filler.pattern)

@@ -23,8 +23,9 @@ from cluster.emulator.supervisor.children.processes import NodeProcess, NodeProg
 from cluster.emulator.supervisor.events import EventLog
 from cluster.emulator.supervisor.observe.observer import Observer
 from cluster.emulator.supervisor.supervision import Supervision
+from cluster.external.loopback import held_loopback
 from cluster.testing.kinds.server.cut_off import restart_mark
-from cluster.testing.kinds.server.layout import reserved_layout
+from cluster.testing.kinds.server.layout import has_private_loopback, reserved_layout
 from cluster.testing.kinds.server.starting import STATUS_S, last_lines, last_output, start_error
 from node.system import cluster_time
 from wal.common.system.clock import monotonic, monotonic_ns
@@ -46,12 +47,15 @@ def may_cut_off(fault: FaultTruth, node: int) -> bool:
 
 @contextlib.contextmanager
 def occupy_ports(spec: ClusterSpec, run_dir: Path, program: NodeProgram) -> Iterator[None]:
-    """Reserve the ports of real servers, and publish those of their API."""
+    """Reserve the ports of real servers, keep other users away from them, and publish those of their API."""
     if (server := program.server) is None:
         yield
         return
     names = {node: server.of_node(node).recipe.ports for node in spec.node_ids}
-    with reserved_layout(spec, names) as layout:
+    with contextlib.ExitStack() as held:
+        if has_private_loopback(spec.open_to, has_switch=spec.kind.has_switch):
+            held.enter_context(held_loopback(run_dir))
+        layout = held.enter_context(reserved_layout(spec, names))
         for api in spec.apis:
             Published({node: next(iter(x.values())).outer for node, x in layout.items()}).write(
                 run_dir, api

@@ -5,6 +5,7 @@ import os
 import socket
 import struct
 import sys
+from types import SimpleNamespace
 
 import pytest
 
@@ -37,10 +38,10 @@ def call():
 
 @pytest.fixture
 def guard_of(tmp_path, monkeypatch):
-    def make(open_to="owner", owner=USER + 1, **options):
+    def make(open_to="owner", owner=USER + 1):
         with monkeypatch.context() as patch:
             patch.setattr(os, "geteuid", lambda: owner)
-            return Guard(tmp_path, open_to, **options)
+            return Guard(tmp_path, open_to)
 
     return make
 
@@ -99,13 +100,12 @@ class TestOnLinux:
         caller.close()
         until(lambda: users.user_of(*ends) == "closed")
         assert not guard_of().admits(link)
-        assert guard_of(admits_closed=True).admits(link)
 
     def test_a_half_close_hides_nobody(self, call, guard_of):
         caller, link = call()
         caller.shutdown(socket.SHUT_WR)
         until(lambda: peer_has_closed(link))
-        assert not guard_of(admits_closed=True).admits(link)
+        assert not guard_of().admits(link)
 
     def test_a_check_whether_the_port_is_open_is_no_refusal(self, call, guard_of, capfd):
         caller, link = call()
@@ -123,3 +123,19 @@ def test_a_caller_whose_user_cannot_be_told_is_refused(call, guard_of, tmp_path,
     assert not guard_of(owner=USER).admits(link)
     assert read_refusals(tmp_path) == [Refusal(None, link.getsockname()[1])]
     assert guard_of("all").admits(link)
+
+
+@pytest.mark.parametrize("spelling", ["::127.0.0.1", "::7f00:1", "::ffff:7f00:1"])
+def test_the_owner_is_found_however_the_system_spells_the_address(monkeypatch, spelling):
+    listed = SimpleNamespace(laddr=(spelling, 40_000), raddr=(spelling, 2379))
+    monkeypatch.delattr(socket, "AF_NETLINK", raising=False)
+    monkeypatch.setattr("psutil.pids", lambda: [os.getpid()])
+    monkeypatch.setattr("psutil.Process.net_connections", lambda *_: [listed])
+    users = SocketUsers()
+    assert users.user_of(("127.0.0.1", 40_000), ("127.0.0.1", 2379)) == os.geteuid()
+    assert users.user_of(("127.0.0.2", 40_000), ("127.0.0.1", 2379)) == "unknown"
+
+
+def test_a_caller_without_a_socket_on_this_system_is_told_the_option(guard_of):
+    """So it is with a Windows browser under WSL 2."""
+    assert "--open-to all" in guard_of().refusal(("127.0.0.1", 1), ("127.0.0.1", 2))

@@ -6,7 +6,7 @@ listens by then, the call gets through. Otherwise the filter refuses for a while
 next SYN, a second later. etcd and Kafka retry by themselves, so their listeners always refuse at once.
 
 While a link of the node is cut, all its filters are shut, and let in only those whom the cut spares.
-On the packet switch only clients call here, so no filter is ever shut.
+Where only clients call, no filter is ever shut: on the packet switch, and outside the servers' private loopback.
 """
 
 from __future__ import annotations
@@ -15,7 +15,7 @@ import asyncio
 import contextlib
 import time
 import traceback
-from collections.abc import Callable, Coroutine
+from collections.abc import Callable, Coroutine, Iterable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -31,12 +31,14 @@ from cluster.testing.kinds.server.host.links import Links
 from cluster.testing.kinds.server.host.listeners import host_for
 from cluster.testing.kinds.server.host.relay import Relay
 from cluster.testing.kinds.server.host.syn_filter import SynFilter, Waiting, can_shut
-from cluster.testing.kinds.server.layout import Layout
+from cluster.testing.kinds.server.layout import Layout, check_free
 from node.console import say
 from node.status.metrics import NodeSnapshot
 from node.status.server import ServerSnapshot
 from node.system.connections import Dialer, listening_ports
 
+PREDECESSOR_S: Final = 5.0
+"""How long a host waits until the server of its last incarnation has released its ports."""
 _LOOK_S_UNDER_CUT: Final = 0.005
 """A dropped SYN wakes nobody. So during a cut, a spared `connect` takes up to this much longer."""
 _LOOK_S: Final = 0.02
@@ -70,7 +72,9 @@ class ClientListeners:
         self.joining: dict[Ports, int | None] = {}
         """The connections that are being let in, with their callers as far as they are known."""
         self._run_dir, self._node, self._ports, self._steer = run_dir, node, layout[node], steer
-        self._awaits_first_call = steer is not None and not api and can_shut()
+        self._awaits_first_call = not api and can_shut()
+        self._for_peers: set[SynFilter] = set()
+        """The SYN filters that other nodes can reach."""
         self._guards: dict[SynFilter, Guard] = {}
         self._listeners: dict[SynFilter, Listener] = {}
         self._closed: dict[SynFilter, int] = {}
@@ -79,14 +83,26 @@ class ClientListeners:
         self._changed = asyncio.Event()
         self._tasks: set[asyncio.Task[None]] = set()
 
-    def bind(self, guard: Guard) -> None:
-        """Take the ports in the present namespace. Raises OSError."""
+    def bind(self, guard: Guard) -> list[SynFilter]:
+        """Take the ports in the present namespace, where only clients call. Raises OSError."""
+        gates = []
         for pair in self._ports.values():
             try:
                 gate = SynFilter(pair.outer)
             except OSError as error:
                 raise port_taken(pair.outer, error) from None
             self._closed[gate], self._guards[gate] = pair.inner, guard
+            gates.append(gate)
+        return gates
+
+    def bind_for_peers(self, guard: Guard) -> None:
+        """Take the ports in the present namespace, where both nodes and clients call. Raises OSError."""
+        self._for_peers.update(self.bind(guard))
+
+    def may_be_peer(self, connection: Connection) -> bool:
+        """Tell whether a connection has come to a listener that other nodes can reach."""
+        listeners = (self._listeners[gate] for gate in self._for_peers if gate in self._listeners)
+        return any(connection in listener.connections for listener in listeners)
 
     def watch(self) -> None:
         """From now on, open each listener as soon as the server listens behind it."""
@@ -158,7 +174,7 @@ class ClientListeners:
                 elif gate in called and gate.listens:
                     self._refuses_until[gate] = time.monotonic() + _REFUSING_S
                     gate.refuse()
-                elif self._awaits_first_call and not gate.listens and not self._refuses(gate):
+                elif self._awaits_call_at(gate) and not gate.listens and not self._refuses(gate):
                     self._adjust(gate)
                     gate.listen()
             except OSError as error:
@@ -189,8 +205,11 @@ class ClientListeners:
     def _refuses(self, gate: SynFilter) -> bool:
         return time.monotonic() < self._refuses_until.get(gate, 0.0)
 
+    def _awaits_call_at(self, gate: SynFilter) -> bool:
+        return self._awaits_first_call and gate in self._for_peers
+
     def _adjust(self, gate: SynFilter) -> None:
-        if can_shut():
+        if can_shut() and gate in self._for_peers:
             awaits = self._awaits_first_call and gate in self._closed
             gate.set_shut(is_shut=awaits or self.links.has_cuts)
 
@@ -202,11 +221,11 @@ class ClientListeners:
         self._adjust(gate)
         gate.listen()
         self.start(self._listeners[gate].serve(gate.socket))
-        if self._awaits_first_call:
+        if self._awaits_call_at(gate):
             self._look([gate])
 
     def _look(self, gates: list[SynFilter]) -> None:
-        for gate in gates:
+        for gate in self._for_peers.intersection(gates):
             try:
                 gate.look()
             except OSError as error:  # the callers repeat their SYN
@@ -237,6 +256,24 @@ class ClientListeners:
         if not task.cancelled() and (error := task.exception()):
             traceback.print_exception(error)
             self.failure = OSError(f"the proxy has failed, not the server: {error!r}")
+
+
+async def await_free(ports: Iterable[int]) -> None:
+    """Wait for ports of the present namespace: a large server that was killed keeps them longer than its host."""
+    deadline = time.monotonic() + PREDECESSOR_S
+    for port in ports:
+        while error := _why_taken(port):
+            if time.monotonic() > deadline:
+                raise port_taken(port, error)
+            await asyncio.sleep(_LOOK_S)
+
+
+def _why_taken(port: int) -> OSError | None:
+    try:
+        check_free(port)
+    except OSError as error:
+        return error
+    return None
 
 
 def port_taken(port: int, error: OSError) -> OSError:

@@ -28,17 +28,17 @@ from cluster.external.tracer.host_disk import wants_watching
 from cluster.external.wrapper import SIGNALS, Wrapper, run_wrapper
 from cluster.testing.kinds.server.changes import steps_in_force, with_program
 from cluster.testing.kinds.server.host import probes
-from cluster.testing.kinds.server.host.client_listeners import port_taken
+from cluster.testing.kinds.server.host.client_listeners import PREDECESSOR_S
 from cluster.testing.kinds.server.host.health import Health
 from cluster.testing.kinds.server.host.programs import Programs, ServerError, describe_end
 from cluster.testing.kinds.server.host.proxy import Proxy
 from cluster.testing.kinds.server.host.starts import Starts
 from cluster.testing.kinds.server.host.steps import Steps
 from cluster.testing.kinds.server.host.uplink import Uplink
-from cluster.testing.kinds.server.layout import check_free, read_layout
+from cluster.testing.kinds.server.layout import read_layout
 from cluster.testing.kinds.server.placeholders import Filler, Server, own_config
 from cluster.testing.kinds.server.starting import STARTED
-from node.config import NodeConfig
+from node.config import EVERYBODY, NodeConfig
 from node.console import say
 from node.exits import NodeExit, StartError
 from node.status.metrics import NodeSnapshot
@@ -46,7 +46,6 @@ from node.system.connections import listening_ports
 from wal.common.quantities import SECOND
 
 LOOK_S: Final = 0.5
-PREDECESSOR_S: Final = 5.0
 LOOPBACK_CHECK_S_MAX: Final = 30.0
 """The pause between two checks doubles up to this, because a server opens its ports early."""
 
@@ -137,15 +136,6 @@ class Host(Wrapper):
     async def _open_ports(self) -> None:
         """Wait for free ports: a large server that was killed keeps them, and its locks, longer than its host."""
         deadline = time.monotonic() + PREDECESSOR_S
-        ports = [port for pair in self._filler.ports.values() for port in pair]
-        while ports and not self._filler.has_switch:
-            try:
-                check_free(ports[-1])
-                ports.pop()
-            except OSError as error:
-                if time.monotonic() > deadline:
-                    raise port_taken(ports[-1], error) from None
-                await asyncio.sleep(0.02)
         await self._proxy.open()
         if self._filler.has_switch:
             while listening_ports() and time.monotonic() < deadline:
@@ -190,13 +180,14 @@ class Host(Wrapper):
     def _read_for_ever(self) -> None:
         try:
             reader, check_s, was_ready = self._new_reader(), 1.0, False
+            is_on_machine = self._config.open_to == EVERYBODY and not self._filler.has_switch
             while not self._is_stopping:
                 began_ns, reading = time.monotonic_ns(), self._read(reader)
                 uptime_s = self._uptime_ns() / SECOND
                 is_new = not was_ready and _is_ready(reading)
                 if is_new:
                     self._programs.check_owners()
-                if not self._filler.has_switch and (is_new or uptime_s >= check_s):
+                if is_on_machine and (is_new or uptime_s >= check_s):
                     self._programs.check_loopback()
                     check_s = uptime_s + min(uptime_s, LOOPBACK_CHECK_S_MAX)
                 self._health.note(reading, began_ns, time.monotonic_ns())

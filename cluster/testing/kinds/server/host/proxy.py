@@ -6,6 +6,9 @@ of all connections at once, and also the connections that bypass the listeners. 
 it. Under a fault or on emulated hardware, a connection waits until its caller is known, so nothing slips through. It also waits while
 a test expects or observes the requests of a user's program, which must not be mistaken for a node.
 
+The servers share a private loopback, unless the cluster is open to all users. Each advertised port then has two
+listeners: one on the machine, which admits only the allowed users and has only clients, and one beside the servers.
+
 A stream cannot lose bytes. So a cut holds them back and delivers them when it heals, as TCP's retransmission
 would. A `connect` hangs during a cut (`client_listeners`).
 
@@ -32,11 +35,12 @@ from cluster.common.files.arrivals import OBSERVED_FILE, PAUSED_FILE
 from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.guard import Guard
 from cluster.external.proxy.listener import QUEUED_BYTES_MAX, Connection, Shaper, has_hung_up, reset
+from cluster.external.switch.entry import LOOPBACK, enter
 from cluster.testing.kinds.server.host.callers import CLIENT, Callers, Survey
-from cluster.testing.kinds.server.host.client_listeners import ClientListeners, Ports
+from cluster.testing.kinds.server.host.client_listeners import ClientListeners, Ports, await_free
 from cluster.testing.kinds.server.host.syn_filter import can_shut, leave_gate
-from cluster.testing.kinds.server.layout import Layout
-from node.config import NodeConfig
+from cluster.testing.kinds.server.layout import Layout, has_private_loopback
+from node.config import EVERYBODY, NodeConfig
 from node.console import say
 from node.faults.rules import read_rules
 from node.raft.types import FOREVER
@@ -84,9 +88,8 @@ class Proxy:
         self._links, self._cards, self._faults = listeners.links, listeners.cards, listeners.faults
         self._faults.verbs["reset"] = self._note_reset
         listeners.hear, self._marks = self._hear, (run_dir / PAUSED_FILE, run_dir / OBSERVED_FILE)
-        # Dropping the last bytes of a caller would be a fault that nobody has asked for. It would protect nothing
-        # either, because the server's own port is on the same loopback.
-        self._guard = Guard(run_dir, config.open_to, admits_closed=True)
+        self._open_to = config.open_to
+        self._ports = layout[node].values()
         self._calls: dict[Connection, _Call] = {}
         self._bypasses: list[str] = []
         self._wants_survey = listeners.wants_survey
@@ -99,9 +102,17 @@ class Proxy:
         return self.listeners.failure
 
     async def open(self) -> None:
-        """Take the ports. Each refuses connections until the server listens behind it. Raises OSError."""
+        """Take the ports. Each refuses connections until the server listens behind it. Raises OSError.
+
+        The process moves into the private loopback, so it must still have only one thread.
+        """
         self._loop = asyncio.get_running_loop()
-        self.listeners.bind(self._guard)
+        if has_private_loopback(self._open_to, has_switch=False):
+            await await_free(pair.outer for pair in self._ports)
+            self.listeners.bind(Guard(self._run_dir, self._open_to))
+            enter(self._run_dir, LOOPBACK)
+        await await_free(port for pair in self._ports for port in pair)
+        self.listeners.bind_for_peers(Guard(self._run_dir, EVERYBODY))
         signal.signal(signal.SIGCONT, self._on_thaw)
         self._read_rules()
         self.listeners.watch()
@@ -181,6 +192,9 @@ class Proxy:
     def _note_call(self, connection: Connection) -> _Call:
         caller, listener, link = map(connection.get_extra_info, ("peername", "sockname", "socket"))
         ports, joining = (caller[1] if caller else 0, listener[1]), self.listeners.joining
+        if not self.listeners.may_be_peer(connection):
+            call = self._calls[connection] = _Call(ports, CLIENT)
+            return call
         call = self._calls[connection] = _Call(ports, joining.get(ports))
         if can_shut():
             leave_gate(link)

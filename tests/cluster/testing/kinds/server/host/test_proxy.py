@@ -17,11 +17,13 @@ from cluster.common.exits import UnsupportedFaultError
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.external.switch.entry import LOOPBACK
 from cluster.testing.kinds.server.host.proxy import STRANDED_MAX
 from cluster.testing.kinds.server.layout import read_layout
 from node.faults.rules import Rule, write_rules
 from node.raft.types import FOREVER
 from tests.support.commands import run_raftdeck
+from tests.support.packets import inside
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
@@ -34,6 +36,7 @@ class Board:
     def __init__(self, cluster, stack):
         self.cluster, self.stack = cluster, stack
         self.layout = read_layout(cluster.spec.data_dir)
+        self.inside = stack.enter_context(inside(cluster))
 
     def listener(self, node):
         return self.layout[node]["data"].outer
@@ -42,7 +45,11 @@ class Board:
         return self.layout[node]["data"].inner
 
     def dial(self, port, *commands):
-        link = self.stack.enter_context(socket.create_connection(("127.0.0.1", port), WAIT_S))
+        if port in map(self.inner, self.layout):
+            link = self.inside.socket(LOOPBACK)
+            link.connect(("127.0.0.1", port))
+        else:
+            link = self.stack.enter_context(socket.create_connection(("127.0.0.1", port), WAIT_S))
         link.sendall("".join(f"{command}\n" for command in commands).encode())
         return link
 
