@@ -67,6 +67,14 @@ def _recorders_write_all() -> Iterator[None]:
         yield
 
 
+@pytest.fixture(autouse=True, scope="session")
+def _benches_stay_on_the_machine() -> Iterator[None]:
+    """A bench that a test runs in its own process would take the network from all later tests."""
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr("cluster.bench.harness.enter_new_loopback", lambda: None)
+        yield
+
+
 @pytest.fixture
 def progress_file(request: pytest.FixtureRequest) -> Callable[[str], Path]:
     """Names files that outlive a run of the tests, one set for each state of the sources."""

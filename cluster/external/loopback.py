@@ -47,9 +47,7 @@ def held_loopback(run_dir: Path) -> Iterator[None]:
             for kind, name in LOOPBACK_FILES.items():
                 descriptor = os.open(f"/proc/{pid}/ns/{kind}", os.O_RDONLY)
                 held.callback(os.close, descriptor)
-                link = run_dir / name
-                link.unlink(missing_ok=True)
-                link.symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
+                (run_dir / name).symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
         yield
 
 

@@ -46,6 +46,7 @@ The run directory holds:
     requests  requests.limit                   the gateways' record of requests (`cluster.common.files.requests`)
     switch  switch.counts                      with --network packets: where processes get a namespace; the counts of packets
     switch.hosts                               with --network packets: the /etc/hosts of nodes and clients
+    loopback.user  loopback.net                with --server: links to the servers' namespaces (`cluster.external.loopback`)
     arrivals                                   when each node last had a request of a client
     observed                                   empty; exists while a test observes the requests of a user's program
     paused  nI.restart                         empty; a real server is frozen; one has just exited on purpose
@@ -368,7 +369,7 @@ _OURS: Final = (
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.(tally|skipped)"
     r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|refusals|slow|clock|down"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy|requests(\.limit)?|n[0-9]+\.[0-9a-f]{4}"
-    r"|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
+    r"|loopback\.(user|net)|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )
 
 

@@ -5,8 +5,8 @@ there at once, sooner than the proxy can notice. So the SYN filter lets the firs
 listens by then, the call gets through. Otherwise the filter refuses for a while, and the caller learns it from its
 next SYN, a second later. etcd and Kafka retry by themselves, so their listeners always refuse at once.
 
-While a link of the node is cut, all its filters are shut, and let in only those whom the cut spares.
-Where only clients call, no filter is ever shut: on the packet switch, and outside the servers' private loopback.
+While a link of the node is cut, the filters that other nodes can reach are shut, and let in only those whom the cut
+spares. On the packet switch, and outside the servers' private loopback, only clients call.
 """
 
 from __future__ import annotations
@@ -72,7 +72,7 @@ class ClientListeners:
         self.joining: dict[Ports, int | None] = {}
         """The connections that are being let in, with their callers as far as they are known."""
         self._run_dir, self._node, self._ports, self._steer = run_dir, node, layout[node], steer
-        self._awaits_first_call = not api and can_shut()
+        self._awaits_first_call = steer is not None and not api and can_shut()
         self._for_peers: set[SynFilter] = set()
         """The SYN filters that other nodes can reach."""
         self._guards: dict[SynFilter, Guard] = {}
@@ -174,7 +174,7 @@ class ClientListeners:
                 elif gate in called and gate.listens:
                     self._refuses_until[gate] = time.monotonic() + _REFUSING_S
                     gate.refuse()
-                elif self._awaits_call_at(gate) and not gate.listens and not self._refuses(gate):
+                elif self._awaits_first_call and not gate.listens and not self._refuses(gate):
                     self._adjust(gate)
                     gate.listen()
             except OSError as error:
@@ -205,13 +205,11 @@ class ClientListeners:
     def _refuses(self, gate: SynFilter) -> bool:
         return time.monotonic() < self._refuses_until.get(gate, 0.0)
 
-    def _awaits_call_at(self, gate: SynFilter) -> bool:
-        return self._awaits_first_call and gate in self._for_peers
-
     def _adjust(self, gate: SynFilter) -> None:
-        if can_shut() and gate in self._for_peers:
+        if can_shut():
             awaits = self._awaits_first_call and gate in self._closed
-            gate.set_shut(is_shut=awaits or self.links.has_cuts)
+            is_cut = self.links.has_cuts and gate in self._for_peers
+            gate.set_shut(is_shut=awaits or is_cut)
 
     def _open_listener(self, gate: SynFilter) -> None:
         port = self._closed[gate]
@@ -221,10 +219,11 @@ class ClientListeners:
         self._adjust(gate)
         gate.listen()
         self.start(self._listeners[gate].serve(gate.socket))
-        if self._awaits_call_at(gate):
+        if self._awaits_first_call:
             self._look([gate])
 
     def _look(self, gates: list[SynFilter]) -> None:
+        """Let in the calls that wait. Those in another namespace get in with their next SYN."""
         for gate in self._for_peers.intersection(gates):
             try:
                 gate.look()

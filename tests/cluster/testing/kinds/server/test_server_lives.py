@@ -15,11 +15,13 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.servers import why_not_ready
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.external.switch.entry import LOOPBACK
 from cluster.testing.kinds.server.host.programs import is_loopback
 from cluster.testing.kinds.server.layout import read_layout
 from node.system.connections import listeners
 from node.system.orphans import adopt_orphans, leave_orphans
 from tests.support.commands import call_raftdeck
+from tests.support.packets import inside
 from tests.support.servers import TOY, ask, servers, toy_recipe
 from tests.support.waiting import has_ended, until
 
@@ -136,11 +138,13 @@ def test_a_node_crashes_with_any_of_its_commands_and_a_failed_start_says_why(hom
             ask(cluster.server_endpoints("other")[1], "exit")
         assert "exited with code 7" in cluster.wait_for("down=1").node(1).process.last_log[-1]
         until(lambda: all(map(has_ended, both)))
-        with (
-            socket.create_server(("127.0.0.1", read_layout(home / "data")[1]["other"].inner)),
-            pytest.raises(OperationFailedError, match=r"n1: port \d+: Address already in use"),
-        ):
-            cluster.node.start("n1")
+        with inside(cluster) as beside_servers:
+            intruder = beside_servers.socket(LOOPBACK)
+            intruder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+            intruder.bind(("127.0.0.1", read_layout(home / "data")[1]["other"].inner))
+            intruder.listen()
+            with pytest.raises(OperationFailedError, match=r"n1: port \d+: Address already in use"):
+                cluster.node.start("n1")
 
 
 @pytest.mark.long(3)
@@ -219,7 +223,7 @@ def test_a_server_that_is_no_process_of_its_node_is_refused(home):
     (recipe := home / "far.toml").write_text(
         """ports = ["client"]\n[[run]]\ncommand = "sh -c 'touch began; exec sleep 600'" """
     )
-    spec = ClusterSpec("far", home / "data", 1)
+    spec = ClusterSpec("far", home / "data", 1, open_to="all")
     with LocalCluster.launch(spec, NodeProgram.of_server(recipe)) as cluster:
         until((spec.node_dir(1) / "files" / "began").exists)
         with (
@@ -246,7 +250,7 @@ def test_a_start_names_rival_leaders_and_an_advertised_port_that_is_taken(home):
 @pytest.mark.long(3)
 @pytest.mark.linux  # elsewhere a bound port cannot be taken
 def test_a_node_ends_if_its_advertised_port_is_taken_before_the_server_listens(home):
-    with servers(home, toy_recipe(home), nodes=1) as cluster:
+    with servers(home, toy_recipe(home), nodes=1, open_to="all") as cluster:
         outer, inner = read_layout(home / "data")[1]["other"]
 
         def take():
