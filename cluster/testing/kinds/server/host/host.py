@@ -186,6 +186,7 @@ class Host(Wrapper):
                 uptime_s = self._uptime_ns() / SECOND
                 is_new = not was_ready and _is_ready(reading)
                 if is_new:
+                    self._programs.guard()  # a fault may follow the readiness at once
                     self._programs.check_owners()
                 if is_on_machine and (is_new or uptime_s >= check_s):
                     self._programs.check_loopback()

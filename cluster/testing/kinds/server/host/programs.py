@@ -94,6 +94,10 @@ class Programs:
         self._children.reap()
         return self._children.guard()
 
+    def guard(self) -> None:
+        """Have the present process groups killed when the host ends."""
+        self._children.guard()
+
     def check_owners(self) -> None:
         """Raise `ServerError` if the process behind a port is not ours, or hides its sockets. Only Linux tells."""
         ports = {pair.inner for pair in self._filler.ports.values()}
@@ -109,7 +113,6 @@ class Programs:
 
     def check_loopback(self) -> None:
         """Raise `ServerError` if other machines can connect to a process."""
-        self._children.guard()  # a fault may follow the readiness at once
         for pid in self._children.pids():
             with contextlib.suppress(psutil.Error):  # it has ended
                 for address, port in listeners(pid):
