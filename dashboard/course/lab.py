@@ -42,7 +42,7 @@ from cluster.testing.chaos.scenario.script import (
     Step,
     TimeoutMs,
 )
-from dashboard.course.scripted import LabStage
+from dashboard.course.scripted import CommandLine, LabStage
 from dashboard.presenter.view import Measured
 from node.config import APPEND_BATCHES_MAX, ENGINES, GROUPS_MAX, NODES_MAX, TIMER_MS_MAX, Timers
 from wal.common.installation import PREFIX
@@ -307,7 +307,7 @@ class Lab(Closing):
             self.check_interrupt()
         return future.result()
 
-    def plays(self, line: str) -> bool:
+    def plays(self, line: CommandLine) -> bool:
         """Tell whether a command is for `stage`, and not for the real `raftdeck`."""
         return self.shape is not None and self.stage.plays(line)
 
@@ -321,8 +321,8 @@ class Lab(Closing):
 
     def must(self, line: str, *, also: int = 0) -> str:
         """Run a command that must succeed or exit with `also`, and return its output. Raises `CommandError`."""
-        if self.plays(line):
-            return "\n".join([*self.stage.lines(Step(do=line))][1:])
+        if self.plays(parsed := CommandLine.parse(line)):
+            return "\n".join([*self.stage.lines(Step(do=parsed.shared))][1:])
         with self._started(line, subprocess.PIPE, errors=subprocess.PIPE) as child:
             output, errors = child.communicate()
         if child.returncode not in (0, also):

@@ -14,6 +14,7 @@ from __future__ import annotations
 import math
 import re
 import shlex
+from functools import cached_property
 from pathlib import Path, PosixPath
 from typing import Annotated, Any, Final
 
@@ -21,16 +22,19 @@ import msgspec
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
-from cluster.common.exits import CommandError, Exit
+from cluster.common.exits import CommandError, Exit, UsageError
 from cluster.common.text import widths
+from cluster.common.text.command_line import Command
 from cluster.common.text.documents import prepared
 from cluster.common.text.plain import TextError, printable, read_toml
 from cluster.testing.chaos.scenario import script
 from cluster.testing.chaos.scenario.checks import check_step
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import Directed, VotersChanged, parse_expectation
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
 from dashboard.course.raft_experiments import chosen
-from dashboard.course.scripted import is_plain, is_shared, needs_player
+from dashboard.course.scripted import CommandLine
 from dashboard.course.statements import statements, unmarked
 from dashboard.presenter.view import Page
 
@@ -52,7 +56,7 @@ class Part(Struct, frozen=True, forbid_unknown_fields=True):
     """False if the part alone does not need the lesson's cluster."""
 
 
-class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
+class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, dict=True):
     """`[[step]]`.
 
     The order is: `cluster`, `before`, `say`, `ask`, `do`, `show`, `messages`, `logs`, the measured answer, `then`.
@@ -107,24 +111,28 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
     seed: Annotated[int, Meta(ge=0)] | None = None
     """These eight are as in a scenario."""
 
-    def scripted(self) -> list[script.Step]:
-        """Return `do` as steps of a scenario. The keys of a scenario belong to the last command."""
-        *first, last = self.do or ("",)
+    @cached_property
+    def scripted(self) -> list[CommandLine | script.Step]:
+        """`do`, parsed, with the keys of a scenario's step. These belong to the last command. Raises `CommandError`."""
+        lines = [CommandLine.parse(line) for line in self.do]
+        expect = parse_expectation(self.expect) if self.expect and not self.answers else None
         keys = ("name", "when", "hint", "at", "within_s", "optional", "seed")
-        shared = {key: getattr(self, key) for key in keys}
-        final = script.Step(do=last, expect="" if self.answers else self.expect, **shared)
-        steps = [script.Step(do=line) for line in first]
-        needs_shared = self.name or self.when or self.optional or self.seed is not None
-        if not needs_shared and not is_shared(last):
-            steps += [script.Step(at=self.at), script.Step(do=last)]
-            final = replace(final, do="", at=0)
-        return [step for step in (*steps, final) if step != script.Step()]
+        final = script.Step(expect=expect, **{key: getattr(self, key) for key in keys})
+        if final == script.Step():
+            return [*lines]
+        if not lines:
+            return [final]
+        *first, last = lines
+        if self.name or self.when or self.optional or self.seed is not None or last.shared:
+            return [*first, replace(final, do=_as_step_command(last))]
+        around = (script.Step(at=self.at), last, replace(final, at=0))
+        return [*first, *(one for one in around if one != script.Step())]
 
-    def played(self) -> list[tuple[script.Step, bool]]:
-        """Return each step of `scripted`, and whether its failure is the answer to `ask`."""
-        steps = self.scripted()
-        last = next((step for step in reversed(steps) if step.do), None)
-        return [(step, step is last and bool(self.ask) and not self.show) for step in steps]
+    def played(self) -> list[tuple[CommandLine | script.Step, bool]]:
+        """Return each part of `scripted`, and whether its failure is the answer to `ask`."""
+        commands = [one for one in self.scripted if isinstance(one, CommandLine) or one.do]
+        answer = commands[-1] if commands and self.ask and not self.show else None
+        return [(one, one is answer) for one in self.scripted]
 
     def measured(self, output: str) -> str | None:
         """Return the answer that the output gives: a choice, or a number as it is printed."""
@@ -263,12 +271,21 @@ def load(path: Path) -> Lesson:
     return lesson.alone(path.part_name) if isinstance(path, PartPath) else lesson
 
 
+def _as_step_command(line: CommandLine) -> Command:
+    """Return a command that has the keys of a step beside it. Raises `CommandError` unless a scenario has it."""
+    if line.text.startswith("kv "):
+        raise UsageError(
+            f"{line.text!r}: only a fault can have `name`, `when`, `optional` or `seed`; remove it"
+        )
+    return line.shared or parse_command(line.text)  # this raises the reason
+
+
 def _needs_cluster(lesson: Lesson) -> bool:
     """Tell whether the steps act on a cluster, and do not start one themselves."""
     lines = [x.removeprefix("raftdeck ") for step in lesson.step for x in (*step.before, *step.do)]
     if any(re.match(r"up\b|.* (-c|--cluster)\b", line) for line in lines):
         return False
-    is_live = any(re.match(_OF_CLUSTER, line) or is_shared(line) for line in lines)
+    is_live = any(re.match(_OF_CLUSTER, line) or CommandLine.parse(line).shared for line in lines)
     return is_live or any(step.expect and not step.answers for step in lesson.step)
 
 
@@ -304,17 +321,16 @@ def _check(lesson: Lesson) -> None:
 
 
 def _check_scripted(step: Step, lesson: Lesson, names: set[str]) -> None:
-    for one in step.scripted():
-        if not is_plain(one) and lesson.cluster is None:
+    for one in step.scripted:
+        if isinstance(one, CommandLine):
+            if one.needs_player(names):
+                check_step(script.Step(do=one.shared), names)
+            continue
+        if lesson.cluster is None:
             raise ValueError("`name`, `expect` and a scenario's other keys need a table [cluster]")
-        if one.expect and one.is_directed and not one.expect.startswith(script.LEADER_NOT):
-            raise ValueError(f"expect = {one.expect!r} needs your own nodes; use it in a scenario")
-        if one.do and not is_plain(one) and one.do.removeprefix("raftdeck ").startswith("kv "):
-            raise ValueError(
-                f"{one.do!r}: only a fault can have `name`, `when`, `optional` or `seed`; remove it"
-            )
-        if not is_plain(one) or needs_player(one.do, names):
-            check_step(one, names)
+        if isinstance(one.expect, Directed | VotersChanged):
+            raise ValueError(f"expect = '{one.expect}' needs your own nodes; use it in a scenario")
+        check_step(one, names)
     if step.name and step.replay is not None:
         raise ValueError("`replay` would lose the `name`; remove one of them")
 

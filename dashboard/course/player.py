@@ -18,12 +18,13 @@ from cluster.emulator.status.conditions import parse_conditions
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.messages import MessageRecord
 from cluster.testing.chaos.play.player import heal_all
+from cluster.testing.chaos.scenario import script
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, DisturbedError, Lab, failure
 from dashboard.course.lesson import Lesson, Step, number_of
 from dashboard.course.raft_experiments import chosen, log_lines, message_lines
 from dashboard.course.restore import restore
-from dashboard.course.scripted import is_plain
+from dashboard.course.scripted import CommandLine
 from dashboard.course.statements import ADVICE, await_truth, unmarked
 from wal import WalError
 
@@ -325,12 +326,13 @@ def _observed(step: Step, lab: Lab, earlier: list[MessageRecord], seen: list[str
 
 def _output(step: Step, lab: Lab, audience: Audience) -> Iterator[str]:
     for one, is_answer in step.played():
-        if not is_plain(one) or lab.plays(one.do):
+        if not isinstance(one, CommandLine) or lab.plays(one):
+            played = script.Step(do=one.shared) if isinstance(one, CommandLine) else one
             yield from (
-                x for x in lab.stage.lines(one) if x.startswith("$ ") or re.search(step.only, x)
+                x for x in lab.stage.lines(played) if x.startswith("$ ") or re.search(step.only, x)
             )
             continue
-        line = one.do.removeprefix("raftdeck ")
+        line = one.text
         yield f"$ raftdeck {line}"
         code, last = yield from _filtered(lab.run(line), step.only, audience)
         if code and (not is_answer or code not in _ANSWERS):

@@ -20,14 +20,13 @@ from msgspec.structs import replace
 
 from cluster.client.types import ClientError
 from cluster.common.exits import CommandError, WaitTimeoutError
-from cluster.emulator.status.conditions import parse_conditions
 from cluster.emulator.status.faults import HOLD
 from cluster.emulator.status.frames import ClusterFrame
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import Fault, Query
 from dashboard.course.experiments import call
 from dashboard.course.lab import PATIENCE_S, Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step
-from dashboard.course.scripted import is_plain
+from dashboard.course.scripted import CommandLine
 from dashboard.course.statements import await_truth
 
 HASTE_S: Final = 5.0
@@ -46,7 +45,6 @@ _LOOKING: Final = re.compile(
     r"|(bench|test|crash-test|sim|dlog lab)\b(?!.* --out\b)"
 )
 """Commands of which a later step needs nothing."""
-_WAITING: Final = re.compile(r"status --wait (\S+)(?: --timeout \d+)?")
 
 
 def origin(lesson: Lesson, number: int) -> tuple[int, LessonCluster | None]:
@@ -115,8 +113,8 @@ class _Replay:
             self._is_holding = True
         for one, is_answer in step.played():
             with contextlib.suppress(*[CommandError] if is_answer else []):
-                if is_plain(one):
-                    self._command(one.do)
+                if isinstance(one, CommandLine):
+                    self._run(one)
                 else:
                     deque(lab.stage.lines(replace(one, at=0)), 0)
         if gives_up:
@@ -143,18 +141,17 @@ class _Replay:
                 self._lab.wait_for(_is_settled, self._patience_s)
 
     def _command(self, line: str) -> None:
-        lab, line = self._lab, line.removeprefix("raftdeck ")
-        if _LOOKING.match(line):
+        self._run(CommandLine.parse(line))
+
+    def _run(self, line: CommandLine) -> None:
+        lab, command = self._lab, line.shared
+        if _LOOKING.match(line.text):
             return
-        if lab.shape is not None and (found := _WAITING.fullmatch(line)):
-            lab.wait_for(parse_conditions(found[1]))
+        if lab.shape is not None and isinstance(command, Query) and command.wait:
+            lab.wait_for(command.wait)
             return
-        try:
-            command = parse_command(line)
-        except CommandError:  # it is no fault
-            command = None
-        if command is None or lab.shape is None or lab.plays(line):
-            lab.must(line)
+        if not isinstance(command, Fault) or lab.shape is None or lab.plays(line):
+            lab.must(line.text)
             return
         lab.check_interrupt()
         # At full speed, a node that starts would campaign before its leader has connected.

@@ -6,19 +6,20 @@ of earlier steps nor the other keys of a scenario's step, and it ends a fault af
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Collection, Iterator
-from typing import Protocol
+from dataclasses import dataclass
+from typing import Protocol, Self
 
 from cluster.client.api import Client
 from cluster.client.future import ClientFuture
 from cluster.common.exits import CommandError
-from cluster.emulator.faults.options import SELECTING, Options
+from cluster.common.text.command_line import Command
+from cluster.emulator.faults.options import Options
+from cluster.emulator.faults.table import Action
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.play.story import Stage
-from cluster.testing.chaos.scenario.checks import check_step
-from cluster.testing.chaos.scenario.commands import is_fault, parse_command
+from cluster.testing.chaos.scenario.commands import Fault, parse_command
 from cluster.testing.chaos.scenario.script import Step
 from node.faults.fields import FOR_MS_MAX
 
@@ -37,32 +38,30 @@ class _Lab(Protocol):
     def answer[T](self, future: ClientFuture[T]) -> T: ...
 
 
-def is_shared(line: str) -> bool:
-    """Tell whether a scenario has this command, in this form."""
-    try:
-        if is_fault(line):
-            parse_command(line)
-        else:
-            check_step(Step(do=line), ())
-    except CommandError:
-        return False
-    return True
+@dataclass(frozen=True, slots=True)
+class CommandLine:
+    """A command of a lesson that has none of a step's other keys. It can be any command of `raftdeck`."""
 
+    text: str
+    """As the author wrote it, without `raftdeck`. The class sees this, and the real program gets it."""
+    shared: Command | None
+    """None unless a scenario has this command, in this form."""
 
-def is_plain(step: Step) -> bool:
-    """Tell whether a step is only a command."""
-    return step == Step(do=step.do)
+    @classmethod
+    def parse(cls, line: str) -> Self:
+        """Read a line. If it is wrong, the real program says why."""
+        try:
+            shared = parse_command(line)
+        except CommandError:
+            shared = None
+        return cls(line.removeprefix("raftdeck "), shared)
 
-
-def needs_player(line: str, names: Collection[str]) -> bool:
-    """Tell whether a command has another meaning in a scenario than in a shell."""
-    try:
-        verb, selector, options = parse_command(line)
-    except CommandError:  # it is no fault, or has an option that only the real command knows
-        return False
-    selectors = ",".join([selector, *(str(options.get(key, "")) for key in SELECTING)])
-    has_name = any(term in names for term in re.split(",-?", selectors))
-    return has_name or bool(verb.options.get("for_ms") and "for_ms" not in options)
+    def needs_player(self, names: Collection[str]) -> bool:
+        """Tell whether it has another meaning in a scenario than in a shell."""
+        if not isinstance(fault := self.shared, Fault):
+            return False
+        has_name = any(term in names for term in fault.terms)
+        return has_name or bool(fault.verb.options.get("for_ms") and not fault.for_ms)
 
 
 class LabStage(Stage):
@@ -73,9 +72,9 @@ class LabStage(Stage):
         self._lab, self._lines = lab, list[str]()
         self.tell = self.show
 
-    def plays(self, line: str) -> bool:
-        """See `needs_player`."""
-        return needs_player(line, self._names.keys() - {""})
+    def plays(self, line: CommandLine) -> bool:
+        """See `CommandLine.needs_player`."""
+        return line.needs_player(self._names.keys() - {""})
 
     def lines(self, step: Step) -> Iterator[str]:
         """Play a step, and yield its commands and results. Raises `CommandError`."""
@@ -94,7 +93,6 @@ class LabStage(Stage):
     def _put(self, key: bytes, value: bytes, timeout_s: float) -> None:
         self._lab.answer(self.client.put_nowait(key, value, timeout_s))
 
-    def _default_duration(self, step: Step) -> Options:
+    def _default_duration(self, verb: Action, step: Step) -> Options:
         """A killed node stays down however long the class talks."""
-        has_default = parse_command(step.do).verb.options["for_ms"]
-        return super()._default_duration(step) if has_default else {}
+        return super()._default_duration(verb, step) if verb.options["for_ms"] else {}

@@ -8,10 +8,11 @@ from functools import partial
 from typing import Final
 
 from cluster.common.exits import UsageError
+from cluster.common.text.command_line import split_command
 from cluster.emulator.faults.guests import effect_of
 from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED
-from cluster.emulator.knobs.joining import parse_add
+from cluster.emulator.knobs.joining import Joining
 from dashboard.presenter.chrome.fault_menu import MORE_KEY, ChordView
 from dashboard.presenter.view import UndoStep
 from dashboard.screen.chord import (
@@ -197,7 +198,7 @@ class Faults:
         """Add the nodes that the user has typed, such as "2" or "--learner --region asia"."""
         deck = self._deck
         try:
-            joining = parse_add(f"node add {count}")
+            joining = Joining.read(split_command(count))
         except UsageError as error:
             deck.say(str(error))
             return

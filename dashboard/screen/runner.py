@@ -25,7 +25,7 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.knobs import Knobs
 from cluster.emulator.supervisor.control import RESTARTED, supervisor_of
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import parse_fault
 from dashboard.screen.writer import LiveWriter
 
 CLOSE_S: Final = 1.0
@@ -49,7 +49,7 @@ class LiveRunner:
         """Begin a verb. Options may follow the selector. The future's error is a `CommandError`."""
 
         def act(cluster: LocalCluster) -> ActionResult:
-            command = parse_command(f"{action.command} {selector}")
+            command = parse_fault(f"{action.command} {selector}")
             return cluster.act(action.name, command.selector, seed=None, **command.options)
 
         is_long = (

@@ -5,7 +5,7 @@ from dataclasses import replace
 from cluster.emulator.faults.fault import ActiveFault
 from cluster.emulator.status.messages import MessageRecord
 from cluster.emulator.status.raft_messages import describe
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import parse_fault
 from tests.dashboard.scenes import EVENTS, frame_of, frames_of, node_of, picture_of
 
 STALE = "your log ends in term 6, mine in 7"
@@ -91,7 +91,7 @@ def scene(nodes=5, fault="", name="healthy"):
     picture = picture_of(frames_of(name, nodes, step_ms=14_000))
     if not fault:
         return picture
-    command = parse_command(fault)
+    command = parse_fault(fault)
     hit = tuple(int(name[1:]) for name in command.selector.split(","))
     truth = ActiveFault(1, command.verb, hit, command.options, 7, 0, 0).truth(
         range(1, nodes + 1), 1

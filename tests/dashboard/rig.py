@@ -66,7 +66,7 @@ class FakeRunner:
 
     def add_nodes(self, count, **options):
         joining = Joining(count, **options)
-        return self._note("add", *joining)
+        return self._note("add", joining.nodes, joining.learner, joining.region)
 
     def _note(self, *what):
         self.did.append(what)

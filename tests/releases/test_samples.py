@@ -206,7 +206,7 @@ def test_a_server_keeps_its_network_and_the_changes_of_declared_faults(release, 
 def test_a_failed_run_keeps_its_verdict_its_played_faults_and_its_hardware(release, tmp_path):
     (run,) = (unpack(release, tmp_path) / "runs/failed").iterdir()
     played = load(run / "played.toml")
-    assert played.step[0].do.startswith("node kill")
+    assert str(played.step[0].do).startswith("node kill")
     assert (played.cluster.regions, played.cluster.nic) == ("us:2,eu:1", "5MB/s")
     assert main(["check", str(run)]) == 1
 

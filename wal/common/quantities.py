@@ -11,6 +11,7 @@ from __future__ import annotations
 import re
 import reprlib
 from collections.abc import Mapping
+from decimal import Decimal
 from fractions import Fraction
 from functools import lru_cache
 from typing import Final, Literal, NamedTuple
@@ -86,6 +87,11 @@ def unit_in_name(name: str) -> Unit:
 def is_unit(word: str) -> bool:
     """Tell whether a word is a unit, as the `s` in `5 s`."""
     return any(_factor(kind, word.removesuffix("/s")) for kind in _KINDS.values())
+
+
+def decimal_text(number: float) -> str:
+    """Return all digits of a number, without an exponent, so that `read_quantity` returns the same value."""
+    return f"{Decimal(str(number)).normalize():f}"
 
 
 def read_quantity(text: str, unit: Unit) -> Fraction:

@@ -6,7 +6,6 @@ SIGKILL, and steps for clocks are left out. Each product has its default timeout
 
 from __future__ import annotations
 
-import re
 import time
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -24,6 +23,7 @@ from cluster.bench.peers.speed import require_peers
 from cluster.bench.report import BenchReport, limit, required
 from cluster.client.etcd import Gateway
 from cluster.common.exits import UnfitEnvironmentError
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.evidence.record import REAL, Evidence, new_directory
 from cluster.testing.chaos.plan.plan import Plan
@@ -32,8 +32,9 @@ from cluster.testing.chaos.play.run import Run
 from cluster.testing.chaos.report.files import conclude
 from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.files import load
-from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
+from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.check.finding import Verdict
 from cluster.testing.kinds.server.inspector import ServerInspector
 from node.config import EVERYBODY
@@ -87,14 +88,18 @@ class PeersBench(Bench):
         return Results(rows, [required(limit("our_wrong_histories", wrong, 0))])
 
 
+def _portable(step: Step) -> Step:
+    fault = step.fault
+    if fault and fault.verb.group == "clock":
+        return replace(step, do=None, say="")
+    if fault and fault.verb.cuts_power:
+        return replace(step, do=Fault(ACTIONS_BY_NAME["kill"], fault.selector, fault.options))
+    return step
+
+
 def for_all_products(scenario: Scenario) -> Scenario:
     """Return a scenario that needs only signals, cut links, puts and reads."""
-    steps = [
-        replace(step, do="", say="")
-        if step.do.startswith("clock ")
-        else replace(step, do=re.sub(r"^disk (powercut|torn)", "node kill", step.do))
-        for step in scenario.step
-    ]
+    steps = [_portable(step) for step in scenario.step]
     workload = Traffic("set" if scenario.workload.kind == "set" else "register", RATE)
     shape = ScenarioCluster(scenario.cluster.nodes)
     return replace(scenario, step=tuple(steps), workload=workload, cluster=shape).lasting(SECONDS)

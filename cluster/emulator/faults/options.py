@@ -16,7 +16,7 @@ from cluster.common.text.suggestions import as_choice, did_you_mean
 from cluster.emulator.faults.apis import ERRORS, REQUESTS
 from node.faults.fields import NUMBERS, WORDS
 from node.wire.messages import MESSAGE_TYPES
-from wal.common.quantities import Unit, read_quantity, read_whole
+from wal.common.quantities import Unit, decimal_text, read_quantity, read_whole
 
 _MESSAGES: Final = tuple(kind.__name__ for kind in MESSAGE_TYPES.values())
 DIRECTIONS: Final = "requests", "replies"
@@ -73,7 +73,7 @@ class Option:
         """Return a value as a person writes it."""
         if self.kind != "TIME":
             return str(value)
-        return f"{value}ms" if int(value) < 1_000 else f"{int(value) / 1_000:g}s"
+        return f"{value}ms" if int(value) < 1_000 else f"{decimal_text(int(value) / 1_000)}s"
 
     def _number(self, value: object) -> int:
         number = value

@@ -6,6 +6,7 @@ accepts exactly these. Each row also says how the simulator plays it. Programs c
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from dataclasses import dataclass, field, replace
 from typing import Any, Final, Literal
@@ -130,16 +131,22 @@ class Action:
         found = {"times": 1} if is_single and "times" in self.options else {}
         return found | ({"for_ms": FOR_MS_MAX} if "nth" in given and is_single else {})
 
-    def line(self, selector: str, given: Options) -> str:
-        """Return the command that a person would type, without `raftdeck`."""
-        words = [self.command, selector, *(str(given[name]) for name in self.arguments)]
-        flags = [name for name in given if name not in self.arguments]
-        for name in flags:
+    def words(self, selector: str, given: Options) -> list[str]:
+        """Return the arguments of `raftdeck` for this verb."""
+        arguments = [selector, *(str(given[name]) for name in self.arguments)]
+        options = []
+        for name in (name for name in given if name not in self.arguments):
             if (option := OPTIONS[name]).kind != "FLAG":
-                words += [option.flag, option.show(given[name])]
+                options += [option.flag, option.show(given[name])]
             elif given[name]:
-                words.append(option.flag)
-        return " ".join(words)
+                options.append(option.flag)
+        if any(word.startswith("-") for word in arguments):
+            return [self.group, self.word, *options, "--", *arguments]
+        return [self.group, self.word, *arguments, *options]
+
+    def line(self, selector: str, given: Options) -> str:
+        """Return the command that a person would type in a shell, without `raftdeck`."""
+        return shlex.join(self.words(selector, given))
 
     def simulated_differences(self, given: Options) -> list[str]:
         """Say how the simulator departs from the verb with these options, and which ones it ignores."""

@@ -1,44 +1,42 @@
-"""The arguments of `node add`, as scenarios and the dashboard write them."""
+"""The command `node add`, as scenarios, recordings and the dashboard have it."""
 
 from __future__ import annotations
 
-from typing import NamedTuple
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Final, Self
 
 from cluster.common.exits import UsageError
+from cluster.common.text.command_line import Command, Syntax
+
+_SYNTAX: Final = Syntax("node add", ("--region",), ("--learner",))
 
 
-class Joining(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Joining(Command):
     """New nodes. Without a `region`, `cluster.emulator.knobs.placement.places_of_new` chooses one."""
 
     nodes: int = 1
     learner: bool = False
     region: str = ""
 
+    @classmethod
+    def read(cls, words: Sequence[str]) -> Self:
+        """Read the words after `node add`. Raises `UsageError`."""
+        arguments, values, switches = _SYNTAX.read(words)
+        count = " ".join(arguments) if arguments else "1"
+        if not count.isdecimal() or len(count) > 2 or not int(count):
+            raise UsageError(f"node add: {count!r:.40} is not a number of nodes, as in: node add 2")
+        return cls(int(count), "--learner" in switches, values.get("--region", ""))
+
     @property
-    def line(self) -> str:
-        """The command that `parse_add` reads."""
-        learner = " --learner" if self.learner else ""
-        region = f" --region {self.region}" if self.region else ""
-        return f"node add {self.nodes}{learner}{region}"
-
-
-def is_add(line: str) -> bool:
-    """Tell whether a command adds nodes."""
-    return line.removeprefix("raftdeck ").split()[:2] == ["node", "add"]
-
-
-def parse_add(line: str) -> Joining:
-    """Read a line for which `is_add` holds. Raises `UsageError`."""
-    words = iter(line.removeprefix("raftdeck ").replace("=", " ").split()[2:])
-    count, learner, region = 0, False, ""
-    for word in words:
-        if word == "--learner":
-            learner = True
-        elif word == "--region":
-            if (region := next(words, "-")).startswith("-"):
-                raise UsageError("node add: --region needs a name, as in: --region asia")
-        elif word.startswith("--"):
-            raise UsageError(f"node add has no option {word:.40} here; it has: --learner, --region")
-        elif count or not word.isdecimal() or len(word) > 2 or not (count := int(word)):
-            raise UsageError(f"node add: {word!r:.40} is not a number of nodes, as in: node add 2")
-    return Joining(count or 1, learner, region)
+    def words(self) -> list[str]:
+        """See `Command`."""
+        words = ["node", "add"]
+        if self.nodes != 1:
+            words.append(str(self.nodes))
+        if self.learner:
+            words.append("--learner")
+        if self.region:
+            words += ["--region", self.region]
+        return words

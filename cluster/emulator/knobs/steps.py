@@ -1,56 +1,62 @@
-"""Reads and writes a `tune` command in a scenario: "tune --sync naive --sync-ms 4"."""
+"""The command `tune` as a step of a scenario: "tune --sync naive --sync-ms 4"."""
 
 from __future__ import annotations
 
-import re
-from typing import NamedTuple
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import Final, Self
 
 from cluster.common.exits import UsageError
-from cluster.common.text.suggestions import choices
-from cluster.emulator.kind.names import DEFAULT_KIND
+from cluster.common.text.command_line import Command, Syntax
 from cluster.emulator.kind.protocol import NodeKind
-from cluster.emulator.knobs.table import KNOBS, Changes, read_changes
+from cluster.emulator.knobs.table import KNOBS, Changes, check_knobs, read_changes
+
+_NAMES: Final = {knob.flag: knob.name for knob in KNOBS.values()}
+_SYNTAX: Final = Syntax(
+    "tune", _NAMES, ("--unsafe", "--restart"), continues=lambda flag, _text, _word: bool(flag)
+)
+"""`tune` has no arguments, so every word up to the next option belongs to a value."""
 
 
-class Tune(NamedTuple):
+@dataclass(frozen=True, slots=True)
+class Tune(Command):
     """The arguments of `LocalCluster.tune`."""
 
-    changes: Changes
-    unsafe: bool
-    restart: bool
+    changes: Changes = field(hash=False)
+    unsafe: bool = False
+    restart: bool = False
 
+    @classmethod
+    def confirmed(cls, changes: Changes) -> Self:
+        """Return the command for a change, with the confirmations that it needs."""
+        unsafe = any(KNOBS[name].warning(value) for name, value in changes.items())
+        return cls(changes, unsafe, any(KNOBS[name].needs_restart for name in changes))
 
-def is_tune(line: str) -> bool:
-    """Tell whether a command turns knobs. The other commands of a scenario are faults."""
-    return line.removeprefix("raftdeck ").split()[:1] == ["tune"]
+    @classmethod
+    def read(cls, words: Sequence[str]) -> Self:
+        """Read the words after `tune`. Raises `UsageError`."""
+        arguments, values, switches = _SYNTAX.read(words)
+        if arguments or not values:
+            raise UsageError("tune needs knobs as options, as in: tune --sync naive --sync-ms 4")
+        changes = read_changes({_NAMES[flag]: text for flag, text in values.items()})
+        for name, new in changes.items():
+            if (warning := KNOBS[name].warning(new)) and "--unsafe" not in switches:
+                raise UsageError(f"{warning}; confirm it with --unsafe")
+        return cls(changes, "--unsafe" in switches, "--restart" in switches)
 
+    @property
+    def words(self) -> list[str]:
+        """See `Command`."""
+        words = ["tune"]
+        for name, value in self.changes.items():
+            shown = KNOBS[name].show(value)
+            words += [KNOBS[name].flag, shown if isinstance(value, str) else shown.replace(" ", "")]
+        if self.unsafe:
+            words.append("--unsafe")
+        if self.restart:
+            words.append("--restart")
+        return words
 
-def tune_line(changes: Changes) -> str:
-    """Return the command for a change, with the confirmations that it needs."""
-    words = [f"{KNOBS[name].flag} {KNOBS[name].show(value)}" for name, value in changes.items()]
-    if any(KNOBS[name].warning(value) for name, value in changes.items()):
-        words.append("--unsafe")
-    if any(KNOBS[name].needs_restart for name in changes):
-        words.append("--restart")
-    return " ".join(["tune", *words])
-
-
-def parse_tune(line: str, kind: NodeKind = DEFAULT_KIND) -> Tune:
-    """Read a line for which `is_tune` holds. Raises `UsageError`."""
-    head, *options = re.split(r"\s+(?=--)", line.removeprefix("raftdeck ").strip())
-    names = {knob.flag: knob.name for knob in KNOBS.values()}
-    given = {}
-    for option in (each for each in options if each not in ("--unsafe", "--restart")):
-        flag, value = re.split(r"[=\s]", f"{option} ", maxsplit=1)
-        if flag not in names:
-            raise UsageError(f"tune has no option {flag}{choices(flag, names)}")
-        if not (value := value.strip(" \t\"'")):
-            raise UsageError(f"tune {flag} needs a value: {KNOBS[names[flag]].values}")
-        given[names[flag]] = value
-    if head != "tune" or not given:
-        raise UsageError("tune needs knobs as options, as in: tune --sync naive --sync-ms 4")
-    tune = Tune(read_changes(given, kind), "--unsafe" in options, "--restart" in options)
-    for name, new in tune.changes.items():
-        if (warning := KNOBS[name].warning(new)) and not tune.unsafe:
-            raise UsageError(f"{warning}; confirm it with --unsafe")
-    return tune
+    def check_fits(self, kind: NodeKind) -> None:
+        """Raise `UnsupportedFaultError` if a kind of node lacks one of the knobs."""
+        check_knobs(self.changes, kind)

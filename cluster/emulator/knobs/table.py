@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import re
 import reprlib
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Final, Literal
 
@@ -36,7 +36,7 @@ Changes = Mapping[str, Value]
 NOT_DURABLE: Final = "without syncs, a power cut loses acknowledged writes"
 READ_KNOBS: Final = ("read_percent", "read_mode")
 _SWITCH: Final = {"on": True, "true": True, "off": False, "false": False}
-_UNSET: Final = {"round_trips": "known", "client_region": "(first)"}
+_UNSET: Final = {"wal": "", "round_trips": "known", "client_region": "(first)"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -272,12 +272,17 @@ KNOBS: Final[Mapping[str, Knob]] = {knob.name: knob for knob in _ROWS}
 
 def read_changes(given: Mapping[str, object], kind: NodeKind = DEFAULT_KIND) -> dict[str, Value]:
     """Check the names and values of a change. Raises `UsageError`."""
-    for name in given:
+    check_knobs(given, kind)
+    return {name: KNOBS[name].read(value) for name, value in given.items()}
+
+
+def check_knobs(names: Iterable[str], kind: NodeKind) -> None:
+    """Raise `UsageError` unless a kind of node has all these knobs."""
+    for name in names:
         if name not in KNOBS:
             raise UsageError(f"there is no knob {reprlib.repr(name)}{choices(name, KNOBS)}")
         if why := KNOBS[name].refusal(kind):
             raise UnsupportedFaultError(f"{KNOBS[name].label}: {why}")
-    return {name: KNOBS[name].read(value) for name, value in given.items()}
 
 
 def with_watching(changes: Changes, knobs: Knobs, kind: NodeKind) -> dict[str, Value]:

@@ -11,6 +11,7 @@ from cluster.common.exits import UsageError
 from cluster.emulator.kind.parts import part_named
 from cluster.emulator.status import kafka
 from cluster.emulator.status.dlog import missing_records, repairs, stopped
+from cluster.emulator.status.expectation import Expectation
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.parts import missing_leaders
 from cluster.emulator.status.readiness import caught_up_in_all_groups
@@ -68,6 +69,10 @@ class _Condition:
     part: str = ""
     """The part of a recipe to which it is limited."""
 
+    def __str__(self) -> str:
+        name = f"{self.part}:{self.name}" if self.part else self.name
+        return f"{name}{self.relation}{'all' if self.wanted is None else self.wanted}"
+
     def count(self, frame: ClusterFrame) -> tuple[int, int]:
         """Return how many there are, and how many are required."""
         if self.part:
@@ -89,10 +94,13 @@ class _Condition:
 
 
 @dataclass(frozen=True, slots=True)
-class Conditions:
+class Conditions(Expectation):
     """A frame must meet all of them."""
 
     terms: tuple[_Condition, ...]
+
+    def __str__(self) -> str:
+        return ",".join(map(str, self.terms))
 
     def __call__(self, frame: ClusterFrame) -> bool:
         """Tell whether a frame meets every condition."""

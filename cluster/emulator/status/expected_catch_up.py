@@ -9,8 +9,9 @@ from typing import Final
 
 from cluster.common.exits import UsageError
 from cluster.emulator.status.catch_up import CAUGHT_UP, outcome_text
+from cluster.emulator.status.expectation import Expectation
 from cluster.emulator.status.frames import ClusterFrame
-from wal.common.quantities import read_quantity
+from wal.common.quantities import decimal_text, read_quantity
 
 RETURN_OF: Final = f"{CAUGHT_UP} "
 """Without nodes, these words are an expectation of the stages for a user's Raft."""
@@ -20,13 +21,23 @@ _FORM: Final = re.compile(
 
 
 @dataclass(frozen=True, slots=True)
-class ExpectedCatchUp:
+class ExpectedCatchUp(Expectation):
     """The nodes, and what must hold for the newest return of each."""
 
     selector: str
     by: str
     entries_min: int
     seconds_max: float
+
+    def __str__(self) -> str:
+        words = [CAUGHT_UP, self.selector]
+        if self.by:
+            words.append(f"by {self.by}")
+        if self.entries_min:
+            words.append(f"with {self.entries_min} entries")
+        if self.seconds_max != inf:
+            words.append(f"within {decimal_text(self.seconds_max)}s")
+        return " ".join(words)
 
     def problem(self, frame: ClusterFrame, node: int, commit: int) -> str:
         """Say what does not hold; empty if all does. A node that has not applied `commit` has a return ahead."""

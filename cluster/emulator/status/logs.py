@@ -7,10 +7,11 @@ bar, the commit index is not compared.
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from dataclasses import dataclass
 from typing import Final
 
 from cluster.common.exits import UsageError
+from cluster.emulator.status.expectation import Expectation
 from cluster.emulator.status.frames import ClusterFrame
 
 ENTRIES_MAX: Final = 100
@@ -33,9 +34,31 @@ def log_text(frame: ClusterFrame, node: int) -> str:
     return " ".join(words)
 
 
-def parse_logs(text: str) -> Callable[[ClusterFrame], list[str]]:
-    """Return a function that names the logs of a frame that differ from the text. Raises `UsageError`."""
-    wanted: list[tuple[int, list[str]]] = []
+@dataclass(frozen=True, slots=True)
+class ExpectedLogs(Expectation):
+    """Nodes with the words of their logs."""
+
+    wanted: tuple[tuple[int, tuple[str, ...]], ...]
+
+    def __str__(self) -> str:
+        logs = (" ".join([f"n{node}:", *words]) for node, words in self.wanted)
+        return f"logs {', '.join(logs)}"
+
+    def differences(self, frame: ClusterFrame) -> list[str]:
+        """Name the logs of a frame that differ."""
+        found = []
+        for node, words in self.wanted:
+            log = log_text(frame, node or frame.names.zero)
+            if words != tuple(word for word in log.split() if word != "|" or "|" in words):
+                found.append(
+                    f"{frame.names(node)} has {log}, wanted {' '.join(words) or 'no entry'}"
+                )
+        return found
+
+
+def parse_logs(text: str) -> ExpectedLogs:
+    """Read an expectation that begins with "logs ". Raises `UsageError`."""
+    wanted = []
     for part in text.removeprefix("logs ").split(","):
         found = _LOG.fullmatch(part.strip())
         if found is None:
@@ -43,14 +66,5 @@ def parse_logs(text: str) -> Callable[[ClusterFrame], list[str]]:
                 f"logs: {part.strip()!r}: write a node and the terms of its entries, with a bar after"
                 " the last committed one, as in: logs n1: 1 | 2 4, n2: 1 2"
             )
-        wanted.append((int(found[1]), found[2].replace("|", " | ").split()))
-
-    def differences(frame: ClusterFrame) -> list[str]:
-        logs = [(node, words, log_text(frame, node or frame.names.zero)) for node, words in wanted]
-        return [
-            f"{frame.names(node)} has {log}, wanted {' '.join(words) or 'no entry'}"
-            for node, words, log in logs
-            if words != [word for word in log.split() if word != "|" or "|" in words]
-        ]
-
-    return differences
+        wanted.append((int(found[1]), tuple(found[2].replace("|", " | ").split())))
+    return ExpectedLogs(tuple(wanted))

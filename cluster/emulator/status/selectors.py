@@ -131,9 +131,9 @@ def check_parts(text: str, parts: Sequence[Part]) -> None:
             part_named(parts, match[1])
 
 
-def regions_in(text: str) -> set[str]:
-    """Return the regions that the selectors in a text name for certain."""
-    terms = (_REGION.fullmatch(term) for term in re.split(r"[\s=\"']|,-?", text.lower()))
+def regions_in(selectors: Sequence[str]) -> set[str]:
+    """Return the regions that selectors name for certain."""
+    terms = (_REGION.fullmatch(term) for term in re.split(",-?", ",".join(selectors).lower()))
     return {found[1] for found in terms if found and found[1] not in _WORDS}
 
 

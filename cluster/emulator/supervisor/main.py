@@ -538,7 +538,7 @@ class Supervisor:
         outcome = yield from self._members.join(joining, logs=text(args, "logs"), step=step(args))
         if joining.learner or joining.region:  # the knob `nodes` records the other cases
             nodes = self._spec.names.join(outcome["added"])
-            self._publisher.note(RecordedCommand(unix_ms, joining.line, nodes))
+            self._publisher.note(RecordedCommand(unix_ms, str(joining), nodes))
         return outcome
 
     def _act(self, request: ActionRequest) -> Operation:

@@ -35,7 +35,8 @@ from cluster.testing.chaos.play.inspector import RECOVERY_S
 from cluster.testing.chaos.play.run import Run
 from cluster.testing.chaos.report.files import conclude
 from cluster.testing.chaos.report.result import RunResult
-from cluster.testing.chaos.scenario.commands import Command, parse_command
+from cluster.testing.chaos.scenario.commands import Fault, parse_fault
+from cluster.testing.chaos.scenario.stored_commands import printed_fault
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.explore import wording
 from cluster.testing.explore.plan import FAULTS, OPENINGS, POLLS, Observed, Trial, trials_for
@@ -60,7 +61,7 @@ class Exploration:
         self.has_begun = self.is_over = self.is_open = False
         """Whether the test has entered its block, the verdict is known, and the block is running."""
         self._tell, self._option, self._only = tell, option, only
-        self._trial = Trial("", parse_command(only), True) if only else None
+        self._trial = Trial("", parse_fault(only), True) if only else None
         self._observed: list[Observed] = []
         self._todo: deque[Trial] = deque()
         self._retried: list[Trial] = []
@@ -175,9 +176,8 @@ class Exploration:
         words = shlex.split(evidence.repeat)
         if self._trial is None:
             return evidence.repeat
-        verb, selector, given = self._trial.command
         place = words.index("--") if "--" in words else len(words)
-        words[place:place] = self._option, verb.line(selector, given)
+        words[place:place] = self._option, str(self._trial.command)
         return shlex.join(words)
 
     # --- between the runs ---------------------------------------------------------------
@@ -268,7 +268,7 @@ class Exploration:
                 when = f"when it is repeated on an emptied cluster, {when}; does it keep state between runs?"
             self._finding = Finding(EXPLORE, Verdict.FAIL, f"fails {when}", topic=Topic.TEST)
             return self._finding.reason
-        verb, selector, given = command = self._trial.command
+        command = self._trial.command
         if (text := wording.sentence(command)) not in self._record.tried[-1:]:
             self._record.tried.append(text)
         self._record.untried += (
@@ -276,8 +276,8 @@ class Exploration:
         )
         struck = wording.as_it_struck(command, self.requests, self._fault)
         self._record.failure = f"fails if {wording.sentence(struck)}"
-        where = "before" if "requests" in given else "after"
-        line = f"without --explore, {where} the command: raftdeck {verb.line(selector, given)}"
+        where = "before" if "requests" in command.options else "after"
+        line = f"without --explore, {where} the command: raftdeck {command}"
         if self._variable:
             line = f"without explore(), {where} the block: {wording.python_line(command, self._variable)}"
         lines = [*wording.around(self.requests, self._fault), f"to inject it {line}"]
@@ -349,7 +349,7 @@ def checked_faults(without: Collection[str]) -> list[str]:
     return names
 
 
-def _inject(cluster: LocalCluster, command: Command) -> int:
+def _inject(cluster: LocalCluster, command: Fault) -> int:
     return cluster.act(command.verb.name, command.selector, seed=None, **command.options).fault
 
 
@@ -370,7 +370,7 @@ def _settle(cluster: LocalCluster, number: int) -> list[FaultTruth]:
     own, *later = (one for one in cluster.faults() if one.number >= number)
     last = own
     if own.action == "client-before" and own.strikes and "compacted at" not in own.proof:
-        event = str(parse_command(own.text).options["event"])
+        event = str(printed_fault(own.text).options["event"])
         if not (events := [one for one in later if one.action.endswith(event)]):
             return []
         last = events[0]

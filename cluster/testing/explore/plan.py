@@ -19,7 +19,7 @@ from cluster.emulator.faults.apis import REQUESTS, api_of
 from cluster.emulator.faults.kafka_codes import ERRORS_OF
 from cluster.emulator.faults.options import EVENTS, Options
 from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, DOWN_MS
-from cluster.testing.chaos.scenario.commands import Command
+from cluster.testing.chaos.scenario.commands import Fault
 from node.kv.model import upper_bound
 
 FAULTS: Final = "fail", "fail-after", "reset", "lose-reply", *reversed(EVENTS)
@@ -68,7 +68,7 @@ class Trial(NamedTuple):
     """One fault, in one run. A command without a kind of request is run at the end of the block."""
 
     name: str
-    command: Command
+    command: Fault
     is_needed: bool = False
     """Whether the exploration cannot pass without it."""
 
@@ -99,7 +99,7 @@ def _trials_of(run: Observed, other: Observed) -> tuple[list[Trial], list[str]]:
                 if name in _SLOW and counts[name] >= SLOW_LOOP_MAX - 1 and place != places[-1]:
                     continue
                 given = {"requests": method, **options, **aim}
-                command = Command(ACTIONS_BY_COMMAND[f"client {verb}"], "all", given)
+                command = Fault(ACTIONS_BY_COMMAND[f"client {verb}"], "all", given)
                 is_needed = not counts[name] and nth <= recurs
                 trial = Trial(name, command, is_needed)
                 found.append((counts[name], FAULTS.index(name), place, trial))
@@ -264,11 +264,11 @@ def _at_the_end(
     if "LeaseKeepAlive" not in methods:  # nobody could notice the expiry
         events.discard("expire-lease")
     for event in events if block else ():
-        yield Trial(event, Command(ACTIONS_BY_COMMAND[f"client {event}"], "all", {}), True)
+        yield Trial(event, Fault(ACTIONS_BY_COMMAND[f"client {event}"], "all", {}), True)
     pairs = zip(block, subjects, strict=True)
     topics = [topic for one, topic in pairs if one.method == "Produce"]
     leaders = [f"leader:{topic}" if topic else "leaders" for topic in topics]
     leaders += ["leader"] * bool(block and methods & {"Watch", "Observe", "LeaseKeepAlive"})
     for leader in leaders[-1:]:
-        kill = Command(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS})
+        kill = Fault(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS})
         yield Trial("kill", kill, True)

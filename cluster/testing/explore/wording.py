@@ -10,7 +10,7 @@ from cluster.common.files.requests import Request
 from cluster.common.names import NUMBERED
 from cluster.emulator.faults.options import OPTIONS
 from cluster.emulator.faults.verbs import keywords
-from cluster.testing.chaos.scenario.commands import Command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.explore.plan import HOUSEKEEPING
 
 _ORDINALS: Final = "first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth", "tenth"  # fmt: skip
@@ -29,11 +29,11 @@ _AFTER: Final = 7
 """Requests that are shown around the one that a fault has hit."""
 
 
-def sentence(command: Command) -> str:
+def sentence(command: Fault) -> str:
     """Return the fault as a clause: "the second Txn on `balance` is applied and then answered with a timeout"."""
-    verb, selector, given = command
+    verb, given = command.verb, command.options
     if "requests" not in given:
-        what = _EVENTS.get(verb.word, f"`{verb.line(selector, given)}` strikes")
+        what = _EVENTS.get(verb.word, f"`{command}` strikes")
         return f"{what} at the end of the block"
     nth, subject = int(given.get("nth", 1)), given.get("key") or given.get("topic")
     request = str(given["requests"]) + (f" on `{subject}`" if subject else "")
@@ -53,18 +53,18 @@ def sentence(command: Command) -> str:
     return f"{request} is applied, and its reply is lost"
 
 
-def as_it_struck(command: Command, requests: Sequence[Request], fault: int) -> Command:
+def as_it_struck(command: Fault, requests: Sequence[Request], fault: int) -> Fault:
     """Return the command for a `sentence` on the key that was hit. `--nth` also counts longer keys with its prefix."""
     hit = next((x for x, one in enumerate(requests) if one.fault == fault), None)
     if hit is None or requests[hit].title != f"{requests[hit].method} {command.options.get('key')}":
         return command
     nth = sum(one.title == requests[hit].title for one in requests[: hit + 1])
-    return command._replace(options={**command.options, "nth": nth})
+    return command.with_options(nth=nth)
 
 
-def python_line(command: Command, variable: str = "cluster") -> str:
+def python_line(command: Fault, variable: str = "cluster") -> str:
     """Return the call that injects the fault in an ordinary test, whose `variable` holds the cluster."""
-    verb, selector, given = command
+    verb, selector, given = command.verb, command.selector, command.options
     words = [json.dumps(x) for x in (selector, *(given[name] for name in verb.arguments))]
     for keyword, name in keywords(verb).items():
         if name in given and name not in verb.arguments:

@@ -14,7 +14,8 @@ from typing import Final, NamedTuple
 
 from msgspec.structs import replace
 
-from cluster.testing.chaos.scenario.script import EQUAL_REPLICAS, Step
+from cluster.testing.chaos.scenario.expectations import Expect, parse_expectation
+from cluster.testing.chaos.scenario.script import Step
 from cluster.testing.search.episodes import Timeline
 from cluster.testing.search.goals import FAULTS as FIRST
 from cluster.testing.search.goals import Goal, goals_of, open_goals
@@ -202,9 +203,9 @@ def _timeline(space: Space, state: State, setup: Setup, draws: Stream) -> Timeli
         start_s=state.start_s,
     )
     if space.has_guests:  # a user's program need not report its health
-        line.ready = "up=all"
+        line.ready = parse_expectation("up=all")
     if space.compares_early and setup.nodes > 1:
-        line.checks.append(EQUAL_REPLICAS)
+        line.checks.append(Expect.EQUAL_REPLICAS)
     if space.cutting_settings(setup.settings) is not None:
         line.log_cut = space.log_cut
     return line

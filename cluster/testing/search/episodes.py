@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Container
 from typing import Final
 
 from msgspec.structs import replace
 
 from cluster.common.names import NUMBERED
+from cluster.emulator.status.expectation import Expectation
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S
-from cluster.testing.chaos.scenario.script import EQUAL_REPLICAS, Step
+from cluster.testing.chaos.scenario.commands import parse_fault
+from cluster.testing.chaos.scenario.expectations import Expect, parse_expectation
+from cluster.testing.chaos.scenario.script import Step
 from cluster.testing.kinds.server.recipe import LogCut
 from cluster.testing.search.ingredients import (
     ACTION,
@@ -79,9 +83,9 @@ class Timeline:
         self._nodes = nodes
         self._patience_s = max(STEP_TIMEOUT_S, round(5 * start_s))
         """A longer stall ends the steps. The final checks then wait as long as in any test."""
-        self.ready = "healthy=all"
+        self.ready: Expectation = parse_expectation("healthy=all")
         """What the nodes must reach after each fault."""
-        self.checks = ["writes"]
+        self.checks: list[Expectation] = [Expect.WRITES]
         """What follows that. The earlier a run fails, the fewer episodes are suspects."""
         self._spared = ""
         """The end of a selector that leaves out the node with a lasting fault."""
@@ -167,12 +171,12 @@ class Timeline:
         cut, self.log_cut = self.log_cut or LogCut(), None
         self._add(do=f"{fault} --for {_AWAY_S_MAX}s", name=AWAY)
         self.at_s += seconds
-        self._expect("writes")
+        self._expect(Expect.WRITES)
         if cut.action:
             self._add(do=f"node fault random,-{AWAY} {cut.action}")
         sign = f"logs {cut.sign}" if cut.sign else "shrinks a file"
         self._end_at(f"up,-{AWAY} {sign}", back)
-        self._expect("writes")  # the times of later steps count from here
+        self._expect(Expect.WRITES)  # the times of later steps count from here
 
     def _end_at(self, moment: str, command: str) -> None:
         """A step waits for as long as a fault stands, so the moment has until that ends by itself."""
@@ -190,7 +194,7 @@ class Timeline:
         self._begin(Episode(kind, point))
         role = "leader" if aim == LEADER or self._nodes == 1 else "follower"
         victim = (role if self._has_roles else "random") + self._spared
-        where = f"{point.point} {AT_POINTS[kind]} --files {point.files} --times 1"
+        where = f"{point.point} {AT_POINTS[kind]} --files {shlex.quote(point.files)} --times 1"
         if aim == BEHIND and self._may_cut and self._nodes > 2:
             armed = f"disk at {AWAY} {where} --restart --for {_POINT_S + self._start_s:g}s"
             if self._has_roles and not point.tries.get(AT_POINTS[kind], 0) % 2:
@@ -207,7 +211,7 @@ class Timeline:
         if point.activity == ELECTING:
             self._inject("node kill leader", 2)
             self.at_s += 1
-        self.steps.append(Step(at=round(self.at_s, 2), expect="strike"))
+        self.steps.append(Step(at=round(self.at_s, 2), expect=Expect.STRIKE))
         self._add(do="disk heal victim")  # this starts it again
         self._recover()
 
@@ -224,7 +228,9 @@ class Timeline:
         """The step has its own seed, so it keeps its victim when the shrinker removes others."""
         at_s, seed = round(self.at_s, 2), self._draws.below(1 << 20)
         self._waits_s += _MOMENT_S if when else 0
-        self.steps.append(Step(at=at_s, do=do, name=name, when=when, optional=True, seed=seed))
+        self.steps.append(
+            Step(at=at_s, do=parse_fault(do), name=name, when=when, optional=True, seed=seed)
+        )
 
     def _inject(self, command: str, seconds: float, *, name: str = "", when: str = "") -> None:
         self._add(do=f"{command} --for {seconds:g}s", name=name, when=when)
@@ -233,10 +239,10 @@ class Timeline:
     def _recover(self) -> None:
         self.at_s += 0.3
         self._waits_s += self._start_s
-        for expect in ("writes",) if self._spared else (self.ready, *self.checks):
+        for expect in (Expect.WRITES,) if self._spared else (self.ready, *self.checks):
             self._expect(expect)
 
-    def _expect(self, what: str) -> None:
+    def _expect(self, what: Expectation) -> None:
         step = Step(at=round(self.at_s, 2), expect=what, within_s=self._patience_s)
         # An early comparison only narrows the suspects. The final checks compare again.
-        self.steps.append(replace(step, optional=what == EQUAL_REPLICAS))
+        self.steps.append(replace(step, optional=what is Expect.EQUAL_REPLICAS))

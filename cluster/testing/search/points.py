@@ -13,7 +13,7 @@ import msgspec
 
 from cluster.emulator.kind.declared import DECLARED
 from cluster.testing.chaos.evidence.record import Evidence
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.stored_commands import printed_fault
 from cluster.testing.search.ingredients import BEHIND, FOLLOWER, LEADER
 from cluster.testing.search.state import DURING, Point, Setup, State
 from node.faults.crash_points import Sighting
@@ -109,7 +109,7 @@ def _activity(evidence: Evidence, seen: Sighting) -> str:
         end_ms = (fault.ended_unix_ms or seen.unix_ms) + _AFTER_ACTION_MS
         is_running = seen.node in fault.nodes and fault.began_unix_ms <= seen.unix_ms <= end_ms
         if fault.action == DECLARED and is_running:
-            return f"{DURING}{parse_command(fault.text).options['name']}"
+            return f"{DURING}{printed_fault(fault.text).declared}"
     if _has_just_returned(evidence, seen):
         return CATCHING_UP
     at_s = evidence.at(seen.unix_ms)

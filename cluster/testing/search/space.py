@@ -16,6 +16,7 @@ from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.plan.planning import plan_test, prepared
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.checks import check, check_commands
+from cluster.testing.chaos.scenario.commands import Fault, parse_command, parse_fault
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.chaos.scenario.traffic import unused_keys
 from cluster.testing.chaos.workloads import BUILT_IN_WORKLOADS
@@ -112,7 +113,7 @@ class Space:
         for name in () if self._server else setup.settings:
             shape = replace(shape, **_OWN_SETTINGS.get(name, {}))
             if name == _SHORT_LOG:
-                steps = [Step(do="tune --kept-bytes 16KiB"), *steps]
+                steps = [Step(do=parse_command("tune --kept-bytes 16KiB")), *steps]
         return replace(
             base, name=NAME, title="A run of a search", seconds=seconds, cluster=shape, workload=traffic, step=tuple(steps)
         )  # fmt: skip
@@ -179,16 +180,16 @@ class Space:
             if one.is_action and one.name != self.log_cut.action:
                 samples[ACTION + one.name] = f"node fault n1 {one.name}"
         for kind, line in samples.items():
-            if why := self._refusal(line):
+            if why := self._refusal(parse_fault(line)):
                 self.left_out[kind] = why
         return [kind for kind in samples if kind not in self.left_out]
 
-    def _refusal(self, line: str) -> str:
+    def _refusal(self, fault: Fault) -> str:
         setup = Setup(self.sizes[0], self.workloads[0])
-        if line.startswith("net ") and setup.nodes < 3:
+        if fault.verb.group == "net" and setup.nodes < 3:
             return "it needs at least 3 nodes"
         try:
-            scenario = self.scenario(setup, [Step(do=line)], 10)
+            scenario = self.scenario(setup, [Step(do=fault)], 10)
             check(scenario)
             check_commands(scenario)
             self.plan(setup, scenario)

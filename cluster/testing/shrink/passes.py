@@ -7,7 +7,6 @@ from typing import Final
 
 from msgspec.structs import replace
 
-from cluster.testing.chaos.scenario.commands import parse_command, stretched
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.check.finding import Topic
 from cluster.testing.sim.campaigns.shrink import Search, minimal
@@ -98,7 +97,7 @@ def _durations(search: Search[Scenario]) -> None:
     for at, step in enumerate(search.plan.step):
         if _duration_s(step) >= 2 * CALM_S:
             steps = list(search.plan.step)
-            steps[at] = replace(step, do=stretched(step.do, 0.5))
+            steps[at] = step.stretched(0.5)
             search.tries(replace(search.plan, step=tuple(steps)))
 
 
@@ -131,4 +130,4 @@ def _without_calm(scenario: Scenario) -> Scenario:
 
 
 def _duration_s(step: Step) -> float:
-    return int(parse_command(step.do).options.get("for_ms", 0)) / 1000 if step.fault else 0
+    return step.for_ms / 1000

@@ -10,6 +10,7 @@ from typing import Final
 
 from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.knobs.placement import pinned
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.sim.world.machines import Machines
 from cluster.testing.sim.world.plan import Plan
@@ -73,11 +74,11 @@ def _step(fault: ScheduledFault) -> Step:
     options["for_ms"] = max(1, fault.duration_ns // MS)
     if fault.kind in (FaultKind.CUT_OUT, FaultKind.CUT_IN) and fault.victims in _OTHERS:
         options["peer"] = _OTHERS[fault.victims]  # the victims still reach each other
-    line = verb.line(_selector(fault), options)
+    closest = Fault(verb, _selector(fault), options)
     loses_amount = fault.amount and not name
     is_substitute = loses_amount or fault.kind in (*LIVES, FaultKind.MEMBERS, FaultKind.SWAP)
-    say = f"No real fault is exactly {fault}. The closest is: {line}" if is_substitute else ""
-    return Step(at=fault.at_ns / SECOND, say=say, do=line, optional=True)
+    say = f"No real fault is exactly {fault}. The closest is: {closest}" if is_substitute else ""
+    return Step(at=fault.at_ns / SECOND, say=say, do=closest, optional=True)
 
 
 def _selector(fault: ScheduledFault) -> str:

@@ -46,7 +46,7 @@ from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.testing.chaos.play.stepped import SteppedSystem
 from cluster.testing.chaos.report.files import conclude
 from cluster.testing.chaos.report.result import RunResult
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.files import OF_PROCESSES, without_shipped_limits
 from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Scenario, Traffic
 from cluster.testing.check.finding import Finding, Verdict
@@ -85,7 +85,6 @@ _FOLLOWED: Final = {
         "election_ms_max",
         *OF_HARDWARE,
     ),
-    "invariants": ("elections_max", "gap_s_max"),
 }
 """By table, the keys of a scenario that the simulator follows. The verdict names every other."""
 _CLIENTS: Final = 4
@@ -97,6 +96,7 @@ def simulate_scenario(
     scenario: Scenario, seed: int, directory: Path, tell: Callable[[str], None] = lambda _: None
 ) -> RunResult:
     """Do what `cluster.testing.chaos.runner.run_scenario` does, in the simulator. Raises OSError."""
+    scenario = without_shipped_limits(scenario, OF_PROCESSES, "in the simulator")
     Evidence(scenario, seed, SIMULATED).save_recipe(directory)
     as_run = msgspec.structs.replace(scenario, workload=Traffic("cas", RATE / 2, _CLIENTS))
     evidence = Evidence(as_run, seed, SIMULATED, model="cas", scope=Scope())
@@ -134,10 +134,9 @@ def differences(scenario: Scenario) -> list[str]:
         for table, followed in _FOLLOWED.items()
         for text in scenario.chosen(table, without=followed).values()
     ]
-    for line in dict.fromkeys(scenario.faults):
-        verb, _, options = parse_command(line)
-        if texts := verb.simulated_differences(options):
-            found.append(f"{line}: {'; '.join(texts)}")
+    for fault in dict.fromkeys(scenario.faults):
+        if texts := fault.verb.simulated_differences(fault.options):
+            found.append(f"{fault}: {'; '.join(texts)}")
     found += [
         f"`{step.when}` never comes, because a simulated node has no output and no directory"
         for step in scenario.step

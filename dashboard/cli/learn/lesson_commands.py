@@ -27,7 +27,7 @@ from dashboard.cli.common.output import note
 from dashboard.cli.common.spellings import respelled
 from dashboard.course.lab import SOURCE
 from dashboard.course.lesson import Lesson, Step
-from dashboard.course.scripted import is_shared
+from dashboard.course.scripted import CommandLine
 
 
 def check_commands(lesson: Lesson, where: str, program: click.Command) -> None:
@@ -63,7 +63,11 @@ def _problem(line: str, lesson: Lesson, program: click.Command, names: set[str])
             action.checked({name: given[name] for name in action.options if name in given})
             if lesson.cluster and "cluster" not in given:  # the parts of a recipe have any names
                 _check_selectors(action, given, names)
-                if action.options.get("for_ms") and "for_ms" not in given and not is_shared(line):
+                if (
+                    action.options.get("for_ms")
+                    and "for_ms" not in given
+                    and not CommandLine.parse(line).shared
+                ):
                     return "with these options, the fault would end by itself; add --for"
         elif verb == "tune":
             read_changes({name: given[key] for name in KNOBS if (key := f"knob_{name}") in given})

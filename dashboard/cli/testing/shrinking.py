@@ -19,6 +19,7 @@ from cluster.testing.chaos.plan.request import Overrides, TestRequest
 from cluster.testing.chaos.scenario.files import FILE_BYTES_MAX, as_toml
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.chaos.scenario.script import Scenario
+from cluster.testing.chaos.scenario.tables import read_scenario
 from cluster.testing.check.finding import Verdict
 from dashboard.cli.common.options import all_of
 from dashboard.cli.common.output import note
@@ -85,8 +86,8 @@ def _is_edited(path: Path, scenario: Scenario) -> bool:
     """Compare with the defaults filled in, because each release writes other keys."""
     found, written = read_toml(path, limit=FILE_BYTES_MAX), tomllib.loads(as_toml(scenario))
     try:
-        return msgspec.convert(found, Scenario) != msgspec.convert(written, Scenario)
-    except msgspec.ValidationError:
+        return read_scenario(found) != read_scenario(written)
+    except msgspec.ValidationError, UsageError:
         return found != written
 
 

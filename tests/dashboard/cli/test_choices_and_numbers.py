@@ -5,7 +5,7 @@ import pytest
 
 from cluster.client.types import LEASE, read_mode, stale
 from cluster.emulator.faults.options import OPTIONS
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.chaos.scenario.files import load
 from dashboard.cli.main import main, raftdeck
 from dashboard.course import lesson
@@ -72,7 +72,7 @@ def test_the_words_of_faults_ignore_case():
         for word in option.words:
             assert option.read(word.swapcase()) == option.read(word) == word
     assert OPTIONS["messages"].read("append,type:Gossip") == "Append,type:Gossip"
-    assert parse_command("client fail all PUT --error errtimeout") == parse_command(
+    assert parse_fault("client fail all PUT --error errtimeout") == parse_fault(
         "client fail all put --error ErrTimeout"
     )
 

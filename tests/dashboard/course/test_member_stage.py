@@ -8,7 +8,7 @@ from cluster.common.exits import CommandError
 from cluster.testing.chaos.runner import run_scenario
 from cluster.testing.chaos.scenario import files as scenario
 from cluster.testing.chaos.scenario.checks import check_step
-from cluster.testing.chaos.scenario.script import Step
+from cluster.testing.chaos.scenario.tables import read_step
 from cluster.testing.check.finding import Verdict
 from dashboard.course import catalogue, lesson, own_raft
 from tests.planted.member_bugs import AT_COMMIT, JOINT, MISTAKES
@@ -32,7 +32,7 @@ def test_the_lesson_and_the_mistakes_fit_the_full_node(tmp_path_factory):
 @pytest.mark.parametrize("keys", [{"expect": "removed nobody"}, {"send": "add nobody to leader"}])
 def test_a_change_of_an_unknown_node_is_refused(keys):
     with pytest.raises(CommandError, match="nobody"):
-        check_step(Step(**keys), ())
+        check_step(read_step(keys), ())
 
 
 @pytest.mark.process

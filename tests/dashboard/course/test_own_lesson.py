@@ -5,12 +5,15 @@ import pytest
 from cluster.common.exits import CommandError, Exit
 from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.scenario import files as scenario
+from cluster.testing.chaos.scenario import script
+from cluster.testing.chaos.scenario.expectations import Expect
 from cluster.testing.chaos.scenario.script import ScenarioCluster
 from dashboard.cli.learn.lesson_commands import check_commands
 from dashboard.cli.main import main, raftdeck
 from dashboard.course.catalogue import course
 from dashboard.course.lab import Lab, LessonCluster
 from dashboard.course.lesson import Lesson, Step, load
+from dashboard.course.scripted import CommandLine
 from dashboard.presenter.chrome.footer import caption_rows
 from dashboard.presenter.text import plain
 from dashboard.presenter.view import View
@@ -165,7 +168,11 @@ def test_the_steps_of_the_built_in_scenarios_are_steps_of_a_lesson(tmp_path):
         _, head, steps = scenario.as_short_toml(scenario.load(name)).partition("[[step]]")
         lesson = load(written(tmp_path, f"{LESSON}[cluster]\n{head}{steps}"))
         check_commands(lesson, name, raftdeck)
-        played = [(x.do, x.name, x.expect) for step in lesson.step for x in step.scripted()]
+        played = [
+            (x.shared, "", None) if isinstance(x, CommandLine) else (x.do, x.name, x.expect)
+            for step in lesson.step
+            for x in step.scripted
+        ]
         wanted = [(x.do, x.name, x.expect) for x in scenario.load(name).step]
         assert [x for x in played if any(x)] == [x for x in wanted if any(x)]
 
@@ -193,10 +200,10 @@ def test_the_list_has_the_parts_of_lessons_and_the_chaos_scripts(capsys):
 
 def test_a_command_waits_for_its_time_and_stays_the_answer():
     played = Step(ask="Q?", do=("kv put a b",), at=5, expect="writes").played()
-    assert [(x.at, x.do, is_answer) for x, is_answer in played] == [
-        (5, "", False),
-        (0, "kv put a b", True),
-        (0, "", False),
+    assert played == [
+        (script.Step(at=5), False),
+        (CommandLine("kv put a b", None), True),
+        (script.Step(expect=Expect.WRITES), False),
     ]
 
 

@@ -6,6 +6,7 @@ import pytest
 
 from cluster.emulator.status.messages import MessageRecord
 from cluster.emulator.status.raft_messages import READS, ReadRounds
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Step
 from cluster.testing.check.finding import Verdict
 from cluster.testing.check.history import Status
@@ -67,7 +68,7 @@ def test_a_follower_that_is_sped_up_keeps_its_long_promise():
 @pytest.mark.long(3)
 def test_a_simulated_cluster_changes_its_pace_without_an_election(tmp_path):
     turns = ((1, "on"), (12, "off"), (13, "on"), (13.1, "off"))
-    steps = tuple(Step(at=at, do=f"tune --slow {value}") for at, value in turns)
+    steps = tuple(Step(at=at, do=parse_command(f"tune --slow {value}")) for at, value in turns)
     scenario = Scenario(
         "Pace", "pace", seconds=15, cluster=ScenarioCluster(nodes=3), step=steps,
         invariants=Invariants(elections_max=0),

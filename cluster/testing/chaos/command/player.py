@@ -11,10 +11,11 @@ from msgspec.structs import replace
 
 from cluster.common.exits import CommandError
 from cluster.emulator.status import dlog, kafka
+from cluster.emulator.status.expectation import Expectation
 from cluster.emulator.status.selectors import select
 from cluster.testing.chaos.evidence.record import SAMPLE_S, PlayedStep
 from cluster.testing.chaos.play.player import Player
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import OF_WRITES
 from cluster.testing.chaos.scenario.nemesis import draw_turns
 from cluster.testing.chaos.scenario.script import AimedStep, Nemesis, Step
 from wal.faults.draws import Stream
@@ -36,16 +37,16 @@ class CommandPlayer(Player):
         rest = (
             step for step in self._planned_steps()[self._played :] if step.do and not step.optional
         )
-        return [x for x in rest if not x.fault or parse_command(x.do).verb.word not in _REPAIRS]
+        return [x for x in rest if not x.fault or x.fault.verb.word not in _REPAIRS]
 
     def _planned_steps(self) -> list[Step]:
         scenario, seed = self.evidence.scenario, self.evidence.seed
         kinds, steps = scenario.nemesis.faults, replace(scenario, nemesis=Nemesis()).steps_of(seed)
         times = {"interval_s": scenario.nemesis.interval_s, "seconds": scenario.seconds}
         turns = draw_turns(kinds, scenario.cluster.nodes, seed, target=scenario.kind, **times)
-        for turn, (at, line) in enumerate(turns):
+        for turn, (at, fault) in enumerate(turns):
             shape = (AimedStep, AimedStep, Step)[turn // len(kinds) % 3]
-            steps.append(scenario.nemesis.step(shape, at, line))
+            steps.append(scenario.nemesis.step(shape, at, fault))
         return sorted(steps, key=lambda step: step.at)
 
     def _target(self, seed: int) -> int | None:
@@ -80,8 +81,8 @@ class CommandPlayer(Player):
         Player._do(self, step, number, played)
         self._played = number
 
-    def _expect(self, what: str) -> Generator[None, None, str]:
-        if what in ("writes", "no writes"):
+    def _expect(self, what: Expectation) -> Generator[None, None, str]:
+        if what in OF_WRITES:
             yield from self._until(lambda: False, self.failover_s)
             return ""
         return (yield from Player._expect(self, what))

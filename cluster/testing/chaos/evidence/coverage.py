@@ -31,7 +31,7 @@ from cluster.testing.chaos.evidence.exposure import (
 )
 from cluster.testing.chaos.evidence.own_files import unreached
 from cluster.testing.chaos.evidence.record import SIMULATED, Evidence, Scope
-from cluster.testing.chaos.scenario.commands import is_fault, parse_command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.kinds import OF_LINKS
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from node.system.features import lacking
@@ -159,7 +159,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
     struck = [one for one in evidence.faults.values() if exposure.has_struck(one)]
     splits = [one for one in struck if has_sides(one) and exposure.served]
     missing = [_unseen_kind(evidence, exposure, kind) for kind in unseen_kinds(evidence, exposure)]
-    missing += [_unseen_in_mix(evidence, line) for line in unseen_mix(evidence, exposure)]
+    missing += [_unseen_in_mix(evidence, str(one)) for one in unseen_mix(evidence, exposure)]
     missing += [
         Omission("a power cut of the data", x.reason, x.advice) for x in unreached(evidence)
     ]
@@ -257,21 +257,18 @@ def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
     return Omission(f"--nemesis {kind}", f"no fault of the kind {kind} {reason}", advice)
 
 
-def unseen_mix(evidence: Evidence, exposure: Exposure) -> list[str]:
+def unseen_mix(evidence: Evidence, exposure: Exposure) -> list[Fault]:
     """Return one command for each verb of a small mix that has tested nothing, and that can be played here."""
-    commands = {x: parse_command(x) for x in evidence.scenario.mix if is_fault(x)}
-    verbs = {
-        f"{x.verb.command} {x.options.get('name', '')}".strip(): line
-        for line, x in commands.items()
-    }
+    mixed = (one for one in evidence.scenario.mix if isinstance(one, Fault))
+    verbs = {f"{one.verb.command} {one.declared}".strip(): one for one in mixed}
     if len(verbs) > MIX_VERBS_MAX:
         return []
     faults = (evidence.faults[number] for number in evidence.optional if number in evidence.faults)
     seen = {label_of(one) for one in faults if exposure.is_seen(one)}
     return [
-        line
-        for name, line in verbs.items()
-        if name not in seen and _is_playable(evidence, commands[line].verb)
+        fault
+        for name, fault in verbs.items()
+        if name not in seen and _is_playable(evidence, fault.verb)
     ]
 
 

@@ -14,7 +14,7 @@ from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth, without_duration
 from cluster.testing.chaos.evidence.record import Evidence
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.stored_commands import printed_fault
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from node.exits import PROGRAM_ENDS, NodeExit
 
@@ -44,7 +44,7 @@ def may_end_program(fault: FaultTruth, crash: Event) -> bool:
 
 def _only_crashes(fault: FaultTruth) -> bool:
     """Such a fault returns no error to the program, so it does not excuse a restart that fails."""
-    effect = fault.action == "disk-at" and parse_command(fault.text).options["effect"]
+    effect = fault.action == "disk-at" and printed_fault(fault.text).options["effect"]
     return effect in ("kill", "powercut")
 
 

@@ -10,9 +10,11 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
+from cluster.common.text.command_line import Command
 from cluster.testing.chaos.evidence.record import SIMULATED, Evidence, PlayedStep
-from cluster.testing.chaos.scenario.commands import ended_after, parse_command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.script import Scenario, Step
+from cluster.testing.chaos.scenario.stored_commands import printed_fault
 
 
 def played_scenario(evidence: Evidence) -> Scenario:
@@ -51,30 +53,29 @@ def _played_steps(evidence: Evidence) -> Iterator[Step]:
         yield last
 
 
-def _written_command(evidence: Evidence, played: PlayedStep) -> str:
+def _written_command(evidence: Evidence, played: PlayedStep) -> Command | None:
     """A fault without `--for` lasts until the planned end. It must not reach the faults that came after that."""
-    line, fault = played.step.do, evidence.faults.get(played.fault)
+    command, fault = played.step.do, evidence.faults.get(played.fault)
     last, planned_s = evidence.played[-1], evidence.scenario.seconds
     if fault is None or fault.ended_unix_ms is None or last.step.at or last.at_s < planned_s:
-        return line
-    if evidence.at(fault.ended_unix_ms) < planned_s:
-        return line
-    return ended_after(line, fault.ended_unix_ms - fault.began_unix_ms)
+        return command
+    if evidence.at(fault.ended_unix_ms) < planned_s or not isinstance(command, Fault):
+        return command
+    return command.ended_after(fault.ended_unix_ms - fault.began_unix_ms)
 
 
-def _drawn_command(evidence: Evidence, played: PlayedStep) -> str:
-    fault = evidence.faults.get(played.fault)
-    if fault is None:
-        return played.command
-    verb, selector, options = parse_command(played.command)
+def _drawn_command(evidence: Evidence, played: PlayedStep) -> Command | None:
+    command, fault = played.command, evidence.faults.get(played.fault)
+    if fault is None or not isinstance(command, Fault):
+        return command
     is_chosen = evidence.scenario.nemesis.on or evidence.scenario.nemesis.peer
-    is_named = set(selector.split(",")) == set(map(evidence.names, fault.nodes))
+    is_named = set(command.selector.split(",")) == set(map(evidence.names, fault.nodes))
     if is_named and not (is_chosen or evidence.scenario.mix or evidence.system == SIMULATED):
-        selector = _roles(evidence, fault.nodes, evidence.at(fault.began_unix_ms)) or selector
-    line = verb.line(selector, options)
-    if fault.ended_unix_ms is None or "times" in verb.options:  # such a fault ends when it strikes
-        return line
-    return ended_after(line, fault.ended_unix_ms - fault.began_unix_ms)
+        roles = _roles(evidence, fault.nodes, evidence.at(fault.began_unix_ms))
+        command = command.at(roles or command.selector)
+    if fault.ended_unix_ms is None or "times" in command.verb.options:
+        return command  # a fault with --times ends when it strikes
+    return command.ended_after(fault.ended_unix_ms - fault.began_unix_ms)
 
 
 def _roles(evidence: Evidence, nodes: tuple[int, ...], at_s: float) -> str:
@@ -94,5 +95,5 @@ def _steps_of_faults(evidence: Evidence) -> Iterator[Step]:
     for _, fault in sorted(evidence.faults.items()):
         if fault.strikes or fault.doubt:
             at_s = evidence.at(fault.began_unix_ms)
-            played = PlayedStep(Step(), at_s, fault.text, fault=fault.number)
+            played = PlayedStep(Step(), at_s, printed_fault(fault.text), fault=fault.number)
             yield Step(at=at_s, do=_drawn_command(evidence, played), optional=True)

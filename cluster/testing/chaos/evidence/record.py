@@ -28,8 +28,8 @@ import msgspec
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.common.files.requests import Request
 from cluster.common.names import NodeNames
+from cluster.common.text.command_line import Command
 from cluster.common.text.masking import masked
-from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.status.catch_up import CatchUp
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
@@ -43,9 +43,16 @@ from cluster.testing.chaos.evidence.attempts import Attempt
 from cluster.testing.chaos.evidence.crash import CrashRecord
 from cluster.testing.chaos.evidence.exploration import ExplorationRecord
 from cluster.testing.chaos.evidence.stored_findings import stored_finding, told_rules
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.files import as_toml
 from cluster.testing.chaos.scenario.script import Scenario, Step
+from cluster.testing.chaos.scenario.stored_commands import stored_command
+from cluster.testing.chaos.scenario.tables import (
+    read_scenario,
+    read_step,
+    scenario_table,
+    step_table,
+)
 from cluster.testing.check.finding import Finding
 from wal.common.quantiles import quantile
 
@@ -134,8 +141,8 @@ class PlayedStep:
     step: Step
     at_s: float
     """On the clock of `Step.at`, which stands still while a step is late."""
-    command: str = ""
-    """With the nodes that it was aimed at; empty if no command took effect."""
+    command: Command | None = None
+    """With the nodes that it was aimed at; None if no command took effect."""
     seed: int | None = None
     fault: int = 0
 
@@ -238,11 +245,9 @@ class Evidence:
     repeat_in: str = field(default="", kw_only=True)
     """The directory for that line; empty for the working directory."""
 
-    def is_action(self, command: str) -> bool:
-        """Tell whether the command of a step, or the text of a fault, is an operator's action."""
-        if not self.actions or command.split()[:2] != ["node", DECLARED]:
-            return False
-        return parse_command(command).options["name"] in self.actions
+    def is_action(self, command: Command | None) -> bool:
+        """Tell whether a command is an operator's action."""
+        return isinstance(command, Fault) and command.declared in self.actions
 
     @property
     def names(self) -> NodeNames:
@@ -325,7 +330,7 @@ class Evidence:
         stored, words = replace(self, faults={}), " ".join(shlex.split(self.repeat)).split()
         if masked(words) != words or not self.repeat.isprintable():  # only the script gets it
             stored.repeat = shlex.join(["sh", str(directory / REPRO)])
-        (directory / EVIDENCE).write_bytes(msgspec.json.encode(stored))
+        (directory / EVIDENCE).write_bytes(msgspec.json.encode(_table_of(stored)))
         if self.repeat and not (directory / REPRO).exists():
             place = shlex.quote(self.repeat_in or str(Path.cwd()))
             _write_script(directory, f"# Runs the test again.\ncd {place} || exit\n{self.repeat}")
@@ -357,10 +362,39 @@ def _write_script(directory: Path, text: str) -> None:
     script.chmod(0o700)
 
 
+def _table_of(evidence: Evidence) -> dict[str, Any]:
+    """Return the fields, with the steps and commands as text."""
+    table = {one.name: getattr(evidence, one.name) for one in fields(evidence)}
+    table["scenario"] = scenario_table(evidence.scenario)
+    table["played"] = [
+        _StoredStep(step_table(x.step), x.at_s, str(x.command or ""), x.seed, x.fault)
+        for x in evidence.played
+    ]
+    return table
+
+
+@dataclass(slots=True)
+class _StoredStep:
+    """A `PlayedStep` in a file."""
+
+    step: dict[str, Any]
+    at_s: float
+    command: str = ""
+    seed: int | None = None
+    fault: int = 0
+
+    def parsed(self) -> PlayedStep:
+        step = read_step(self.step, stored_command)
+        command = stored_command(self.command) if self.command else None
+        return PlayedStep(step, self.at_s, command, self.seed, self.fault)
+
+
 @dataclass(slots=True)
 class _Stored(Evidence):
-    """The fields that a file of an earlier release has in another form."""
+    """The fields that a file has in another form, always or in an earlier release."""
 
+    scenario: Any
+    played: list[Any] = field(default_factory=list, kw_only=True)
     found: list[Any] = field(default_factory=list)
     told_rules: Any = field(default=None, kw_only=True)
 
@@ -369,12 +403,14 @@ def read_evidence(directory: Path) -> Evidence:
     """Read what `Evidence.save` wrote. Raises `UsageError`."""
     try:
         stored = msgspec.json.decode((directory / EVIDENCE).read_bytes(), type=_Stored)
+        stored.scenario = read_scenario(msgspec.convert(stored.scenario, dict), stored_command)
+        stored.played = [x.parsed() for x in msgspec.convert(stored.played, list[_StoredStep])]
         stored.found = list(map(stored_finding, stored.found))
         if stored.told_rules is None:
             stored.told_rules = told_rules(stored.reported.breaches, stored.found)
         evidence = Evidence(**{one.name: getattr(stored, one.name) for one in fields(stored)})
         evidence.take(msgspec.json.decode((directory / FAULTS).read_bytes(), type=list[FaultTruth]))
-    except (OSError, msgspec.DecodeError) as error:
+    except (OSError, msgspec.DecodeError, UsageError) as error:
         raise UsageError(f"{directory}: not a complete run: {error}") from None
     return evidence
 

@@ -18,10 +18,12 @@ from cluster.testing.chaos.evidence.coverage import Coverage, coverage_of, with_
 from cluster.testing.chaos.evidence.exploration import EXPLORE
 from cluster.testing.chaos.evidence.own_files import may_end_program, without_accusations
 from cluster.testing.chaos.evidence.record import HISTORY, Evidence
-from cluster.testing.chaos.judge.blame import blame, listed
+from cluster.testing.chaos.judge.blame import blame
 from cluster.testing.chaos.judge.by_kind import Cause, judge_of
 from cluster.testing.chaos.judge.failed_start import with_lost_files
 from cluster.testing.chaos.judge.findings import finding_of
+from cluster.testing.chaos.judge.limits import judge_limits, least_gap_s
+from cluster.testing.chaos.scenario.stored_commands import printed_fault
 from cluster.testing.chaos.workloads.last_reads import is_change
 from cluster.testing.chaos.workloads.own.file import WorkloadFileError
 from cluster.testing.check.budget import Budget
@@ -30,11 +32,7 @@ from cluster.testing.check.formats.detect import read_history
 from cluster.testing.check.history import History, HistoryError, Status
 
 STRUCK: Final = "faults struck"
-GAP_S: Final = 0.2
-"""The cluster counts as unavailable if no write succeeds for so long."""
 _SHOWN_MAX: Final = 10
-_LIMITS: Final = {"elections_max": Topic.ELECTIONS, "gap_s_max": Topic.SERVICE}
-_UNITS: Final = {"gap_s_max": " s", "memory_mb_max": " MB"}
 _ANY_EXIT: Final = range(-128, 256)
 _EXITS: Final[Mapping[str, tuple[Container[int | None], float]]] = {
     "file-": ((65, 73, 76, 78), 0),
@@ -108,7 +106,11 @@ def _check_cluster(evidence: Evidence, run: JudgedRun) -> JudgedRun:
     waived = [x for x in struck + ends if evidence.is_attended and x.verdict is not Verdict.PASS]
     found = [*run.judgement.findings, *(x for x in struck if x not in waived)]
     found = judge_of(evidence).judge_nodes(evidence, run.history, found)
-    found += [*(x for x in ends if x not in waived), *evidence.found, *_limits(evidence, run.gaps)]
+    found += [
+        *(x for x in ends if x not in waived),
+        *evidence.found,
+        *judge_limits(evidence, run.gaps),
+    ]
     notes = [f"not checked, because you may have caused it: {x.reason}" for x in waived]
     judgement = replace(run.judgement, findings=found)
     return run._replace(judgement=judgement, notes=notes)
@@ -150,14 +152,8 @@ def _gaps(acked: Sequence[float], evidence: Evidence) -> list[tuple[float, float
     faults = [max(0.0, evidence.at(fault.began_unix_ms)) for fault in evidence.faults.values()]
     first = min([*acked[:1], *faults], default=0.0)
     times = [first, *(at for at in acked if at < evidence.seconds), evidence.seconds]
-    least_s = _least_gap_s(evidence)
+    least_s = least_gap_s(evidence)
     return [(begin, end) for begin, end in pairwise(times) if end - begin > least_s]
-
-
-def _least_gap_s(evidence: Evidence) -> float:
-    """At a low rate, or far from the nodes, a short time without a write is normal."""
-    rate = evidence.scenario.workload.rate
-    return max(GAP_S, 10 / rate if rate else 0, 2 * evidence.scenario.answer_s)
 
 
 def _faults_struck(evidence: Evidence) -> Finding:
@@ -166,9 +162,7 @@ def _faults_struck(evidence: Evidence) -> Finding:
     A fault on links that a user's nodes never use cannot strike, and need not. The faults of a nemesis are
     judged by their kinds (`coverage`). An operator's action may fail.
     """
-    counted = {
-        n: x for n, x in evidence.faults.items() if x.strikes or not evidence.is_action(x.text)
-    }
+    counted = {n: x for n, x in evidence.faults.items() if x.strikes or not _is_action(evidence, x)}
     evidence = replace(evidence, faults=counted)
     bypasses = [event.text for event in evidence.events if event.kind == "bypass"]
     links = [one for one in evidence.faults.values() if one.action.startswith("net-")]
@@ -209,9 +203,14 @@ def _faults_struck(evidence: Evidence) -> Finding:
     return Finding(STRUCK, Verdict.PASS, reason, lines)
 
 
+def _is_action(evidence: Evidence, fault: FaultTruth) -> bool:
+    return fault.action == DECLARED and evidence.is_action(printed_fault(fault.text))
+
+
 def _counted_twice(evidence: Evidence, idle: Sequence[FaultTruth]) -> int:
     """A declared fault that fails is among the faults, and its step is left out as well."""
-    steps = sum(line.split()[:2] == ["node", DECLARED] for line in evidence.left_out)
+    left_out = (x.step for x in evidence.played if x.step.optional and x.command is None)
+    steps = sum(bool(step.fault and step.fault.declared) for step in left_out)
     return min(steps, sum(one.action == DECLARED for one in idle))
 
 
@@ -276,65 +275,3 @@ def _damage_refused(evidence: Evidence) -> Iterator[Finding]:
     if faults := [fault for fault in faults if not fault.is_repairable]:
         wrong = [f"{without_duration(f.text)}: {f.proof}" for f in faults if f.unnoticed]
         yield finding_of("damage is refused", wrong, "no node started from damaged files")
-
-
-def _limits(evidence: Evidence, gaps: Sequence[tuple[float, float]]) -> Iterator[Finding]:
-    """Judge the `[invariants]` of the scenario. A simulated node has no memory or descriptors to measure."""
-    samples, limits = evidence.samples, evidence.scenario.invariants
-    terms = [term for term, _ in evidence.leaders]
-    begin_s, end_s = max(gaps, key=lambda gap: gap[1] - gap[0], default=(0.0, 0.0))
-    measured: dict[str, Sequence[float]] = {
-        "elections_max": [terms[-1] - terms[0]] if terms else [],
-        "gap_s_max": [round(end_s - begin_s, 2)],
-        "memory_mb_max": [mb for sample in samples for mb in sample.memory_mb.values()],
-        "descriptors_max": [count for sample in samples for count in sample.descriptors.values()],
-    }
-    least = _least_gap_s(evidence)
-    if limits.gap_s_max is not None and evidence.client is not None:
-        del measured["gap_s_max"]
-        reason = "raftdeck cannot tell which of the command's writes succeeded"
-        advice = "remove gap_s_max from the scenario, and let the command measure its gaps"
-        yield Finding("gap_s_max", Verdict.UNKNOWN, reason, advice=advice)
-    elif limits.gap_s_max is not None and limits.gap_s_max < least and not gaps:
-        del measured["gap_s_max"]
-        reason = f"at this rate, only gaps above {least:g} s can be detected"
-        yield Finding("gap_s_max", Verdict.UNKNOWN, reason)
-    counted = {name for sample in samples for name in sample.descriptors}
-    uncounted = sorted({name for sample in samples for name in sample.memory_mb} - counted)
-    limit = limits.descriptors_max
-    if limit is not None and uncounted and max(measured["descriptors_max"], default=0) <= limit:
-        del measured["descriptors_max"]
-        reason = f"the descriptors of {', '.join(uncounted)} were not counted"
-        advice = "remove descriptors_max from the scenario: it cannot be checked on other hosts, or for a real server"
-        yield Finding("descriptors_max", Verdict.UNKNOWN, reason, advice=advice)
-    if limits.elections_max is not None and not terms and not evidence.scenario.kind.runs_raft:
-        yield Finding("elections_max", Verdict.UNKNOWN, "no node sent a status as the leader")
-    for name, values in measured.items():
-        if values and (limit := getattr(limits, name)) is not None:
-            verdict = Verdict.PASS if max(values) <= limit else Verdict.FAIL
-            unit, at_s = _UNITS.get(name, ""), None
-            what = f"measured: {max(values):g}{unit}"
-            if name == "gap_s_max" and verdict is Verdict.FAIL:
-                what, at_s = _gap_text(evidence, begin_s, end_s), round(end_s, 3)
-            reason, topic = f"{what}; the limit is {limit:g}{unit}", _LIMITS.get(name, Topic.DATA)
-            yield Finding(name, verdict, reason, topic=topic).with_facts(at_s=at_s)
-
-
-def _gap_text(evidence: Evidence, begin_s: float, end_s: float) -> str:
-    """Describe a gap, with the newest fault at its beginning. The last write may come a little before that fault."""
-    text = f"no write for {end_s - begin_s:.2f} s, from {begin_s:.1f} to {end_s:.1f} s"
-    slack_s = _least_gap_s(evidence)
-    standing = [
-        one
-        for one in evidence.faults.values()
-        if one.strikes
-        and evidence.at(one.began_unix_ms) <= begin_s + slack_s
-        and (one.ended_unix_ms is None or evidence.at(one.ended_unix_ms) >= begin_s - slack_s)
-    ]
-    newest = max(standing, key=lambda one: one.began_unix_ms, default=None)
-    if newest is None:
-        return text
-    before = [x for x in evidence.samples if x.at_s <= evidence.at(newest.began_unix_ms)]
-    is_leader = before and any(before[-1].states.get(node) == "leader" for node in newest.nodes)
-    text += f", after {listed(evidence, [newest])}"
-    return f"{text}, which hit the leader" if is_leader else text

@@ -65,6 +65,8 @@ class Setup:
     """A test cannot use a running cluster, because its nodes have state."""
     measures_processes = True
     """The memory and the descriptors of a node's process say something about the node."""
+    wraps_program = False
+    """A node's process is raftdeck's wrapper, so its descendants are measured in its place."""
 
     def fit(
         self, scenario: Scenario, _program: NodeProgram | None, _cluster: LocalCluster | None, /

@@ -18,6 +18,7 @@ from cluster.external.workdir.scripts import check_scripts
 from cluster.testing.chaos.plan.by_kind import STRETCH, Planner
 from cluster.testing.chaos.plan.programs import server_of
 from cluster.testing.chaos.plan.request import TestRequest
+from cluster.testing.chaos.scenario.expectations import OF_WRITES
 from cluster.testing.chaos.scenario.files import is_shipped, load
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
@@ -123,7 +124,7 @@ def _check_cluster(written: Scenario, request: TestRequest, service: Service) ->
 
 def _without_checks_of_writes(scenario: Scenario, *, is_own: bool) -> Scenario:
     """A limit that the user has set stays, and keeps the run from passing."""
-    unchecked = sorted({f'expect = "{x.expect}"' for x in scenario.step if "writes" in x.expect})
+    unchecked = sorted({f'expect = "{x.expect}"' for x in scenario.step if x.expect in OF_WRITES})
     if scenario.invariants.gap_s_max is not None and not is_own:
         unchecked.append("invariants.gap_s_max")
         scenario = replace(scenario, invariants=replace(scenario.invariants, gap_s_max=None))

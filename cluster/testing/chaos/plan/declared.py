@@ -6,9 +6,8 @@ from collections.abc import Sequence
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices
-from cluster.emulator.kind.declared import DECLARED, DeclaredFault, declared_named
+from cluster.emulator.kind.declared import DeclaredFault, declared_named
 from cluster.testing.chaos.plan.request import TestRequest
-from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.kinds import NEMESES
 from cluster.testing.chaos.scenario.script import Scenario
 
@@ -20,9 +19,9 @@ def check_declared(scenario: Scenario, request: TestRequest) -> None:
     for kind in scenario.nemesis.faults:
         if kind not in valid:
             raise UsageError(f"nemesis: there is no {kind!r}{choices(kind, valid)}")
-    for verb, _, options in map(parse_command, scenario.faults):
-        if verb.name == DECLARED:
-            declared_named(declared, str(options["name"]))
+    for fault in scenario.faults:
+        if fault.declared:
+            declared_named(declared, fault.declared)
 
 
 def _declared_in(request: TestRequest) -> Sequence[DeclaredFault]:

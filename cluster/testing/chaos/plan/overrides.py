@@ -18,7 +18,7 @@ from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.selectors import regions_in
 from cluster.testing.chaos.plan.request import CLIENTS_MAX, Overrides
 from cluster.testing.chaos.scenario.checks import check
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.kinds import OF_LINKS
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster
 from node.hardware.notation import read_regions, texts_of
@@ -36,7 +36,7 @@ def resized(scenario: Scenario, given: Overrides, cluster: LocalCluster | None =
     if cluster is None:
         return replace(scenario, cluster=shape)
     own = "so it needs a cluster of its own"
-    if any(parse_command(step.do).verb.name == "remove" for step in scenario.step if step.fault):
+    if any(step.fault.verb.name == "remove" for step in scenario.step if step.fault):
         raise UsageError(f"{scenario.name} removes nodes permanently, {own}")
     if scenario.adds_nodes or any("nodes" in tune.changes for tune in scenario.tunes):
         raise UsageError(f"{scenario.name} changes the number of nodes, {own}")
@@ -65,9 +65,10 @@ def missing_regions(scenario: Scenario) -> list[str]:
         x.changes.keys() & {"hardware", "regions", "nodes"} for x in scenario.tunes
     ):
         return []
-    lines = " ".join([*scenario.faults, scenario.nemesis.on, scenario.nemesis.peer])
+    selectors = [text for fault in scenario.faults for text in fault.selectors]
+    selectors += [scenario.nemesis.on, scenario.nemesis.peer]
     present = hardware_of(scenario.cluster).by_region(range(1, scenario.cluster.nodes + 1))
-    return sorted(regions_in(lines) - present.keys())
+    return sorted(regions_in(selectors) - present.keys())
 
 
 def _on_hardware(shape: ScenarioCluster, given: Mapping[str, Any]) -> ScenarioCluster:
@@ -119,11 +120,12 @@ def _without_impossible_faults(
             f"left out: the nemesis {','.join(of_links)}, because a single node has no link to cut"
         )
         nemesis = replace(nemesis, faults=tuple(x for x in nemesis.faults if x not in OF_LINKS))
-    if refused := [x for x in scenario.mix if refusal(parse_command(x).verb, scenario.kind)]:
+    mixed = (one for one in scenario.mix if isinstance(one, Fault))
+    if refused := [one for one in mixed if refusal(one.verb, scenario.kind)]:
         left_out.append(
-            f"left out of the mix, as they need raftdeck's own nodes: {', '.join(refused)}"
+            f"left out of the mix, as they need raftdeck's own nodes: {', '.join(map(str, refused))}"
         )
     for text in left_out:
         tell(text)
-    mix = {line: weight for line, weight in scenario.mix.items() if line not in refused}
+    mix = {one: weight for one, weight in scenario.mix.items() if one not in refused}
     return replace(scenario, mix=mix, nemesis=nemesis).noting(*left_out)

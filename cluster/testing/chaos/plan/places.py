@@ -7,13 +7,12 @@ from collections.abc import Mapping
 
 from cluster.common.exits import UsageError
 from cluster.common.names import NUMBERED
-from cluster.emulator.faults.options import SELECTING
 from cluster.emulator.knobs.hardware import check_named_nodes, merged, with_selected
-from cluster.emulator.knobs.joining import is_add, parse_add
+from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.knobs.placement import check_region
-from cluster.emulator.knobs.steps import is_tune, parse_tune
+from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.status.selectors import regions_in
-from cluster.testing.chaos.scenario.commands import is_fault, parse_command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from node.hardware.notation import read_hardware, texts_of
 
@@ -23,7 +22,7 @@ def check_places(scenario: Scenario) -> None:
     texts = texts_of(scenario.cluster.on_hardware({}))
     last_node = None if _may_get_nodes(scenario) else scenario.cluster.nodes
     for number, step in enumerate(scenario.step, 1):
-        if step.optional and is_tune(step.do):
+        if step.optional and isinstance(step.do, Tune):
             return  # only the run shows which regions remain
         if step.do and not step.optional:
             try:
@@ -36,21 +35,20 @@ def _may_get_nodes(scenario: Scenario) -> bool:
     return (
         scenario.adds_nodes
         or any(x.changes.keys() & {"nodes", "regions", "hardware"} for x in scenario.tunes)
-        or any(parse_command(x).verb.name in ("replace", "churn") for x in scenario.faults)
+        or any(x.verb.name in ("replace", "churn") for x in scenario.faults)
     )
 
 
 def _after(step: Step, texts: Mapping[str, str], last_node: int | None) -> dict[str, str]:
     """Check a step, and return the texts of the hardware after it."""
     regions, terms = list[str](), list[str]()
-    if is_fault(step.do):
-        regions += sorted(regions_in(step.do))
-        _, selector, options = parse_command(step.do)
-        terms = re.split(",-?", ",".join([selector, *(str(options.get(x, "")) for x in SELECTING)]))
-    elif is_add(step.do):
-        regions.append(parse_add(step.do).region)
-    elif is_tune(step.do):
-        changes = parse_tune(step.do).changes
+    if isinstance(step.do, Fault):
+        regions += sorted(regions_in(step.do.selectors))
+        terms = step.do.terms
+    elif isinstance(step.do, Joining):
+        regions.append(step.do.region)
+    elif isinstance(step.do, Tune):
+        changes = step.do.changes
         texts = merged(texts, with_selected(changes, lambda _: [1]))  # any node will do
         regions += [x for x in str(changes.get("load_regions", "")).split(",") if x != "all"]
         leader = str(changes.get("leader_region", ""))

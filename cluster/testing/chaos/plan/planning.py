@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from cluster.common.exits import CommandError, UnsupportedFaultError, UsageError
 from cluster.common.features import require
 from cluster.common.files.own_client import CLIENT
+from cluster.common.text.command_line import Command
 from cluster.emulator.kind.names import DEFAULT_KIND, load_kind, load_profile
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.emulator.local import LocalCluster
@@ -41,8 +42,8 @@ from cluster.testing.chaos.plan.plan import Plan, for_outside_clients
 from cluster.testing.chaos.plan.programs import program_for, server_of
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.checks import check, check_watched, warnings
-from cluster.testing.chaos.scenario.commands import is_fault, parse_command
-from cluster.testing.chaos.scenario.files import has_shipped_limit, load
+from cluster.testing.chaos.scenario.commands import Fault
+from cluster.testing.chaos.scenario.files import load, without_shipped_limits
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.testing.chaos.scenario.traffic import unused_keys
 from cluster.testing.chaos.workloads import GUEST_WORKLOADS
@@ -220,13 +221,11 @@ def _placed(written: Scenario, request: TestRequest) -> Scenario:
         raise refusal(
             f"{name} damages the files of stopped nodes, which works only on this machine"
         )
-    if local := [line for line in scenario.mix if _needs_files(line)]:
-        scenario = scenario.noting(f"left out, as they need this machine: {', '.join(local)}")
-    if has_shipped_limit(scenario, "descriptors_max"):
-        scenario = replace(scenario, invariants=replace(scenario.invariants, descriptors_max=None))
+    if local := [one for one in scenario.mix if _needs_files(one)]:
         scenario = scenario.noting(
-            "invariants.descriptors_max is not checked for nodes on other hosts"
+            f"left out, as they need this machine: {', '.join(map(str, local))}"
         )
+    scenario = without_shipped_limits(scenario, ["descriptors_max"], "for nodes on other hosts")
     return replace(scenario, mix={x: n for x, n in scenario.mix.items() if x not in local})
 
 
@@ -234,8 +233,8 @@ def _is_remote(request: TestRequest) -> bool:
     return bool(request.on or (request.cluster and request.cluster.spec.on))
 
 
-def _needs_files(line: str) -> bool:
-    return bool(line) and is_fault(line) and parse_command(line).verb.group == "file"
+def _needs_files(command: Command | None) -> bool:
+    return isinstance(command, Fault) and command.verb.group == "file"
 
 
 def for_nodes(
@@ -253,10 +252,10 @@ def for_nodes(
 
 def check_features(scenario: Scenario) -> list[str]:
     """Raise `CommandError` if this system lacks the fault of a step. Return why optional faults are left out."""
-    needed = {parse_command(x.do).verb.command for x in scenario.step if x.fault and not x.optional}
+    needed = {x.fault.verb.command for x in scenario.step if x.fault and not x.optional}
     for command in sorted(needed.intersection(lacking())):
         require(command, f"{scenario.name}: {command}")
-    used = {parse_command(line).verb.command for line in scenario.faults}
+    used = {fault.verb.command for fault in scenario.faults}
     return [f"{scenario.name}: {refusal(command)}" for command in lacking() if command in used]
 
 

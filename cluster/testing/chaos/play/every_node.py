@@ -17,6 +17,7 @@ from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.evidence.service import is_served, usual_servers
 from cluster.testing.chaos.play.last_writes import RESUME_ADVICE, RESUME_S
 from cluster.testing.chaos.play.scheduler import Scheduler
+from cluster.testing.chaos.scenario.expectations import Sent
 from cluster.testing.chaos.workloads.base import POLL_S, Client, Exchange, Pause
 from cluster.testing.chaos.workloads.last_reads import LAST_READS
 from cluster.testing.chaos.workloads.messages import MessageWorkload, without_code
@@ -61,7 +62,10 @@ class EveryNode:
         lasting = (one for one in faults if one.action.startswith(_LASTING))
         self._spared = {exposure.names(node) for one in lasting for node in one.nodes}
         self._spared |= set(workload.options.nodes) - {one.node for one in workload.last_writers}
-        if any(step.send.startswith("remove ") for step in evidence.scenario.step):
+        self._has_removals = any(
+            step.send and step.send.kind is Sent.REMOVE for step in evidence.scenario.step
+        )
+        if self._has_removals:
             self._spared.update(workload.options.nodes)
         if self._scope.are_writes_over or any(x.verdict is Verdict.FAIL for x in evidence.found):
             self._patience_s = 0
@@ -77,7 +81,11 @@ class EveryNode:
 
     def judge(self) -> Iterator[Finding]:
         """Fail the nodes that were asked in vain while others served, if the scenario demands that they serve."""
-        if self._is_promised:
+        if self._is_promised and self._has_removals:
+            reason = "the steps remove members, so raftdeck cannot tell which nodes must serve"
+            advice = "test every_node_serves in a scenario without `remove`"
+            yield Finding(EVERY_NODE, Verdict.UNKNOWN, reason, advice=advice)
+        elif self._is_promised:
             yield from self._problems()
             silent = {node for sort in self._owed for node in self._silent(sort)} - self._spared
             if silent and self._scope.are_writes_over:

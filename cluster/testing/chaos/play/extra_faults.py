@@ -16,6 +16,7 @@ from itertools import count
 from typing import Final, NamedTuple
 
 from cluster.emulator.faults.fault import BYPASSED
+from cluster.emulator.faults.table import ACTIONS_BY_COMMAND
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.attempts import Attempt
 from cluster.testing.chaos.evidence.coverage import drawn, unseen_kinds, unseen_mix
@@ -23,7 +24,7 @@ from cluster.testing.chaos.evidence.exposure import ENDING, Exposure
 from cluster.testing.chaos.evidence.record import SAMPLE_S, SIMULATED, Evidence
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.testing.chaos.play.triggered_faults import TriggeredFaults
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.kinds import NEMESES
 from cluster.testing.chaos.scenario.nemesis import draw_faults
 from cluster.testing.chaos.scenario.script import Step
@@ -91,13 +92,13 @@ class ExtraFaults:
                     return
                 self._say(f"The run continues, because no {kind} has overlapped with requests yet.")
                 yield from self._strike(kind, "", tries)
-            for line in unseen_mix(evidence, self._exposure()):
+            for fault in unseen_mix(evidence, self._exposure()):
                 if not self.calm():
                     return
                 self._say(
-                    f"The run continues, because `{line}` has not overlapped with requests yet."
+                    f"The run continues, because `{fault}` has not overlapped with requests yet."
                 )
-                yield from self._repeat(line, tries)
+                yield from self._repeat(fault, tries)
         end_s, tried = now() + SHARE_MAX * evidence.scenario.seconds, set[_Target]()
         while target := next((x for x in self._targets() if x not in tried), None):
             if now() + _SHORTEST_S + _STALE_S > end_s:
@@ -168,7 +169,12 @@ class ExtraFaults:
             return
         self._say("The run continues, to send a cas to a node that is out of date.")
         seconds = min(self._longest_s, (scenario.workload.timeout_s or _TIMEOUT_S) + 3 * _STALE_S)
-        step = Step(do=f"net partition {selector} --for {round(1000 * seconds)}ms", optional=True)
+        step = Step(
+            do=Fault(
+                ACTIONS_BY_COMMAND["net partition"], selector, {"for_ms": round(1000 * seconds)}
+            ),
+            optional=True,
+        )
         yield from self.player.play_step(step, next(self._numbers))
         yield from self._wait(seconds)
 
@@ -187,7 +193,10 @@ class ExtraFaults:
         """Let requests time out that commit later: the followers get the entries, but the leader gets no answer."""
         scenario, now = self._evidence.scenario, self.player.now
         seconds = min(self._longest_s, (scenario.workload.timeout_s or _TIMEOUT_S) + _STALE_S)
-        step = Step(do=f"net deaf leader --for {round(1000 * seconds)}ms", optional=True)
+        step = Step(
+            do=Fault(ACTIONS_BY_COMMAND["net deaf"], "leader", {"for_ms": round(1000 * seconds)}),
+            optional=True,
+        )
         end_s = now() + scenario.seconds / 4
         for tries in range(TRIES):
             if now() >= end_s or not (yield from self._resumes()):
@@ -264,9 +273,9 @@ class ExtraFaults:
         evidence, now, number = self._evidence, self.player.now, next(self._numbers)
         yield from self._await_write()
         seconds = _SHORTEST_S if kind in ENDING else self._longest_s * 2**tries
-        line = f"{self._command(kind, selector, number)} --for {round(1000 * seconds)}ms"
+        command = self._command(kind, selector, number).with_options(for_ms=round(1000 * seconds))
         known = len(evidence.optional)
-        yield from self.player.play_step(evidence.scenario.nemesis.step(Step, 0, line), number)
+        yield from self.player.play_step(evidence.scenario.nemesis.step(Step, 0, command), number)
         end_s = now() + seconds
         while len(evidence.optional) > known and now() < end_s:
             yield from self._wait(SAMPLE_S)
@@ -278,31 +287,30 @@ class ExtraFaults:
             elif (outdated_s := exposure.outdated_s(fault)) < math.inf:
                 end_s = min(end_s, outdated_s + _STALE_S)
 
-    def _repeat(self, line: str, tries: int) -> Iterator[None]:
+    def _repeat(self, fault: Fault, tries: int) -> Iterator[None]:
         """Play a command of the mix. Each further try lasts longer, unless it has a time of its own."""
-        verb, selector, options = parse_command(line)
-        for_ms = int(options.get("for_ms", 1000 * _SHORTEST_S * 2**tries))
-        lasts = {"for_ms": for_ms} if "for_ms" in verb.options else {}
-        step = Step(do=verb.line(selector, {**options, **lasts}), optional=True)
+        for_ms = fault.for_ms or int(1000 * _SHORTEST_S * 2**tries)
+        if "for_ms" in fault.verb.options:
+            fault = fault.with_options(for_ms=for_ms)
+        step = Step(do=fault, optional=True)
         yield from self._await_write()
         yield from self.player.play_step(step, next(self._numbers))
         yield from self._wait(min(for_ms / 1000, self._longest_s * 2**tries))
 
-    def _command(self, kind: str, selector: str, number: int) -> str:
+    def _command(self, kind: str, selector: str, number: int) -> Fault:
         evidence = self._evidence
         scenario = evidence.scenario
         if selector and kind in _SEPARATING:
-            return f"{_SEPARATING[kind]} {selector}"
-        _, line = next(
+            return Fault(ACTIONS_BY_COMMAND[_SEPARATING[kind]], selector)
+        _, fault = next(
             draw_faults(
                 kind, scenario.cluster.nodes, evidence.seed + number, interval_s=1, seconds=3,
                 names=evidence.names, target=scenario.kind,
             )
         )  # fmt: skip
-        group, word, some, *options = line.rpartition(" --for ")[0].split()
         if kind in NEMESES and kind not in (*_SEPARATING, *ENDING):
             selector = "all"  # the drawn nodes may have no traffic
-        return " ".join([group, word, selector or some, *options])
+        return fault.at(selector or fault.selector)
 
     def _await_write(self) -> Iterator[None]:
         """Wait until the nodes take writes, which a fault could then lose."""

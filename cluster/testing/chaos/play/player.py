@@ -32,27 +32,30 @@ from cluster.emulator.faults.options import SELECTING, Options
 from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.table import Action
 from cluster.emulator.kind.declared import DECLARED, is_declared_for
-from cluster.emulator.knobs.joining import is_add, parse_add
-from cluster.emulator.knobs.steps import is_tune, parse_tune
+from cluster.emulator.knobs.joining import Joining
+from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.knobs.typed import KnobValues
 from cluster.emulator.status.columns import commit_index
-from cluster.emulator.status.conditions import parse_conditions
+from cluster.emulator.status.conditions import Conditions
 from cluster.emulator.status.elections import explain
-from cluster.emulator.status.expected_catch_up import RETURN_OF, ExpectedCatchUp, parse_return
+from cluster.emulator.status.expectation import Expectation
+from cluster.emulator.status.expected_catch_up import ExpectedCatchUp
 from cluster.emulator.status.frames import ClusterFrame
-from cluster.emulator.status.logs import parse_logs
+from cluster.emulator.status.logs import ExpectedLogs
 from cluster.emulator.status.selectors import select
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import without_guesses
 from cluster.emulator.status.tables import headline, lost_quorum, status_table
 from cluster.testing.chaos.evidence.record import SIMULATED, Aim, Evidence, PlayedStep
 from cluster.testing.chaos.play.watch import BUSY_S, Watch, claims_in
-from cluster.testing.chaos.scenario.commands import Command, is_query, parse_command, parse_query
+from cluster.testing.chaos.scenario.commands import (
+    Fault,
+    Query,
+)
+from cluster.testing.chaos.scenario.expectations import Expect, LeaderNot, Send
 from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.testing.chaos.scenario.nemesis import aimed
 from cluster.testing.chaos.scenario.script import (
-    EQUAL_REPLICAS,
-    LEADER_NOT,
     AimedStep,
     Step,
     TimedStep,
@@ -157,7 +160,7 @@ class Player:
             if not step.optional:
                 self._delay = max(self._delay, self.now() - step.at - _LATE_S)
             elif self.now() > scenario.seconds + self._delay + self._timeout_s:
-                self.evidence.left_out.append(step.do)
+                self.evidence.left_out.append(str(step.do or ""))
                 continue
             self._within_s = step.within_s
             problem = yield from self.play_step(step, number)
@@ -183,7 +186,7 @@ class Player:
             self._announce(text)
         if step.when and (missed := (yield from self._do_at_moment(step, number, played))):
             return self._give_up(step, missed)
-        if is_query(step.do):
+        if isinstance(step.do, Query):
             if problem := (yield from self._query(step.do)):
                 return Verdict.FAIL, problem
         elif step.do and not step.when:
@@ -195,12 +198,12 @@ class Player:
             self._claims = None
         if step.send and (problem := (yield from self._send(step.send))):
             return Verdict.UNKNOWN, problem
-        if step.expect == EQUAL_REPLICAS:
+        if step.expect is Expect.EQUAL_REPLICAS:
             return self._expect_equal_replicas(step)
-        if step.expect.startswith(RETURN_OF):
-            return (yield from self._expect_return(parse_return(step.expect)))
+        if isinstance(step.expect, ExpectedCatchUp):
+            return (yield from self._expect_return(step.expect))
         if step.expect and (problem := (yield from self._expect(step.expect))):
-            return Verdict.UNKNOWN if step.expect == "strike" else Verdict.FAIL, problem
+            return Verdict.UNKNOWN if step.expect is Expect.STRIKE else Verdict.FAIL, problem
         return None
 
     def _do_at_moment(
@@ -214,7 +217,7 @@ class Player:
             raise
         except CommandError as error:
             missed = error
-        if step.do and not is_query(step.do):
+        if step.do and not isinstance(step.do, Query):
             self.evidence.aims.append(Aim(f"`{printable(step.when)}`", is_hit=missed is None))
         return missed
 
@@ -236,7 +239,7 @@ class Player:
                     claims_in(watch.frame),
                 )
                 self._announce(f"  when: {moment._replace(selector=self._names[IT])}")
-                if step.do and not is_query(step.do):
+                if step.do and not isinstance(step.do, Query):
                     self._do(step, number, played)
             elif self.now() <= deadline or len(watch.due_s) > met:
                 yield from watch.pause(self._busy_s)
@@ -267,26 +270,32 @@ class Player:
 
     def _do(self, step: Step, number: int, played: PlayedStep) -> None:
         """Run the command, and note its effect in `played`."""
-        if is_tune(step.do):
-            tune = parse_tune(step.do)
-            changes: dict[str, Any] = dict(tune.changes)
-            self.system.tune(unsafe=tune.unsafe, restart=tune.restart, **changes)
-            played.command = step.do
-            self._announce(f"  {step.do}")
-            return
-        if is_add(step.do):
-            count, learner, region = parse_add(step.do)
-            added = self.system.add_nodes(count, learner=learner, region=region)
-            played.command, self._names[step.name] = step.do, self.evidence.names.join(added)
-            self._announce(f"  {step.do}: {self._names[step.name]}")
-            return
-        verb, selector, options = parse_command(step.do)
+        match step.do:
+            case Tune() as tune:
+                changes: dict[str, Any] = dict(tune.changes)
+                self.system.tune(unsafe=tune.unsafe, restart=tune.restart, **changes)
+                played.command = tune
+                self._announce(f"  {tune}")
+            case Joining() as joining:
+                added = self.system.add_nodes(
+                    joining.nodes, learner=joining.learner, region=joining.region
+                )
+                played.command = joining
+                self._names[step.name] = self.evidence.names.join(added)
+                self._announce(f"  {joining}: {self._names[step.name]}")
+            case Fault() as fault:
+                self._inject(fault, step, number, played)
+            case other:
+                raise AssertionError(f"`{other}` changes nothing")
+
+    def _inject(self, fault: Fault, step: Step, number: int, played: PlayedStep) -> None:
+        verb, selector = fault.verb, fault.selector
         options = {
             name: self._named(str(value)) if name in SELECTING else value
-            for name, value in options.items()
+            for name, value in fault.options.items()
         }
         lasts = "for_ms" in verb.options and verb.duration != "delay"
-        duration = self._default_duration(step) if lasts else {}
+        duration = self._default_duration(verb, step) if lasts else {}
         seed = Stream(self.evidence.seed, "step", number).below(1 << 32)
         seed = seed if step.seed is None else step.seed
         given = {**duration, **verb.implied(options), **options}
@@ -297,23 +306,23 @@ class Player:
             if not declared or is_declared_for(declared, options["name"], node):
                 selector = aimed(selector, self.evidence.names(node))
         result = self.system.act(verb.name, self._named(selector), seed=seed, **given)
-        played.command, played.seed, played.fault = verb.line(selector, options), seed, result.fault
+        played.command = injected = Fault(verb, selector, options)
+        played.seed, played.fault = seed, result.fault
         self._names[step.name] = self.evidence.names.join(result.nodes)
         self._fault = result.fault or self._fault
         if step.optional and result.fault:
             self.evidence.optional.append(result.fault)
-        self._report(Command(verb, selector, options), result)
+        self._report(injected, result)
 
-    def _query(self, line: str) -> Generator[None, None, str]:
+    def _query(self, query: Query) -> Generator[None, None, str]:
         """Show the cluster. Return what `status --wait` has missed, or an empty string."""
-        name, wait, seconds = parse_query(line)
-        self._show_command(line.removeprefix("raftdeck "))
-        usual_s, self._within_s = self._within_s, seconds or self._within_s
-        missed = (yield from self._await(wait)) if wait else ""
+        self._show_command(str(query))
+        usual_s, self._within_s = self._within_s, query.timeout_s or self._within_s
+        missed = (yield from self._await(query.wait)) if query.wait else ""
         self._within_s, frame = usual_s, self.system.frame()
-        if name == "status":
+        if query.name == "status":
             lines = [*status_table(frame, width=_TABLE_COLUMNS).splitlines(), headline(frame)]
-        elif name == "faults":
+        elif query.name == "faults":
             lines = [str(fault) for fault in frame.faults] or ["no active faults"]
         else:
             why = frame.kind.lacks("elections") or explain(frame).why
@@ -337,30 +346,31 @@ class Player:
             raise OperationFailedError(f"selector {selector!r}: there is no such node now")
         return self.evidence.names.join(set(chosen) - without)
 
-    def _expect(self, what: str) -> Generator[None, None, str]:
+    def _expect(self, what: Expectation) -> Generator[None, None, str]:
         """Wait for something. Return what is wrong, or an empty string."""
-        if what == "no writes":
+        if what is Expect.NO_WRITES:
             scenario = self.evidence.scenario
             silence_s = SLOW_SILENCE_S if scenario.cluster.slow else SILENCE_S
             wrote = yield from self._wait_for_write(max(silence_s, 2 * scenario.answer_s))
             return "a write was acknowledged, but none was expected" if wrote else ""
-        if what == "writes":
+        if what is Expect.WRITES:
             wrote = yield from self._wait_for_write(self._timeout_s)
             return "" if wrote else f"no write was acknowledged within {self._timeout_s:.0f} s"
-        if what == "strike":
+        if what is Expect.STRIKE:
             struck = yield from self._until(self._has_struck, pause_s=self.look_s)
             return "" if struck else f"the fault did not take effect within {self._timeout_s:.0f} s"
-        if what.startswith(LEADER_NOT):
-            return (yield from self._expect_successor(what.removeprefix(LEADER_NOT)))
-        if what.startswith("logs "):
-            differences = parse_logs(what)
+        if isinstance(what, LeaderNot):
+            return (yield from self._expect_successor(what.selector))
+        if isinstance(what, ExpectedLogs):
+            differences = what.differences
             same = yield from self._until(lambda: not differences(self._reported()))
             found = [] if same else differences(self._reported())
             return f"not within {self._timeout_s:.0f} s: {'; '.join(found)}" if found else ""
-        return (yield from self._await(what))
+        if isinstance(what, Conditions):
+            return (yield from self._await(what))
+        return f"`{what}` needs your own nodes"
 
-    def _await(self, what: str) -> Generator[None, None, str]:
-        conditions = parse_conditions(what)
+    def _await(self, conditions: Conditions) -> Generator[None, None, str]:
         held = yield from self._until(lambda: conditions(self._reported()), pause_s=self.look_s)
         if held:
             return ""
@@ -462,21 +472,21 @@ class Player:
         """Record that a step has failed. A subclass adds what it knows about the failure."""
         self.evidence.found.append(finding)
 
-    def _send(self, line: str) -> Generator[None, None, str]:
+    def _send(self, send: Send) -> Generator[None, None, str]:
         """Send the requests of a step. Return why that is not possible, or an empty string."""
         yield
-        return f"`{line}` needs your own nodes"
+        return f"`{send}` needs your own nodes"
 
     def _wait_until_due(self, at: float, number: int) -> Iterator[None]:
         """Wait for the time of a step. The end of the scenario has the number after the last step."""
         while self.now() < at + self._delay:
             yield
 
-    def _default_duration(self, step: Step) -> Options:
+    def _default_duration(self, verb: Action, step: Step) -> Options:
         """Return the `--for` of a fault that has none, so that it ends even if this program dies."""
         scenario = self.evidence.scenario
         left_s = max(1, scenario.seconds - step.at)
-        if parse_command(step.do).verb.duration == "limit":
+        if verb.duration == "limit":
             usual_s = self._usual_timeout_s
             left_s += usual_s + sum(one.within_s or usual_s for one in scenario.step if one.expect)
         return {"for_ms": min(FOR_MS_MAX, round(1000 * left_s))}
@@ -488,7 +498,7 @@ class Player:
 
     def _give_up(self, step: Step, error: CommandError) -> Problem | None:
         """Handle a command that could not be run."""
-        what = step.do or f"wait until {step.when}"
+        what = str(step.do) if step.do else f"wait until {step.when}"
         if self.evidence.is_action(step.do) and not isinstance(error, UsageError):
             self.evidence.played[-1].command = step.do  # its beginning may be what a bug needs
             self._announce(f"  no effect: {what}: {error}")
@@ -501,13 +511,12 @@ class Player:
         self._announce(f"  left out: {what}: {error}")
         return None
 
-    def _report(self, command: Command, result: ActionResult) -> None:
+    def _report(self, fault: Fault, result: ActionResult) -> None:
         """Show a command that has taken effect."""
-        verb, selector, options = command
-        selector = ",".join(map(self.evidence.names.renamed, selector.split(",")))
+        selector = ",".join(map(self.evidence.names.renamed, fault.selector.split(",")))
         names = self.evidence.names.join(result.nodes)
         nodes = "" if selector in (names, "all") else f"  ({names})"
-        self._announce(f"  {verb.line(selector, options)}{nodes}")
+        self._announce(f"  {fault.at(selector)}{nodes}")
 
     def _show_command(self, line: str) -> None:
         self._announce(f"  {line}")

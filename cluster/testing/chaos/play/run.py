@@ -263,7 +263,8 @@ class Run(Closing):
         sample = evidence.sample(frame)
         processes = {NUMBERED(part.node): part.process for part in frame.nodes if part.fresh}
         pids = {name: process.pid for name, process in processes.items() if not process.host}
-        if not setup_for(frame.kind).measures_processes:
+        setup = setup_for(frame.kind)
+        if not setup.measures_processes:
             pids = {}
         for name, truth in processes.items():
             if name not in pids and truth.rss_bytes:  # the supervisor adds up a server's processes
@@ -271,10 +272,15 @@ class Run(Closing):
         for name, pid in (pids | {"supervisor": cluster.supervisor_pid}).items():
             with contextlib.suppress(psutil.Error):  # it has just ended
                 process = psutil.Process(pid)
-                has_engine = name in pids and cluster.spec.engine == BADGER
-                members = [process, *(children_of(process.pid) if has_engine else ())]
-                sample.memory_mb[name] = round(sum(x.memory_info().rss for x in members) / 1e6, 1)
-                sample.descriptors[name] = process.num_fds()
+                members = [process]
+                if name in pids and setup.wraps_program:
+                    members = children_of(process.pid)
+                elif name in pids and cluster.spec.engine == BADGER:
+                    members += children_of(process.pid)
+                if members:
+                    rss_bytes = sum(x.memory_info().rss for x in members)
+                    sample.descriptors[name] = max(x.num_fds() for x in members)
+                    sample.memory_mb[name] = round(rss_bytes / 1e6, 1)
         evidence.events += cluster.events(self._event)
         self._event = evidence.events[-1].sequence if evidence.events else self._event
         evidence.take(cluster.faults(self._looked_ms))

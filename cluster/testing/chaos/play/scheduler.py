@@ -17,6 +17,7 @@ from cluster.emulator.status.states import ProcessState
 from cluster.testing.chaos.evidence.coverage import RAISE_SETTLE
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S
+from cluster.testing.chaos.scenario.expectations import Expect
 from cluster.testing.chaos.workloads import workloads_for
 from cluster.testing.chaos.workloads.base import (
     POLL_S,
@@ -170,7 +171,7 @@ class Scheduler:
         """
         found = self._evidence.found
         expected = {step.send or step.expect for step in self._evidence.scenario.step}
-        if not self.clients and expected <= {"", "strike"}:
+        if not self.clients and expected <= {None, Expect.STRIKE}:
             found.append(
                 Finding("workload", Verdict.UNKNOWN, "at rate 0 there is nothing to check")
             )

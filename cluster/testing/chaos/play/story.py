@@ -36,22 +36,32 @@ from cluster.common.exits import (
     WaitTimeoutError,
 )
 from cluster.common.text import widths
+from cluster.common.text.command_line import Syntax, split_command
 from cluster.common.text.documents import prepared
 from cluster.common.text.plain import printable
 from cluster.emulator.faults.options import SELECTING, Options
 from cluster.emulator.faults.outcome import outcome
 from cluster.emulator.faults.result import ActionResult
-from cluster.emulator.knobs.joining import is_add
+from cluster.emulator.faults.table import Action
+from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.catch_up import outcome_text
-from cluster.emulator.status.expected_catch_up import RETURN_OF
+from cluster.emulator.status.conditions import Conditions
+from cluster.emulator.status.expectation import Expectation
+from cluster.emulator.status.expected_catch_up import ExpectedCatchUp
 from cluster.emulator.status.tables import headline
 from cluster.testing.chaos.evidence.record import Evidence, PlayedStep
 from cluster.testing.chaos.play.player import Player, Problem
 from cluster.testing.chaos.scenario.checks import check_step
-from cluster.testing.chaos.scenario.commands import Command, is_fault, parse_command
-from cluster.testing.chaos.scenario.script import LEADER_NOT, Scenario, Step
+from cluster.testing.chaos.scenario.commands import (
+    Fault,
+    Query,
+    read_command,
+)
+from cluster.testing.chaos.scenario.expectations import LeaderNot
+from cluster.testing.chaos.scenario.script import Scenario, Step
+from cluster.testing.chaos.scenario.tables import read_step
 from node.system import cluster_time
 from wal.common.quantities import read_quantity
 from wal.common.system.clock import monotonic
@@ -156,22 +166,25 @@ class Stage(Player):
             check_type(keyword, text or "", str, "a str")
         keys = {key: text or "" for key, text in texts.items()}
         others = {"at": at, "within_s": within_s, "optional": optional, "seed": seed}
+        words = split_command(keys["do"])
+        is_request = words[:1] == ["kv"]
         try:
-            step = msgspec.convert(prepared(keys | others, Step), Step)
+            table = prepared(keys | others | {"do": ""}, Step)
+            step = read_step(table)
         except (ValueError, msgspec.ValidationError) as error:
             raise UsageError(f"step: {str(error).replace('$.', '')}") from None
-        is_request = step.do.removeprefix("raftdeck ").startswith("kv ")
         if is_request and (step.when or step.optional):
-            raise UsageError(f"{step.do!r}: only a fault can have `when` or `optional`; remove it")
-        shared = replace(step, do="") if is_request else step
-        check_step(shared, self._names.keys() - {""})
+            raise UsageError(f"{do!r}: only a fault can have `when` or `optional`; remove it")
+        if do and not is_request:
+            step = replace(step, do=read_command(words))
+        check_step(step, self._names.keys() - {""})
         if title or say:
             self.say("\n".join(filter(None, (title, say))))
         if is_request:
             while self.now() < self._began_s + step.at:
                 time.sleep(_POLL_S)
-            self._request(step.do)
-        for _ in self._perform(shared):
+            self._request(words)
+        for _ in self._perform(step):
             time.sleep(_POLL_S)
 
     def _perform(self, step: Step) -> Iterator[None]:
@@ -181,10 +194,10 @@ class Stage(Player):
         self._steps, self._within_s = self._steps + 1, step.within_s
         expect, began_ms = step.expect, cluster_time.unix_ms()
         if problem := (yield from self.play_step(step, self._steps)):
-            error = WaitTimeoutError if "=" in expect else OperationFailedError
+            error = WaitTimeoutError if isinstance(expect, Conditions) else OperationFailedError
             raise error("; ".join(filter(None, (problem[1], step.hint))))
-        if "=" in expect or expect.startswith((RETURN_OF, LEADER_NOT)):
-            if "=" not in expect:
+        if isinstance(expect, Conditions | ExpectedCatchUp | LeaderNot):
+            if not isinstance(expect, Conditions):
                 self._show_command("status")
             frame = self.cluster.frame()
             for way in filter(None, (part.way_back for part in frame.nodes)):
@@ -252,32 +265,30 @@ class Stage(Player):
     def _put(self, key: bytes, value: bytes, timeout_s: float) -> None:
         self.client.put(key, value, timeout_s)
 
-    def _request(self, line: str) -> None:
+    def _request(self, words: list[str]) -> None:
+        line = shlex.join(words)
+        forms = "kv put KEY VALUE and kv get KEY [--mode MODE] [--timeout S]"
+        refusal = UsageError(f"{line!r}: a script has {forms}; for more, use stage.client")
+        verb = " ".join(words[:2])
+        flags = ("--mode", "--timeout") if verb == "kv get" else ()
         try:
-            words = shlex.split(line.removeprefix("raftdeck "))
-        except ValueError as error:
-            raise UsageError(f"{line!r}: {error}") from None
-        words[3:] = [
-            x
-            for word in words[3:]
-            for x in (word.split("=", 1) if word.startswith("--") else [word])
-        ]
-        match words:
-            case ["kv", "put", key, value] if not key.startswith("-"):
+            arguments, given, _ = Syntax(verb, flags).read(words[2:])
+        except UsageError:
+            raise refusal from None
+        match verb, arguments:
+            case "kv put", [key, value]:
                 self.write(key=key, value=value)
-            case ["kv", "get", key, *options] if set(options[::2]) <= {"--mode", "--timeout"}:
-                given = dict(zip(options[::2], [*options[1::2], ""], strict=False))
+            case "kv get", [key]:
                 try:
                     mode = read_mode(given.get("--mode", "linearizable"))
                     seconds = float(read_quantity(given.get("--timeout", f"{TIMEOUT_S}"), "s"))
                 except ValueError as error:
                     raise UsageError(f"{line!r}: {error}") from None
-                self._show_command(shlex.join(words))
+                self._show_command(line)
                 item = self.client.get(key.encode(), seconds, mode=mode).item
                 self.show(printable(item.value) if item else "no such key")
             case _:
-                forms = "kv put KEY VALUE and kv get KEY [--mode MODE] [--timeout S]"
-                raise UsageError(f"{line!r}: a script has {forms}; for more, use stage.client")
+                raise refusal
 
     def _show_command(self, line: str) -> None:
         self.tell(f"$ raftdeck {line}")
@@ -287,31 +298,30 @@ class Stage(Player):
 
     def _typed(self, step: Step) -> str:
         """Return a command with the same effect in a shell, which does not know the names of steps."""
-        if not is_fault(step.do):
-            return step.do.removeprefix("raftdeck ")
-        verb, selector, options = parse_command(step.do)
-        if verb.options.get("for_ms") and "for_ms" not in options:  # its default would end sooner
-            options = {**options, **self._default_duration(step)}
-        peers = {name: self._named(str(options[name])) for name in SELECTING if name in options}
-        return verb.line(self._named(selector), {**options, **peers})
+        if (fault := step.fault) is None:
+            return str(step.do)
+        if fault.verb.options.get("for_ms") and not fault.for_ms:  # its default would end sooner
+            fault = fault.with_options(**self._default_duration(fault.verb, step))
+        peers = {x: self._named(str(fault.options[x])) for x in SELECTING if x in fault.options}
+        return str(fault.at(self._named(fault.selector)).with_options(**peers))
 
     def _do(self, step: Step, number: int, played: PlayedStep) -> None:
         if self._shown_step != number:  # a retry does not print the command again
             self._show_command(self._typed(step))
             self._shown_step = number
         super()._do(step, number, played)
-        if is_add(step.do):
+        if isinstance(step.do, Joining):
             self.tell(f"added {self._names[step.name]}")
 
-    def _expect(self, what: str) -> Generator[None, None, str]:
-        if "=" in what and not what.startswith("logs "):
-            self._show_command(f"status --wait {shlex.quote(what)}")
+    def _expect(self, what: Expectation) -> Generator[None, None, str]:
+        if isinstance(what, Conditions):
+            self._show_command(str(Query("status", what)))
         return super()._expect(what)
 
     def _announce(self, text: str) -> None:
         """Print nothing, because `_do` has shown the command."""
 
-    def _default_duration(self, step: Step) -> Options:
+    def _default_duration(self, verb: Action, step: Step) -> Options:
         return {} if self._fault_s is None else {"for_ms": self._fault_s * 1000}
 
     def _give_up(self, step: Step, error: CommandError) -> Problem | None:
@@ -320,7 +330,7 @@ class Stage(Player):
         self.tell(f"left out: {error}")
         return None
 
-    def _report(self, command: Command, result: ActionResult) -> None:
+    def _report(self, fault: Fault, result: ActionResult) -> None:
         self.result = result
         self.tell(outcome(result, self.evidence.names))
 

@@ -16,11 +16,13 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.common.exits import UsageError
+from cluster.emulator.faults.table import ACTIONS_BY_COMMAND
 from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.testing.chaos.evidence.record import Aim
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player
 from cluster.testing.chaos.play.watch import Watch, claims_in
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Moment, Trigger
 from cluster.testing.chaos.scenario.script import Step, TimedStep
 from wal.faults.draws import Stream
@@ -130,17 +132,17 @@ class TriggeredFaults:
         when = moment._replace(selector=ANY if moment.trigger is Trigger.LEADS else EACH)
         step = TimedStep(
             say=f"  when: {moment._replace(selector=names)}",
-            do=self._line(names, for_ms),
+            do=self._fault(names, for_ms),
             optional=True,
-            waiting=Step(when=str(when), do=self._line(IT, for_ms), optional=True),
+            waiting=Step(when=str(when), do=self._fault(IT, for_ms), optional=True),
         )
         return self._play(step)
 
     def _strike(self, selector: str, for_ms: int) -> Generator[None, None, bool]:
-        return self._play(Step(do=self._line(selector, for_ms), optional=True))
+        return self._play(Step(do=self._fault(selector, for_ms), optional=True))
 
-    def _line(self, selector: str, for_ms: int) -> str:
-        return f"{self.command} {selector} --for {for_ms}ms"
+    def _fault(self, selector: str, for_ms: int) -> Fault:
+        return Fault(ACTIONS_BY_COMMAND[self.command], selector, {"for_ms": for_ms})
 
     def _play(self, step: Step) -> Generator[None, None, bool]:
         known = len(self.player.evidence.optional)

@@ -10,7 +10,7 @@ from typing import Any, Final
 from cluster.common.text.plain import printable
 from cluster.emulator.kind.names import load_profile
 from cluster.emulator.status.catch_up import outcome_text
-from cluster.emulator.status.expected_catch_up import RETURN_OF
+from cluster.emulator.status.expected_catch_up import ExpectedCatchUp
 from cluster.emulator.status.hardware import described, with_changes
 from cluster.testing.chaos.evidence.coverage import Coverage
 from cluster.testing.chaos.evidence.exploration import EXPLORE
@@ -230,7 +230,7 @@ def statement(result: RunResult) -> list[str]:
     evidence = result.evidence
     if evidence.exploration:
         lines.insert(0, f"explored: {evidence.exploration.headline()}")
-    if any(step.expect.startswith(RETURN_OF) for step in evidence.scenario.step):
+    if any(isinstance(step.expect, ExpectedCatchUp) for step in evidence.scenario.step):
         newest = {way.node: way for way in evidence.returns}
         lines += [f"{evidence.names(node)} {outcome_text(way)}" for node, way in newest.items()]
     if emulated := emulation(evidence):

@@ -7,28 +7,23 @@ from collections.abc import Collection
 from typing import Final
 
 from cluster.common.exits import CommandError, UsageError
-from cluster.common.text.suggestions import choices, did_you_mean
+from cluster.common.text.suggestions import choices
 from cluster.emulator.faults.guests import check_fits
-from cluster.emulator.faults.options import SELECTING
-from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.kind.names import load_code, shipped_kinds
 from cluster.emulator.knobs.hardware import hardware_of, setting_warnings
-from cluster.emulator.knobs.joining import is_add, parse_add
-from cluster.emulator.knobs.steps import is_tune, parse_tune
+from cluster.emulator.knobs.joining import Joining
+from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.knobs.timers import timer_warning
-from cluster.emulator.status.conditions import parse_conditions
-from cluster.emulator.status.expected_catch_up import RETURN_OF, parse_return
-from cluster.emulator.status.logs import parse_logs
+from cluster.emulator.status.expected_catch_up import ExpectedCatchUp
 from cluster.emulator.status.selectors import SELECTORS, is_selector
-from cluster.testing.chaos.scenario.commands import is_query, parse_command, parse_query, parse_send
+from cluster.testing.chaos.scenario.commands import (
+    Query,
+)
+from cluster.testing.chaos.scenario.expectations import OF_WRITES, LeaderNot, VotersChanged
 from cluster.testing.chaos.scenario.kinds import NEMESES, OF_LINKS
 from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
 from cluster.testing.chaos.scenario.nemesis import sample_command
 from cluster.testing.chaos.scenario.script import (
-    CHANGED,
-    DIRECTED,
-    EXPECTATIONS,
-    LEADER_NOT,
     Scenario,
     Step,
     Traffic,
@@ -71,11 +66,11 @@ def check(scenario: Scenario) -> None:
                 raise UsageError(
                     f"at = {step.at:g} is not between {latest:g} and {scenario.seconds:g}"
                 )
-            if shape.hold and step.expect.endswith("writes"):
+            if shape.hold and step.expect in OF_WRITES:
                 raise UsageError(
                     "with cluster.hold, the workload begins after the steps; expect logs"
                 )
-            is_in_frames = step.expect.startswith(LEADER_NOT) and not (
+            is_in_frames = isinstance(step.expect, LeaderNot) and not (
                 step.send or scenario.has_guests
             )
             if (
@@ -84,7 +79,7 @@ def check(scenario: Scenario) -> None:
                 and not (workload.kind == "lin-kv" and scenario.has_guests)
             ):
                 raise UsageError(
-                    f"{step.send or step.expect!r} needs the workload lin-kv, with --bin"
+                    f"{str(step.send or step.expect)!r} needs the workload lin-kv, with --bin"
                 )
             check_step(step, known)
             trigger = step.when and parse_moment(step.when).trigger
@@ -97,13 +92,13 @@ def check(scenario: Scenario) -> None:
             raise UsageError(f"step {number}: {error}") from None
         latest = max(latest, step.at)
         known += [step.name] if step.name else []
-    for line in scenario.mix:
+    for command in scenario.mix:
         try:
-            if is_query(line):
+            if isinstance(command, Query):
                 raise UsageError("this changes nothing; make it a [[step]]")
-            check_step(Step(do=line), ())
+            check_step(Step(do=command), ())
         except CommandError as error:
-            raise UsageError(f"mix {line!r}: {error}") from None
+            raise UsageError(f"mix {str(command)!r}: {error}") from None
     if further := scenario.kind.code.check_scenario:
         load_code(further)(scenario)
 
@@ -172,19 +167,17 @@ def _check_kind_of_nodes(scenario: Scenario) -> None:
 
 def check_commands(scenario: Scenario) -> None:
     """Refuse the faults and knobs that the scenario's kind of node lacks. Raises `UsageError`."""
-    for line in filter(is_tune, scenario.commands):
-        parse_tune(line, scenario.kind)
-    if any(map(is_add, scenario.mix)):
+    for tune in scenario.tunes:
+        tune.check_fits(scenario.kind)
+    if any(isinstance(command, Joining) for command in scenario.mix):
         raise UsageError("mix: node add can only be a step; for random changes, use node churn")
     if scenario.adds_nodes and (why := scenario.kind.lacks_verb("add")):
         raise UsageError(f"node add: {why}")
     drawn = (sample_command(kind, scenario.kind) for kind in scenario.nemesis.faults)
-    for line in (*scenario.faults, *drawn):
-        verb, _, options = parse_command(line)
-        if (
-            verb.name != DECLARED
-        ):  # only the plan knows the recipe (`cluster.testing.chaos.plan.declared`)
-            check_fits(verb, options, scenario.kind)
+    for fault in (*scenario.faults, *drawn):
+        # Only the plan knows the recipe (`cluster.testing.chaos.plan.declared`).
+        if not fault.declared:
+            check_fits(fault.verb, fault.options, scenario.kind)
 
 
 def check_watched(scenario: Scenario) -> None:
@@ -192,7 +185,7 @@ def check_watched(scenario: Scenario) -> None:
     if (
         scenario.adds_nodes
         or any("nodes" in one.changes for one in scenario.tunes)
-        or any(parse_command(line).verb.name == "replace" for line in scenario.faults)
+        or any(fault.verb.name == "replace" for fault in scenario.faults)
     ):
         return
     nodes = scenario.cluster.nodes
@@ -213,8 +206,7 @@ def warnings(scenario: Scenario) -> list[str]:
     found += [f"{scenario.name}: {text}" for text in setting_warnings(shape)]
     for number, step in enumerate(scenario.step, 1):
         at = step.at or at
-        for_ms = parse_command(step.do).options.get("for_ms", 0) if step.fault else 0
-        if (ends := at + int(for_ms) / 1000) > scenario.seconds + 0.001:  # --for is rounded to ms
+        if (ends := at + step.for_ms / 1000) > scenario.seconds + 0.001:  # --for is rounded to ms
             found.append(
                 f"{scenario.name}: step {number}: the fault would last until {ends:g} s, but the"
                 f" scenario ends at {scenario.seconds:g} s; shorten --for, or raise seconds"
@@ -230,40 +222,14 @@ def check_step(step: Step, known: Collection[str]) -> None:
         if (watched := parse_moment(step.when).selector) not in (ANY, EACH):
             _check_selectors([watched], known)
         known = [*known, IT]
-    selectors = [parse_send(step.send)[2]] if step.send else []
-    if step.expect.startswith(LEADER_NOT):
-        selectors.append(step.expect.removeprefix(LEADER_NOT))
-    if step.send.startswith(("add ", "remove ")):
-        selectors.append(step.send.split()[1])
-    if step.expect.startswith(RETURN_OF):
-        selectors.append(parse_return(step.expect).selector)
-    if step.expect.startswith(CHANGED):
-        selectors.append(step.expect.partition(" ")[2])
+    selectors = step.send.selectors if step.send else []
+    if isinstance(step.expect, LeaderNot | ExpectedCatchUp | VotersChanged):
+        selectors.append(step.expect.selector)
     _check_selectors(selectors, [*known, step.name] if step.name else known)  # these follow `do`
-    if is_tune(step.do):
-        parse_tune(step.do)
-    elif is_add(step.do):
-        parse_add(step.do)
-    elif is_query(step.do):
-        parse_query(step.do)
-    elif step.do:
-        _, selector, options = parse_command(step.do)
-        peers = [str(options[name]) for name in SELECTING if name in options]
-        _check_selectors([selector, *peers], known)
+    if step.fault:
+        _check_selectors(step.fault.selectors, known)
     if step.name:
         _check_name(step)
-    if step.expect.startswith("logs "):
-        parse_logs(step.expect)
-    elif "=" in step.expect:
-        parse_conditions(step.expect)
-    elif step.expect not in ("", *EXPECTATIONS, *DIRECTED) and not step.expect.startswith(
-        (LEADER_NOT, RETURN_OF, *CHANGED)
-    ):
-        near = did_you_mean(
-            step.expect, [*EXPECTATIONS, *DIRECTED, "healthy=all", "leader=1", "caughtup=all"]
-        )
-        valid = f"{', '.join(EXPECTATIONS)}, or a condition such as healthy=all"
-        raise UsageError(f"expect: there is no {step.expect!r}{near}; choose from: {valid}")
 
 
 def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
@@ -280,9 +246,8 @@ def _check_selectors(selectors: list[str], known: Collection[str]) -> None:
 
 
 def _check_name(step: Step) -> None:
-    if is_tune(step.do) or is_query(step.do):
-        verb = step.do.removeprefix("raftdeck ").split()[0]
-        problem = f"{verb} selects no nodes to name; for a heading, use title"
+    if isinstance(step.do, Tune | Query):
+        problem = f"{step.do.words[0]} selects no nodes to name; for a heading, use title"
     elif not step.do:
         problem = "only a step with `do` has nodes to name; for a heading, use title"
     elif is_selector(step.name):

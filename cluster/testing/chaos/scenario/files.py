@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from pathlib import Path
 from typing import Any, Final
 
@@ -16,11 +16,14 @@ from cluster.common.text.documents import prepared
 from cluster.common.text.plain import TextError, read_toml
 from cluster.common.text.suggestions import as_choice, did_you_mean
 from cluster.emulator.knobs.placement import size_of
+from cluster.emulator.status.expectation import Expectation
 from cluster.testing.chaos.scenario.checks import KEYS_OF_KINDS, check
+from cluster.testing.chaos.scenario.expectations import OF_WRITES
 from cluster.testing.chaos.scenario.kinds import NEMESES
 from cluster.testing.chaos.scenario.script import (
     Scenario,
 )
+from cluster.testing.chaos.scenario.tables import read_scenario, scenario_table, step_table
 from cluster.testing.chaos.workloads import CLIENT_WORKLOADS, WORKLOADS
 from cluster.testing.chaos.workloads.catalog import CLIENT_API, located
 from node.config import (
@@ -35,6 +38,8 @@ STAGES: Final = (
 """The scenarios of the track "Write your own Raft". They need a user's program."""
 OPTIONAL_STAGES: Final = ("raft-snapshots", "raft-retries", "raft-members")
 """`raftdeck test own-raft` does not run these."""
+OF_PROCESSES: Final = ("memory_mb_max", "descriptors_max")
+"""The limits on the processes of the nodes."""
 FILE_BYTES_MAX: Final = 1 << 20
 _OF_OWN_STORE: Final = frozenset(("keys", "skew", "value_bytes", "input", "api"))
 """With one of these keys, `lock` and `bank` are the workloads for raftdeck's own clients."""
@@ -68,7 +73,7 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
     try:
         document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
         ignored = _remove_writer(document.get("cluster"))
-        scenario = msgspec.convert(prepared(document, Scenario), Scenario).noting(*ignored)
+        scenario = read_scenario(prepared(document, Scenario)).noting(*ignored)
         kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
         shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
         shape = shape.on_hardware({}, path.parent)
@@ -116,6 +121,22 @@ def has_shipped_limit(scenario: Scenario, key: str) -> bool:
     return is_possible and limit == getattr(load(scenario.name).invariants, key)
 
 
+def without_shipped_limits(scenario: Scenario, keys: Sequence[str], where: str) -> Scenario:
+    """Remove those of these limits that come with raftdeck, and note that they are not checked `where`."""
+    shipped = [key for key in keys if has_shipped_limit(scenario, key)]
+    scenario = replace(scenario, invariants=replace(scenario.invariants, **dict.fromkeys(shipped)))
+    return scenario.noting(*(f"invariants.{key} is not checked {where}" for key in shipped))
+
+
+def has_shipped_write_checks(scenario: Scenario) -> bool:
+    """Tell whether the steps that expect writes, or none, come with raftdeck."""
+
+    def checks(one: Scenario) -> list[Expectation | None]:
+        return [step.expect for step in one.step if step.expect in OF_WRITES]
+
+    return scenario.name in names() and checks(scenario) == checks(load(scenario.name))
+
+
 def as_toml(scenario: Scenario) -> str:
     """Return a file for a scenario, with every setting."""
     return _toml(scenario, lambda _table, _key: True)
@@ -136,20 +157,21 @@ def _is_needed(table: Any, key: str) -> bool:
 
 def _toml(scenario: Scenario, is_wanted: Callable[[Any, str], bool]) -> str:
     """A value in JSON is also one in TOML."""
-    lines = []
-    tables: list[tuple[str, Any]] = [("", scenario)]
-    tables += [
-        (f"[{name}]", getattr(scenario, name))
-        for name in ("cluster", "workload", "invariants", "mix")
-    ]
-    tables += [("[nemesis]", scenario.nemesis)] if scenario.nemesis.faults else []
+    whole = scenario_table(scenario)
+    tables: list[tuple[str, Any, dict[str, Any]]] = [("", scenario, whole)]
+    heads = ["cluster", "workload", "invariants", "mix"]
+    if scenario.nemesis.faults:
+        heads.append("nemesis")
+    tables += [(f"[{name}]", getattr(scenario, name), whole[name]) for name in heads]
+    tables += [("[[step]]", step, step_table(step)) for step in scenario.step]
     foreign = {"step"}.union(*KEYS_OF_KINDS.values()) - scenario.kind.scenario_keys
     foreign |= set() if scenario.stage else {"stage"}
-    for head, table in (*tables, *(("[[step]]", step) for step in scenario.step)):
+    lines = []
+    for head, part, table in tables:
         pairs = []
-        for key, value in msgspec.to_builtins(table).items():
+        for key, value in table.items():
             is_plain = value not in (None, "") and not isinstance(value, dict)
-            if is_plain and key not in foreign and is_wanted(table, key):
+            if is_plain and key not in foreign and is_wanted(part, key):
                 name = key if key.isidentifier() else msgspec.json.encode(key).decode()
                 pairs.append(f"{name} = {msgspec.json.encode(value).decode()}")
         if pairs or head == "[[step]]":

@@ -11,8 +11,10 @@ from typing import Final
 
 from cluster.common.names import NUMBERED, NodeNames
 from cluster.emulator.faults.options import DIRECTIONS
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.declared import DECLARED
 from cluster.emulator.kind.protocol import NodeKind
+from cluster.testing.chaos.scenario.commands import Fault, parse_fault
 from cluster.testing.chaos.scenario.kinds import NEMESES, OF_LINKS
 from node.faults.fields import FOR_MS_MAX
 from wal.faults.draws import Stream
@@ -34,7 +36,7 @@ def draw_faults(
     seconds: float,
     names: NodeNames = NUMBERED,
     target: NodeKind | None = None,
-) -> Iterator[tuple[float, str]]:
+) -> Iterator[tuple[float, Fault]]:
     """Yield the time and the command of each fault. The first one begins in the first third of the run.
 
     Where several verbs can play a kind, this chooses one that the nodes of the `target` have.
@@ -45,7 +47,7 @@ def draw_faults(
     at_ms = draws.between(0, min(longest_ms, end_ms // 3))
     while at_ms + shortest_ms <= end_ms:
         for_ms = min(draws.between(shortest_ms, longest_ms), end_ms - at_ms, FOR_MS_MAX)
-        yield at_ms / 1000, f"{_command(kind, nodes, draws, names, target)} --for {for_ms}ms"
+        yield at_ms / 1000, _draw(kind, nodes, draws, names, target).with_options(for_ms=for_ms)
         at_ms += for_ms + draws.between(shortest_ms, longest_ms)
 
 
@@ -57,7 +59,7 @@ def draw_turns(
     interval_s: float,
     seconds: float,
     target: NodeKind | None = None,
-) -> Iterator[tuple[float, str]]:
+) -> Iterator[tuple[float, Fault]]:
     """As `draw_faults`, but the kinds take turns, and at least one interval of calm follows each fault.
 
     A user's command must finish its work, and overlapping kinds would leave it almost no time for that.
@@ -68,7 +70,7 @@ def draw_turns(
         if at_ms >= 1000 * seconds:
             return
         for_ms = min(draws.between(interval_ms // 2, 3 * interval_ms // 2), FOR_MS_MAX)
-        yield at_ms / 1000, f"{_command(kind, nodes, draws, NUMBERED, target)} --for {for_ms}ms"
+        yield at_ms / 1000, _draw(kind, nodes, draws, NUMBERED, target).with_options(for_ms=for_ms)
         at_ms += for_ms + draws.between(interval_ms, 3 * interval_ms // 2)
 
 
@@ -78,16 +80,18 @@ def aimed(selector: str, leader: str) -> str:
     return selector if {leader, "all"} & set(drawn) else ",".join([leader, *drawn[1:]])
 
 
-def sample_command(kind: str, target: NodeKind) -> str:
+def sample_command(kind: str, target: NodeKind) -> Fault:
     """Return one command of a kind, to check that it fits. Nodes that have one of its verbs have all."""
-    return _command(kind, 3, Stream(0, "nemesis", kind), NUMBERED, target)
+    return _draw(kind, 3, Stream(0, "nemesis", kind), NUMBERED, target)
 
 
-def _command(
-    kind: str, nodes: int, draws: Stream, names: NodeNames, target: NodeKind | None
-) -> str:
+def _draw(kind: str, nodes: int, draws: Stream, names: NodeNames, target: NodeKind | None) -> Fault:
     if kind not in NEMESES:  # one node, because nobody knows how many the fault may strike at once
-        return f"node {DECLARED} random {kind}"
+        return Fault(ACTIONS_BY_NAME[DECLARED], "random", {"name": kind})
+    return parse_fault(_line(kind, nodes, draws, names, target))
+
+
+def _line(kind: str, nodes: int, draws: Stream, names: NodeNames, target: NodeKind | None) -> str:
     order = draws.shuffled(range(1, nodes + 1))
 
     def some(*sizes: int) -> str:

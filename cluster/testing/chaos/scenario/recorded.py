@@ -18,11 +18,11 @@ from typing import Any, Final
 from msgspec.structs import replace
 
 from cluster.common.exits import CommandError, InconclusiveError, UsageError
+from cluster.common.text.command_line import Command
 from cluster.emulator.faults.apis import api_of
 from cluster.emulator.faults.table import Action
-from cluster.emulator.knobs.joining import is_add
 from cluster.emulator.knobs.nodes import changes_to, with_policy
-from cluster.emulator.knobs.steps import tune_line
+from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.knobs.table import KNOBS
 from cluster.emulator.recording.earlier import inferred_commands
 from cluster.emulator.recording.reader import Recording
@@ -30,11 +30,13 @@ from cluster.emulator.recording.schema import RecordedCommand
 from cluster.emulator.spec import load_spec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.knobs import TUNED, Knobs
+from cluster.emulator.status.selectors import is_selector
 from cluster.testing.chaos.scenario.checks import check_step
-from cluster.testing.chaos.scenario.commands import ended_after, parse_command
+from cluster.testing.chaos.scenario.commands import Fault
 from cluster.testing.chaos.scenario.files import load
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
+from cluster.testing.chaos.scenario.stored_commands import printed_command
 from node.hardware.notation import texts_of
 
 MARGIN_S: Final = 2
@@ -84,7 +86,7 @@ def recorded_scenario(
         notes.append(_INFERRED)
     if any(part.node > len(first.nodes) for part in first.nodes):
         notes.append("the members had changed before, so check the numbers of the nodes")
-    drafts = _fault_steps(recording, commands, notes)
+    drafts = _fault_steps(recording, commands)
     drafts += _knob_steps(recording, first, times, has_removals=bool(stored))
     if not drafts:
         raise InconclusiveError(
@@ -109,30 +111,25 @@ def recorded_scenario(
 
 def _placed(step: Step, at: float, seconds: float) -> Step:
     """The `--for` of a fault that a later step ends may reach beyond the scenario."""
-    if step.fault and "for_ms" in parse_command(step.do).options:
-        step = replace(step, do=ended_after(step.do, round(1000 * (seconds - at))))
+    if step.fault and step.for_ms:
+        step = replace(step, do=step.fault.ended_after(round(1000 * (seconds - at))))
     return replace(step, at=at)
 
 
 # --- faults -----------------------------------------------------------------------------
 
 
-def _fault_steps(
-    recording: Recording, commands: Sequence[RecordedCommand], notes: list[str]
-) -> list[_Draft]:
+def _fault_steps(recording: Recording, commands: Sequence[RecordedCommand]) -> list[_Draft]:
     ends = {one.fault: one.unix_ms for one in commands if one.fault and not one.line}
     end_ms = (recording.span() or (0, 0))[1] + 1000 * MARGIN_S
     drafts: list[_Draft] = []
     for command in (one for one in commands if one.line):
-        try:
-            check_step(Step(do=command.line), ())
-        except UsageError:
-            notes.append(f"left out, as a step cannot express it: {command.line}")
+        typed = _as_step(command)
+        if not isinstance(typed, Fault):
+            drafts.append(_Draft(command.unix_ms, Step(do=typed)))
             continue
-        if is_add(command.line):
-            drafts.append(_Draft(command.unix_ms, Step(do=command.line)))
-            continue
-        verb, selector, options = parse_command(_limited(command, ends.get(command.fault), end_ms))
+        fault = _limited(typed, command.unix_ms, ends.get(command.fault), end_ms)
+        verb, selector = fault.verb, fault.selector
         nodes = frozenset(command.nodes.split(","))
         if not (verb.counts or verb.ends_faults or any(nodes & one.nodes for one in drafts)):
             continue  # no step has ended or frozen these nodes
@@ -143,28 +140,44 @@ def _fault_steps(
             selector = _translated(verb, nodes, undone or standing, frame) or selector
         for one in undone:
             one.until_ms = command.unix_ms
-        step = Step(do=verb.line(selector, options), seed=command.seed)
-        lasts_ms = float(options.get("for_ms", math.inf if verb.counts and verb.undone_by else 0))
+        step = Step(do=fault.at(selector), seed=command.seed)
+        lasts_ms = fault.for_ms or (math.inf if verb.counts and verb.undone_by else 0)
         found = _ROLE.search(selector.lower())
         role = f"{found[0]}_{len(drafts) + 1}" if found else ""
         drafts.append(_Draft(command.unix_ms, step, nodes, command.unix_ms + lasts_ms, role))
     return drafts
 
 
-def _limited(command: RecordedCommand, ended_ms: int | None, end_ms: int) -> str:
+def _as_step(recorded: RecordedCommand) -> Command:
+    """Return the command for a step. Raises `InconclusiveError`, because a scenario without it would be another test."""
+    try:
+        command = printed_command(recorded.line)
+        if isinstance(command, Fault) and not all(
+            map(is_selector, re.split(",-?", command.selector))
+        ):
+            command = command.at(recorded.nodes)  # only the running cluster knew this selector
+        check_step(Step(do=command), ())
+    except UsageError as error:
+        raise InconclusiveError(
+            f"a step cannot express `{recorded.line}`: {error};"
+            " choose a part without it, with raftdeck export --at and --until"
+        ) from None
+    return command
+
+
+def _limited(fault: Fault, began_ms: int, ended_ms: int | None, end_ms: int) -> Fault:
     """Write the duration out. Without `--for`, a command has a default, but a step lasts until the end."""
-    verb, selector, options = parse_command(command.line)
-    line = command.line
-    if verb.name in _ONCE and "for_ms" not in options:
-        return verb.line(selector, {"times": 1, **options})
-    if usual := options.get("for_ms", verb.options.get("for_ms")):
-        line = verb.line(selector, {**verb.implied(options), **options, "for_ms": usual})
+    verb, options = fault.verb, fault.options
+    if verb.name in _ONCE and not fault.for_ms:
+        return changed(fault, options={"times": 1, **options})
+    if usual := fault.for_ms or verb.options.get("for_ms"):
+        fault = changed(fault, options={**verb.implied(options), **options, "for_ms": usual})
         ended_ms = ended_ms or end_ms
-    return line if ended_ms is None else ended_after(line, ended_ms - command.unix_ms)
+    return fault if ended_ms is None else fault.ended_after(ended_ms - began_ms)
 
 
 def _undoes(verb: Action, nodes: frozenset[str], fault: _Draft) -> bool:
-    opposite = parse_command(fault.step.do).verb.undone_by
+    opposite = fault.step.fault.verb.undone_by if fault.step.fault else None
     if verb.ends_faults:
         return verb.name in ("heal", opposite) and bool(nodes & fault.nodes)
     return verb.name.replace("restart", "start") == opposite and nodes >= fault.nodes
@@ -218,7 +231,7 @@ def _turning(before: Knobs, after: Knobs, frame: ClusterFrame) -> list[Step]:
     changes = {
         x: y for x, y in changes_to(after, before).items() if not KNOBS[x].refusal(frame.kind)
     }
-    return [Step(do=tune_line(changes))] if changes else []
+    return [Step(do=Tune.confirmed(changes))] if changes else []
 
 
 def _first_knobs(first: ClusterFrame, shape: ScenarioCluster) -> list[Step]:
@@ -260,11 +273,13 @@ def _traffic(first: ClusterFrame, steps: Sequence[Step]) -> Traffic:
     if first.guests and not first.server:
         return Traffic("lin-kv", _GUEST_RATE, len(first.nodes))
     traffic = Traffic(rate=_SLOW_RATE) if first.knobs and first.knobs.slow else Traffic()
-    apis = {
-        api_of(str(options["requests"])) if "requests" in options else options.get("api", verb.api)
-        for verb, _, options in (parse_command(step.do) for step in steps if step.fault)
-        if verb.group == "client"
-    }
+    apis = {_api_of(x.fault) for x in steps if x.fault and x.fault.verb.group == "client"}
     if "kafka" in apis:
         return replace(traffic, kind="log", api="kafka")
     return replace(traffic, api="etcd") if apis and not first.server else traffic
+
+
+def _api_of(fault: Fault) -> str:
+    if "requests" in fault.options:
+        return api_of(str(fault.options["requests"]))
+    return str(fault.options.get("api", fault.verb.api))

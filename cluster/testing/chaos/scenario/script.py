@@ -8,7 +8,8 @@
     do = "node kill leader --for 2s"
     expect = "writes"
 
-`do` is a command of `raftdeck`. docs/reference/chaos-tests.md explains every key. A file is checked completely before anything
+`do` is a command of `raftdeck`. Loading turns it into a value (`commands`), and `expect` and `send` too (`expectations`).
+docs/reference/chaos-tests.md explains every key. A file is checked completely before anything
 runs. It runs no code but the Python file that `workload.kind` may name.
 `cluster.testing.chaos.play.player` plays the steps.
 """
@@ -20,7 +21,7 @@ from collections.abc import Collection, Iterable, Mapping
 from contextlib import suppress
 from itertools import cycle
 from pathlib import Path
-from typing import Annotated, Any, Final, Literal, Self
+from typing import Annotated, Any, Literal, Self
 
 import msgspec
 from msgspec import Meta, Struct
@@ -28,15 +29,19 @@ from msgspec.structs import replace
 
 from cluster.common.exits import CommandError, UsageError
 from cluster.common.names import NUMBERED, NodeNames
+from cluster.common.text.command_line import Command
 from cluster.common.text.suggestions import choices
+from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.names import load_kind
 from cluster.emulator.kind.protocol import OF_WATCHED_DISKS, NodeKind
 from cluster.emulator.knobs.hardware import check_named_nodes, check_size, hardware_of, merged
-from cluster.emulator.knobs.joining import is_add
+from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.knobs.presets import texts_in
-from cluster.emulator.knobs.steps import Tune, is_tune, parse_tune
+from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.knobs.timers import answer_s
-from cluster.testing.chaos.scenario.commands import is_fault, parse_command, stretched
+from cluster.emulator.status.expectation import Expectation
+from cluster.testing.chaos.scenario.commands import Fault
+from cluster.testing.chaos.scenario.expectations import Directed, LeaderNot, Send, VotersChanged
 from cluster.testing.chaos.scenario.kinds import (
     SECONDS_MAX,
     LatencyDist,
@@ -59,18 +64,6 @@ from node.config import (
 from node.hardware.notation import NONE, texts_of
 from wal import SyncPolicy
 from wal.faults.draws import Stream
-
-EQUAL_REPLICAS: Final = "equal replicas"
-EXPECTATIONS: Final = ("writes", "no writes", "strike", EQUAL_REPLICAS)
-"""What a step can expect, besides the conditions of `status --wait`."""
-DIRECTED: Final = (
-    "reads", "one leader", "no leader", "no new leader", "campaigns", "caught up", "compacted",
-    "sessions", "sessions twice", "once", "same voters",
-)  # fmt: skip
-LEADER_NOT: Final = "leader not "
-"""These too, with a user's Raft (`cluster.testing.kinds.program.directed`). A selector follows `LEADER_NOT`."""
-CHANGED: Final = ("added ", "removed ")
-"""With a selector: the leader of a user's Raft commits that change of its members."""
 
 ElectionMs = Annotated[int, Meta(ge=30, le=5_000)]
 TimeoutMs = Annotated[int, Meta(ge=3, le=TIMER_MS_MAX)]
@@ -244,15 +237,17 @@ class Nemesis(_Table, frozen=True):
     peer: str = ""
     """A selector for the other ends of the links that they strike, in place of all nodes."""
 
-    def step(self, shape: type[Step], at: float, line: str) -> Step:
-        """Return the step for a drawn command, with `on` and `peer` in place of its nodes."""
-        if self.on or self.peer:
-            line = line.replace("net ring all", "net partition n1")
-            group, word, selector, *rest = line.split()
-            if self.peer and group == "net":  # with a peer, a partition would have three sides
-                word, rest = word.replace("partition", "cut"), [*rest, "--peer", self.peer]
-            line = " ".join([group, word, self.on or selector, *rest])
-        return (Step if self.on else shape)(at=at, do=line, optional=True)
+    def step(self, shape: type[Step], at: float, fault: Fault) -> Step:
+        """Return the step for a drawn fault, with `on` and `peer` in place of its nodes."""
+        if (self.on or self.peer) and fault.verb.name == "net-ring":
+            fault = Fault(ACTIONS_BY_NAME["net-partition"], "n1", fault.options)
+        if self.peer and fault.verb.name == "net-partition":  # it would have three sides
+            fault = Fault(ACTIONS_BY_NAME["net-cut"], fault.selector, fault.options)
+        if self.peer and fault.verb.group == "net":
+            fault = fault.with_options(peer=self.peer)
+        if self.on:
+            return Step(at=at, do=fault.at(self.on), optional=True)
+        return shape(at=at, do=fault, optional=True)
 
 
 class Step(_Table, frozen=True):
@@ -261,13 +256,13 @@ class Step(_Table, frozen=True):
     at: Annotated[float, Meta(ge=0, le=SECONDS_MAX)] = 0
     title: str = ""
     say: str = ""
-    do: str = ""
+    do: Command | None = None
     name: str = ""
     """Later steps can select the nodes of this one by this word."""
-    expect: str = ""
+    expect: Expectation | None = None
     optional: bool = False
     """Whether other faults may keep this one from striking."""
-    send: str = ""
+    send: Send | None = None
     """Requests for a user's nodes, after `do`: "write 3 to leader" or "read to n2". "stop" ends the workload."""
     hint: str = ""
     """Advice that is shown if this step fails."""
@@ -279,18 +274,23 @@ class Step(_Table, frozen=True):
     """How long the step waits for its moment, its command or its expectation. Without it, the kind of cluster decides."""
 
     @property
-    def fault(self) -> str:
+    def fault(self) -> Fault | None:
         """`do`, unless that turns knobs, adds nodes or only shows the cluster."""
-        return self.do if is_fault(self.do) else ""
+        return self.do if isinstance(self.do, Fault) else None
+
+    @property
+    def for_ms(self) -> int:
+        """The `--for` of its fault; 0 if there is none."""
+        return self.fault.for_ms if self.fault else 0
 
     @property
     def is_directed(self) -> bool:
         """Whether only a `cluster.testing.kinds.program.directed.DirectedPlayer` can play it."""
-        return (
-            bool(self.send)
-            or self.expect in DIRECTED
-            or self.expect.startswith((LEADER_NOT, *CHANGED))
-        )
+        return bool(self.send) or isinstance(self.expect, Directed | LeaderNot | VotersChanged)
+
+    def stretched(self, factor: float) -> Self:
+        """Return it with a `--for` that is longer by a factor."""
+        return replace(self, do=self.fault.stretched(factor)) if self.fault else self
 
 
 class AimedStep(Step, frozen=True):
@@ -314,7 +314,7 @@ class Scenario(_Table, frozen=True):
     workload: Traffic = Traffic()
     invariants: Invariants = Invariants()
     step: tuple[Step, ...] = ()
-    mix: dict[str, Annotated[int, Meta(ge=1, le=1_000)]] = {}
+    mix: dict[Command, Annotated[int, Meta(ge=1, le=1_000)]] = {}
     nemesis: Nemesis = Nemesis()
     hint: str = ""
     """Advice that is shown if the verdict is not `pass`."""
@@ -337,29 +337,29 @@ class Scenario(_Table, frozen=True):
         return self.workload.kind in GUEST_WORKLOADS and not self.cluster.server
 
     @property
-    def commands(self) -> list[str]:
+    def commands(self) -> list[Command]:
         """The commands of all steps and of the mix."""
         return [*(step.do for step in self.step if step.do), *self.mix]
 
     @property
-    def faults(self) -> list[str]:
-        """The commands for which `is_fault` holds."""
-        return [line for line in self.commands if is_fault(line)]
+    def faults(self) -> list[Fault]:
+        """The commands with a verb of the fault table."""
+        return [one for one in self.commands if isinstance(one, Fault)]
 
     @property
     def adds_nodes(self) -> bool:
         """Whether it has the command `node add`."""
-        return any(map(is_add, self.commands))
+        return any(isinstance(one, Joining) for one in self.commands)
 
     @property
     def tunes(self) -> list[Tune]:
         """The commands that turn knobs."""
-        return [parse_tune(line) for line in self.commands if is_tune(line)]
+        return [one for one in self.commands if isinstance(one, Tune)]
 
     @property
     def needs_power_loss(self) -> bool:
         """Whether the nodes must keep unsynced data in memory, so that a fault can take it."""
-        verbs = (parse_command(line).verb for line in self.faults)
+        verbs = (fault.verb for fault in self.faults)
         needed = self.kind.needs_power_loss | {"disk-at", "disk-fail"}
         is_named = "powercut" in self.nemesis.faults or any(x.name in needed for x in verbs)
         return (
@@ -380,7 +380,7 @@ class Scenario(_Table, frozen=True):
         """Whether a fault or a knob must reach the own files of a server or program."""
         return self.kind.has_own_files and (
             "powercut" in self.nemesis.faults
-            or any(parse_command(line).verb.name in OF_WATCHED_DISKS for line in self.faults)
+            or any(fault.verb.name in OF_WATCHED_DISKS for fault in self.faults)
             or any(
                 x.changes.get(key) for x in self.tunes for key in ("sync_ms", "disk", "hardware")
             )
@@ -409,8 +409,7 @@ class Scenario(_Table, frozen=True):
         """Return the scenario for another length. Every `at` and `--for` of a step is stretched."""
         factor = seconds / self.seconds
         steps = [
-            replace(step, at=min(seconds, step.at * factor), do=stretched(step.do, factor))
-            for step in self.step
+            replace(step.stretched(factor), at=min(seconds, step.at * factor)) for step in self.step
         ]
         return replace(self, seconds=seconds, step=tuple(steps))
 
@@ -419,8 +418,7 @@ class Scenario(_Table, frozen=True):
         ordered, at, seconds = [], 0.0, self.seconds
         for step in steps:
             at = min(max(at, round(step.at, 3)), SECONDS_MAX)
-            for_ms = parse_command(step.do).options.get("for_ms", 0) if step.fault else 0
-            if (end_s := round(at + int(for_ms) / 1000, 3)) > seconds and (
+            if (end_s := round(at + step.for_ms / 1000, 3)) > seconds and (
                 step.optional or at > seconds
             ):
                 seconds = min(math.ceil(end_s), SECONDS_MAX)
@@ -432,19 +430,21 @@ class Scenario(_Table, frozen=True):
         steps: list[Step] = []
         for step in self.step:
             steps.append(replace(step, at=step.at or (steps[-1].at if steps else 0)))
-        weighted = [line for line, weight in self.mix.items() for _ in range(weight)]
+        weighted = [command for command, weight in self.mix.items() for _ in range(weight)]
         draws, at = Stream(seed, "mix"), 0.5
         while weighted and at < self.seconds - 0.4:
-            if is_fault(line := draws.pick(weighted)):
-                verb, selector, options = parse_command(line)
-                lasts = {"for_ms": draws.between(5, 20) * 100} if "for_ms" in verb.options else {}
-                line = verb.line(selector, {**lasts, **options})
-            steps.append(Step(at=at, do=line, optional=True))
+            command = draws.pick(weighted)
+            if isinstance(command, Fault) and "for_ms" in command.verb.options:
+                drawn_ms = draws.between(5, 20) * 100
+                command = Fault(
+                    command.verb, command.selector, {"for_ms": drawn_ms, **command.options}
+                )
+            steps.append(Step(at=at, do=command, optional=True))
             at += draws.between(4, 18) / 10
         times = {"interval_s": self.nemesis.interval_s, "seconds": self.seconds}
         for kind in dict.fromkeys(self.nemesis.faults):
             nodes = self.cluster.nodes
             faults = draw_faults(kind, nodes, seed, names=names, target=self.kind, **times)
             shapes = cycle((AimedStep, AimedStep, Step))
-            steps += [self.nemesis.step(next(shapes), at, line) for at, line in faults]
+            steps += [self.nemesis.step(next(shapes), at, fault) for at, fault in faults]
         return sorted(steps, key=lambda step: step.at)

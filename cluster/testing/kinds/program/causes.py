@@ -10,6 +10,7 @@ from typing import Final
 from cluster.common.exits import CommandError
 from cluster.common.names import NUMBERED
 from cluster.emulator.recording.reader import Recording
+from cluster.emulator.status.expectation import Expectation
 from cluster.emulator.status.messages import GAP, MessageRecord, named
 from cluster.external.maelstrom.journal import Incident, Sent, Step
 from cluster.external.maelstrom.rules import CATCH_UP, ONE_LEADER, Rule
@@ -17,6 +18,7 @@ from cluster.external.maelstrom.wire import guest_numbers, is_client
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.judge.by_kind import Cause
 from cluster.testing.chaos.judge.findings import OF_PROGRAM, leading_failure
+from cluster.testing.chaos.scenario.expectations import Directed, Expect
 from cluster.testing.check.audit.causes import Causes
 from cluster.testing.check.audit.findings import Offence, conclusion, first_cause
 from cluster.testing.check.audit.inquiry import Inquiry
@@ -32,10 +34,10 @@ _BY_ABSENCE: Final = (
     Rule.FOLLOWER_COMMIT, Rule.ANSWER, Rule.READ,
 )  # fmt: skip
 """The proof of these is that some message did not come, so it needs a complete recording."""
-_BEHIND_EXPECTATION: Final = {
-    "no leader": {Rule.ELECTED},
-    "no new leader": {Rule.ELECTED, Rule.OLDER_TERM},
-    "no writes": {Rule.ANSWER, Rule.COMMITTED},
+_BEHIND_EXPECTATION: Final[dict[Expectation | None, set[Rule]]] = {
+    Directed.NO_LEADER: {Rule.ELECTED},
+    Directed.NO_NEW_LEADER: {Rule.ELECTED, Rule.OLDER_TERM},
+    Expect.NO_WRITES: {Rule.ANSWER, Rule.COMMITTED},
 }
 """The rules whose breach does what a step forbids."""
 _ENDS: Final = ("killed", "crashed", "stopped", "power cut")

@@ -18,6 +18,7 @@ from typing import Any, Final
 
 from cluster.common.exits import CommandError
 from cluster.common.names import NUMBERED, NodeNames
+from cluster.emulator.status.expectation import Expectation
 from cluster.emulator.status.guests import GuestReport, StatusChange
 from cluster.emulator.status.selectors import select
 from cluster.emulator.status.states import ProcessState
@@ -33,8 +34,15 @@ from cluster.external.maelstrom.rules import (
 from cluster.external.maelstrom.services import DEFINITE, ErrorCode
 from cluster.testing.chaos.play import last_writes
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player, Problem
-from cluster.testing.chaos.scenario.commands import parse_send
-from cluster.testing.chaos.scenario.script import CHANGED, DIRECTED, LEADER_NOT, Step
+from cluster.testing.chaos.scenario.expectations import (
+    Directed,
+    Expect,
+    LeaderNot,
+    Send,
+    Sent,
+    VotersChanged,
+)
+from cluster.testing.chaos.scenario.script import Step
 from cluster.testing.chaos.workloads.last_reads import LAST_READS
 from cluster.testing.chaos.workloads.sessions import described
 from cluster.testing.check.finding import Culprit, Finding, Verdict
@@ -238,14 +246,14 @@ class DirectedPlayer(Player):
         if not self._keys.written or any(one.verdict is not Verdict.PASS for one in found):
             return
         nodes = cycle(range(1, self.evidence.scenario.cluster.nodes + 1))
-        is_read = yield from self._until_served("reads", nodes)
+        is_read = yield from self._until_served(Directed.READS, nodes)
         verdict, reason = Verdict.PASS, "every key that the steps wrote was read"
         if self._keys.wrong:
             verdict, reason = Verdict.FAIL, self._keys.wrong
         elif not is_read:
             verdict = Verdict.UNKNOWN
             reason = f"at the end, with no fault left, not all keys were read: {self._last_outcome}"
-        elif not self._keys.has_any and {step.expect for step in steps} <= {"", "strike"}:
+        elif not self._keys.has_any and {step.expect for step in steps} <= {None, Expect.STRIKE}:
             verdict, reason = Verdict.UNKNOWN, "no write of the steps took effect"
         finding = Finding(f"{LAST_READS} of the steps", verdict, reason)
         found.append(self._with_culprits(finding) if self._keys.wrong else finding)
@@ -257,7 +265,7 @@ class DirectedPlayer(Player):
         deadline = self.now() + max(
             last_writes.RESUME_S, 3 * self.evidence.scenario.workload.settle_s
         )
-        while self.evidence.faults and not (yield from self._until_served("writes", nodes)):
+        while self.evidence.faults and not (yield from self._until_served(Expect.WRITES, nodes)):
             if self.now() > deadline or self._has_failed():
                 self.evidence.found.append(last_writes.refusal(self._last_outcome, self.now()))
                 return
@@ -276,63 +284,66 @@ class DirectedPlayer(Player):
         is_repeated = self._is_repeated or None
         return finding.with_facts(at_s=self.now(), culprits=culprits, is_repeated=is_repeated)
 
-    def _send(self, line: str) -> Generator[None, None, str]:
-        kind, count, selector = parse_send(line)
-        if kind == "stop":
+    def _send(self, send: Send) -> Generator[None, None, str]:
+        if send.kind is Sent.STOP:
             self._stop_workload()
             return ""
-        if not (yield from self._until(lambda: bool(self._selected(selector)))):
+        if not (yield from self._until(lambda: bool(self._selected(send.to)))):
             if self._has_status():
-                return f"`{line}` could not be sent: there is no such node"
+                return f"`{send}` could not be sent: there is no such node"
             self._advice = SEND_STATUS
-            return f"`{line}` could not be sent: {NO_STATUS}"
-        nodes = self._selected(selector)
-        if kind == "write":
-            requests = [self._keys.write(node) for node in nodes for _ in range(count)]
-        elif kind in ("add", "remove"):
-            return (yield from self._send_change(kind, line.split()[1], nodes[0]))
+            return f"`{send}` could not be sent: {NO_STATUS}"
+        nodes = self._selected(send.to)
+        if send.kind is Sent.WRITE:
+            requests = [self._keys.write(node) for node in nodes for _ in range(send.count)]
+        elif send.member:
+            return (yield from self._send_change(send.kind, send.member, nodes[0]))
         else:
             requests = [request for node in nodes for request in self._keys.reads(node)]
-        self._announce(f"  send {line}  ({self.evidence.names.join(nodes)})")
+        self._announce(f"  send {send}  ({self.evidence.names.join(nodes)})")
         yield from self._ask(requests, SEND_S)
         return ""
 
-    def _expect(self, what: str) -> Generator[None, None, str]:
-        needs_status = what in (*DIRECTED, "writes") or what.startswith((LEADER_NOT, *CHANGED))
+    def _expect(self, what: Expectation) -> Generator[None, None, str]:
+        needs_status = what is Expect.WRITES or isinstance(
+            what, Directed | LeaderNot | VotersChanged
+        )
         if needs_status and not (yield from self._until(self._has_status)):
             self._advice = SEND_STATUS
             return NO_STATUS
-        if what in ("campaigns", "no new leader", "caught up"):
+        if what in (Directed.CAMPAIGNS, Directed.NO_NEW_LEADER, Directed.CAUGHT_UP):
             return (yield from self._expect_statuses(what))
-        if what.startswith(CHANGED):
-            return (yield from self._expect_change(*what.split(" ", 1)))
-        if what == "same voters":
+        if isinstance(what, VotersChanged):
+            return (yield from self._expect_change(what.change, what.selector))
+        if what is Directed.SAME_VOTERS:
             is_met = yield from self._until(lambda: not disagreement(self._reported()))
             return "" if is_met else disagreement(self._reported())
-        if what == "compacted":
+        if what is Directed.COMPACTED:
             return (yield from self._expect_compaction())
-        if what in ("sessions", "sessions twice", "once"):
-            probes = self._retried.retries() if what == "once" else self._retried.new_cases()
-            return (yield from self._expect_answers(probes, 2 if what == "sessions twice" else 1))
+        if what in (Directed.SESSIONS, Directed.SESSIONS_TWICE, Directed.ONCE):
+            probes = self._retried.retries() if what is Directed.ONCE else self._retried.new_cases()
+            return (
+                yield from self._expect_answers(probes, 2 if what is Directed.SESSIONS_TWICE else 1)
+            )
         late = f"within {self._timeout_s:.0f} s"
-        if what == "one leader":
+        if what is Directed.ONE_LEADER:
             is_met = yield from self._until(self._steady_leader())
             problem = f"{late}, the nodes did not agree on one leader for {STEADY_S:g} s"
-        elif what == "no leader":
+        elif what is Directed.NO_LEADER:
             is_met = not (yield from self._until(lambda: bool(self._leader()), NO_LEADER_S))
             problem = "a node leads, although no majority can have voted for it"
-        elif what.startswith(LEADER_NOT):
-            without = self._selected(what.removeprefix(LEADER_NOT))
+        elif isinstance(what, LeaderNot):
+            without = self._selected(what.selector)
             is_met = yield from self._until(lambda: bool(self._leader(without)))
             problem = f"{late}, the nodes other than {self.evidence.names.join(without)} elected no leader"
-        elif what in ("writes", "reads"):
+        elif what in (Expect.WRITES, Directed.READS):
             is_met = yield from self._until_served(what, iter(()))
             return (
                 ""
                 if is_met
                 else f"no {what} succeeded {late}; in the last attempt, {self._last_outcome}"
             )
-        elif what == "no writes":
+        elif what is Expect.NO_WRITES:
             requests = [self._keys.write(node) for node in self._selected("up")]
             yield from self._ask(requests, RETRY_S)
             acked = [request.node for request in requests if request.outcome == "ok"]
@@ -345,15 +356,15 @@ class DirectedPlayer(Player):
             return (yield from super()._expect(what))
         return "" if is_met else f"{problem}: {self._roles()}"
 
-    def _expect_statuses(self, what: str) -> Generator[None, None, str]:
+    def _expect_statuses(self, what: Expectation) -> Generator[None, None, str]:
         names = self.evidence.names
-        if what == "campaigns":
+        if what is Directed.CAMPAIGNS:
             yield from self._until(lambda: False, STEADY_S)  # an election under way ends
             yield from self._until(
                 lambda: all(role != "follower" for role, _ in self._states().values()), CAMPAIGN_S
             )
             return ""
-        if what == "no new leader":
+        if what is Directed.NO_NEW_LEADER:
             yield from self._until(lambda: False, NO_LEADER_S)
             text, self._advice = _new_leader(self._ask_report().statuses, self._step_began, names)
             return text
@@ -373,7 +384,7 @@ class DirectedPlayer(Player):
             ]
 
         for _ in range(COMPACTION_WRITES // _WRITES_AT_ONCE):
-            if problem := (yield from self._expect("writes")):
+            if problem := (yield from self._expect(Expect.WRITES)):
                 return problem
             if not keeping():
                 return ""
@@ -402,7 +413,9 @@ class DirectedPlayer(Player):
 
     # ---- requests ----------------------------------------------------------------------------
 
-    def _until_served(self, what: str, others: Iterator[int]) -> Generator[None, None, bool]:
+    def _until_served(
+        self, what: Expectation, others: Iterator[int]
+    ) -> Generator[None, None, bool]:
         """Ask the leader for one write, or for a read of every key, until it succeeds. Without one, ask `others`."""
         deadline, unread = self.now() + STEP_TIMEOUT_S, set(self._keys.written)
         while self.now() < deadline and not self._has_failed():
@@ -410,12 +423,14 @@ class DirectedPlayer(Player):
                 self._last_outcome = f"no node led: {self._roles()}"
             else:
                 reads = [one for one in self._keys.reads(leader) if one.key in unread]
-                requests = reads[:_READS_AT_ONCE] if what == "reads" else [self._keys.write(leader)]
+                requests = (
+                    reads[:_READS_AT_ONCE] if what is Directed.READS else [self._keys.write(leader)]
+                )
                 yield from self._ask(requests, RETRY_S)
                 unread -= {one.key for one in requests if one.outcome == "ok"}
                 failed = [one for one in requests if one.outcome != "ok"]
                 if not failed:
-                    if what != "reads" or not unread:
+                    if what is not Directed.READS or not unread:
                         return True
                     deadline = self.now() + STEP_TIMEOUT_S
                     continue
@@ -458,7 +473,9 @@ class DirectedPlayer(Player):
                     for reply in replies:
                         if mistake := probe.mistake(reply, who):
                             is_lost = reply.get("code") == ErrorCode.KEY_DOES_NOT_EXIST
-                            self._is_repeated = self._step.expect != "sessions" and not is_lost
+                            self._is_repeated = (
+                                self._step.expect is not Directed.SESSIONS and not is_lost
+                            )
                             return mistake
                     is_answered = probe.expected is None or any(map(probe.is_answered, replies))
                     said = f"answered {replies[0]!s:.200}" if replies else "did not answer"

@@ -6,13 +6,17 @@ from collections.abc import Sequence
 from pathlib import Path
 from typing import Any, ClassVar, Final
 
+from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.judge.by_kind import Judge
 from cluster.testing.chaos.plan.by_kind import Setup
 from cluster.testing.chaos.profiles import Profile
 from cluster.testing.chaos.report.by_kind import Reporter
 from cluster.testing.chaos.report.episodes import Episode, around_operations, around_statuses
+from cluster.testing.chaos.scenario.files import OF_PROCESSES, without_shipped_limits
+from cluster.testing.chaos.scenario.script import Scenario
 from cluster.testing.check.finding import Finding
 from cluster.testing.kinds.program import judges
 from cluster.testing.kinds.program.causes import explain
@@ -24,6 +28,14 @@ from cluster.testing.kinds.program.scenarios import ProgramPlanner
 class _Setup(Setup):
     settings: ClassVar = {"guests": True}
     needs_new_nodes = True
+    wraps_program = True
+
+    def fit(
+        self, scenario: Scenario, program: NodeProgram | None, cluster: LocalCluster | None, /
+    ) -> Scenario:
+        """The limits of the built-in scenarios were chosen for raftdeck's own nodes."""
+        fitted = super().fit(scenario, program, cluster)
+        return without_shipped_limits(fitted, OF_PROCESSES, "for your own nodes")
 
 
 class _Judge(Judge):

@@ -8,10 +8,11 @@ from msgspec.structs import replace
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices
+from cluster.emulator.status.logs import ExpectedLogs
 from cluster.testing.chaos.plan.by_kind import Planner, without_steps
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.scenario.checks import check_commands
-from cluster.testing.chaos.scenario.commands import parse_send
+from cluster.testing.chaos.scenario.expectations import OF_WRITES, Directed, Sent
 from cluster.testing.chaos.scenario.kinds import GuestKind
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.testing.chaos.workloads import GUEST_WORKLOADS, WORKLOADS
@@ -45,18 +46,20 @@ def check_scenario(scenario: Scenario) -> None:
     if not workload.rate and scenario.invariants.availability_min is not None:
         raise UsageError("--availability needs requests, but there are none at rate 0")
     for number, step in enumerate(scenario.step, 1):
-        sent = step.send and parse_send(step.send)[0]
-        if not has_written and (sent == "read" or (step.expect == "reads" and sent != "write")):
+        sent = step.send.kind if step.send else None
+        if not has_written and (
+            sent is Sent.READ or (step.expect is Directed.READS and sent is not Sent.WRITE)
+        ):
             raise UsageError(
                 f"step {number}: there is nothing to read; send a write in an earlier step"
             )
-        if step.expect.endswith("writes") and not workload.rate and workload.kind != "lin-kv":
+        if step.expect in OF_WRITES and not workload.rate and workload.kind != "lin-kv":
             raise UsageError(f"step {number}: {workload.kind} makes no writes at rate 0")
-        has_sessions |= step.expect.startswith("sessions")
-        if step.expect == "once" and not has_sessions:
+        has_sessions |= step.expect in (Directed.SESSIONS, Directed.SESSIONS_TWICE)
+        if step.expect is Directed.ONCE and not has_sessions:
             raise UsageError(
                 f'step {number}: there is nothing to retry; expect "sessions" in an earlier step'
             )
-        if step.expect.startswith("logs "):
-            raise UsageError(f"step {number}: {step.expect!r} needs raftdeck's own nodes")
-        has_written |= sent == "write" or step.expect.endswith("writes")
+        if isinstance(step.expect, ExpectedLogs):
+            raise UsageError(f"step {number}: {str(step.expect)!r} needs raftdeck's own nodes")
+        has_written |= sent is Sent.WRITE or step.expect in OF_WRITES

@@ -15,15 +15,18 @@ from msgspec.structs import replace
 
 from cluster.common.exits import UnsupportedFaultError, UsageError
 from cluster.common.files.endpoints import Api
+from cluster.common.text.command_line import Command
 from cluster.emulator.faults.guests import check_fits, check_watchable
 from cluster.emulator.kind.names import load_kind
 from cluster.emulator.kind.protocol import OF_HARDWARE, NodeKind
-from cluster.emulator.knobs.joining import is_add
-from cluster.emulator.knobs.steps import is_tune, parse_tune
+from cluster.emulator.knobs.joining import Joining
+from cluster.emulator.knobs.steps import Tune
+from cluster.emulator.status.logs import ExpectedLogs
 from cluster.testing.chaos.plan.by_kind import STRETCH
 from cluster.testing.chaos.scenario.checks import check
-from cluster.testing.chaos.scenario.commands import is_fault, parse_command
-from cluster.testing.chaos.scenario.files import has_shipped_limit, is_shipped
+from cluster.testing.chaos.scenario.commands import Fault
+from cluster.testing.chaos.scenario.expectations import Expect
+from cluster.testing.chaos.scenario.files import OF_PROCESSES, has_shipped_limit, is_shipped
 from cluster.testing.chaos.scenario.nemesis import sample_command
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.chaos.workloads import WORKLOADS
@@ -40,13 +43,15 @@ def adapted(scenario: Scenario, api: Api | None, *, traffic: Traffic | None = No
     """Adapt a scenario that comes with raftdeck, perhaps for another workload. Any other stays as it is."""
     if api is None or not is_shipped(scenario):
         return scenario
-    changes = [f"left out: {x.do}" for x in scenario.step if x.do.startswith("clock ")]
+    changes = [
+        f"left out: {x.do}" for x in scenario.step if x.fault and x.fault.verb.group == "clock"
+    ]
     scenario = replace(scenario, step=tuple(_without_frozen_proofs(_without_clocks(scenario.step))))
     if (steps := tuple(map(_bearable, scenario.step))) != scenario.step:
         changes.append(f"net loss drops {LOSS_MAX}% of the packets, as TCP stalls at more")
         scenario = replace(scenario, step=steps)
-    mix = {line: weight for line, weight in scenario.mix.items() if not _why_unsuited(line, api)}
-    if left := [parse_command(line).verb.command for line in scenario.mix if line not in mix]:
+    mix = {one: weight for one, weight in scenario.mix.items() if not _why_unsuited(one, api)}
+    if left := [_label(one) for one in scenario.mix if one not in mix]:
         changes.append(f"left out: {', '.join(dict.fromkeys(left))}")
     scenario = replace(scenario, workload=traffic or scenario.workload, mix=mix)
     if api == "kafka":
@@ -65,17 +70,17 @@ def unsuited(scenario: Scenario, api: Api | None) -> str:
     )
 
 
-def _why_unsuited(line: str, api: Api | None) -> str:
-    if not is_fault(line):
+def _why_unsuited(command: Command, api: Api | None) -> str:
+    if not isinstance(command, Fault):
         return ""
-    verb, _, options = parse_command(line)
+    verb = command.verb
     if verb.group == "file":
         return "a server need not notice damaged files"
     if verb.group == "disk" and api == "kafka":
         return "Kafka does not sync its records by default"
     if verb.name == "disk-full":
         return "a server may have reserved its space, and notice a full disk late"
-    if str(options.get("point", "")).startswith("snap."):
+    if str(command.options.get("point", "")).startswith("snap."):
         return "a server takes its snapshots seldom, and in its own way"
     return ""
 
@@ -100,14 +105,10 @@ def fitted(
         shape = replace(shape, power_loss=given.power_loss)
     keys = [key for key in shape.__struct_fields__ if key not in ("server", "kind")]
     unused = [f"cluster.{key}" for key in keys if getattr(given, key) != getattr(shape, key)]
-    unmeasured = dict.fromkeys(
-        key for key in ("memory_mb_max", "descriptors_max") if has_shipped_limit(scenario, key)
-    )
+    unmeasured = dict.fromkeys(key for key in OF_PROCESSES if has_shipped_limit(scenario, key))
     unused += [f"invariants.{key}" for key in unmeasured]
-    mix = {line: weight for line, weight in scenario.mix.items() if not refusal(line)}
-    unused += dict.fromkeys(
-        x if is_tune(x) else parse_command(x).verb.command for x in scenario.mix if x not in mix
-    )
+    mix = {one: weight for one, weight in scenario.mix.items() if not refusal(one)}
+    unused += dict.fromkeys(_label(x) for x in scenario.mix if x not in mix)
     scenario = replace(
         scenario,
         cluster=shape,
@@ -119,16 +120,22 @@ def fitted(
     return scenario.noting(f"left out: {', '.join(unused)}") if unused else scenario
 
 
+def _label(command: Command) -> str:
+    return command.verb.command if isinstance(command, Fault) else str(command)
+
+
 def _obstacles(
-    scenario: Scenario, api: Api | None, kind: NodeKind, refusal: Callable[[str], str]
+    scenario: Scenario, api: Api | None, kind: NodeKind, refusal: Callable[[Command], str]
 ) -> Iterator[str]:
     yield from filter(None, (refusal(step.do) for step in scenario.step if step.do))
     for name in scenario.nemesis.faults:
         if problem := refusal(sample_command(name, kind)):
             yield f"the nemesis {name}: {problem}"
-    if all(refusals := [refusal(line) for line in scenario.mix]):
+    if all(refusals := [refusal(one) for one in scenario.mix]):
         yield from refusals
-    if scenario.cluster.hold or any(step.expect.startswith("logs ") for step in scenario.step):
+    if scenario.cluster.hold or any(
+        isinstance(step.expect, ExpectedLogs) for step in scenario.step
+    ):
         yield "raftdeck cannot hold the messages of a real server, or read its log"
     if api is None:
         return
@@ -140,15 +147,15 @@ def _obstacles(
         yield f"the workload {traffic.kind} does not speak {api}'s API; these do: {able}"
 
 
-def _refusal(line: str, *, kind: NodeKind, may_watch: bool) -> str:
-    if is_add(line):
+def _refusal(command: Command, *, kind: NodeKind, may_watch: bool) -> str:
+    if isinstance(command, Joining):
         return f"node add: {kind.lacks_verb('add')}"
     try:
-        if is_tune(line):
-            parse_tune(line, kind)
-        elif is_fault(line):
-            verb, _, options = parse_command(line)
-            check_fits(verb, options, kind)
+        if isinstance(command, Tune):
+            command.check_fits(kind)
+        elif isinstance(command, Fault):
+            verb = command.verb
+            check_fits(verb, command.options, kind)
             if verb.name in kind.needs_power_loss:
                 check_watchable(verb.command, kind)
                 if not may_watch:
@@ -159,10 +166,9 @@ def _refusal(line: str, *, kind: NodeKind, may_watch: bool) -> str:
 
 
 def _bearable(step: Step) -> Step:
-    if step.do.startswith("net loss "):
-        verb, selector, options = parse_command(step.do)
-        if int(options.get("odds", 0)) > LOSS_MAX:
-            return replace(step, do=verb.line(selector, {**options, "odds": LOSS_MAX}), say="")
+    fault = step.fault
+    if fault and fault.verb.name == "net-loss" and int(fault.options.get("odds", 0)) > LOSS_MAX:
+        return replace(step, do=fault.with_options(odds=LOSS_MAX), say="")
     return step
 
 
@@ -170,24 +176,21 @@ def _without_frozen_proofs(steps: Iterator[Step]) -> Iterator[Step]:
     """A proxy freezes with its node, so a cut of that node strikes only later. The verdict still needs the strike."""
     frozen = set()
     for step in steps:
-        if step.do.startswith("node pause "):
+        if step.fault and step.fault.verb.name == "pause":
             frozen.add(step.name)
-        waits = step.do and step.expect == "strike" and parse_command(step.do).selector in frozen
-        yield replace(step, expect="") if waits else step
+        waits = step.fault and step.expect is Expect.STRIKE and step.fault.selector in frozen
+        yield replace(step, expect=None) if waits else step
 
 
 def _without_clocks(steps: tuple[Step, ...]) -> Iterator[Step]:
     """Where such a step names its nodes, the next step that uses the name selects them."""
     selectors: dict[str, str] = {}
     for step in steps:
-        if not step.fault:
-            yield step
-            continue
-        verb, selector, options = parse_command(step.do)
-        if verb.group == "clock":
-            selectors[step.name] = selector
-            yield Step(at=step.at, expect="" if step.expect == "strike" else step.expect)
-        elif selector in selectors:
-            yield replace(step, do=verb.line(selectors.pop(selector), options), name=selector)
+        fault = step.fault
+        if fault and fault.verb.group == "clock":
+            selectors[step.name] = fault.selector
+            yield Step(at=step.at, expect=None if step.expect is Expect.STRIKE else step.expect)
+        elif fault and fault.selector in selectors:
+            yield replace(step, do=fault.at(selectors.pop(fault.selector)), name=fault.selector)
         else:
             yield step

@@ -8,14 +8,12 @@ from typing import Any
 from msgspec.structs import replace
 
 from cluster.common.exits import UnsupportedFaultError, UsageError
-from cluster.emulator.faults.options import SELECTING
 from cluster.emulator.kind.parts import describe_sizes, part_named
 from cluster.emulator.local import LocalCluster
-from cluster.emulator.status.conditions import parse_conditions
+from cluster.emulator.status.conditions import Conditions
 from cluster.emulator.status.selectors import check_parts
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.chaos.plan.programs import Program, command_of
-from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster
 from cluster.testing.kinds.server import KIND
 from cluster.testing.kinds.server.find import DEFAULT_NODES
@@ -58,14 +56,13 @@ def sized(
     """Give a scenario the size of a recipe's parts, and check the parts that it names. Raises `UsageError`."""
     server = program.server if program else None
     parts = cluster.spec.parts if cluster else server.parts if server else ()
-    for line in scenario.faults:
-        _, selector, options = parse_command(line)
-        for text in (selector, *(str(options[name]) for name in SELECTING if name in options)):
+    for fault in scenario.faults:
+        for text in fault.selectors:
             check_parts(text, parts)
     for text in (scenario.nemesis.on, scenario.nemesis.peer):
         check_parts(text, parts)
-    for expect in (step.expect for step in scenario.step if "=" in step.expect):
-        for term in () if expect.startswith("logs ") else parse_conditions(expect).terms:
+    for step in scenario.step:
+        for term in step.expect.terms if isinstance(step.expect, Conditions) else ():
             if term.part:
                 part_named(parts, term.part)
     asked, size = scenario.cluster.nodes, sum(len(part.nodes) for part in parts if part.name)

@@ -13,7 +13,7 @@ from cluster.emulator.faults.apis import ETCD_ERRORS, KAFKA_ERRORS, REQUESTS, WI
 from cluster.services.kafka.faults import failed, kind_of
 from cluster.services.kafka.requests import Connection
 from cluster.services.kafka.wire import built
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import parse_fault
 
 TOPIC = {"name": "t", "partitions": [{"partition_index": 3}]}
 INDEXES = {"topics": [{"name": "t", "partition_indexes": [3]}]}
@@ -64,12 +64,13 @@ ASKED = {
         ("fail-after all Put --topic a", "Put does not specify a topic.*Produce"),
         ("fail-after all Range,Watch --error ErrCompacted", "Watch.*use: client fail"),
         ("fail-after all LeaseKeepAlive --error ErrLeaseNotFound", "use: client fail"),
-        ("end-watch all --key", "not a string of 1 to"),
+        ("end-watch all --key", "needs a value"),
+        ("end-watch all --key ''", "not a string of 1 to"),
     ],
 )
 def test_a_wrong_word_is_refused_with_the_right_one(line, words):
     with pytest.raises(CommandError, match=words):
-        parse_command(f"client {line}")
+        parse_fault(f"client {line}")
 
 
 def test_the_names_are_those_of_the_apis():

@@ -16,9 +16,9 @@ from cluster.client.types import ClientError
 from cluster.common.exits import CommandError
 from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.kind.declared import DECLARED
-from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.presenter.pages.links import link_cell
 from tests.support.dlog import SMALL
+from tests.support.steps import fault_parts
 
 pytestmark = pytest.mark.process
 
@@ -51,7 +51,7 @@ def test_a_cut_is_shown_survives_a_restart_and_holds_for_a_new_node(raftdeck):
 @pytest.mark.parametrize("action", TIMED, ids=lambda action: action.name)
 def test_a_fault_strikes_and_ends_by_itself(raftdeck, action):
     line = OWN_LINES.get(action.name, action.example.partition(" --seed")[0])
-    _, selector, options = parse_command(line)
+    _, selector, options = fault_parts(line)
     with raftdeck.cluster(5 if action.word == "ring" else 3, workload="register") as cluster:
         if action.word == "snapshot":
             cluster.node.burst("all", seconds=WAIT_S)

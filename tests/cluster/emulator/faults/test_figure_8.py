@@ -49,7 +49,7 @@ def test_the_logs_are_those_of_the_figure_and_the_page_shows_what_was_sent(name,
         cluster.wait_ready(60)
         player = Player(cluster, Evidence(scenario, 1), time.monotonic)
         for number, step in enumerate(scenario.step, 1):
-            if step.do.startswith("node kill"):
+            if str(step.do).startswith("node kill"):
                 cluster.messages()  # a node's last notes would die with it
             playing = player.play_step(step, number)
             try:

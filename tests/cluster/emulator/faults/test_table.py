@@ -4,10 +4,10 @@ import pytest
 
 from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, OUTAGES, POWER_CUTS
-from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.cli.inject.faults import client, clock, disk, file, net
 from dashboard.cli.inject.nodes import node
 from node.faults.fields import FIELDS
+from tests.support.steps import fault_parts
 
 COMMANDS = {group.name: group for group in (node, disk, net, clock, file, client)}
 
@@ -44,7 +44,7 @@ def test_the_command_line_reads_an_example_as_a_scenario_does(action):
     command = COMMANDS[action.group].commands[action.word]
     read = command.make_context(action.word, action.example.split()[3:]).params
     options = action.checked({name: read[name] for name in action.options if read[name]})
-    assert (action, read["selector"], options) == parse_command(action.example.split(" --seed")[0])
+    assert (action, read["selector"], options) == fault_parts(action.example.split(" --seed")[0])
 
 
 @pytest.mark.parametrize("words", ["n2 wal.sync.before kill", "wal.sync.before kill n2"])

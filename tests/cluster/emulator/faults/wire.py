@@ -3,18 +3,18 @@
 from __future__ import annotations
 
 from cluster.emulator.faults.fault import ActiveFault, nodes_in
-from cluster.testing.chaos.scenario.commands import parse_command
 from node.faults.rules import FaultRules, Rule
 from node.raft.types import GroupId, NodeId, Term
 from node.transport.faulty import FaultyLinks
 from node.wire.messages import NodeBeat
+from tests.support.steps import fault_parts
 from wal.common.quantities import MS
 
 FIVE = (1, 2, 3, 4, 5)
 
 
 def rules_of(line: str, members=FIVE, number: int = 1) -> list[Rule]:
-    verb, selector, options = parse_command(line)
+    verb, selector, options = fault_parts(line)
     nodes = members if selector == "all" else nodes_in(selector)
     return ActiveFault(number, verb, nodes, options, 7, 0, 0).rules(members)
 

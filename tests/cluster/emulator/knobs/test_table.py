@@ -8,11 +8,13 @@ from cluster.common.exits import CommandError, UsageError
 from cluster.emulator.kind.names import load_kind
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.emulator.knobs.nodes import changed, leavers, policy_of, with_policy
-from cluster.emulator.knobs.steps import parse_tune
+from cluster.emulator.knobs.steps import Tune
 from cluster.emulator.knobs.table import KNOBS, read_changes, with_watching
 from cluster.emulator.status.knobs import Knobs
-from cluster.testing.chaos.scenario.checks import check
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
+from cluster.testing.chaos.scenario.tables import read_scenario
 from cluster.testing.kinds.program import KIND as GUEST
 from cluster.testing.sim.scenario import simulate_scenario
 from scripts import _typed_knobs, reference
@@ -93,10 +95,10 @@ def test_the_newest_nodes_leave_first(healthy_frame):
 
 
 def test_a_step_takes_units_quotes_and_equals_signs():
-    tune = parse_tune(
+    tune = parse_command(
         'raftdeck tune --value-bytes "1 MiB" --wait-ms=500us --wal io=direct --restart'
     )
-    assert tune == ({"value_bytes": 1 << 20, "wait_ms": 0.5, "wal": "io=direct"}, False, True)
+    assert tune == Tune({"value_bytes": 1 << 20, "wait_ms": 0.5, "wal": "io=direct"}, False, True)
 
 
 @pytest.mark.parametrize(
@@ -112,7 +114,7 @@ def test_a_step_takes_units_quotes_and_equals_signs():
 )
 def test_a_wrong_step_is_refused_before_the_scenario_runs(line, message):
     with pytest.raises(CommandError, match=f"step 1: .*{message}"):
-        check(Scenario("t", step=(Step(do=line),)))
+        read_scenario({"title": "t", "step": [{"do": line}]})
 
 
 def simulated(directory, *steps):
@@ -123,7 +125,9 @@ def simulated(directory, *steps):
 @pytest.mark.long(1)
 def test_the_simulator_adds_nodes_and_refuses_the_load_by_name(tmp_path):
     result = simulated(
-        tmp_path, Step(do="tune --nodes 5", expect="healthy=5"), Step(do="tune --load on")
+        tmp_path,
+        Step(do=parse_command("tune --nodes 5"), expect=parse_expectation("healthy=5")),
+        Step(do=parse_command("tune --load on")),
     )
     assert (
         "step 2: `tune --load on` could not be done: the simulator cannot run tune --load"
@@ -137,7 +141,9 @@ def test_a_batch_wait_delays_simulated_writes(tmp_path):
     for wait_ms in (1, 140):
         (directory := tmp_path / str(wait_ms)).mkdir()
         result = simulated(
-            directory, Step(do=f"tune --wait-ms {wait_ms}", expect="writes"), Step(say="done")
+            directory,
+            Step(do=parse_command(f"tune --wait-ms {wait_ms}"), expect=parse_expectation("writes")),
+            Step(say="done"),
         )
         assert f"batch wait: 0 ms → {wait_ms} ms" in [
             event.text for event in result.evidence.events

@@ -14,6 +14,8 @@ from cluster.emulator.spec import ClusterSpec, load_spec
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.play.tuned import tuned
 from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.check.finding import Verdict
 from tests.support.commands import call_raftdeck
@@ -75,7 +77,7 @@ def test_a_deleted_key_and_a_killed_load_process_are_no_lost_writes(cluster):
     supervisor = psutil.Process(cluster.supervisor_pid)
     others = set(supervisor.children())
     write(cluster)
-    evidence = Evidence(Scenario("t", "t", step=(Step(do="tune --load on"),)), 1)
+    evidence = Evidence(Scenario("t", "t", step=(Step(do=parse_command("tune --load on")),)), 1)
     with tuned(cluster, evidence), cluster.client() as client:
         client.delete(key_of(0))
         cluster.node.kill("leader")
@@ -189,8 +191,11 @@ def test_a_scenario_judges_the_load_and_turns_the_knobs_back(cluster, tmp_path):
     write(cluster)
     before = cluster.tune(load=False)
     steps = (
-        Step(do="tune --load on --batch 10 --wait-ms 2", expect="writes"),
-        Step(do="node kill leader"),
+        Step(
+            do=parse_command("tune --load on --batch 10 --wait-ms 2"),
+            expect=parse_expectation("writes"),
+        ),
+        Step(do=parse_command("node kill leader")),
     )
     scenario = Scenario(
         "t", "t", seconds=1, cluster=ScenarioCluster(nodes=3), workload=Traffic(rate=30), step=steps

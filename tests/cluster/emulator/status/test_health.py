@@ -15,11 +15,11 @@ from cluster.emulator.status.progress import ProgressWatch
 from cluster.emulator.status.symbols import standings
 from cluster.emulator.status.tables import headline, status_table
 from cluster.services.metrics.families import OBSTACLE, STOPPED, own_points
-from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.presenter.chrome.header import quorum_spans
 from node.dlog.status import DlogSnapshot, PartitionSnapshot
 from node.status.metrics import LinkSnapshot, PeerSnapshot, WalSnapshot
 from tests.support.frames import frame_of, node_frame
+from tests.support.steps import fault_parts
 
 ALL_WELL = parse_conditions("healthy=all,caughtup=all")
 S = 10**9
@@ -114,7 +114,7 @@ def test_the_time_in_which_an_append_crosses_does_not_count():
 
 
 def under(command, frame):
-    action, selector, options = parse_command(command)
+    action, selector, options = fault_parts(command)
     fault = ActiveFault(1, action, (int(selector[1:]),), options, 7, 0, 0).truth((1, 2, 3), 1)
     return replace(frame, faults=(fault,))
 

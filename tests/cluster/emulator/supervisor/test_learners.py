@@ -10,12 +10,13 @@ from cluster.client.dlog.admin import Admin
 from cluster.client.types import FOLLOWER, stale
 from cluster.common.exits import CommandError, UsageError
 from cluster.emulator.knobs.hardware import fitted_spec
-from cluster.emulator.knobs.joining import Joining, parse_add
+from cluster.emulator.knobs.joining import Joining
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec, load_spec
 from cluster.emulator.status.selectors import select
 from cluster.emulator.status.symbols import standings
 from cluster.services.backup.restore import new_cluster
+from cluster.testing.chaos.scenario.commands import parse_command
 from node.kv.commands import pack_membership, unpack_membership
 from node.raft.types import Membership
 from tests.support.commands import call_raftdeck
@@ -71,10 +72,10 @@ def test_a_restore_numbers_the_learners_after_the_voters(mixed, tmp_path, voters
 
 
 def test_node_add_is_read_as_it_is_written():
-    assert parse_add(Joining(2, True, "asia").line) == (2, True, "asia")
+    assert parse_command("node add 2 --learner --region asia") == Joining(2, True, "asia")
     for wrong in ("0", "1 2", "--region", "--region --learner", "--voter"):
         with pytest.raises(UsageError, match="node add"):
-            parse_add(f"node add {wrong}")
+            parse_command(f"node add {wrong}")
 
 
 @pytest.mark.process

@@ -13,10 +13,10 @@ from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.readiness import lag_text, spare_nodes
 from cluster.emulator.status.symbols import event_sign, standings
 from cluster.emulator.status.tables import status_table
-from cluster.testing.chaos.scenario.commands import parse_command
 from dashboard.presenter.chrome.header import quorum_spans
 from tests.support.commands import RAFTDECK, call_raftdeck
 from tests.support.hand import PATIENT
+from tests.support.steps import fault_parts
 from tests.support.terminal import Terminal
 
 pytestmark = pytest.mark.process
@@ -27,7 +27,7 @@ def launched(home, **settings):
 
 
 def test_a_scenario_takes_rolling_without_a_value():
-    verb, selector, options = parse_command(line := "node restart all --rolling")
+    verb, selector, options = fault_parts(line := "node restart all --rolling")
     assert (options, verb.line(selector, options)) == ({"rolling": 1}, line)
     with pytest.raises(CommandError, match="neither true nor false"):
         verb.checked({"rolling": "perhaps"})

@@ -13,6 +13,8 @@ import pytest
 from raftdeck import ClusterSpec, LocalCluster
 
 from cluster.testing.chaos.runner import run_scenario
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.files import load, names
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.chaos.workloads import BUILT_IN_WORKLOADS
@@ -51,7 +53,10 @@ def test_a_scenario_passes_and_leaves_its_report(name, tmp_path):
 def test_each_workload_passes_through_each_of_its_apis(kind, api, tmp_path):
     if api == "kafka":
         pytest.importorskip("kafka", reason="not installed: kafka-python")
-    steps = (Step(do="node kill leader --for 200ms"), *[Step(expect="writes")] * 10)
+    steps = (
+        Step(do=parse_command("node kill leader --for 200ms")),
+        *[Step(expect=parse_expectation("writes"))] * 10,
+    )
     traffic = Traffic(kind, api=api, concurrency=3)
     scenario = Scenario("", seconds=1, cluster=ScenarioCluster(3), workload=traffic, step=steps)
     result = run_scenario(scenario, 1, tmp_path)

@@ -6,7 +6,7 @@ import pytest
 
 from cluster.common.files.requests import UNANSWERED, Request
 from cluster.emulator.faults.apis import REQUESTS, fitting_error
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.explore.plan import Observed, trials_for
 from cluster.testing.explore.wording import around, as_it_struck, python_line, sentence
 
@@ -33,7 +33,7 @@ def trials(*block, earlier=(), first=None):
 
 
 def lines(found, name):
-    return [x.command.verb.line(*x.command[1:]) for x in found if x.name == name]
+    return [str(x.command) for x in found if x.name == name]
 
 
 def aims(found, name):
@@ -167,7 +167,7 @@ def test_after_a_gap_in_the_record_every_event_of_the_api_is_tried():
 
 
 def test_the_sentence_counts_only_the_key_that_was_hit():
-    command = parse_command("client fail all Put --key item1 --nth 2")
+    command = parse_fault("client fail all Put --key item1 --nth 2")
     requests = [request("Put item10"), request("Put item1", fault=3)]
     assert sentence(as_it_struck(command, requests, 3)).startswith("the first Put on `item1`")
 
@@ -181,8 +181,8 @@ def test_every_trial_is_a_valid_command_that_can_be_read_back(api):
     earlier = ["LeaseGrant", "Watch a", "Authenticate"] if api == "etcd" else ["SyncGroup"]
     block = [request(x, access=y) for x in REQUESTS[api] for y in ("read", "write")]
     for trial in trials(*block, earlier=earlier):
-        verb, selector, given = trial.command
-        assert parse_command(verb.line(selector, given)) == trial.command
+        assert parse_fault(str(trial.command)) == trial.command
+        given = trial.command.options
         if api == "kafka" and "error" in given:
             fitting_error(given["requests"], given["error"])
 
@@ -213,7 +213,7 @@ def test_every_trial_is_a_valid_command_that_can_be_read_back(api):
     ],
 )
 def test_a_fault_is_told_in_words_and_in_python(line, words, call):
-    assert (sentence(parse_command(line)), python_line(parse_command(line))) == (words, call)
+    assert (sentence(parse_fault(line)), python_line(parse_fault(line))) == (words, call)
 
 
 def test_the_table_marks_the_request_that_was_hit_among_its_neighbours():

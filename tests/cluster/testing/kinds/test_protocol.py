@@ -20,6 +20,7 @@ from cluster.testing.chaos.plan.planning import plan_test
 from cluster.testing.chaos.plan.request import TestRequest
 from cluster.testing.chaos.runner import run_scenario
 from cluster.testing.chaos.scenario.checks import check
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step, Traffic
 from cluster.testing.check.finding import Verdict
 from node.config import NodeSettings
@@ -43,7 +44,12 @@ def toy_scenario(do):
     cluster = ScenarioCluster(nodes=2, kind="toy")
     many_keys = Traffic(keys=200)  # so that new writes cannot hide every loss
     return Scenario(
-        "toy", name="toy", seconds=3, cluster=cluster, workload=many_keys, step=(Step(at=2, do=do),)
+        "toy",
+        name="toy",
+        seconds=3,
+        cluster=cluster,
+        workload=many_keys,
+        step=(Step(at=2, do=parse_command(do)),),
     )
 
 

@@ -15,7 +15,7 @@ from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.plan.request import Overrides, TestRequest
 from cluster.testing.chaos.scenario.checks import check
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.chaos.workloads.built_in.watch import KEPT_REVISIONS
 from cluster.testing.check.finding import Verdict
@@ -160,7 +160,7 @@ sign = "log cut"
     for drawn in aimed:
         plan = space.plan(drawn.setup, space.scenario(drawn.setup, drawn.steps, drawn.seconds))
         assert plan.program.server.args == ("--tiny",)
-        returns = {x.do for x in drawn.steps if x.when == "up,-behind logs log cut"}
+        returns = {str(x.do) for x in drawn.steps if x.when == "up,-behind logs log cut"}
         assert returns & {"net heal behind", "node start behind"}
     state.excluded["setting small (2)"] = f"{NO_START}: exit code 2"
     assert not [y for x in runs_of(space, state, 20) for y in x.episodes if y.aim == SNAPSHOT]
@@ -201,7 +201,9 @@ def test_an_excluded_ingredient_is_never_drawn_again():
         x for one in episodes for x in (one.kind, one.ingredient)
     )
     others = [drawn for drawn in runs if "early kill" not in drawn.kinds]
-    assert not [x.do for drawn in others for x in drawn.steps if x.do.startswith("node kill")]
+    assert not [
+        str(x.do) for drawn in others for x in drawn.steps if str(x.do).startswith("node kill")
+    ]
     state.excluded = dict.fromkeys(space.kinds, "")
     assert draw_run(space, state) is None
 
@@ -246,7 +248,7 @@ def test_a_crash_comes_first_where_it_leaves_a_new_state(effect, first):
 )
 def test_a_file_is_named_without_its_numbers_in_one_word(path, pattern):
     line = f"disk at n1 wal.sync.after kill --files {pattern_of(path)}"
-    assert parse_command(line).options["files"] == pattern
+    assert parse_fault(line).options["files"] == pattern
 
 
 @pytest.mark.parametrize(
@@ -324,7 +326,9 @@ def test_a_point_of_the_recovery_is_tried_on_a_follower_a_leader_and_a_node_that
         state = knowing(point("epoch", 9, RECOVERING, tries={"kill": tries}))
         state.excluded = {x: "" for x in space.kinds if x not in ("kill at a point", "partition")}
         state.goals = {x.name: Tally(x.group, 9) for x in open_goals(space, state)}
-        victims += [x.do.split()[2] for x in draw_run(space, state).steps if "disk at" in x.do]
+        victims += [
+            str(x.do).split()[2] for x in draw_run(space, state).steps if "disk at" in str(x.do)
+        ]
     assert victims == ["follower", "leader", "behind"]
 
 
@@ -338,7 +342,7 @@ def test_a_point_of_the_catch_up_gets_the_settings_that_cut_the_log(activity):
     drawn = draw_run(space, state)
     assert drawn.episodes[0].point.activity == activity
     assert drawn.setup.settings == space.log_cut.settings
-    assert [x.do.split()[2] for x in drawn.steps if "disk at" in x.do] == ["behind"]
+    assert [str(x.do).split()[2] for x in drawn.steps if "disk at" in str(x.do)] == ["behind"]
 
 
 def test_the_history_of_our_own_nodes_holds_what_a_watcher_goes_back_to():
@@ -363,13 +367,13 @@ def test_an_error_in_a_recipes_setting_names_the_setting(tmp_path, written):
 def test_a_node_that_crashes_in_its_catch_up_has_first_missed_an_election(tries, away):
     line = Timeline(Stream(1, "t"), 3, (), has_roles=True, start_s=1)
     line.crash("kill at a point", point("snap", 9, CATCHING_UP, tries={"kill": tries}), BEHIND)
-    assert next(x.do for x in line.steps if x.name == "behind").split()[2] == away
+    assert next(str(x.do) for x in line.steps if x.name == "behind").split()[2] == away
 
 
 def test_a_power_cut_in_a_catch_up_meets_a_former_leader_after_a_kill_has():
     line = Timeline(Stream(1, "t"), 3, (), has_roles=True, start_s=1)
     line.crash("power cut at a point", point("snap", 9, CATCHING_UP, tries={"kill": 1}), BEHIND)
-    assert next(x.do for x in line.steps if x.name == "behind").split()[2] == "leader"
+    assert next(str(x.do) for x in line.steps if x.name == "behind").split()[2] == "leader"
 
 
 def test_a_kind_without_a_victim_is_not_drawn():

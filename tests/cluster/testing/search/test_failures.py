@@ -8,6 +8,7 @@ from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.record import Evidence, PlayedStep
 from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.check.finding import Anomaly, Finding, Topic, Verdict
 from cluster.testing.kinds.server.starting import STARTED
@@ -113,7 +114,11 @@ def test_lag_explains_only_what_some_replicas_lack(nodes, anomaly, facts, may_la
     ("done", "strikes", "is_reached"), [(2, 1, True), (1, 1, False), (2, 0, False)]
 )
 def test_an_episode_is_reached_only_if_all_its_commands_took_effect(done, strikes, is_reached):
-    steps = Step(title="pause"), Step(do="net partition n1"), Step(do="node pause n1")
+    steps = (
+        Step(title="pause"),
+        Step(do=parse_command("net partition n1")),
+        Step(do=parse_command("node pause n1")),
+    )
     played = [PlayedStep(x, 0, x.do, fault=n) for n, x in enumerate(steps[: 1 + done])]
     faults = {
         n: FaultTruth(n, "", (1,), "", 0, None, None, x, "") for n, x in ((1, 1), (2, strikes))

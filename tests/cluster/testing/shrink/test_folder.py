@@ -15,6 +15,7 @@ from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.record import Evidence, PlayedStep, Sample
 from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import load
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.check.finding import Finding, Judgement, Verdict
@@ -159,7 +160,11 @@ def test_plain_settings_stay_unless_their_name_suggests_a_login(tmp_path):
 
 
 def test_the_folder_hides_a_value_in_every_text_and_renders_no_markup_of_the_user(tmp_path):
-    step = Step(do="node kill n1", when="any logs `<b>` *x* elephant", say="log in with elephant")
+    step = Step(
+        do=parse_command("node kill n1"),
+        when="any logs `<b>` *x* elephant",
+        say="log in with elephant",
+    )
     scenario = Scenario("t", step=(step,), hint="elephant")
     run = RunResult(tmp_path, Evidence(scenario, 1))
     best = Smallest(scenario, run, Finding("<b>", Verdict.FAIL, r"refused\n493817"))

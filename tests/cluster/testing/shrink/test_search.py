@@ -8,12 +8,13 @@ from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.record import SIMULATED, Evidence, PlayedStep
 from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.report.result import RunResult
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Invariants, Scenario, Step
 from cluster.testing.check.finding import Anomaly, Finding, Judgement, Topic, Verdict
 from cluster.testing.shrink.folder import write_folder
 from cluster.testing.shrink.search import Shrinker
 
-STEPS = tuple(Step(at=10 * n, do=f"node kill n{n} --for 3s") for n in range(1, 10))
+STEPS = tuple(Step(at=10 * n, do=parse_command(f"node kill n{n} --for 3s")) for n in range(1, 10))
 LONG = Scenario("t", "t", seconds=100, step=STEPS)
 PASS = Finding("set", Verdict.PASS, "")
 
@@ -27,14 +28,14 @@ def failure(anomaly="lost", topic=Topic.DATA, **facts):
 
 def needing(*nodes, otherwise=PASS):
     def judge(scenario):
-        times = [step.at for step in scenario.step if step.do.split()[2] in nodes]
+        times = [step.at for step in scenario.step if str(step.do).split()[2] in nodes]
         return failure(at_s=times[-1] + 1) if len(times) == len(nodes) else otherwise
 
     return judge
 
 
 def killed(best):
-    return [step.do.split()[2] for step in best.scenario.step]
+    return [str(step.do).split()[2] for step in best.scenario.step]
 
 
 @pytest.fixture
@@ -70,7 +71,7 @@ def test_a_finding_in_a_step_that_took_long_is_not_blamed_on_later_steps(shrink,
     faults = {n: FaultTruth(n, "kill", (n,), "", 10_000 * n, None, None, 1, "") for n in (1, 2)}
 
     def judge(scenario):
-        return failure(at_s=55) if any("n2" in x.do for x in scenario.step) else PASS
+        return failure(at_s=55) if any("n2" in str(x.do) for x in scenario.step) else PASS
 
     shrink(judge, played=played, faults=faults)
     assert "1 fault, 8 clients, 7.0 s: the same finding" in capsys.readouterr().out.splitlines()[1]
@@ -106,7 +107,10 @@ def test_a_failed_expectation_keeps_its_steps(shrink):
 
 
 def test_a_broken_limit_keeps_the_step_that_ends_an_outage(shrink):
-    outage = (Step(at=1, do="node kill all"), Step(at=2, do="node start all"))
+    outage = (
+        Step(at=1, do=parse_command("node kill all")),
+        Step(at=2, do=parse_command("node start all")),
+    )
     start = Scenario("t", seconds=100, step=outage + STEPS, invariants=Invariants(gap_s_max=5))
     best = shrink(lambda _: failure(topic=Topic.SERVICE), start)
     assert (best.scenario.step, best.scenario.seconds) == (outage, 100)
@@ -114,7 +118,7 @@ def test_a_broken_limit_keeps_the_step_that_ends_an_outage(shrink):
 
 @pytest.mark.parametrize(("needed", "kept"), [("it", ["n9", "it"]), ("n9", ["n9"])])
 def test_a_step_with_a_moment_never_stays_without_its_cause(shrink, needed, kept):
-    aimed = Step(at=90, when="n9 starts", do="node kill it --for 1s")
+    aimed = Step(at=90, when="n9 starts", do=parse_command("node kill it --for 1s"))
     start = Scenario("t", seconds=100, step=(*STEPS, aimed))
     assert killed(shrink(needing(needed), start)) == kept
 

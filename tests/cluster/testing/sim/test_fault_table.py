@@ -14,13 +14,14 @@ from cluster.testing.sim.scenario import differences, simulate_scenario
 from cluster.testing.sim.world.plan import draw_plan
 from cluster.testing.sim.world.schedule import GUESTS_ONLY, FaultKind, ScheduledFault
 from dashboard.cli.main import main
+from tests.support.steps import fault_parts
 from wal.common.quantities import MS
 
 FAULTS = [verb for verb in ACTIONS if verb.counts]
 
 
 def scenario(*lines, seconds=1):
-    steps = tuple(Step(do=line) for line in lines)
+    steps = tuple(Step(do=parse_command(line)) for line in lines)
     return Scenario(
         "One fault.", name="one", seconds=seconds, cluster=ScenarioCluster(5), step=steps
     )
@@ -73,7 +74,7 @@ def test_every_difference_in_the_simulator_is_named(line, words):
     ],
 )
 def test_the_options_choose_the_simulated_kind(line, kind):
-    verb, _, options = parse_command(line)
+    verb, _, options = fault_parts(line)
     assert verb.simulation.kind_for(options) == kind
 
 
@@ -105,5 +106,5 @@ def test_an_ignored_option_is_on_the_terminal_and_in_the_results(tmp_path, capsy
 def test_a_real_run_names_each_substitute(kind, amount, line, is_exact):
     fault = ScheduledFault(0, MS, FaultKind(kind), "leader", 200 * MS, amount)
     (step,) = scenario_of(replace(draw_plan(1), faults=(fault,))).step
-    assert step.do == f"{line} --for 200ms"
+    assert str(step.do) == f"{line} --for 200ms"
     assert step.say == "" if is_exact else str(fault) in step.say

@@ -9,7 +9,6 @@ import pytest
 from cluster.emulator.faults.fault import ActiveFault, with_peers
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.selectors import select
-from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.sim.guests.plan import GuestPlan, draw_guest_plan
 from cluster.testing.sim.real import scenario_of
 from cluster.testing.sim.record import Life, frame_of_node
@@ -18,6 +17,7 @@ from cluster.testing.sim.world.plan import Plan, draw_plan
 from cluster.testing.sim.world.plan_file import decode_as, encode_plan
 from cluster.testing.sim.world.schedule import FaultKind, ScheduledFault
 from cluster.testing.sim.world.world import World
+from tests.support.steps import fault_parts
 from wal.common.quantities import SECOND
 
 RING = ScheduledFault(0, SECOND, FaultKind.RING, "all", SECOND)
@@ -40,7 +40,7 @@ def simulated(plan):
 def real(plan):
     nodes = tuple(frame_of_node(node, Life(), 0) for node in World(plan).nodes.values())
     frame = ClusterFrame(0, 0, "", "", 0, 1, nodes)
-    verb, selector, options = parse_command(scenario_of(plan).step[0].do)
+    verb, selector, options = fault_parts(str(scenario_of(plan).step[0].do))
     victims = (1,) if selector == "random" else select(selector, frame).nodes
     fault = ActiveFault(1, verb, victims, with_peers(options, frame, 1), 7, 0, 0)
     return set(fault.rules(range(1, plan.nodes + 1))[0].links)

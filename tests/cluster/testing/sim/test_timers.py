@@ -4,6 +4,7 @@ from dataclasses import replace
 
 import pytest
 
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Step
 from cluster.testing.check.finding import Verdict
 from cluster.testing.sim.campaigns.judges import judge_run
@@ -64,8 +65,8 @@ def test_a_pause_of_the_leader_causes_an_election_only_with_a_short_timeout(
     timeout_ms, verdict, tmp_path
 ):
     steps = (
-        Step(at=0.5, do=f"tune --election-ms-min {timeout_ms} --stretch off"),
-        Step(at=1, do="node pause leader --for 1s"),
+        Step(at=0.5, do=parse_command(f"tune --election-ms-min {timeout_ms} --stretch off")),
+        Step(at=1, do=parse_command("node pause leader --for 1s")),
     )
     scenario = Scenario(
         "Timers", "timers", seconds=3, cluster=ScenarioCluster(nodes=3), step=steps,

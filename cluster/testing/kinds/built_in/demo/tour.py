@@ -18,13 +18,15 @@ import msgspec
 from cluster.common.exits import CommandError, OperationFailedError
 from cluster.emulator.faults.options import Options
 from cluster.emulator.faults.result import ActionResult
+from cluster.emulator.faults.table import Action
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.figures import figures_of, rate_text
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S, Player, Problem
-from cluster.testing.chaos.scenario.commands import Command, parse_command
+from cluster.testing.chaos.scenario.commands import Fault
+from cluster.testing.chaos.scenario.expectations import Expect
 from cluster.testing.chaos.scenario.files import load
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.check.finding import Finding, Verdict
@@ -65,7 +67,7 @@ def load_tour(nodes: int, *, slow: bool = False) -> Scenario:
 
 
 def _slows_disk(step: Step) -> bool:
-    return parse_command(step.do).verb.name == _SLOW_DISK
+    return step.fault is not None and step.fault.verb.name == _SLOW_DISK
 
 
 def batching_change(before: ClusterFrame, after: ClusterFrame, node: int) -> str:
@@ -90,7 +92,8 @@ def batching_change(before: ClusterFrame, after: ClusterFrame, node: int) -> str
 
 def step_label(step: Step, number: int, count: int) -> str:
     """Return the name of a step in the cluster's events: "1/7 kill leader"."""
-    verb, selector, _ = parse_command(step.do)
+    assert step.fault is not None
+    verb, selector = step.fault.verb, step.fault.selector
     what = "slow disk" if verb.name == _SLOW_DISK else f"{verb.name} {selector}"
     return f"{number}/{count} {what}"
 
@@ -144,7 +147,7 @@ class TourPlayer(Player):
             if before is not None:
                 yield from self._watch_disk(step, before)
             event = self.faults[-1]
-            if step.expect == "no writes":
+            if step.expect is Expect.NO_WRITES:
                 if problem is not None:
                     raise OperationFailedError(problem[1])
                 effect = "no write can be acked until it is back"
@@ -190,7 +193,7 @@ class TourPlayer(Player):
         self._countdown(caption, at - (steps[number - 2].at if number > 1 else 0))
         yield
 
-    def _default_duration(self, step: Step) -> Options:
+    def _default_duration(self, verb: Action, step: Step) -> Options:
         if _slows_disk(step):
             return {"for_ms": _SLOW_DISK_MS}
         return {}  # a presenter may pause for any time, and the cluster ends with the demo
@@ -205,9 +208,9 @@ class TourPlayer(Player):
     def _end(self, steps: list[Step]) -> None:
         """Record nothing: the tour also goes on after a step that failed. See `check_steps`."""
 
-    def _report(self, command: Command, result: ActionResult) -> None:
+    def _report(self, fault: Fault, result: ActionResult) -> None:
         self._acted_at.append(time.monotonic())  # earlier writes may have reached the old leader
-        kind, names = command.verb.name, self.evidence.names.join(result.nodes)
+        kind, names = fault.verb.name, self.evidence.names.join(result.nodes)
         if kind == "pause":
             self._names["frozen"] = names  # not the nodes that the user has paused
         proof = self._proof(kind, result) if kind in _STATES else ""
@@ -216,13 +219,13 @@ class TourPlayer(Player):
     def _wait_for_write(self, seconds: float) -> Generator[None, None, bool]:
         """Also record the time to this write, for this step and for one that had stopped all writes."""
         last, steps = len(self.faults) - 1, self.evidence.scenario.step
-        if steps[last].expect == "writes":
+        if steps[last].expect is Expect.WRITES:
             seconds = self.write_timeout_s
         acked_at = self._writer.wait_for_ack_after(self._acted_at[-1], seconds)
         yield
         if acked_at is None:
             return False
-        follows_outage = last > 0 and steps[last - 1].expect == "no writes"
+        follows_outage = last > 0 and steps[last - 1].expect is Expect.NO_WRITES
         for index in (last - 1, last) if follows_outage else (last,):
             next_write_ms = (acked_at - self._acted_at[index]) * 1000
             self.faults[index] = replace(self.faults[index], next_write_ms=next_write_ms)

@@ -9,7 +9,6 @@ from msgspec.structs import replace
 
 from cluster.common.exits import UnsupportedFaultError
 from cluster.emulator.supervisor.children.processes import NodeProgram
-from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Scenario, Traffic
 from cluster.testing.chaos.scenario.traffic import options_of
 from cluster.testing.chaos.workloads import CLIENT_WORKLOADS, GUEST_WORKLOADS
@@ -45,7 +44,7 @@ def check_scenario(scenario: Scenario, program: NodeProgram, client: FoundClient
         return
     roles = set(_ROLES)
     for step in scenario.step:
-        selector = parse_command(step.do).selector if step.fault and not step.optional else ""
+        selector = step.fault.selector if step.fault and not step.optional else ""
         if not roles.isdisjoint(re.split("[,:]-?", selector)):
             raise UnsupportedFaultError(
                 f"`{step.do}` needs the roles of the nodes, but the recipe has no [role]"

@@ -59,7 +59,7 @@ def test_a_built_in_scenario_is_stretched_for_slow_failovers(settings, seconds):
 @pytest.mark.parametrize("seed", range(3))
 def test_the_kinds_of_a_nemesis_begin_early_take_turns_and_leave_time_to_recover(seed):
     drawn = draw_turns(("kill", "partition"), 3, seed, interval_s=12, seconds=600)
-    turns = [(at, parse_command(line)) for at, line in drawn]
+    turns = list(drawn)
     assert turns[0][0] <= 1.5
     assert turns[-1][0] > 560
     for (at, one), (later, other) in pairwise(turns):
@@ -92,7 +92,7 @@ def test_only_faults_that_struck_while_the_command_ran_count(nemesis, faults, ve
 @pytest.mark.parametrize(("at", "advice"), [(9, "for more than 9 s"), (2, "longer")])
 def test_a_command_that_missed_a_step_is_never_advised_to_work_less(at, advice):
     record = CommandRecord(["true"], connected_s=1, ended_s=5)
-    missed = [Step(at=at, do="node kill n1")]
+    missed = [Step(at=at, do=parse_command("node kill n1"))]
     finding = judge_faults(Evidence(Scenario(""), 1, client=record), [], missed)
     assert f"let it work {advice}" in finding.reason
 

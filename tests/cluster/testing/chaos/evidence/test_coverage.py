@@ -14,7 +14,6 @@ from cluster.testing.chaos.evidence.exposure import nemesis_of
 from cluster.testing.chaos.evidence.record import CommandRecord, Evidence, Sample, Scope
 from cluster.testing.chaos.play.last_writes import refusal
 from cluster.testing.chaos.report.files import conclude
-from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import load
 from cluster.testing.chaos.scenario.kinds import NemesisKind
 from cluster.testing.chaos.scenario.nemesis import draw_faults
@@ -22,13 +21,14 @@ from cluster.testing.chaos.scenario.script import Nemesis, Scenario, ScenarioClu
 from cluster.testing.chaos.workloads.messages import error_name
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.check.formats.detect import read_history
+from tests.support.steps import fault_parts, mix_of
 
 NODES = ["n1", "n2", "n3"]
 HELD = [Finding("linearizable", Verdict.PASS, "")]
 
 
 def fault(line, begin_s=2, end_s=5, strikes=1):
-    verb, selector, _ = parse_command(line)
+    verb, selector, _ = fault_parts(line)
     nodes = tuple(int(name[1:]) for name in selector.split(",") if name != "all") or (1, 2, 3)
     begin_ms, end_ms = round(1000 * begin_s), round(1000 * end_s)
     return FaultTruth(0, verb.name, nodes, line, begin_ms, end_ms, None, strikes, "")
@@ -90,7 +90,7 @@ def test_many_kills_do_not_make_up_for_a_partition_without_effect():
 def test_each_verb_of_a_small_mix_must_strike_and_a_large_mix_is_a_sample():
     evidence = run(fault("node kill n2"), optional=[1])
     small = {"node kill random": 9, "net isolate n1": 1, "net heal all": 1}
-    evidence.scenario = Scenario("", mix=small)
+    evidence.scenario = Scenario("", mix=mix_of(small))
     assert missing(evidence, traffic()) == [
         "`net isolate n1` of the mix never took effect while requests could see it"
     ]
@@ -100,7 +100,7 @@ def test_each_verb_of_a_small_mix_must_strike_and_a_large_mix_is_a_sample():
 
 @pytest.mark.parametrize("kind", NemesisKind.__args__)
 def test_each_drawn_fault_counts_for_its_own_kind(kind):
-    lines = [line for _, line in draw_faults(kind, 5, 1, interval_s=1, seconds=60)]
+    lines = [str(fault) for _, fault in draw_faults(kind, 5, 1, interval_s=1, seconds=60)]
     assert {nemesis_of(fault(line)) for line in lines} == {kind}
 
 

@@ -10,6 +10,7 @@ from cluster.testing.chaos.evidence.played import played_scenario
 from cluster.testing.chaos.evidence.record import Evidence, PlayedStep, Sample
 from cluster.testing.chaos.play.player import Player
 from cluster.testing.chaos.scenario.checks import warnings
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import as_short_toml, load, names
 from cluster.testing.chaos.scenario.script import (
     Nemesis,
@@ -20,6 +21,7 @@ from cluster.testing.chaos.scenario.script import (
     Traffic,
 )
 from cluster.testing.sim.scenario import simulate_scenario
+from tests.support.steps import mix_of
 
 CALM = Scenario("t", "t", seconds=4, cluster=ScenarioCluster(3), workload=Traffic(rate=50))
 DRAWN = replace(CALM, nemesis=Nemesis(("partition", "kill"), 1))
@@ -34,8 +36,8 @@ def strike(evidence, line, node, span_s, *, strikes=1, step=None):
     number, (began, ended) = len(evidence.faults) + 1, span_s
     times = 1000 * began, 1000 * ended, None
     evidence.take([FaultTruth(number, "", (node,), line, *times, strikes, "")])
-    step = step or Step(do=line, optional=True)
-    evidence.played.append(PlayedStep(step, began, line, 7, number))
+    step = step or Step(do=parse_command(line), optional=True)
+    evidence.played.append(PlayedStep(step, began, parse_command(line), 7, number))
 
 
 @pytest.mark.parametrize("has_steps", [True, False])
@@ -48,7 +50,7 @@ def test_a_drawn_fault_gets_its_real_duration_and_the_role_that_it_struck(has_st
     if not has_steps:
         evidence.played.clear()
     played = played_scenario(evidence)
-    assert [(x.at, x.do) for x in played.step] == [
+    assert [(x.at, str(x.do)) for x in played.step] == [
         (1, "node kill n1 --for 1s"),
         (5, "net partition leader --for 2s"),
     ]
@@ -56,7 +58,7 @@ def test_a_drawn_fault_gets_its_real_duration_and_the_role_that_it_struck(has_st
 
 
 def test_the_strikes_at_one_recovery_are_one_step_that_waits_in_time():
-    evidence, aimed = Evidence(DRAWN, 1), Step(when="each starts", do="node kill it")
+    evidence, aimed = Evidence(DRAWN, 1), Step(when="each starts", do=parse_command("node kill it"))
     strike(evidence, "node kill all --for 1s", 1, (1, 2))
     for node in (1, 2):
         strike(evidence, f"node kill n{node}", node, (2, 3), step=aimed)
@@ -75,7 +77,7 @@ def test_the_played_steps_strike_the_same_nodes_with_another_seed(tmp_path):
     def faults(evidence):
         return [(x.action, x.nodes) for x in evidence.faults.values() if x.strikes]
 
-    drawn = replace(DRAWN, nemesis=Nemesis(("partition",), 1), mix={"net delay random": 1})
+    drawn = replace(DRAWN, nemesis=Nemesis(("partition",), 1), mix=mix_of({"net delay random": 1}))
     first = simulate_scenario(drawn, 1, tmp_path).evidence
     played = read_back(played_scenario(first), tmp_path)
     assert not played.mix
@@ -86,16 +88,26 @@ def test_the_played_steps_strike_the_same_nodes_with_another_seed(tmp_path):
 
 @pytest.mark.long(3)
 def test_each_node_is_struck_at_its_own_moment(tmp_path):
-    steps = [Step(at=1, do=f"node kill n{node} --for {300 * node}ms") for node in (1, 2, 3)]
-    steps.append(Step(when="each starts", do="node kill it --for 100ms"))
+    steps = [
+        Step(at=1, do=parse_command(f"node kill n{node} --for {300 * node}ms"))
+        for node in (1, 2, 3)
+    ]
+    steps.append(Step(when="each starts", do=parse_command("node kill it --for 100ms")))
     result = simulate_scenario(read_back(CALM.with_only(steps), tmp_path), 1, tmp_path)
     assert [x.nodes for x in result.evidence.faults.values()] == [(1,), (2,), (3,)] * 2
 
 
 def test_a_fault_at_a_moment_is_stored_as_the_step_that_waits_for_it():
-    waiting, evidence = Step(when="each starts", do="node kill it"), Evidence(Scenario("t"), 1)
+    waiting, evidence = (
+        Step(when="each starts", do=parse_command("node kill it")),
+        Evidence(Scenario("t"), 1),
+    )
     system = SimpleNamespace(act=lambda *_, **__: SimpleNamespace(nodes=(2,), fault=7))
     list(
-        Player(system, evidence, float).play_step(TimedStep(do="node kill n2", waiting=waiting), 1)
+        Player(system, evidence, float).play_step(
+            TimedStep(do=parse_command("node kill n2"), waiting=waiting), 1
+        )
     )
-    assert [(x.step, x.command, x.fault) for x in evidence.played] == [(waiting, "node kill n2", 7)]
+    assert [(x.step, x.command, x.fault) for x in evidence.played] == [
+        (waiting, parse_command("node kill n2"), 7)
+    ]

@@ -11,9 +11,10 @@ import pytest
 
 from cluster.emulator.status.events import Event
 from cluster.emulator.status.faults import FaultTruth
-from cluster.testing.chaos.evidence.record import HISTORY, Evidence, Sample
+from cluster.testing.chaos.evidence.record import HISTORY, Evidence, PlayedStep, Sample
 from cluster.testing.chaos.report.files import conclude
-from cluster.testing.chaos.scenario.script import Invariants, Scenario, Traffic
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.script import Invariants, Scenario, Step, Traffic
 from cluster.testing.chaos.scenario.traffic import options_of
 from cluster.testing.chaos.workloads import BUILT_IN_WORKLOADS, WORKLOADS
 from cluster.testing.chaos.workloads.base import drive
@@ -89,9 +90,9 @@ def test_a_workload_shows_a_lost_write_and_the_report_draws_it(kind, forgetful, 
 )
 def test_the_judges_of_a_run(changes, problems, tmp_path):
     limits = Invariants(elections_max=1, memory_mb_max=10, descriptors_max=10)
-    replace(Evidence(Scenario("", invariants=limits), 1, faults={1: FAULT}), **changes).save(
-        tmp_path
-    )
+    evidence = replace(Evidence(Scenario("", invariants=limits), 1, faults={1: FAULT}), **changes)
+    evidence.samples.append(Sample(2, {}, [(1, 1)], {"n1": 1}, {"n1": 1}))
+    evidence.save(tmp_path)
     assert [one.judge for one in conclude(tmp_path).problems] == problems
     assert "<b>once" not in (tmp_path / "report.html").read_text()
 
@@ -107,8 +108,10 @@ def test_a_declared_fault_that_failed_counts_once_and_the_hint_names_what_stood(
         1, "net-partition", (1,), "net partition n1", cut_ms, cut_ms + 900, None, 9, ""
     )
     failed = FaultTruth(2, "fault", (1,), "node fault n1 flag", 2_000, 2_100, None, 0, "no effect")
-    left_out = ["node fault random flag --for 5s"]
-    Evidence(Scenario(""), 1, faults={1: cut, 2: failed}, left_out=left_out).save(tmp_path)
+    step = Step(do=parse_command("node fault random flag --for 5s"), optional=True)
+    evidence = Evidence(Scenario(""), 1, faults={1: cut, 2: failed}, left_out=[str(step.do)])
+    evidence.played.append(PlayedStep(step, 2))
+    evidence.save(tmp_path)
     (finding,) = [one for one in conclude(tmp_path).problems if one.judge == "faults struck"]
     assert finding.reason.startswith("1 of 2 faults took effect")
     assert said in finding.advice

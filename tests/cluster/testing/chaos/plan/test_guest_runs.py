@@ -13,7 +13,6 @@ from cluster.emulator.status.guests import GuestReport, StatusChange
 from cluster.testing.chaos import runner
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.scenario.checks import check_step
-from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import as_toml, load
 from cluster.testing.chaos.scenario.kinds import GuestKind
 from cluster.testing.chaos.scenario.script import (
@@ -155,14 +154,14 @@ def test_a_nemesis_strikes_early_and_ends_each_fault_before_the_next(kind, nodes
         for step in steps:
             check_step(step, ())
             assert step.at >= free_at
-            free_at = step.at + parse_command(step.do).options["for_ms"] / 1000
+            free_at = step.at + step.fault.options["for_ms"] / 1000
         assert free_at <= 20.001
 
 
 def test_partitions_have_all_four_shapes():
     nemesis = Nemesis(("partition",), 1)
     scenario = replace(ECHO, seconds=100, cluster=ScenarioCluster(25), nemesis=nemesis)
-    selectors = {parse_command(step.do).selector for step in scenario.steps_of(1)}
+    selectors = {step.fault.selector for step in scenario.steps_of(1)}
     assert {text if text == "all" else text.count("n") for text in selectors} == {1, 8, 12, "all"}
 
 

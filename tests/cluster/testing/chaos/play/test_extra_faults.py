@@ -4,6 +4,7 @@ import pytest
 
 from cluster.testing.chaos.scenario.script import Nemesis, Scenario, ScenarioCluster
 from cluster.testing.sim.scenario import simulate_scenario
+from tests.support.steps import mix_of
 
 pytestmark = pytest.mark.long(3)
 
@@ -44,6 +45,6 @@ def test_a_kill_that_came_before_the_first_write_is_played_again(tmp_path):
 
 def test_a_command_of_a_mix_that_the_seed_did_not_draw_is_played(tmp_path):
     mix = {"node pause n1": 1_000, "net isolate n2": 1}
-    result = simulate_scenario(Scenario("", "t", seconds=2, mix=mix), 1, tmp_path)
+    result = simulate_scenario(Scenario("", "t", seconds=2, mix=mix_of(mix)), 1, tmp_path)
     assert result.verdict == "pass", str(result)
     assert result.coverage.faults["net isolate"] == 1

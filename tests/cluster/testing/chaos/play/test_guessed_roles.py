@@ -8,6 +8,8 @@ import pytest
 
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.play.player import Player
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import AimedStep, Scenario, Step
 from tests.support.frames import frame_of, node_frame
 
@@ -33,8 +35,8 @@ def play(step, frame, act=None):
 
 @pytest.mark.parametrize("what", ["leader=1", "leader not n1"])
 def test_only_a_reported_leader_meets_an_expectation(what):
-    assert play(Step(expect=what), led_by_n2(is_inferred=False)) is None
-    assert play(Step(expect=what), led_by_n2(is_inferred=True)) is not None
+    assert play(Step(expect=parse_expectation(what)), led_by_n2(is_inferred=False)) is None
+    assert play(Step(expect=parse_expectation(what)), led_by_n2(is_inferred=True)) is not None
 
 
 def test_only_reported_terms_are_kept_for_the_judges():
@@ -50,5 +52,5 @@ def test_an_inferred_leader_is_the_aim_of_a_fault():
         selectors.append(selector)
         return SimpleNamespace(nodes=[2], fault=0)
 
-    play(AimedStep(do="node kill n1"), led_by_n2(is_inferred=True), act)
+    play(AimedStep(do=parse_command("node kill n1")), led_by_n2(is_inferred=True), act)
     assert selectors == ["n2"]

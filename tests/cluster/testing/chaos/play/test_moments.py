@@ -13,6 +13,7 @@ from cluster.testing.chaos.play import player
 from cluster.testing.chaos.play.watch import Watch
 from cluster.testing.chaos.runner import run_scenario
 from cluster.testing.chaos.scenario.checks import check, check_watched
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import as_toml, load
 from cluster.testing.chaos.scenario.moments import Moment, Trigger, parse_moment
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
@@ -34,7 +35,9 @@ def scenario(*steps, seconds=1, **shape):
 )
 def test_a_moment_is_read_and_written_again(text, moment, tmp_path):
     assert parse_moment(text) == parse_moment(str(moment)) == moment
-    (path := tmp_path / "t.toml").write_text(as_toml(scenario(Step(when=text, do="node kill it"))))
+    (path := tmp_path / "t.toml").write_text(
+        as_toml(scenario(Step(when=text, do=parse_command("node kill it"))))
+    )
     assert load(path).step[0].when == text
 
 
@@ -53,11 +56,11 @@ def test_a_moment_is_read_and_written_again(text, moment, tmp_path):
 )
 def test_a_wrong_moment_is_refused_before_the_run(when, error):
     with pytest.raises(UsageError, match=f"step 1: .*{error}"):
-        check(scenario(Step(when=when, do="node kill it"), server="etcd"))
+        check(scenario(Step(when=when, do=parse_command("node kill it")), server="etcd"))
 
 
 def test_a_moment_needs_a_node_that_can_exist():
-    check_watched(scenario(Step(do="tune --nodes 4"), Step(when="n4 starts")))
+    check_watched(scenario(Step(do=parse_command("tune --nodes 4")), Step(when="n4 starts")))
     with pytest.raises(UsageError, match="step 1: when: there is no node n4"):
         check_watched(scenario(Step(when="n4 starts")))
 
@@ -115,9 +118,9 @@ def test_the_example_strikes_a_start_and_a_new_leader(play, tmp_path):
 @pytest.mark.long(10)
 def test_a_simulated_node_is_killed_while_it_fetches_a_snapshot(tmp_path):
     steps = (
-        Step(do="node kill n3 --for 15s"),
-        Step(at=14.9, do="net delay n3 --by 30ms --for 2s"),
-        Step(when="any fetches a snapshot", do="node kill it --for 200ms"),
+        Step(do=parse_command("node kill n3 --for 15s")),
+        Step(at=14.9, do=parse_command("net delay n3 --by 30ms --for 2s")),
+        Step(when="any fetches a snapshot", do=parse_command("node kill it --for 200ms")),
     )
     result = simulate_scenario(scenario(*steps, seconds=17), 1, tmp_path)
     assert result.verdict == "pass", str(result)
@@ -131,7 +134,9 @@ def test_a_simulated_node_is_killed_while_it_fetches_a_snapshot(tmp_path):
 )
 def test_a_moment_that_never_comes_is_no_pass(when, why, tmp_path, monkeypatch):
     monkeypatch.setattr(player, "STEP_TIMEOUT_S", 1)
-    result = simulate_scenario(scenario(Step(at=1, when=when, do="node kill it")), 1, tmp_path)
+    result = simulate_scenario(
+        scenario(Step(at=1, when=when, do=parse_command("node kill it"))), 1, tmp_path
+    )
     assert (result.verdict, result.evidence.faults) == ("unknown", {})
     assert why in str(result)
     assert result.coverage.document()["aimed"] == {f"`{when}`": {"tries": 1, "hits": 0}}

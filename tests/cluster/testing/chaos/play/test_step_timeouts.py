@@ -2,6 +2,8 @@
 
 import pytest
 
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.sim.scenario import simulate_scenario
 
@@ -14,7 +16,10 @@ pytestmark = pytest.mark.long(3)
 def test_a_step_waits_for_its_own_time_and_an_endless_fault_lasts_as_long(
     fault, within_s, tmp_path
 ):
-    steps = (Step(do=fault), Step(at=0.5, expect="writes", within_s=within_s))
+    steps = (
+        Step(do=parse_command(fault)),
+        Step(at=0.5, expect=parse_expectation("writes"), within_s=within_s),
+    )
     scenario = Scenario("", "t", seconds=1, cluster=ScenarioCluster(3), step=steps)
     reasons = [x.reason for x in simulate_scenario(scenario, 1, tmp_path).problems]
     assert f"step 2: no write was acknowledged within {within_s} s" in reasons

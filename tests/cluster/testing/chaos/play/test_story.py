@@ -11,6 +11,7 @@ from cluster.client.types import ClientError
 from cluster.common.exits import CommandError, Exit, OperationFailedError
 from cluster.emulator.faults.result import ActionResult
 from cluster.testing.chaos.play.story import FAULT_S, Stage
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Step
 from dashboard.course import raft_experiments
 from dashboard.course.scripted import LabStage
@@ -119,7 +120,9 @@ def test_a_node_that_a_lesson_kills_stays_down_however_long_the_class_talks(monk
     fake = FakeCluster()
     lab: Any = SimpleNamespace(cluster=fake, client=fake, check_interrupt=lambda: None)
     lab.stage = LabStage(lab)
-    monkeypatch.setattr(raft_experiments, "part_of", lambda *_: [Step(do="node kill n1")])
+    monkeypatch.setattr(
+        raft_experiments, "part_of", lambda *_: [Step(do=parse_command("node kill n1"))]
+    )
     list(raft_experiments.scenario(lab, "figure-8", "(b)"))
     assert fake.commands[-1] == ("kill", "n1", {})
     assert not capsys.readouterr().out, "a printed command would damage the slide"

@@ -6,14 +6,13 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
-from msgspec.structs import replace
 
 from cluster.emulator.kind.protocol import OF_HARDWARE
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.testing.chaos.plan.planning import plan_test
 from cluster.testing.chaos.plan.request import TestRequest
-from cluster.testing.chaos.scenario.script import Invariants, Scenario, ScenarioCluster, Traffic
+from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Traffic
 from cluster.testing.chaos.scenario.traffic import unused_keys
 from cluster.testing.sim.real import scenario_of
 from cluster.testing.sim.scenario import differences
@@ -52,24 +51,28 @@ def assert_named(forms, *texts):
 
 
 @pytest.mark.long(1, core=True)
-def test_a_simulated_run_names_the_workload_the_settings_and_the_limits_that_it_drops():
+def test_a_simulated_run_names_the_workload_and_the_settings_that_it_drops():
     assert_named(
         verdicts("mine.toml", "--simulated"),
         'own clients replace workload.kind = "bank", workload.rate = 50',
         'cluster.engine = "lmdb" is ignored',
-        "invariants.memory_mb_max = 100000 is ignored",
     )
 
 
-@pytest.mark.parametrize(
-    ("table", "kind"), [("cluster", ScenarioCluster), ("invariants", Invariants)]
-)
-def test_the_simulator_follows_or_names_every_key(table, kind):
-    followed = {"nodes", "nodes_min", "groups", "election_ms", "elections_max", "gap_s_max"}
+@pytest.mark.long(1, core=True)
+def test_a_simulated_run_cannot_pass_a_limit_on_memory():
+    done = call_raftdeck("test", "mine.toml", "--simulated", "--seed", 1, "--json")
+    (run,) = json.loads(done.stdout)["runs"]
+    assert run["verdict"] == "unknown"
+    assert "leave out --simulated, or remove memory_mb_max" in done.stderr
+
+
+def test_the_simulator_follows_or_names_every_key_of_the_cluster():
+    followed = {"nodes", "nodes_min", "groups", "election_ms"}
     followed |= {"election_ms_min", "election_ms_max", *OF_HARDWARE}
-    for key in kind.__struct_fields__:
-        found = differences(Scenario("t", **{table: replace(kind(), **{key: 77})}))
-        assert found == ([] if key in followed else [f"{table}.{key} = 77 is ignored"])
+    for key in ScenarioCluster.__struct_fields__:
+        found = differences(Scenario("t", cluster=ScenarioCluster(**{key: 77})))
+        assert found == ([] if key in followed else [f"cluster.{key} = 77 is ignored"])
 
 
 @pytest.mark.long(1, core=True)

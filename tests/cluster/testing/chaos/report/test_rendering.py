@@ -6,7 +6,6 @@ import json
 import re
 from xml.etree import ElementTree
 
-import msgspec
 import pytest
 from click.testing import CliRunner
 
@@ -16,6 +15,7 @@ from cluster.testing.chaos.report.files import junit, page
 from cluster.testing.chaos.report.result import judge_directory
 from cluster.testing.chaos.scenario import files as scenario
 from cluster.testing.chaos.scenario.script import Scenario
+from cluster.testing.chaos.scenario.tables import read_scenario
 from cluster.testing.check.budget import Budget
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.kinds.server.profile import PROFILE
@@ -83,7 +83,7 @@ def test_only_the_run_of_a_program_speaks_of_error_codes(tmp_path, has_program):
     (tmp_path / HISTORY).write_text(answered_by(forgetful, "lin-kv")[0])
     cluster = {} if has_program else {"server": "store"}
     tables = {"title": "", "workload": {"kind": "lin-kv", "rate": 5}, "cluster": cluster}
-    result = judged(tmp_path, played=msgspec.convert(tables, Scenario), model="lin-kv")
+    result = judged(tmp_path, played=read_scenario(tables), model="lin-kv")
     assert result.verdict is Verdict.FAIL
     for text in forms(result):
         assert bool(re.search(r"error \d|Maelstrom", text)) is has_program

@@ -30,9 +30,9 @@ def test_a_nemesis_draws_only_verbs_that_a_server_has(kind, monkeypatch):
     monkeypatch.setattr("cluster.external.tracer.support.refusal", str)
     steps = fitted(scenario_with(kind), "etcd", "etcd").steps_of(1)
     turns = draw_turns([kind], 5, 1, interval_s=1, seconds=60, target=KIND)
-    lines = [*(step.do for step in steps), *(line for _, line in turns)]
-    assert lines
-    assert {parse_command(line).verb.name for line in lines} <= KIND.verbs
+    faults = [*(step.do for step in steps), *(fault for _, fault in turns)]
+    assert faults
+    assert {fault.verb.name for fault in faults} <= KIND.verbs
 
 
 @pytest.mark.parametrize("kind", OF_MESSAGES)
@@ -42,12 +42,12 @@ def test_a_server_refuses_a_nemesis_of_messages_by_its_name(kind):
 
 
 def test_the_nemesis_delay_still_reorders_single_messages():
-    assert {x.do.split()[1] for x in scenario_with("delay").steps_of(1)} == {"reorder"}
+    assert {x.fault.verb.word for x in scenario_with("delay").steps_of(1)} == {"reorder"}
 
 
 def test_a_one_way_nemesis_of_clients_draws_both_directions():
     steps = scenario_with("client-one-way").steps_of(1)
-    assert {parse_command(x.do).options["only"] for x in steps} == {"requests", "replies"}
+    assert {x.fault.options["only"] for x in steps} == {"requests", "replies"}
 
 
 def test_a_nemesis_of_clients_is_refused_where_no_client_has_a_connection():
@@ -67,5 +67,5 @@ def test_without_a_leader_a_fault_of_clients_is_aimed_at_the_part_that_has_them(
 
     system = SimpleNamespace(frame=lambda: system_frame(server_node(5)), act=act)
     player = Player(system, Evidence(Scenario("t"), 1), lambda: 0)
-    list(player.play_step(AimedStep(do=f"{verb} n1"), 1))
+    list(player.play_step(AimedStep(do=parse_command(f"{verb} n1")), 1))
     assert struck[0] in nodes

@@ -23,6 +23,7 @@ from dashboard.screen.look import Look
 from dashboard.screen.scenario_file import write_scenario
 from dashboard.sources.replay import ReplaySource
 from tests.support.frames import frame_of, node_frame
+from tests.support.steps import texts
 
 
 def record(directory, commands=(), events=(), changes=()):
@@ -47,7 +48,7 @@ def exported(directory, *options):
 
 
 def lines(scenario):
-    return [(step.at, step.do) for step in scenario.step]
+    return [(step.at, str(step.do)) for step in scenario.step]
 
 
 def test_a_number_is_translated_only_while_the_fault_of_a_role_stands(tmp_path):
@@ -75,7 +76,7 @@ def test_a_step_lasts_as_long_as_its_fault_did(tmp_path):
 
 def test_a_healed_fault_does_not_outlast_the_scenario(tmp_path):
     record(tmp_path, [(1, "net mute n2", "n2", 1), (2, "net heal n2", "n2")])
-    assert exported(tmp_path).commands == ["net mute n2 --for 3s", "net heal n2"]
+    assert texts(exported(tmp_path).commands) == ["net mute n2 --for 3s", "net heal n2"]
 
 
 def test_a_part_begins_with_the_knobs_of_its_time(tmp_path):
@@ -94,7 +95,7 @@ def test_the_faults_of_an_earlier_recording_come_from_its_frames_and_events(tmp_
     with closing(sqlite3.connect(tmp_path / "recording.db")) as database:
         database.execute("DROP TABLE commands")
     scenario = exported(tmp_path)
-    assert scenario.commands == ["node kill n2 --for 2.01s", "node pause n3 --for 1s"]
+    assert texts(scenario.commands) == ["node kill n2 --for 2.01s", "node pause n3 --for 1s"]
     assert "earlier release" in scenario.changes
 
 
@@ -106,7 +107,7 @@ def test_the_palette_writes_a_file_or_says_why_not(commands, notice, tmp_path):
     record(tmp_path, commands)
     with Recording.open(tmp_path) as recording:
         assert write_scenario(ReplaySource(recording), Look(shots_dir=tmp_path)).startswith(notice)
-    assert [load(x).commands for x in tmp_path.glob("*.toml")] == [[x[1]] for x in commands]
+    assert [texts(load(x).commands) for x in tmp_path.glob("*.toml")] == [[x[1]] for x in commands]
 
 
 @pytest.mark.long(30)
@@ -119,8 +120,12 @@ def test_the_life_of_a_cluster_passes_as_a_test_with_the_same_faults(tmp_path):
         cluster.tune(sync="naive")
         cluster.end_fault(cluster.node.pause("n2").fault)
     scenario = exported(tmp_path / "first")
-    assert scenario.commands[:3] == ["node kill leader", "node start leader_1", "tune --sync naive"]
-    assert scenario.commands[3].startswith("node pause n2 --for ")
+    assert texts(scenario.commands)[:3] == [
+        "node kill leader",
+        "node start leader_1",
+        "tune --sync naive",
+    ]
+    assert texts(scenario.commands)[3].startswith("node pause n2 --for ")
     result = run_scenario(scenario, 1, tmp_path)
     assert result.verdict == "pass", str(result)
     assert [one.action for one in result.evidence.faults.values()] == ["kill", "pause"]
@@ -144,7 +149,7 @@ def test_the_directory_of_a_test_is_exported_without_the_policy_of_every_test(tm
     (data := tmp_path / "data").mkdir()
     knobs = Knobs(wal="fill_step_bytes=262144")
     record(data, [(3, "node kill n1", "n1", 1)], changes=[(1, {"knobs": knobs})])
-    assert exported(tmp_path, "--at", "0:02").commands == ["node kill n1"]
+    assert texts(exported(tmp_path, "--at", "0:02").commands) == ["node kill n1"]
 
 
 @pytest.mark.parametrize("option", ["--svg", "--cast", "--jsonl", "--scenario"])
@@ -180,3 +185,29 @@ def test_the_export_of_a_test_has_its_workload(place, tmp_path):
         (tmp_path / name).touch()
     workload = exported(tmp_path / place).workload
     assert (workload.kind, workload.rate) == ("g-set", 7)
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
+def test_keys_with_special_characters_survive_a_live_recording(tmp_path):
+    keys = ["app=web", "dGVzdA==", "a, b", "-x", "it's"]
+    with LocalCluster.launch(ClusterSpec("keys", tmp_path / "data", 1, etcd=True)) as cluster:
+        cluster.wait_ready(30)
+        for key in keys:
+            cluster.act("client-fail", "all", requests="Put", key=key, for_ms=100)
+        cluster.act("kill", "n1")
+        cluster.wait_for("down=1", 30)
+    faults = exported(tmp_path / "data").faults
+    assert [one.options.get("key") for one in faults] == [*keys, None]
+
+
+def test_a_selector_that_only_the_cluster_knew_becomes_its_nodes(tmp_path):
+    record(tmp_path, [(5, "node kill broker", "n2")])
+    assert texts(exported(tmp_path).commands) == ["node kill n2"]
+
+
+def test_a_fault_that_no_step_can_express_refuses_the_export(tmp_path, capsys):
+    record(tmp_path, [(5, "node kill n1", "n1"), (6, "net cut n2 --peer broker", "n2")])
+    assert main(["export", str(tmp_path), "--scenario", str(tmp_path / "out.toml")]) == 3
+    assert "net cut n2 --peer broker" in capsys.readouterr().err
+    assert not (tmp_path / "out.toml").exists()

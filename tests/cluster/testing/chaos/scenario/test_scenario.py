@@ -11,7 +11,7 @@ import pytest
 from cluster.common.exits import CommandError
 from cluster.emulator.faults.table import ACTIONS
 from cluster.testing.chaos.scenario.checks import warnings
-from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.chaos.scenario.files import as_toml, load, names
 from cluster.testing.sim.scenario import simulate_scenario
 from dashboard.cli.main import main
@@ -45,7 +45,7 @@ def test_the_guide_has_the_planted_bug_of_every_scenario():
 @pytest.mark.long(1, core=True)
 def test_the_example_of_each_fault_parses_and_that_of_the_guide_passes(tmp_path):
     for action in ACTIONS:
-        assert parse_command(action.example.partition(" --seed")[0]).verb is action
+        assert parse_fault(action.example.partition(" --seed")[0]).verb is action
     (tmp_path / "mine.toml").write_text(GUIDE.split("```toml\n")[1].split("```")[0])
     assert simulate_scenario(load(tmp_path / "mine.toml").lasting(3), 1, tmp_path).verdict == "pass"
 
@@ -99,7 +99,7 @@ def test_a_scenario_takes_units_and_the_spellings_of_the_command_line(tmp_path):
     assert (found.workload.rate, found.workload.value_bytes) == (1_000, (1_024,))
     assert (found.cluster.election_ms, found.cluster.segment_kib) == (200, 2_048)
     (step,) = found.lasting(4).step
-    assert (step.at, step.do) == (1, "net partition N1,N2 --peer n3 --for 2s")
+    assert (step.at, str(step.do)) == (1, "net partition N1,N2 --peer n3 --for 2s")
 
 
 @pytest.mark.long(1, core=True)
@@ -117,7 +117,7 @@ def test_a_longer_run_stretches_the_steps_and_draws_more_of_a_mix(tmp_path):
     (step,) = (
         load(written(tmp_path, '[[step]]\nat = 1\ndo = "node kill n1 --for 1s"')).lasting(6).step
     )
-    assert (step.at, step.do) == (3, "node kill n1 --for 3s")
+    assert (step.at, str(step.do)) == (3, "node kill n1 --for 3s")
     mix = load("random").lasting(100)
     assert mix.steps_of(1) == mix.steps_of(1) != mix.steps_of(2)
     assert 70 < len(mix.steps_of(1)) < 120

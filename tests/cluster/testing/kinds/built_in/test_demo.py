@@ -30,6 +30,8 @@ from cluster.emulator.status.states import ProcessState
 from cluster.emulator.supervisor.control import LateSupervisorError
 from cluster.testing.chaos.play.player import heal_all
 from cluster.testing.chaos.report.result import judge_directory
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.check.budget import Budget
 from cluster.testing.kinds.built_in.audit import SourceAudit, StoreAudit, check_audit, verify
@@ -83,13 +85,13 @@ def test_a_short_demo_writes_no_faster_than_a_long_one(items: int, value_bytes: 
 def test_the_tour_keeps_a_majority_and_restores_all_nodes(nodes: int) -> None:
     steps = load_tour(nodes).step
     assert [step.at for step in steps] == sorted(step.at for step in steps)
-    downs = [step for step in steps if step.do.startswith("node kill")]
-    ups = [step for step in steps if step.do.startswith("node start")]
+    downs = [step for step in steps if str(step.do).startswith("node kill")]
+    ups = [step for step in steps if str(step.do).startswith("node start")]
     assert len(downs) == len(ups)
     for down, up in zip(downs, ups, strict=True):
         assert down.at <= up.at
-    assert any(step.do == "node kill leader" for step in downs)
-    assert any(step.do == "node kill minority" for step in downs) == (nodes >= 3)
+    assert any(str(step.do) == "node kill leader" for step in downs)
+    assert any(str(step.do) == "node kill minority" for step in downs) == (nodes >= 3)
 
 
 class PagedClient:
@@ -262,7 +264,12 @@ class Bench:
         return moment + 0.121 if next(self.writes) else None
 
 
-KILL_LEADER = Scenario("T", step=(Step(say="why", do="node kill leader", expect="writes"),))
+KILL_LEADER = Scenario(
+    "T",
+    step=(
+        Step(say="why", do=parse_command("node kill leader"), expect=parse_expectation("writes")),
+    ),
+)
 
 
 def played(bench: Any, scenario: Scenario, say=print, countdown=None) -> TourPlayer:

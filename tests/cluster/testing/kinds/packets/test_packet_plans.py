@@ -12,6 +12,7 @@ from cluster.testing.kinds.server.find import find_server
 from cluster.testing.kinds.server.fitting import adapted, fitted
 from cluster.testing.kinds.server.layout import reserved_layout
 from cluster.testing.kinds.server.placeholders import Filler
+from tests.support.steps import mix_of
 
 RUN = '\n[[run]]\ncommand = "sleep 9"\n'
 PACKETS = 'network = "packets"\n'
@@ -55,24 +56,26 @@ def test_one_recipe_has_its_default_ports_on_packets_and_chosen_ones_behind_the_
 
 def test_a_scenario_with_lost_packets_fits_only_the_switch_and_can_be_run_again(tmp_path):
     mix = {"net corrupt all": 1, "net replay n1": 1}
-    scenario = Scenario("mine", name="mine", mix=mix, nemesis=Nemesis(("loss", "duplicate")))
+    scenario = Scenario(
+        "mine", name="mine", mix=mix_of(mix), nemesis=Nemesis(("loss", "duplicate"))
+    )
     with pytest.raises(UnsupportedFaultError, match="use --network packets"):
         fitted(scenario, "etcd", "etcd")
     first = fitted(scenario, "etcd", "etcd", kind_name="packets")
-    assert (first.mix, first.changes, first.kind) == (mix, "", KIND)
+    assert (first.mix, first.changes, first.kind) == (mix_of(mix), "", KIND)
     (tmp_path / "mine.toml").write_text(as_toml(first))
     assert fitted(load(tmp_path / "mine.toml"), "etcd", "etcd", kind_name="packets") == first
 
 
 def test_a_built_in_scenario_loses_no_more_packets_than_tcp_bears():
     scenario = adapted(load("lossy-links"), "etcd")
-    assert scenario.step[0].do == "net loss all --odds 10"
+    assert str(scenario.step[0].do) == "net loss all --odds 10"
     assert "net loss drops 10% of the packets" in scenario.changes
 
 
 def test_the_nemesis_delay_also_delays_whole_streams_on_packets():
     verbs = {
-        line.split()[1]
-        for _, line in draw_faults("delay", 3, 1, interval_s=5, seconds=600, target=KIND)
+        fault.verb.word
+        for _, fault in draw_faults("delay", 3, 1, interval_s=5, seconds=600, target=KIND)
     }
     assert verbs == {"delay", "jitter", "reorder"}

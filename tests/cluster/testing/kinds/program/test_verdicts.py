@@ -5,7 +5,6 @@ import itertools
 import json
 from functools import partial
 
-import msgspec
 import pytest
 from click.testing import CliRunner
 
@@ -17,7 +16,7 @@ from cluster.testing.chaos.evidence.record import HISTORY, Evidence
 from cluster.testing.chaos.play.scheduler import recorder_for
 from cluster.testing.chaos.report.result import judge_directory
 from cluster.testing.chaos.scenario.checks import check
-from cluster.testing.chaos.scenario.script import Scenario
+from cluster.testing.chaos.scenario.tables import read_scenario
 from cluster.testing.chaos.workloads import GUEST_WORKLOADS
 from cluster.testing.chaos.workloads.base import drive
 from cluster.testing.chaos.workloads.options import Options
@@ -32,9 +31,7 @@ STOPPED = Event(sequence=1, unix_ms=0, kind="stopped", text="", cause="user", no
 
 
 def scenario(kind="unique-ids", rate=5, **tables):
-    return msgspec.convert(
-        {"title": "", "workload": {"kind": kind, "rate": rate}, **tables}, Scenario
-    )
+    return read_scenario({"title": "", "workload": {"kind": kind, "rate": rate}, **tables})
 
 
 def fault(action="net-partition", strikes=0):

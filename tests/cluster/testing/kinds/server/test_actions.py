@@ -11,6 +11,7 @@ from cluster.common.exits import UsageError
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.judge.judges import judge_run
 from cluster.testing.chaos.play.player import Player
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.check.budget import Budget
 from cluster.testing.kinds.server.find import find_server
@@ -40,7 +41,10 @@ def test_a_scenario_continues_and_passes_after_an_action_whose_node_was_killed(h
         until((home / "data/n1/files/begun").exists)
         os.kill(pid, signal.SIGKILL)
 
-    steps = Step(do="node fault n1 fatal"), Step(do="node fault n2 tidy")
+    steps = (
+        Step(do=parse_command("node fault n1 fatal")),
+        Step(do=parse_command("node fault n2 tidy")),
+    )
     evidence = Evidence(Scenario("t", seconds=0, step=steps), 1, actions=["fatal", "tidy"])
     with (
         ThreadPoolExecutor() as pool,

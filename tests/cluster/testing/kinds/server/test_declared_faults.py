@@ -351,7 +351,7 @@ def test_a_plan_knows_the_faults_of_its_recipe_and_refuses_others(tmp_path):
         )
 
     drawn = plan("flag").scenario.steps_of(1)
-    assert {step.do.partition(" --for")[0] for step in drawn} == {"node fault random flag"}
+    assert {str(step.do).partition(" --for")[0] for step in drawn} == {"node fault random flag"}
     with pytest.raises(UsageError, match=r"there is no 'falg'.*flag"):
         plan("falg")
     (path := tmp_path / "steps.toml").write_text('title = ""\n[[step]]\ndo = "node fault n1 other"')

@@ -11,6 +11,7 @@ from cluster.emulator.status.conditions import parse_conditions
 from cluster.emulator.status.selectors import select
 from cluster.testing.chaos.command.player import CommandPlayer
 from cluster.testing.chaos.evidence.record import Evidence
+from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.script import AimedStep, Scenario
 from cluster.testing.kinds.server.find import MissingServerError, find_server
 from dashboard.presenter.pages.dlog.kafka import partitions_box
@@ -70,7 +71,7 @@ def test_a_commands_nemesis_aims_at_the_leader_of_its_topic_or_else_the_controll
 
     system = SimpleNamespace(frame=lambda: frame, act=act)
     player = CommandPlayer(system, Evidence(Scenario(""), 1), lambda: 0, failover_s=1)
-    list(player.play_step(AimedStep(do="node kill n1"), 1))
+    list(player.play_step(AimedStep(do=parse_command("node kill n1")), 1))
     assert struck == [victim]
 
 

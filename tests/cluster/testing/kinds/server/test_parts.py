@@ -10,6 +10,8 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec, prepare_data_dir
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.chaos.scenario.checks import check
+from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import (
     AimedStep,
     Nemesis,
@@ -93,9 +95,9 @@ def test_the_recipe_decides_the_size_and_a_stored_cluster_keeps_its_parts(tmp_pa
 @pytest.mark.parametrize(
     "keys",
     [
-        {"step": (Step(do="node kill etcd:leader"),)},
-        {"step": (Step(do="net cut app:leader --peer etcd:all"),)},
-        {"step": (Step(expect="etcd:leader=1"),)},
+        {"step": (Step(do=parse_command("node kill etcd:leader")),)},
+        {"step": (Step(do=parse_command("net cut app:leader --peer etcd:all")),)},
+        {"step": (Step(expect=parse_expectation("etcd:leader=1")),)},
         {"nemesis": Nemesis(("kill",), on="etcd:random")},
     ],
 )
@@ -127,7 +129,7 @@ def test_a_nemesis_strikes_only_the_nodes_and_links_that_it_is_given():
     steps = Scenario("t", seconds=100, nemesis=nemesis).steps_of(1)
     check(Scenario("t", seconds=100, step=tuple(steps)))
     assert not any(isinstance(step, AimedStep) for step in steps)
-    assert {" ".join(x.do.split()[:3] + x.do.split()[5:]) for x in steps} == {
+    assert {" ".join(str(x.do).split()[:3] + str(x.do).split()[5:]) for x in steps} == {
         "node kill app:leader",
         *(f"net {verb} app:leader --peer etcd:all" for verb in ("cut", "mute", "deaf")),
     }

@@ -15,6 +15,7 @@ from cluster.testing.chaos.scenario.script import Nemesis, Scenario, ScenarioClu
 from cluster.testing.fixture import Deck, VerdictError
 from cluster.testing.kinds.server.fitting import adapted, fitted, unsuited
 from tests.support.servers import toy_recipe
+from tests.support.steps import mix_of
 
 ON_ETCD = [
     "bridge-and-ring", "cloudflare-link", "heal-leader-crash", "one-way-leader", "pause-leader-read", "random",
@@ -60,9 +61,9 @@ def test_only_a_scenario_with_a_disk_fault_watches_the_server(tmp_path):
     ]
     assert watched == ["random", *OF_DISKS]
     assert not fit(load("random"), "kafka").needs_power_loss
-    assert fit(Scenario("mine", mix={"disk slow n1": 1})).needs_power_loss
+    assert fit(Scenario("mine", mix=mix_of({"disk slow n1": 1}))).needs_power_loss
     assert fit(Scenario("mine", nemesis=Nemesis(("powercut",)))).needs_power_loss
-    assert not fit(Scenario("mine", mix={"file flip n1 --files *.wal": 1})).needs_power_loss
+    assert not fit(Scenario("mine", mix=mix_of({"file flip n1 --files *.wal": 1}))).needs_power_loss
 
 
 @pytest.mark.tracing
@@ -84,8 +85,8 @@ def test_a_system_without_the_watcher_refuses_a_disk_fault_by_name(monkeypatch):
 
 def test_the_step_after_a_fault_of_clocks_selects_its_nodes():
     scenario = fit(load("pause-leader-read"), "kafka")
-    assert (scenario.step[-1].do, scenario.seconds) == ("net isolate leader", 40)
-    assert (scenario.step[1].do, scenario.step[1].expect) == ("net isolate old", "")
+    assert (str(scenario.step[-1].do), scenario.seconds) == ("net isolate leader", 40)
+    assert (str(scenario.step[1].do), scenario.step[1].expect) == ("net isolate old", None)
     assert (
         scenario.changes
         == "left out: clock drift leader --speed 0; the workload log replaces register"
@@ -99,7 +100,7 @@ def test_the_step_after_a_fault_of_clocks_selects_its_nodes():
     [
         (replace(load("pause-leader-read"), title="mine"), "clock drift does not work"),
         (Scenario("mine", nemesis=Nemesis(("kill", "loss"))), "net loss does not work"),
-        (Scenario("mine", mix={"file snapshot n1": 1}), "file snapshot does not work"),
+        (Scenario("mine", mix=mix_of({"file snapshot n1": 1})), "file snapshot does not work"),
         (Scenario("mine"), "register does not speak kafka's API; these do: log"),
     ],
 )

@@ -19,6 +19,7 @@ from cluster.emulator.status.tables import headline, status_table
 from cluster.services.metrics.families import HEALTHY, own_points
 from cluster.testing.chaos.evidence.record import Evidence
 from cluster.testing.chaos.play.player import Player
+from cluster.testing.chaos.scenario.expectations import parse_expectation
 from cluster.testing.chaos.scenario.script import Scenario, Step
 from cluster.testing.fixture import Deck, VerdictError
 from cluster.testing.kinds.server.host.probes import Reader
@@ -87,7 +88,7 @@ def test_a_server_that_is_slow_to_stop_is_not_accused(home):
 def test_a_step_waits_for_another_leader_than_the_one_that_it_names(home):
     with servers(home, toy_recipe(home), nodes=2) as cluster:
         player = Player(cluster, Evidence(Scenario(""), 1), lambda: 0.0)
-        step = player.play_step(Step(expect="leader not n1"), 1)
+        step = player.play_step(Step(expect=parse_expectation("leader not n1")), 1)
         assert list(islice(step, 3)) == [None] * 3
         say(cluster, 2, b"boss")
         cluster.wait_for(lambda frame: frame.leader() == 2, 60)
