@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import errno
 import shutil
+import tempfile
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -133,7 +134,8 @@ class Runs:
     def keeping_files_of(self, error: CommandError) -> CommandError:
         """Move the run that an error names out of the scratch directory. Return the error with the new path."""
         for path in (x for x in self.scratch.glob("*") if str(x) in str(error)):
-            kept = path.rename(self.directory / path.name)
+            # A run with the same seed may have been kept in the same second.
+            kept = path.rename(tempfile.mkdtemp(prefix=f"{path.name}-", dir=self.directory))
             return CommandError(error.exit_code, str(error).replace(str(path), str(kept)))
         return error
 
