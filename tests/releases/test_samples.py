@@ -190,7 +190,7 @@ def test_the_directory_of_a_run_gets_its_verdict_again(release, kind, verdict, t
     main(["check", str(run), "--json", "--html", str(tmp_path / "report.html")])
     after = json.loads(capsys.readouterr().out)
     assert before["verdict"] == after["verdict"] == verdict
-    assert before.keys() <= after.keys()
+    assert before.keys() - {"repeat"} <= after.keys()  # a sample has no repro.sh
     assert {x["name"] for x in before["checks"]} <= {x["name"] for x in after["checks"]}
 
 

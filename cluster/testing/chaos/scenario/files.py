@@ -74,6 +74,7 @@ def load(where: str | Path, *, server: str = "") -> Scenario:
         document = {"name": path.stem} | read_toml(path, limit=FILE_BYTES_MAX)
         ignored = _remove_writer(document.get("cluster"))
         scenario = read_scenario(prepared(document, Scenario)).noting(*ignored)
+        scenario = replace(scenario, is_built_in=path.parent == SCENARIOS)
         kind = located(as_choice(scenario.workload.kind, WORKLOADS), path.parent)
         shape = replace(scenario.cluster, engine=as_choice(scenario.cluster.engine, ENGINES))
         shape = shape.on_hardware({}, path.parent)
@@ -111,14 +112,14 @@ def _remove_writer(table: object) -> list[str]:
 
 def is_shipped(scenario: Scenario) -> bool:
     """Tell whether a scenario comes with raftdeck, and is unchanged."""
-    return scenario.name in names() and scenario == load(scenario.name)
+    return scenario == _original_of(scenario)
 
 
 def has_shipped_limit(scenario: Scenario, key: str) -> bool:
     """Tell whether a limit of `invariants` is set, and comes with raftdeck. A limit of the user is never left out."""
     limit = getattr(scenario.invariants, key)
-    is_possible = limit is not None and scenario.name in names()
-    return is_possible and limit == getattr(load(scenario.name).invariants, key)
+    original = _original_of(scenario)
+    return limit is not None and original is not None and limit == getattr(original.invariants, key)
 
 
 def without_shipped_limits(scenario: Scenario, keys: Sequence[str], where: str) -> Scenario:
@@ -134,7 +135,13 @@ def has_shipped_write_checks(scenario: Scenario) -> bool:
     def checks(one: Scenario) -> list[Expectation | None]:
         return [step.expect for step in one.step if step.expect in OF_WRITES]
 
-    return scenario.name in names() and checks(scenario) == checks(load(scenario.name))
+    original = _original_of(scenario)
+    return original is not None and checks(scenario) == checks(original)
+
+
+def _original_of(scenario: Scenario) -> Scenario | None:
+    """Return the built-in scenario from which this one was made."""
+    return load(scenario.name) if scenario.is_built_in and scenario.name in names() else None
 
 
 def as_toml(scenario: Scenario) -> str:
@@ -164,7 +171,7 @@ def _toml(scenario: Scenario, is_wanted: Callable[[Any, str], bool]) -> str:
         heads.append("nemesis")
     tables += [(f"[{name}]", getattr(scenario, name), whole[name]) for name in heads]
     tables += [("[[step]]", step, step_table(step)) for step in scenario.step]
-    foreign = {"step"}.union(*KEYS_OF_KINDS.values()) - scenario.kind.scenario_keys
+    foreign = {"step", "is_built_in"}.union(*KEYS_OF_KINDS.values()) - scenario.kind.scenario_keys
     foreign |= set() if scenario.stage else {"stage"}
     lines = []
     for head, part, table in tables:

@@ -322,6 +322,8 @@ class Scenario(_Table, frozen=True):
     """What raftdeck has changed or left out for a way to run it. It is shown with the verdict."""
     stage: bool = False
     """Whether it is an exercise for a user's Raft: its commands are not printed, and a failure names the rule."""
+    is_built_in: bool = False
+    """Whether it was loaded from raftdeck's own scenarios. No file can set it, so a user's copy is the user's."""
 
     @property
     def kind(self) -> NodeKind:

@@ -9,7 +9,7 @@ from cluster.testing.chaos.evidence.record import SIMULATED, CommandRecord, Evid
 from cluster.testing.chaos.judge.limits import judge_limits
 from cluster.testing.chaos.runner import run_scenario
 from cluster.testing.chaos.scenario.expectations import Expect
-from cluster.testing.chaos.scenario.files import load
+from cluster.testing.chaos.scenario.files import as_toml, has_shipped_limit, load
 from cluster.testing.chaos.scenario.script import (
     Invariants,
     Scenario,
@@ -51,9 +51,18 @@ def test_every_limit_without_a_measurement_is_unknown_and_names_a_remedy(key, ki
     [("mine", [1, 1], "unknown"), ("mine", [1, 2], "fail"), ("rejoin-high-term", [1, 1], "pass")],
 )
 def test_without_terms_only_changes_of_the_leader_count_as_elections(name, leaders, verdict):
-    evidence = Evidence(Scenario("", name, invariants=Invariants(elections_max=0)), 1)
+    limits = Invariants(elections_max=0)
+    evidence = Evidence(Scenario("", name, invariants=limits, is_built_in=name != "mine"), 1)
     evidence.samples += [Sample(at, {}, [(0, node)]) for at, node in enumerate(leaders)]
     assert verdicts(evidence) == [verdict]
+
+
+def test_the_limits_in_a_users_copy_of_a_built_in_scenario_are_the_users(tmp_path):
+    built_in = load("pause-storm-backlog")
+    copy = tmp_path / "pause-storm-backlog.toml"
+    copy.write_text(as_toml(built_in))
+    assert has_shipped_limit(built_in, "memory_mb_max")
+    assert not has_shipped_limit(load(copy), "memory_mb_max")
 
 
 def test_a_limit_for_a_real_server_does_not_bind_the_supervisor():
