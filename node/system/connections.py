@@ -17,6 +17,7 @@ _SOCK_DIAG, _BY_FAMILY, _ONE, _DUMP, _DONE, _ERROR = 4, 20, 1, 0x301, 3, 2
 _HEADER: Final = struct.Struct("=IHHII")
 _NOT_TIME_WAIT: Final = 0xFFF & ~(1 << 6)
 _ESTABLISHED, _SYN_SENT, _LISTEN = 1 << 1, 1 << 2, 1 << 10
+_CLOSE_WAIT: Final = 1 << 8
 _MAPPED: Final = bytes(10) + b"\xff\xff"
 """What precedes an IPv4 address in an IPv6 socket."""
 _SHOW_PEER, _PEER = 4, 2
@@ -106,6 +107,18 @@ class Connection(NamedTuple):
 def tcp_connections(state: Literal["listening", "established"]) -> list[Connection]:
     """Return the sockets of this thread's network namespace. Only Linux tells. Raises OSError."""
     return list(_tcp(_LISTEN if state == "listening" else _ESTABLISHED))
+
+
+def unread_connections() -> list[Connection]:
+    """Return the sockets with bytes that nobody has read, even before `accept`. Only Linux tells. Raises OSError."""
+    found = []
+    for family, row in _rows(socket.IPPROTO_TCP, _ESTABLISHED | _CLOSE_WAIT):
+        state, unread = struct.unpack_from("=xB54xI", row)
+        if 1 << state == _CLOSE_WAIT:
+            unread -= 1  # the kernel counts the peer's FIN as a byte
+        if unread > 0:
+            found.append(_connection(family, row))
+    return found
 
 
 def _tcp(states: int) -> Iterator[Connection]:

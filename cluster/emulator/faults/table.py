@@ -83,7 +83,7 @@ class Action:
     cuts_power: bool = field(default=False, kw_only=True)
     """Whether the node can also lose unsynced data."""
     is_outage: bool = field(default=False, kw_only=True)
-    """Whether a test of a user's program assumes that nobody sees the requests to the node meanwhile."""
+    """Whether the node serves no client meanwhile, nor until it has started again."""
 
     @property
     def word(self) -> str:

@@ -7,9 +7,11 @@ what it can do to its streams into `verbs`. The supervisor begins and ends every
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
+from cluster.common.files.arrivals import open_arrivals
 from cluster.common.files.endpoints import FirstClient
 from cluster.common.files.nics import Way
 from cluster.external.proxy.client_rules import ClientRule, Tally
@@ -29,6 +31,7 @@ class PortFaults:
         self.verbs: dict[str, Callable[[ClientRule], None]] = {}
         """By effect: called once for a new or changed rule. Each calls `strike` for whatever it hits."""
         self.first_client = FirstClient(run_dir)
+        self._arrivals = open_arrivals(run_dir)
         self._run_dir, self._node, self._api = run_dir, node, api
         self._draws: dict[int, Stream] = {}
         self._changed = asyncio.Event()
@@ -50,6 +53,10 @@ class PortFaults:
             listener()
         self._changed.set()
         self._changed.clear()
+
+    def note_stopped(self) -> None:
+        """Tell a test that a fault has stopped a client's connection or bytes, which the server will not see now."""
+        self._arrivals[self._node] = max(self._arrivals[self._node], time.monotonic_ns())
 
     def standing(self, effect: str) -> list[ClientRule]:
         """Return the rules with this effect."""

@@ -309,8 +309,10 @@ class Connection(Receiver, asyncio.Transport):
             faults.first_client.announce()
         if (cuts := [rule for rule in faults.standing("cut") if not rule.only]) and not is_proof:
             reset(self)
-        elif cuts:
-            (self.interrupt if self.is_admitted else self.reset_by)(cuts)
+        elif cuts and self.is_admitted:
+            self.interrupt(cuts)
+        elif cuts and self.reset_by(cuts):
+            faults.note_stopped()
         self.inbound.way, self.outbound.way = faults.ways
         self.admit()
         self.set_shapers(*(self._shaper(way, is_proof=is_proof) for way in ("requests", "replies")))
@@ -319,9 +321,12 @@ class Connection(Receiver, asyncio.Transport):
         faults = self._listener.faults
         rules = [x for x in faults.rules if x.effect in _SLOWING and x.only in ("", direction)]
         cuts = [rule for rule in faults.standing("cut") if rule.only == direction]
+        is_closed = any(rule.effect == "hang" for rule in rules)
 
         def on_bytes() -> None:
             if is_proof:
+                if is_closed or cuts:
+                    faults.note_stopped()
                 self._count(rules)
                 self.reset_by(cuts)
             elif cuts:
@@ -330,7 +335,7 @@ class Connection(Receiver, asyncio.Transport):
         if not (rules or cuts):
             return None
         return Shaper(
-            is_closed=any(rule.effect == "hang" for rule in rules),
+            is_closed=is_closed,
             delay_s=sum(rule.delay_ms for rule in rules) / 1_000,
             rate=min((rule.rate for rule in rules if rule.rate), default=0),
             count=on_bytes,

@@ -21,7 +21,7 @@ from pathlib import Path
 from socket import inet_aton
 from typing import Final, Literal
 
-from cluster.common.files.arrivals import open_arrivals
+from cluster.common.files.arrivals import OBSERVED_FILE, open_arrivals
 from cluster.common.files.endpoints import FirstClient
 from cluster.common.files.nics import SharedNics
 from cluster.external.proxy.client_rules import read_client_rules
@@ -155,6 +155,9 @@ class Switch:
     def _note_client(self, packet: bytes) -> None:
         if packet[PROTOCOL] != packets.TCP or packet[_FLAGS : _FLAGS + 1] == bytes([packets.SYN]):
             self._first_client.announce()
+            # A dead node gets no payload, so only this shows that a user's program has tried it.
+            if (self._run_dir / OBSERVED_FILE).exists():
+                self._arrivals[self._nodes[packet[TARGET]]] = time.monotonic_ns()
 
     def _note_arrival(self, node: int, packet: bytes) -> None:
         if packets.has_payload(packet):

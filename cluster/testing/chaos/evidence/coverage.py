@@ -21,7 +21,6 @@ from typing import Any, Final, NamedTuple
 from cluster.emulator.faults.table import Action
 from cluster.emulator.status.faults import FaultTruth, without_duration
 from cluster.testing.chaos.evidence.attempts import Attempt
-from cluster.testing.chaos.evidence.contact import has_met
 from cluster.testing.chaos.evidence.exposure import (
     ENDING,
     Exposure,
@@ -48,11 +47,14 @@ MIX_VERBS_MAX: Final = 8
 _IDLE_S: Final = 0.5
 """A longer time without a new write is the clients' delay, and not that of the nodes."""
 _KINDS_SHOWN: Final = 5
+_UNSEEN_REFUSAL: Final = "raftdeck sees a refused connection only on Linux, and if it has a timeout"
 _KEEP_BUSY: Final = (
-    "keep the program sending requests until the faults are over; an idle connection does not count"
+    "keep the program sending requests until the faults are over; an idle connection does not count,"
+    f" and {_UNSEEN_REFUSAL}"
 )
 _ASK_AFTERWARDS: Final = (
-    "after the fault, let the program send a request to a running node, and check the answer"
+    "after the fault, let the program send a request to a running node, and check the answer;"
+    f" {_UNSEEN_REFUSAL}"
 )
 _EARLIER: Final = "not recorded, because an earlier release made this run"
 
@@ -187,9 +189,7 @@ def coverage_of(evidence: Evidence, attempts: Sequence[Attempt]) -> Coverage:
         missing=() if evidence.is_attended else missing,
         unheard=exposure.names.join(exposure.unheard),
         is_untorn=bool(evidence.scenario.cluster.server and torn) and not any(torn),
-        met=None
-        if scope.observed_s is None
-        else sum(exposure.is_seen(x) and has_met(evidence, x, is_seen=True) for x in struck),
+        met=None if scope.observed_s is None else sum(map(exposure.is_seen, struck)),
         requests=None if evidence.requests is None else dict(methods.most_common()),
         request_cuts=tuple(evidence.request_cuts),
         is_explored=evidence.exploration is not None,

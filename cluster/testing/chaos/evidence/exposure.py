@@ -17,7 +17,6 @@ from collections.abc import Collection, Sequence
 from itertools import accumulate
 from typing import Final
 
-from cluster.common.files.arrivals import THAW_S
 from cluster.common.names import NodeNames
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
 from cluster.emulator.kind.declared import DECLARED
@@ -147,8 +146,6 @@ class Exposure:
 
     def _has_arrival(self, fault: FaultTruth, node: int) -> bool:
         (begin_s, end_s), times = self.span(fault), self._scope.arrivals.get(node, [])
-        if fault.action == "pause" and node in fault.nodes:
-            end_s += THAW_S
         return bisect_left(times, begin_s) < bisect_left(times, end_s)
 
     def unasked(self, fault: FaultTruth) -> list[set[int]]:

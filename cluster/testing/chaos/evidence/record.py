@@ -167,6 +167,8 @@ class Scope:
     """The writes of a user's workload have ended for a reason that is no fault. A note names it."""
     arrivals: dict[int, list[float]] = field(default_factory=dict, kw_only=True)
     """By node, when it had a request of a client: the last time before each sample. Empty if nobody looked."""
+    refusals: dict[int, list[float]] = field(default_factory=dict, kw_only=True)
+    """By node, when it refused a connection of a user's program."""
     observed_s: float | None = field(default=None, kw_only=True)
     """Until when `arrivals` has the requests of a user's program; None if the verdict does not depend on them."""
 

@@ -19,6 +19,7 @@ from cluster.emulator.supervisor.control import MessageFeed
 from cluster.testing.chaos.evidence.record import SAMPLE_S, Evidence
 from cluster.testing.chaos.play.clients import Clients, Transport
 from cluster.testing.chaos.play.player import Player, heal_all
+from cluster.testing.chaos.play.silent_nodes import frozen_with_requests
 from cluster.testing.check.finding import Verdict
 from wal.common.system.clock import monotonic_ns
 
@@ -91,6 +92,12 @@ class Inspector(ABC):
                 is_own = self.asking_ns[0] <= at_ns <= self.asking_ns[1]
                 if at_s > (times[-1] if times else 0) and not is_own:
                     times.append(at_s)
+
+    def note_waiting(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
+        """Count the requests that wait at frozen nodes as arrivals."""
+        now_ns = monotonic_ns()
+        for node in frozen_with_requests(cluster, frame):
+            self._arrivals[node] = max(self._arrivals[node], now_ns)
 
     def player(self) -> Player:
         """Return the player for the steps of the scenario."""

@@ -35,6 +35,7 @@ from cluster.testing.chaos.play.clients import Clients
 from cluster.testing.chaos.play.extra_faults import ExtraFaults
 from cluster.testing.chaos.play.inspector import PRELUDE_MS, RECOVERY_S, TICK_S, Inspector
 from cluster.testing.chaos.play.player import heal_all
+from cluster.testing.chaos.play.silent_nodes import RefusalWatcher
 from cluster.testing.chaos.workloads.catalog import is_file
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from node.config import BADGER
@@ -180,12 +181,13 @@ class Run(Closing):
         observe_clients(cluster, is_on=not is_command)
         self._is_observing = True
         try:
-            yield
+            with RefusalWatcher(cluster, self._note_refusals).watching():
+                yield
         finally:
             self._is_observing = False
             observe_clients(cluster, is_on=False)
             mark.unlink(missing_ok=True)
-        self._note_requests(cluster.frame())
+        self._note_requests(cluster, cluster.frame())
         is_visible = spec.apis or not spec.server or any(self._scope.arrivals.values())
         self._scope.observed_s = round(self.now() + 0.001, 3) if is_visible else None
 
@@ -289,9 +291,16 @@ class Run(Closing):
             self._inspector.clients.scheduler.see(frame)
         self._inspector.see(cluster, frame)
         if self._is_observing:
-            self._note_requests(frame)
+            self._note_requests(cluster, frame)
 
-    def _note_requests(self, frame: ClusterFrame) -> None:
+    def _note_refusals(self, nodes: set[int]) -> None:
+        """Also look at the requests, because a fault can begin and end between two samples."""
+        for node in nodes:
+            self._scope.refusals.setdefault(node, []).append(round(self.now(), 3))
+        self._inspector.note_arrivals(list(self._scope.arrivals))
+
+    def _note_requests(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
+        self._inspector.note_waiting(cluster, frame)
         self._inspector.note_arrivals([SMALL_TALK, DIRECT, *(part.node for part in frame.nodes)])
 
     def _save(self, directory: Path) -> None:

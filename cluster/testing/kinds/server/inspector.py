@@ -65,6 +65,7 @@ class ServerInspector(Inspector):
         for part in frame.nodes:
             log = cluster.spec.node_dir(part.node) / "node.log"
             self._warnings.read(part.node, frame.names(part.node), log, frame.unix_ms)
+        self.note_waiting(cluster, frame)
         self.note_arrivals(part.node for part in frame.nodes)
 
     def first_frame(self) -> ClusterFrame:

@@ -10,6 +10,7 @@ from pyarrow import flight
 from cluster.client.dlog.admin import Admin
 from cluster.common.files.arrivals import DIRECT, SMALL_TALK
 from cluster.emulator.status.faults import FaultTruth
+from cluster.testing.chaos.evidence.contact import has_met
 from cluster.testing.chaos.evidence.coverage import coverage_of
 from cluster.testing.chaos.evidence.record import CommandRecord, Evidence, PlayedStep, Sample, Scope
 from cluster.testing.chaos.scenario.script import Nemesis, Scenario, Step
@@ -18,11 +19,14 @@ from cluster.testing.fixture import Deck, VerdictError
 LIVE = pytest.mark.long(10)
 
 
-def run_with(arrivals, *, action="kill", by="nemesis", ended_s=13, observed_s=60, samples=()):
+def run_with(
+    arrivals, *, action="kill", by="nemesis", ended_s=13, observed_s=60, samples=(), refused=None
+):
     """Return the evidence of a fault at n1 that began at 10 s."""
     nemesis = Nemesis((action,) if by == "nemesis" else ())
     evidence = Evidence(Scenario("", nemesis=nemesis), 1, client=CommandRecord(["true"]))
     evidence.scope = Scope(arrivals={1: [], 2: [], 3: []} | arrivals, observed_s=observed_s)
+    evidence.scope.refusals = refused or {}
     ended = ended_s and 1000 * ended_s
     evidence.take([FaultTruth(1, action, (1,), f"{action} n1", 10_000, ended, None, 1, "")])
     evidence.optional = [1] if by == "nemesis" else []
@@ -39,21 +43,26 @@ def run_with(arrivals, *, action="kill", by="nemesis", ended_s=13, observed_s=60
         pytest.param({1: [1], SMALL_TALK: [11]}, {}, False, id="only its library is awake"),
         pytest.param({1: [1]}, {"by": "step"}, False, id="sleeps through a step"),
         pytest.param({2: [11]}, {}, True, id="works at another node"),
-        pytest.param({1: [9.8, 16]}, {}, True, id="is refused, and backs off"),
-        pytest.param({1: [9, 16]}, {}, False, id="sleeps until soon after the outage"),
-        pytest.param({1: [9, 13.5]}, {}, True, id="is back with the node"),
-        pytest.param({1: [9.8, 16]}, {"action": "net-isolate", "by": "step"}, False, id="is not refused"),
-        pytest.param({1: [9.8, 22]}, {"samples": [(14, "starting"), (20, "leader")]}, True, id="waits for a slow start"),
+        pytest.param({1: [9.8, 16]}, {"refused": {1: [10.1]}}, True, id="is refused, and backs off"),
+        pytest.param({1: [9.8, 16]}, {"refused": {1: [15]}}, True, id="is refused until the node listens"),
+        pytest.param({1: [9.8, 16]}, {"refused": {1: [5], 2: [11]}}, False, id="is refused for another reason"),
+        pytest.param({1: [9.9, 13.1]}, {}, False, id="sleeps exactly through the outage"),
+        pytest.param({1: [9.9, 13.1]}, {"action": "pause"}, False, id="sleeps exactly through a pause"),
+        pytest.param({1: [9.9, 13.1]}, {"action": "client-hang"}, False, id="sleeps exactly through a hang"),
+        pytest.param({1: [9.9, 13.1]}, {"action": "net-isolate", "by": "step"}, False, id="comes just after a split"),
+        pytest.param({1: [20]}, {"action": "client-reset", "by": "step"}, True, id="finds its connection reset"),
+        pytest.param({2: [15]}, {"samples": [(16, "starting"), (20, "leader")]}, True, id="works during a slow start"),
+        pytest.param({1: [9.8, 19]}, {"samples": [(16, "starting"), (20, "leader")]}, False, id="may have come after a slow start"),
         pytest.param({1: [1]}, {"observed_s": None}, True, id="a run of an earlier release"),
         pytest.param({1: [1]}, {"by": "program"}, False, id="ends after its own fault"),
         pytest.param({1: [1, 61]}, {"by": "program"}, False, id="another client comes later"),
         pytest.param({1: [40]}, {"by": "program"}, True, id="asks after its own fault"),
         pytest.param({SMALL_TALK: [11]}, {"by": "program"}, True, id="finds no leader after its own fault"),
-        pytest.param({1: [1]}, {"by": "program", "ended_s": None}, True, id="expects a refusal"),
+        pytest.param({1: [1]}, {"by": "program", "ended_s": None, "refused": {1: [11]}}, True, id="expects a refusal"),
+        pytest.param({1: [1]}, {"by": "program", "ended_s": None}, False, id="kills its only node, and ends"),
         pytest.param({2: [1]}, {"by": "program", "ended_s": None}, False, id="cannot have been refused"),
         pytest.param({DIRECT: [11]}, {}, True, id="works with raftdeck's client"),
         pytest.param({DIRECT: [1]}, {"by": "program", "ended_s": None}, False, id="only seeds"),
-        pytest.param({DIRECT: [1], 1: [2]}, {"by": "program", "ended_s": None}, True, id="seeds, and expects a refusal"),
     ],
 )  # fmt: skip
 def test_a_fault_counts_only_if_a_request_met_it(arrivals, how, is_met):
@@ -62,9 +71,11 @@ def test_a_fault_counts_only_if_a_request_met_it(arrivals, how, is_met):
     assert all("request" in one.reason and "request" in one.advice for one in missing)
 
 
-def test_a_refusal_that_nobody_saw_is_not_counted_as_a_request():
-    coverage = coverage_of(run_with({1: [1]}, by="program", ended_s=None), [])
-    assert "requests met 0 of 1 faults" in coverage.text
+def test_a_refusal_counts_for_the_outage_that_caused_it():
+    evidence = run_with({1: [1]}, refused={1: [21]})
+    evidence.take([FaultTruth(2, "kill", (1,), "kill n1", 20_000, 23_000, None, 1, "")])
+    evidence.played.append(PlayedStep(Step(), 20, fault=2))
+    assert [has_met(evidence, fault) for fault in evidence.faults.values()] == [False, True]
 
 
 def call(cluster, path, node=1, **fields):
@@ -79,6 +90,11 @@ def put(cluster):
 def only_before(cluster):
     put(cluster)
     cluster.node.kill(3)
+
+
+def kills_its_only_node(cluster):
+    put(cluster)
+    cluster.node.kill(1)
 
 
 def never(cluster):
@@ -104,6 +120,12 @@ def expects_a_refusal(cluster):
     cluster.node.kill(1)
     with pytest.raises(OSError, match="refused"):
         put(cluster)
+
+
+def expects_a_timeout(cluster):
+    cluster.node.pause(1)
+    with pytest.raises(TimeoutError):
+        urlopen(f"http://{cluster.etcd_endpoints()[1]}/v3/kv/put", b"{}", timeout=0.1)
 
 
 def checks_with_raftdecks_client(cluster):
@@ -159,7 +181,7 @@ def test_a_request_to_a_service_counts_but_its_address_does_not(home, service):
 
 @LIVE
 @pytest.mark.process
-@pytest.mark.parametrize("test", [only_before, never, only_seeds])
+@pytest.mark.parametrize("test", [only_before, never, only_seeds, kills_its_only_node])
 def test_a_block_whose_requests_met_no_fault_is_unknown(home, test):
     advice = "after the fault, let the program send a request"
     with pytest.raises(VerdictError, match=advice) as raised, Deck(home).etcd() as cluster:
@@ -175,6 +197,7 @@ def test_a_block_whose_requests_met_no_fault_is_unknown(home, test):
         only_after_the_restart,
         only_a_watch,
         expects_a_refusal,
+        expects_a_timeout,
         checks_with_raftdecks_client,
         lists_the_logs,
     ],

@@ -240,7 +240,7 @@ def with_arrivals(line, arrivals, leaders=()):
 
 @pytest.mark.parametrize(
     ("line", "times", "asked"),
-    [("net isolate n2", [3], 1), ("net isolate n2", [1, 5.1], 0), ("node pause n2", [5.1], 1)],
+    [("net isolate n2", [3], 1), ("net isolate n2", [1, 5.1], 0), ("node pause n2", [5.1], 0)],
 )
 def test_a_side_of_real_servers_counts_only_if_bytes_arrived_during_the_split(line, times, asked):
     coverage = coverage_of(with_arrivals(line, ([3], times, [])), traffic())

@@ -1,0 +1,88 @@
+"""Reports the TCP connections that a port of this machine has refused, without root and without a listener.
+
+Linux announces each TCP socket that it destroys, as `ss --events` shows. If the peer has never acknowledged a byte,
+not even the SYN, then the socket's `connect` has failed. The caller notices nothing of this observation.
+
+A blocking `connect` is missed: when it fails, the kernel erases the socket's destination port.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import errno
+import socket
+import struct
+import time
+from collections.abc import Iterator
+from typing import Final
+
+from node.system.connections import open_kernel
+
+_TCP_DESTROYED: Final = 0b101
+"""The groups SKNLGRP_INET_TCP_DESTROY and SKNLGRP_INET6_TCP_DESTROY."""
+_EVENT: Final = struct.Struct("!16xB5xH16x16s32x")
+"""Of the netlink header and the `inet_diag_msg`: the family, and the destination's port and address."""
+_ATTRIBUTE: Final = struct.Struct("=HH")
+_INET_DIAG_INFO: Final = 2
+_BYTES_ACKED: Final = struct.Struct("=120xQ")
+"""In `tcp_info`."""
+_MAPPED: Final = bytes(10) + b"\xff\xff"
+_BUFFER_BYTES: Final = 4 << 20
+_FLUSH_S: Final = 1.0
+
+
+class RefusedConnections:
+    """For one thread at a time."""
+
+    def __init__(self, host: str) -> None:
+        """Observe the connections to an IPv4 address. Raises OSError, always outside Linux."""
+        self._host = host
+        with contextlib.ExitStack() as undo:
+            self._kernel = undo.enter_context(open_kernel())
+            self._kernel.setsockopt(socket.SOL_SOCKET, socket.SO_RCVBUF, _BUFFER_BYTES)
+            self._kernel.bind((0, _TCP_DESTROYED))
+            undo.pop_all()
+
+    def close(self) -> None:
+        """Stop observing."""
+        self._kernel.close()
+
+    def ports(self, seconds: float) -> Iterator[int]:
+        """For some time, yield the port of each refused connection when its caller closes the socket."""
+        deadline = time.monotonic() + seconds
+        while (left_s := deadline - time.monotonic()) > 0:
+            self._kernel.settimeout(left_s)
+            try:
+                event = self._kernel.recv(1 << 16)
+            except TimeoutError:
+                return
+            except OSError as error:
+                if error.errno != errno.ENOBUFS:  # the kernel has dropped some events
+                    raise
+                continue
+            family, port, address = _EVENT.unpack_from(event)
+            address = address[:4] if family == socket.AF_INET else address.removeprefix(_MAPPED)
+            if port and address == socket.inet_aton(self._host) and _was_never_acked(event):
+                yield port
+
+    def remaining_ports(self) -> Iterator[int]:
+        """Yield what has happened until now. The kernel reports late, so a refusal of our own marks the end."""
+        with socket.socket() as closed:
+            closed.bind((self._host, 0))
+            with socket.socket() as caller:
+                caller.setblocking(False)
+                caller.connect_ex(closed.getsockname())
+            for port in self.ports(_FLUSH_S):
+                if port == closed.getsockname()[1]:
+                    return
+                yield port
+
+
+def _was_never_acked(event: bytes) -> bool:
+    at = _EVENT.size
+    while at < len(event):
+        size, kind = _ATTRIBUTE.unpack_from(event, at)
+        if kind == _INET_DIAG_INFO:
+            return not _BYTES_ACKED.unpack_from(event, at + _ATTRIBUTE.size)[0]
+        at += (size + 3) & ~3
+    return False
