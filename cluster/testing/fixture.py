@@ -41,7 +41,15 @@ from cluster.testing.chaos.scenario.files import load
 from cluster.testing.chaos.workloads.catalog import located
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.crash.alarm import ended_by_alarm
-from cluster.testing.crash.plan import TIME_LIMIT_S, Check, Fault, Setup, faults_of, plan_of
+from cluster.testing.crash.plan import (
+    TIME_LIMIT_S,
+    Check,
+    Fault,
+    Setup,
+    faults_of,
+    patterns_of,
+    plan_of,
+)
 from cluster.testing.crash.run import run_crash_test
 from cluster.testing.explore.exploration import Exploration
 from cluster.testing.kinds.built_in.pool import Borrowed, ClusterPool, can_share
@@ -231,13 +239,14 @@ class Deck:
         check: Check | None = None,
         setup: Setup | None = None,
         faults: Fault | Sequence[Fault] = "powercut",
+        disposable: str | Sequence[str] = (),
         model: Model = "strict",
         time_limit_s: float = TIME_LIMIT_S,
     ) -> RunResult:
         """As the function `crash_test`, with this deck's seed and directory."""
         __tracebackhide__ = True
         plan = plan_of(command, check, setup, model, time_limit_s)
-        plan = replace(plan, faults=faults_of(faults))
+        plan = replace(plan, faults=faults_of(faults), disposable=patterns_of(disposable))
         with ended_by_alarm():
             result = run_crash_test(plan, self.seed, Path(expand_home(self.out)))
         return self._demand(result)
@@ -318,6 +327,7 @@ def crash_test(
     check: Check | None = None,
     setup: Setup | None = None,
     faults: Fault | Sequence[Fault] = "powercut",
+    disposable: str | Sequence[str] = (),
     model: Model = "strict",
     time_limit_s: float = TIME_LIMIT_S,
     seed: int | None = None,
@@ -329,13 +339,20 @@ def crash_test(
     `setup(directory)` and `check(directory, printed)`. A check with a third parameter `exit_code` gets the program's,
     or None after a power cut. Without a check, each file of the setup must have its complete old or new content.
     `faults` is "powercut", "full" or "error", or a list of them. The report is written below `out`.
+    `disposable` has glob patterns for the files that may be lost, such as caches.
     Raises `VerdictError` if the verdict is not `pass`, `UsageError` if the check fails without a fault, and
     `UnsupportedFaultError` on a system that cannot watch a program's disk.
     """
     __tracebackhide__ = True
     seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
     return Deck(Path(out), seed=seed).crash_test(
-        command, check=check, setup=setup, faults=faults, model=model, time_limit_s=time_limit_s
+        command,
+        check=check,
+        setup=setup,
+        faults=faults,
+        disposable=disposable,
+        model=model,
+        time_limit_s=time_limit_s,
     )
 
 

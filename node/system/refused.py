@@ -3,7 +3,7 @@
 Linux announces each TCP socket that it destroys, as `ss --events` shows. If the peer has never acknowledged a byte,
 not even the SYN, then the socket's `connect` has failed. The caller notices nothing of this observation.
 
-A blocking `connect` is missed: when it fails, the kernel erases the socket's destination port.
+If `connect` itself returns the error, as a blocking one does, the kernel erases the destination port. It is then `UNKNOWN_PORT`.
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from typing import Final
 
 from node.system.connections import open_kernel
 
+UNKNOWN_PORT: Final = 0
 _TCP_DESTROYED: Final = 0b101
 """The groups SKNLGRP_INET_TCP_DESTROY and SKNLGRP_INET6_TCP_DESTROY."""
 _EVENT: Final = struct.Struct("!16xB5xH16x16s32x")
@@ -62,7 +63,7 @@ class RefusedConnections:
                 continue
             family, port, address = _EVENT.unpack_from(event)
             address = address[:4] if family == socket.AF_INET else address.removeprefix(_MAPPED)
-            if port and address == socket.inet_aton(self._host) and _was_never_acked(event):
+            if address == socket.inet_aton(self._host) and _was_never_acked(event):
                 yield port
 
     def remaining_ports(self) -> Iterator[int]:

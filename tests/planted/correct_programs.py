@@ -41,6 +41,13 @@ SAVES = {
     "compressed-rotation": f"{SHELL}gzip -nc f > f.gz; sync f.gz .; rm f",
 }
 """The default rule checks these."""
+DISPOSABLE = {
+    "unsynced-index": "index",
+    "optional-backup": "f.bak",
+    "backup-that-may-fail": "f.bak",
+    "backup-in-a-folder": "old",
+}
+"""These leave a file unsynced on purpose, so their users declare it."""
 CHECKED_SAVES = {
     "append-only-log": (
         f"{SHELL}for n in 2000 3000; do seq $((n - 999)) $n >> f; sync f; echo $n; done",
@@ -56,7 +63,8 @@ CHECKED_SAVES = {
 def saves():
     line = "raftdeck crash-test --seed 1 --setup 'seq 100 > f' --fault powercut --fault full --fault error"
     for name, program in SAVES.items():
-        yield name, Case({"save": program}, [f"{line} -- ./save"])
+        declared = f" --disposable {DISPOSABLE[name]}" if name in DISPOSABLE else ""
+        yield name, Case({"save": program}, [f"{line}{declared} -- ./save"])
     for name, (program, check) in CHECKED_SAVES.items():
         step = f"{line} --check ./check -- ./save"
         yield name, Case({"save": program, "check": check}, [step])

@@ -26,6 +26,11 @@ THAW_S: Final = 1.0
 _BYTES: Final = 8 * (DIRECT + 1)
 
 
+def trap_file(run_dir: Path, port: int) -> Path:
+    """Return the file with which a test asks who calls a dead gateway (`supervisor.children.port_trap`)."""
+    return run_dir / f"trap-{port}"
+
+
 def open_arrivals(run_dir: Path) -> memoryview:
     """Return the times by node; 0 before the first. Raises OSError."""
     with (run_dir / "arrivals").open("a+b") as file:

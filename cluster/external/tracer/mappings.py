@@ -145,8 +145,15 @@ def _runs(pages: list[_Page], borders: Set[int]) -> list[list[_Page]]:
 class Mappings:
     """The mapped files that the tracer compares. Every method raises OSError if it cannot read one."""
 
-    def __init__(self, root: str, files_max: int, on_untested: Callable[[str], None]) -> None:
-        """`on_untested` gets the path of each file that is not compared, and may hold data."""
+    def __init__(
+        self,
+        root: str,
+        files_max: int,
+        on_untested: Callable[[str], None],
+        on_unwatched: Callable[[str], None] = lambda _: None,
+    ) -> None:
+        """`on_unwatched` gets the path of each file that is not compared, and `on_untested` those that may hold data."""
+        self._on_unwatched = on_unwatched
         self._prefix, self._files_max, self._on_untested = root + "/", files_max, on_untested
         self.files: dict[Inode, _Image] = {}
         self._comparisons = 0
@@ -230,6 +237,7 @@ class Mappings:
         return pages or []
 
     def _leave_untested(self, path: str) -> None:
+        self._on_unwatched(path)
         if not _REBUILT.search(path):
             self._on_untested(path)
 

@@ -4,7 +4,7 @@ Theory of operation. Programs also write logs and temporary files elsewhere, and
 from a write-ahead log. What does is their use: a file is data if one life of the program writes it, and a later life
 reads it. So the tracer lists the outside files that get written, and asks inotify about them in the next life. It
 does not stop the program for reads, which would be far too slow. Pid files, locks and caches are read back too, and
-are known by their names.
+are known by their names, unless the owner wants `all_files`.
 
 On request it also lists all *uses* of what other programs could share: outside files and names, ports and named sockets.
 """
@@ -22,6 +22,7 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Final
 
+from cluster.external.tracer.all_files import read_paths, wants_all_files
 from wal.common.system import libc
 
 LIST: Final = "outside"
@@ -35,6 +36,7 @@ _NO_DATA: Final = re.compile(
     | [./](pid|lock|lck|LOCK)$ | \.(pyc|so|jar|jsa|class)$""",
     re.VERBOSE,
 )
+_NO_FILE: Final = re.compile(r"^/(proc|sys)/| \(deleted\)$")
 _USES: Final = "uses"
 _MADE_FOR_SHARING: Final = re.compile(rf"^/(proc|sys)/|^/dev/log$|/({_CACHES}|nscd|userdb)/")
 _IN_ACCESS: Final = 1
@@ -42,16 +44,9 @@ _IN_ONESHOT: Final = 0x8000_0000
 _EVENT: Final = struct.Struct("iIII")
 
 
-def _paths_in(file: Path) -> list[str]:
-    try:
-        return list(map(os.fsdecode, file.read_bytes().split(b"\0")[:-1]))
-    except FileNotFoundError:
-        return []
-
-
 def written(side: Path) -> list[str]:
-    """Return the outside files that the program has written and left, without caches, locks and pid files."""
-    return list(filter(os.path.isfile, _paths_in(side / LIST)))
+    """Return the outside files that the program has written and left."""
+    return list(filter(os.path.isfile, read_paths(side / LIST)))
 
 
 @contextlib.contextmanager
@@ -75,7 +70,7 @@ def ask_for_uses(side: Path) -> None:
 
 def uses(side: Path) -> set[str]:
     """Return the paths that the program has written, made or removed outside, and its addresses, such as "port 80"."""
-    return set(_paths_in(side / _USES))
+    return set(read_paths(side / _USES))
 
 
 class Outside:
@@ -86,9 +81,10 @@ class Outside:
     ) -> None:
         """`on_data` gets the path of each file that is data, and `on_open` a descriptor that calls for `poll`."""
         self._list, self._on_data, self._on_open = side / LIST, on_data, on_open
-        self._written = dict.fromkeys(_paths_in(self._list))
+        self._written = dict.fromkeys(read_paths(self._list))
         self._uses, self._used = side / _USES, set[str]()
         self.lists_uses = self._uses.exists()
+        self._left_out = _NO_FILE if wants_all_files(side) else _NO_DATA
         self._outputs: set[str] = set()
         self._earlier: dict[str, int] = {}
         """The files of earlier lives, with the numbers of their watches."""
@@ -129,7 +125,7 @@ class Outside:
     def written(self, path: str) -> None:
         """Note a regular file that is about to change."""
         self._note_use(path)
-        if path in self._written or path in self._outputs or _NO_DATA.search(path):
+        if path in self._written or path in self._outputs or self._left_out.search(path):
             return
         self._written[path] = None
         if len(self._written) > PATHS_MAX:

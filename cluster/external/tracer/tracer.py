@@ -31,6 +31,7 @@ from typing import Final
 from msgspec.structs import replace
 
 from cluster.external.tracer import channel, ptrace, short, statfs
+from cluster.external.tracer.all_files import MappingList
 from cluster.external.tracer.calls import ASYNCHRONOUS, FOREIGN, Mode, numbers
 from cluster.external.tracer.control_block import (
     ASK_FAULTS,
@@ -106,10 +107,12 @@ class Tracer:
             self._control_block.cast_doubt(str(error))
             notes = Notes()
         self._outside = Outside(side, self._control_block.note_outside, _signal_mail)
+        self._unwatched = MappingList(side)
         self._mappings = Mappings(
             str(root),
             FILES_MAX if mode == "mapped" else 0,
             partial(self._control_block.note_untested, Untested.MAPPED),
+            self._unwatched.add,
         )
         self._begin_journal(notes)
         self._number = max((note.operation.number for note in notes.all()), default=0)
@@ -128,6 +131,7 @@ class Tracer:
     def _begin_journal(self, notes: Notes) -> None:
         self._journal = Journal(self._side, notes)
         self._mappings.clear()
+        self._unwatched.clear()
         self._recorder = Recorder(self._root, self._journal, self._control_block, self._mappings)
         self._reader = Reader(
             str(self._root), notes, self._follow, outside=self._outside, mappings=self._mappings

@@ -19,8 +19,8 @@ from cluster.external.tracer.outcomes import Outcome
 from cluster.external.tracer.targeted_fault import Target, TargetedFault
 from cluster.external.tracer.tree import remove
 from cluster.testing.crash.checker import Answer, Checker
-from cluster.testing.crash.context import CHECK, Context, Progress
-from cluster.testing.crash.cuts import PowerCuts
+from cluster.testing.crash.context import CHECK, MORE_TIME, TRIES_MAX, Context, Progress
+from cluster.testing.crash.cuts import CUTS, PowerCuts
 from cluster.testing.crash.plan import Check, with_exit_code
 from cluster.testing.crash.recording import Recorder, Recording
 from cluster.testing.crash.replay import Replay
@@ -58,25 +58,38 @@ class Aftermath:
                 break
             text = f"power cuts after a failed call: {at:,} of {len(targets):,} runs"
             context.show(Progress(max(context.share, at / len(targets)), text))
-            if (recording := self._recorded(context, target)).struck:
+            if (recording := self._struck(context, target)).struck:
                 share_max = context.share + (1 - context.share) / min(len(targets) - at, _RUNS_MAX)
                 done += self._search(context, recording, share_max)
             else:  # threads or chance have changed the run, so that the call did not come
                 total -= 1
-        self._record.is_complete &= done == total
+        self._record.is_complete &= done == len(targets)
+        if done < total and len(context.found) == findings:
+            context.leave_open(
+                CUTS, f"after a failed call, only a sample of them was checked; {MORE_TIME}"
+            )
         context.notes.append(
             f"covered: each power cut after a failed call, in {done:,} of {total:,} runs"
             " that may go on after it"
         )
         if missed := len(targets) - total:
             calls = "1 failed call" if missed == 1 else f"{missed:,} failed calls"
-            context.notes.append(f"not covered: power cuts after {calls} that did not come again")
+            reason = f"none was tried after {calls} that did not come again"
+            context.leave_open(CUTS, f"{reason}; let the program make the same calls in each run")
         if self._excused:
             states = "1 state" if self._excused == 1 else f"{self._excused:,} states"
             context.notes.append(
                 f"After a failed call and a cut, the check accepted {states} only"
                 " with an exit code. That hides a loss unless it also checks the data when it gets one."
             )
+
+    def _struck(self, context: Context, target: Target) -> Recording:
+        """Repeat a run until its fault strikes, within bounds."""
+        for _ in range(TRIES_MAX):
+            recording = self._recorded(context, target)
+            if recording.struck or context.share >= 1:
+                break
+        return recording
 
     def _recorded(self, context: Context, target: Target) -> Recording:
         scratch, disk, errors = self._scratch, self._disk, self._scratch.base / "aftermath-errors"

@@ -26,7 +26,7 @@ from cluster.common.text.plain import printable
 from cluster.testing.chaos.command.judges import describe
 from cluster.testing.chaos.command.orders import Ending
 from cluster.testing.crash.plan import NO_START_EXIT, BoundCheck, Setup
-from cluster.testing.crash.rule import DIFFERENT, Rule, contents, shown
+from cluster.testing.crash.rule import DIFFERENT, Rule, shown
 from cluster.testing.crash.scratch import HOME_VARIABLE, Scratch, last_lines
 from wal.common.system.clock import monotonic
 
@@ -179,7 +179,7 @@ class Checker:
             advice = _advice(ending.code, self._scratch)
             return Checked(answer, text, lines, monotonic() - began, advice)
         if isinstance(self._check, Rule):
-            lines = list(shown(self._check.damage(contents(self._scratch.directory))))
+            lines = list(shown(self._check.damage(self._check.read(self._scratch.directory))))
             answer = Answer.LOST if lines else Answer.PASSED
             text = "of the default rule failed" if lines else "of the default rule passed"
             return Checked(answer, text, lines, monotonic() - began, DIFFERENT)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -28,7 +28,14 @@ CHECK_S_MIN: Final = 30.0
 CHECK_FACTOR: Final = 10
 ACCEPT_START: Final = "It must accept the state after the setup, when nothing has been printed."
 ACCEPT_END: Final = "It must accept the final state, with all output on stdin."
-LEFT_CHILDREN: Final = "raftdeck killed what the program left running."
+LEFT_CHILDREN: Final = (
+    "raftdeck killed what the program left running, so its later changes were not tested;"
+    " let the program wait for its children, or end them"
+)
+MORE_TIME: Final = "raise --time-limit, or give the program less work"
+DECLARE: Final = "if that file may be lost, name it with --disposable"
+TRIES_MAX: Final = 20
+"""Of a run with a failed call, if threads or chance keep the call from coming."""
 
 
 class Progress(NamedTuple):
@@ -56,8 +63,8 @@ class Context:
     """The user's limit, which all faults share."""
     gaps: list[Finding] = field(default_factory=list)
     """What the faults have not tested. Each turns a pass into `unknown`, and none excuses a failure."""
-    can_ignore: Callable[[str], bool] = lambda _: False
-    """Whether the verdict cannot depend on a file."""
+    needs_all_names: bool = True
+    """Whether the verdict can depend on the order of changes of names, which a rename from outside hides."""
 
     def leave_open(self, subject: str, reason: str) -> None:
         """Add to the `gaps`."""
@@ -65,30 +72,62 @@ class Context:
 
     def watching_check(self, side: Path) -> AbstractContextManager[None]:
         """Return a block for a check. An outside file is data if the program wrote it and the check reads it."""
-        reason = "it reads {}, which no fault reaches; give the program a relative path for it"
-        return outside.watching_reads(side, lambda x: self.leave_open(CHECK, reason.format(x)))
 
-    def moved_in(self, operations: Iterable[Operation]) -> str:
+        def on_read(path: str) -> None:
+            if not self.plan.is_disposable(path):
+                reason = f"it reads {path}, which no fault reaches"
+                self.leave_open(
+                    CHECK, f"{reason}; give the program a relative path for it, or {DECLARE}"
+                )
+
+        return outside.watching_reads(side, on_read)
+
+    def see_outside(self, paths: Iterable[str]) -> None:
+        """Take the files that the program has left outside its directory. A check shows whether they matter."""
+        if not (kept := [path for path in paths if not self.plan.is_disposable(path)]):
+            return
+        others = f" and {len(kept) - 1:,} more" if kept[1:] else ""
+        place = (
+            f"{printable(kept[0])}{others} outside its working directory, where no fault reaches"
+        )
+        advice = "give the program a relative path for it"
+        if self.plan.check is None:
+            self.leave_open(PROGRAM, f"it wrote {place}; {advice}, or {DECLARE}")
+        else:
+            self.notes.append(f"The program wrote {place}. To test such a file, {advice}.")
+
+    def moved_in(self, operations: Sequence[Operation]) -> str:
         """Return the first file that came from outside the directory and may matter, or nothing."""
         renames = [one for one in operations if one.source]
-        moved_on = {one.source for one in renames}
-        paths = (one.path for one in renames if one.source.startswith("/"))
-        return next((x for x in paths if x in moved_on or not self.can_ignore(x)), "")
+        paths = [one.path for one in renames if one.source.startswith("/")]
+        if not self.needs_all_names:
+            paths = self.lasting(paths, operations)
+        return next(iter(paths), "")
+
+    def lasting(self, paths: Iterable[str], operations: Sequence[Operation]) -> list[str]:
+        """Return the paths whose data may matter: all but the disposable ones, and those that the program removes."""
+        last_kinds = {one.path: one.kind for one in operations}
+        removed = {path for path, kind in last_kinds.items() if kind == "unlink"}
+        if any(one.kind == "link" for one in operations):
+            removed.clear()  # the data may live on under the other name
+        renamed = {one.source for one in operations}
+        return [
+            path
+            for path in paths
+            if path in renamed or not (path in removed or self.plan.is_disposable(path))
+        ]
 
     @property
     def share(self) -> float:
         """How much of the time limit is used."""
         return (monotonic() - self.began) / self.plan.limit_s
 
-    def out_of_time(self, subject: str, tried: int, kinds: int, kind_s: float) -> Finding:
-        """Return the verdict on too small a sample. `kind_s` is the time to try one kind of step."""
-        needed_s = len(self.plan.faults) * (monotonic() - self.began + (kinds - tried) * kind_s)
+    def run_out_of_time(self, subject: str, remaining_s: float) -> None:
+        """Add a gap for the faults that were not tried. `remaining_s` is an estimate of their time."""
+        needed_s = len(self.plan.faults) * (monotonic() - self.began + remaining_s)
         limit_s = math.ceil(2 * max(needed_s, self.whole_limit_s))  # the program may take half
-        reason = (
-            f"the time was over before every kind of step was tried ({tried:,} of {kinds:,});"
-            f" --time-limit {limit_s} should be enough for all"
-        )
-        return Finding(subject, Verdict.UNKNOWN, reason)
+        reason = "the time was over before every disk operation was tested"
+        self.leave_open(subject, f"{reason}; --time-limit {limit_s} should be enough")
 
     def new_failure(self) -> tuple[int, Path]:
         """Return the next number for a failure, and a new directory for its state."""
@@ -110,13 +149,3 @@ def hang_advice(limit_s: float) -> str:
 def after_refusal(call: str) -> str:
     """Return the end of a sentence on how the program has ended."""
     return f"after raftdeck refused {call}; let it use ordinary writes and syncs"
-
-
-def outside_notes(paths: list[str]) -> Iterator[str]:
-    """Yield a note if the program has left files outside its directory."""
-    if paths:
-        others = f" and {len(paths) - 1:,} more" if paths[1:] else ""
-        yield (
-            f"The program wrote {printable(paths[0])}{others} outside its working directory, where"
-            " no fault reaches. To test such a file, give the program a relative path for it."
-        )

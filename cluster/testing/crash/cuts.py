@@ -4,7 +4,7 @@ Whatever puts a failure in doubt makes the verdict `unknown`: a check that hangs
 that has never passed on anything that the program wrote.
 
 It is also `unknown` if the program changes nothing, if it fails without a fault, if a change is beyond the reach
-of the cuts, or if the time ends before every kind of step was tried.
+of the cuts, or if any cut was left out.
 """
 
 from __future__ import annotations
@@ -37,14 +37,15 @@ from cluster.testing.crash.context import (
     CHECK,
     CHECK_FACTOR,
     CHECK_S_MIN,
+    DECLARE,
     ERRORS,
     LEFT_CHILDREN,
+    MORE_TIME,
     PROGRAM,
     Context,
     Progress,
     after_refusal,
     hang_advice,
-    outside_notes,
     quoted,
 )
 from cluster.testing.crash.recording import PRINTED_BYTES_MAX, TRACED_MAX, Cut, Recorder, Recording
@@ -56,6 +57,8 @@ from wal.common.system.clock import monotonic
 CUTS: Final = "power cuts"
 _SHRINKING_SHARE: Final = 0.25
 """Of the time limit; it comes on top, and only after a failure."""
+_STATES_PER_CUT: Final = 8
+"""For the advice on the time limit."""
 
 
 class PowerCuts:
@@ -107,7 +110,7 @@ class PowerCuts:
         record.cuts_possible = recording.cuts_possible
         ending = self._judge_program(recording)
         self._found.append(ending)
-        self._notes += outside_notes(recording.outside)
+        self._context.see_outside(recording.outside)
         if not recording.has_changes or _may_need_refused_call(recording):
             return
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
@@ -130,22 +133,35 @@ class PowerCuts:
         self.count(search)
         record.is_complete = is_done and record.cuts == record.cuts_possible
         self._found += self.judge_failures(search, recording, end) or [
-            self._passed(recording, search, is_done)
+            Finding(CUTS, Verdict.PASS, f"the check passed on {record.states:,} states")
         ]
         title = "Outcomes of the cut before each operation (several can leave the same state)"
         record.timelines[title] = overview(recording, search.answers)
         self._notes += self._coverage(recording, search, is_done)
         self.leave_untested(recording)
+        if recording.exit_code is None:
+            reason = f"it was stopped after {recording.seconds:.0f} s, so its later changes were not tested"
+            self._context.leave_open(PROGRAM, f"{reason}; {MORE_TIME}")
+        if not (is_done or search.failures):
+            state_s = (monotonic() - self._search_began) / len(search.checked)
+            self._context.run_out_of_time(CUTS, state_s * _STATES_PER_CUT * record.cuts_possible)
+        elif not (record.is_complete or search.failures):
+            self._context.leave_open(CUTS, f"only a sample of them was checked; {MORE_TIME}")
 
     def leave_untested(self, recording: Recording) -> None:
         """Add the changes that no cut of a run could undo to the gaps."""
         gaps = recording.figures.untested if recording.figures else ()
-        moved = self._context.moved_in(one.operation for one in recording.trace)
+        operations = [one.operation for one in recording.trace]
         for gap in gaps:
-            if gap.why is not Untested.MOVED_IN or recording.operations > TRACED_MAX:
+            if gap.why is Untested.MOVED_IN and recording.operations <= TRACED_MAX:
+                if moved := self._context.moved_in(operations):
+                    self._context.leave_open(CUTS, str(Gap(Untested.MOVED_IN, moved)))
+            elif gap.why is not Untested.MAPPED:
                 self._context.leave_open(CUTS, str(gap))
-            elif moved:
-                self._context.leave_open(CUTS, str(Gap(Untested.MOVED_IN, moved)))
+        if mapped := self._context.lasting(recording.unwatched, operations):
+            self._context.leave_open(CUTS, f"{Gap(Untested.MAPPED, mapped[0])}; {DECLARE}")
+        if recording.has_left_children:
+            self._context.leave_open(PROGRAM, LEFT_CHILDREN)
 
     def count(self, search: Search) -> None:
         """Add what a search has checked to the record."""
@@ -175,11 +191,6 @@ class PowerCuts:
             reason = (
                 f"it was stopped after {recording.seconds:.1f} s, and had not touched the directory"
                 f" for {idle_s:.1f} s; if it does not hang, raise --time-limit"
-            )
-        elif code is None and recording.has_changes and not _has_completed_anything(recording):
-            reason = (
-                f"it was stopped after {recording.seconds:.1f} s, before it had synced, renamed or"
-                " printed anything; raise --time-limit"
             )
         elif not recording.has_changes and recording.figures and recording.figures.untested:
             reason = f"there was nothing to cut: {recording.figures.untested[0]}"
@@ -226,15 +237,6 @@ class PowerCuts:
                 break
         return findings
 
-    def _passed(self, recording: Recording, search: Search, is_done: bool) -> Finding:
-        if (tried := len(search.tried)) < recording.kinds:
-            state_s = (monotonic() - self._search_began) / max(1, len(search.checked))
-            return self._context.out_of_time(CUTS, tried, recording.kinds, 2 * state_s)
-        if not is_done and not search.has_lost_something:
-            reason = "the time was over before any cut lost something; raise --time-limit"
-            return Finding(CUTS, Verdict.UNKNOWN, reason)
-        return Finding(CUTS, Verdict.PASS, f"the check passed on {self._record.states:,} states")
-
     def _keep(self, search: Search, failure: Failure, place: Path) -> Kept:
         """Keep the state as it was before the check."""
         (place / "printed").write_bytes(search.build(failure.state))
@@ -246,11 +248,6 @@ class PowerCuts:
 
     def _coverage(self, recording: Recording, search: Search, is_done: bool) -> Iterator[str]:
         record = self._record
-        if recording.exit_code is None:
-            yield (
-                f"The program was stopped after {recording.seconds:.0f} s, half of --time-limit."
-                " What it does later was not tested."
-            )
         if record.is_complete:
             yield "covered: a cut before each disk operation, and one at the end"
         elif is_done:
@@ -263,8 +260,6 @@ class PowerCuts:
             yield f"Checks ran one at a time, because {search.why_alone}."
         elif search.workers_used > 1:
             yield f"Up to {search.workers_used} checks ran at a time."
-        if recording.has_left_children:
-            yield LEFT_CHILDREN
         if (
             recording.printed.count(b"\n") > 1
             and recording.trace
@@ -275,13 +270,6 @@ class PowerCuts:
                 "All output came after the last disk operation. If a line acknowledges a write,"
                 " flush it at once."
             )
-
-
-def _has_completed_anything(recording: Recording) -> bool:
-    """Tell a program that goes on for ever from one that is still preparing its first result."""
-    kinds = {one.operation.kind for one in recording.trace}
-    has_synced = bool(recording.figures and recording.figures.syncs)
-    return bool(recording.printed) or has_synced or "rename" in kinds
 
 
 def _may_need_refused_call(recording: Recording) -> str:

@@ -22,7 +22,15 @@ from cluster.testing.chaos.evidence.crash import FAULT_NAMES, Kept, Row
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.crash.blame import Blame
 from cluster.testing.crash.cause import ROWS_MAX, in_words
-from cluster.testing.crash.context import CAUSES_MAX, CHECK, ERRORS, Context, Progress
+from cluster.testing.crash.context import (
+    CAUSES_MAX,
+    CHECK,
+    DECLARE,
+    ERRORS,
+    TRIES_MAX,
+    Context,
+    Progress,
+)
 from cluster.testing.crash.judge import Judge, Ruling
 from cluster.testing.crash.plan import EXIT_VARIABLE
 from cluster.testing.crash.steps import Kinds, by_kind, in_turns
@@ -129,6 +137,10 @@ class Errors:
         """Return whether a run has passed, or None if the fault never struck."""
         sweep, scratch = self._sweep, self._context.scratch
         trial = self._trials.run(target, self._judge.hang_s, self._show)
+        for _ in range(TRIES_MAX - 1):
+            if trial.struck or self._fault == "full" or self._context.share >= 1:
+                break  # a full disk spares a program that needs no space
+            trial = self._trials.run(target, self._judge.hang_s, self._show)
         sweep.runs += 1
         if not trial.struck:
             return None
@@ -183,9 +195,9 @@ class Errors:
 
     def _passed(self) -> Finding:
         sweep = self._sweep
-        if sweep.runs < self._kinds:
+        if sweep.runs < sweep.runs_possible:
             run_s = (monotonic() - self._context.began) / max(1, sweep.runs)
-            return self._context.out_of_time(self._name, sweep.runs, self._kinds, run_s)
+            self._context.run_out_of_time(self._name, run_s * sweep.runs_possible)
         if sweep.struck:
             runs = "1 run" if sweep.struck == 1 else f"{sweep.struck:,} runs"
             return Finding(self._name, Verdict.PASS, f"the files were correct after {runs}")
@@ -214,13 +226,16 @@ class Errors:
         return text
 
     def _gaps(self) -> Iterator[str]:
-        """Yield what a real disk could do to this program, but this fault does not."""
+        """Yield what a real disk could do to this program, but this test has not done."""
         trial = self._judge.undisturbed
-        if moved := self._context.moved_in(step.operation for step in trial.steps):
+        sweep = self._sweep
+        operations = [step.operation for step in trial.steps]
+        if moved := self._context.moved_in(operations):
             yield str(Gap(Untested.MOVED_IN, moved))
-        for gap in trial.figures.untested:
-            if gap.why is Untested.MAPPED:
-                yield f"{gap}; {_MAPPED_RISKS[self._fault]}"
+        if mapped := self._context.lasting(trial.mapped, operations):
+            yield f"{Gap(Untested.MAPPED, mapped[0])}; {_MAPPED_RISKS[self._fault]}; {DECLARE}"
+        if self._fault == "error" and sweep.struck < sweep.runs:
+            yield "a call did not come again, so it never failed; let the program make the same calls in each run"
         if self._fault == "error":
             return
         writes = (step.operation for step in trial.steps if step.operation.kind == "write")

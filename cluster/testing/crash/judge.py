@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final, NamedTuple
@@ -13,6 +12,7 @@ from cluster.external.tracer.targeted_fault import Target
 from cluster.testing.chaos.command.transcript import OUTPUT
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
+from cluster.testing.crash.content import contents
 from cluster.testing.crash.context import (
     ACCEPT_END,
     ACCEPT_START,
@@ -29,7 +29,7 @@ from cluster.testing.crash.context import (
     quoted,
 )
 from cluster.testing.crash.plan import with_exit_code
-from cluster.testing.crash.rule import Rule, contents, shown
+from cluster.testing.crash.rule import Rule, shown
 from cluster.testing.crash.search import CONFIRMATIONS
 from cluster.testing.crash.suspects import Suspects, Tail
 from cluster.testing.crash.trials import Trial, Trials
@@ -38,8 +38,6 @@ UNTRUE: Final = "untrue success"
 HANG_S_MIN: Final = 2.0
 """A program hangs if it takes this long, `HANG_FACTOR` times as long as undisturbed, and that share of the time limit."""
 HANG_FACTOR: Final = 10
-_STAMP_S: Final = 2.0
-"""The time in a packed file changes only so often: gzip counts seconds, and zip pairs of them."""
 _RANKS: Final = (Answer.LOST, Answer.NO_START, UNTRUE, Answer.HANGS, CHECK)
 
 
@@ -75,7 +73,7 @@ class Judge:
 
     def __init__(self, context: Context, trials: Trials) -> None:
         self._context, self._plan, self._trials = context, context.plan, trials
-        self._before = contents(trials.original)
+        self._before = contents(trials.original, self._plan.is_disposable)
         self.check_s = self._plan.limit_s
         self._end = context.scratch.base / "undisturbed"
         controls = {self._end: self._passes_as_end, trials.original: self._passes_as_start}
@@ -97,16 +95,16 @@ class Judge:
         (context.directory / OUTPUT).write_bytes(trial.printed)
         (context.directory / ERRORS).write_bytes(self._trials.errors.read_bytes())
         if trial.has_left_children:
-            context.notes.append(LEFT_CHILDREN)
+            context.leave_open(PROGRAM, LEFT_CHILDREN)
         if problem := _unfit(trial):
             lines = [*quoted(trial.output), *([ELSEWHERE] if trial.exit_code else [])]
             return Finding(PROGRAM, Verdict.UNKNOWN, problem, lines)
         if plan.check is None:
-            self.rule = Rule(self._before, contents(directory))
+            self.rule = Rule(
+                self._before, contents(directory, plan.is_disposable), plan.is_disposable
+            )
             names = {x for one in trial.steps for x in (one.operation.path, one.operation.source)}
             self.is_idle = names.isdisjoint(self._before) and not self.rule.undone(self._before)
-            if self.rule.has_packed_copy:
-                time.sleep(_STAMP_S)
             return self._repeat(self._show) or Finding(PROGRAM, Verdict.PASS, "it exited with 0")
         directory.rename(self._end)
         self._trials.restore(self._end)
@@ -136,7 +134,7 @@ class Judge:
             usual = f"a run without faults takes {self.undisturbed.seconds:.1f} s"
             return Ruling(Answer.HANGS.value, [usual])
         if self.rule is not None:
-            found = contents(self._context.scratch.directory)
+            found = self.rule.read(self._context.scratch.directory)
             if wrong := self.rule.damage(found):
                 return Ruling(Answer.LOST.value, list(shown(wrong)), wrong, is_by_rule=True)
             if trial.exit_code == 0 and (wrong := self.rule.undone(found)):
@@ -153,7 +151,7 @@ class Judge:
         return Ruling(checked.answer.value, lines, self._before)
 
     def excuse(self, trial: Trial, ruling: Ruling) -> bool:
-        """Give a warning and return True, if the program may only have left out an optional step.
+        """Keep a doubt and return True, if the program may only have left out an optional step.
 
         When the space returns, it can save a result that is whole, but unlike that of an undisturbed run.
         """
@@ -161,10 +159,10 @@ class Judge:
             return False
         hit = {step.operation.inode for step in trial.struck if step.operation.kind in DATA_KINDS}
         names = {step.operation.path for step in trial.steps if step.operation.inode in hit}
-        is_gone = self.rule.is_gone(ruling.files, contents(self._context.scratch.directory))
+        is_gone = self.rule.is_gone(ruling.files, self.rule.read(self._context.scratch.directory))
         if ruling.name != UNTRUE and (is_gone or names.intersection(ruling.files)):
             return False
-        self.rule.warnings.setdefault("a run must not skip a step on a full disk", ruling.lines[0])
+        self.rule.keep_doubt([f"the program may have skipped a step: {ruling.lines[0]}"])
         return True
 
     def examine(
@@ -222,7 +220,7 @@ class Judge:
             reason = f"without a fault, it first exited with 0, and in a later run {trial.ending}"
             return Finding(PROGRAM, Verdict.UNKNOWN, reason, quoted(trial.output))
         if self.rule is not None:
-            self.rule.compare(contents(self._context.scratch.directory))
+            self.rule.compare(self.rule.read(self._context.scratch.directory))
         elif ruling := self.rule_on(trial):
             reason = "a later run without a fault did not pass the check"
             return Finding(PROGRAM, Verdict.UNKNOWN, reason, ruling.lines)

@@ -7,7 +7,7 @@ import os
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
-from pathlib import Path
+from pathlib import Path, PurePath
 from typing import Final, Literal, get_args
 
 from cluster.common.arguments import check_has, check_seconds, check_type
@@ -43,6 +43,16 @@ class Plan:
     limit_s: float = TIME_LIMIT_S
     stdin: int | None = None
     """A descriptor for the program to read. Without one, its input is empty."""
+    disposable: tuple[str, ...] = ()
+    """Glob patterns for the files and directories that may be lost."""
+
+    def is_disposable(self, path: str) -> bool:
+        """Tell whether the user has declared that a file may be lost. Its path is absolute outside the directory."""
+        return any(
+            place.full_match(pattern)
+            for pattern in self.disposable
+            for place in (PurePath(path), *PurePath(path).parents)
+        )
 
     @property
     def name(self) -> str:
@@ -57,6 +67,7 @@ class Plan:
         words = ["--seed", str(seed), "--time-limit", f"{self.limit_s:g}"]
         words += ["--check", self.check] if self.check else []
         words += ["--setup", self.setup] if self.setup else []
+        words += [word for pattern in self.disposable for word in ("--disposable", pattern)]
         words += ["--model", self.model]
         words += [word for fault in self.faults for word in ("--fault", fault)]
         return [*words, "--", *self.command]
@@ -100,6 +111,21 @@ def faults_of(names: str | Sequence[str]) -> tuple[Fault, ...]:
     if wrong := [name for name in chosen or [""] if name not in FAULTS]:
         raise UsageError(f"unknown fault {wrong[0]!r}; choose from powercut, full and error")
     return tuple(fault for fault in FAULTS if fault in chosen)
+
+
+def patterns_of(patterns: str | Sequence[str]) -> tuple[str, ...]:
+    """Return `Plan.disposable`. Raises TypeError and `UsageError`."""
+    check_type("disposable", patterns, Sequence, "a str, or a list of them")
+    chosen = (patterns,) if isinstance(patterns, str) else tuple(patterns)
+    for pattern in chosen:
+        check_type("disposable", pattern, str, "patterns that are str")
+        parts = PurePath(pattern).parts
+        if not parts or ".." in parts:
+            raise UsageError(
+                f"the pattern {pattern!r} of --disposable names no file; give a path inside the"
+                " scratch directory, as in '*.log', or an absolute one"
+            )
+    return chosen
 
 
 def with_exit_code(check: Check, code: int | None) -> BoundCheck:

@@ -23,6 +23,7 @@ from typing import Final, NamedTuple
 from msgspec.structs import replace
 
 from cluster.external.tracer import outside
+from cluster.external.tracer.all_files import ask_for_all_files, unwatched_mappings
 from cluster.external.tracer.control_block import Figures
 from cluster.external.tracer.disk import Disk
 from cluster.external.tracer.pending import Pending
@@ -101,6 +102,8 @@ class Recording:
     figures: Figures | None = None
     outside: list[str] = field(default_factory=list)
     """The files that it has written outside the directory, and left there."""
+    unwatched: list[str] = field(default_factory=list)
+    """The mapped files that the tracer could not compare."""
 
     @property
     def has_changes(self) -> bool:
@@ -147,6 +150,7 @@ class Recorder:
     def run(self, errors: Path, show: Callable[[int], None]) -> Recording:
         """Run the program for at most half of the time limit. Raises `UsageError` and `DoubtError`."""
         recording, words = self._recording, self._scratch.scripts.in_words(self._plan.command)
+        ask_for_all_files(self._disk.side)
         self._disk.hook = self._before
         if self._targeted_fault is not None:
             self._disk.let_decide(self._decide)
@@ -167,6 +171,7 @@ class Recorder:
         recording.figures = self._disk.figures()  # `pending` can add a reason
         cuts = (cut for sample in self._samples.values() for _, cut in sample.cuts)
         recording.outside = outside.written(self._disk.side)
+        recording.unwatched = unwatched_mappings(self._disk.side)
         recording.kinds = len(self._samples)
         recording.cuts = sorted(cuts, key=lambda cut: cut.position)
         recording.cuts.append(

@@ -1,233 +1,189 @@
 """The check for a test that names none: each file of the setup has either its complete old or its complete new content.
 
-Files that the program creates can excuse a missing file. A file that the program keeps needs a backup among them for
-that, because a log does not replace it.
-A program that copies a file and empties it has moved the content, as when a log is rotated, so that content must be
-whole somewhere. Any other copy may be optional, and its loss gives only a warning.
+The rule looks at contents, never at names. It does not see the files that the user has declared disposable.
 
-A state that keeps the rule, but may have lost data in a way that the rule cannot see, leaves a doubt.
+A program that copies a file, and then removes it, empties it or leaves only its header, has moved the content, as when
+a log is rotated. That content must be whole somewhere. Any other copy may be an optional backup.
+
+A state that keeps the rule, but may have lost data in a way that only the user can judge, leaves a doubt.
 """
 
 from __future__ import annotations
 
-import os
-import stat
-from collections.abc import Iterable, Iterator, Mapping
+from collections import Counter
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Final
 
 from cluster.common.exits import UsageError
 from cluster.common.text.plain import printable
-from cluster.external.tracer import tree
-from cluster.testing.crash.new_files import NewFiles, is_disposable, is_optional, least_length
-from cluster.testing.crash.scratch import content_digest
+from cluster.testing.crash.content import Content, contents
+from cluster.testing.crash.new_files import NewFiles
 
 RULE: Final = (
     "Each file of the setup must be exactly as it was before, or as after a run without faults."
-    " After an error and exit code 0, it must be the latter. It may be missing only if its"
-    " backup or all new files of that run are complete. If that run copies and empties it, the old"
-    " content must be complete in some file. Logs and databases need --check."
+    " After an error and exit code 0, it must be the latter. If that run copies a file and then"
+    " removes it, empties it or leaves only its header, the old content must be complete in some"
+    " file. --disposable exempts a file. Logs and databases need --check."
 )
 DIFFERENT: Final = "Runs without faults differ, so name a check, as in: --check ./verify.sh"
 _NAMED_MAX: Final = 3
-_VALUE_BYTES_MAX: Final = 16
-"""Another file of the setup may get so short a content by chance, as with two counters or versions."""
-_PACKED: Final = (
-    ".gz", ".bz2", ".xz", ".zst", ".lz4", ".lz", ".lzma", ".br", ".Z",
-    ".zip", ".7z", ".tar", ".tgz", ".gpg", ".age", ".enc",
-)  # fmt: skip
 
-
-class Content(NamedTuple):
-    """What a file or a symbolic link holds."""
-
-    size: int
-    digest: bytes
-
-
-def contents(top: Path) -> dict[str, Content]:
-    """Return all files and symbolic links below a directory, by their relative names."""
-    found = {}
-    for path, status in tree.walk(top):
-        if stat.S_ISLNK(status.st_mode):
-            digest = b"link to " + os.fsencode(path.readlink())
-        elif stat.S_ISREG(status.st_mode):
-            digest = content_digest(path, status)
-        else:
-            continue
-        found[str(path.relative_to(top))] = Content(status.st_size, digest)
-    return found
+Files = Mapping[str, Content]
 
 
 class Rule:
     """Knows the files before and after an undisturbed run. Any thread."""
 
-    def __init__(self, before: Mapping[str, Content], after: Mapping[str, Content]) -> None:
+    def __init__(
+        self, before: Files, after: Files, is_disposable: Callable[[str], bool] = lambda _: False
+    ) -> None:
+        """`before` and `after` have no disposable files."""
         self._before, self._after = before, after
+        self._is_disposable = is_disposable
         self._new = {name: one for name, one in after.items() if name not in before}
-        self._copies = dict(self._find_copies())
-        """For a changed file, the name under which undisturbed runs keep its old content."""
-        self._emptied = {name for name in self._copies if name in after and not after[name].size}
-        self._varying: dict[str, int] = {}
-        """For an emptied file whose packed copy differs between runs, the least length of that copy."""
         self._changed = [name for name, old in before.items() if after.get(name, old) != old]
-        self._removed = list(self._find_removed())
-        """The files whose content may have gone into a changed one."""
-        olds = set(before.values())
-        results = {
-            name: one.size for name, one in self._new.items()
-            if one not in olds and not any(_is_packed(name, x) for x in self._changed)
-        }  # fmt: skip
-        shrunk = sum(max(0, before[x].size - after[x].size) for x in self._changed)
-        self._results = NewFiles(results, {*before, *after}, shrunk)
+        self._removed = [name for name in before if name not in after]
+        written = self._written(after)
+        self._copies = {
+            name: written[before[name].plain]
+            for name in (*self._changed, *self._removed)
+            if before[name].size and before[name].plain in written
+        }
+        """For a changed or removed file, the name under which undisturbed runs keep its old content."""
+        self._moved = {x for x in self._copies if _keeps_no_record(before[x], after.get(x))}
+        self._olds = {one.plain for one in before.values()}
+        results = {name: one for name, one in self._new.items() if one.plain not in self._olds}
+        self._results = NewFiles(results, {*before, *after})
         self._is_confirmed = False
         self.doubt = ""
-        """The first state that a fault has left, and that only a check can judge."""
-        self.warnings: dict[str, str] = {}
-        """What a fault has left, by the condition under which that is a bug."""
+        """The first state that a fault has left, and that only the user can judge."""
 
-    def _find_removed(self) -> Iterator[str]:
-        copies, taken_over = set(self._new.values()), {self._after[x] for x in self._changed}
-        for name, old in self._before.items():
-            is_gone = name not in self._after and old.size and old not in copies
-            if is_gone and (old in taken_over or not is_disposable(name)):
-                yield name
-
-    def _find_copies(self) -> Iterator[tuple[str, str]]:
-        names = {one: name for name, one in (*self._after.items(), *self._new.items())}
-        for name, old in self._before.items():
-            if not old.size or (new := self._after.get(name)) == old:
-                continue
-            if old in names:
-                is_value = new is not None and new.size and old.size <= _VALUE_BYTES_MAX
-                if not (is_value and names[old] in self._before):
-                    yield name, names[old]
-            elif new is not None and not new.size and (packed := self._namesake(name)):
-                yield name, packed
+    def _written(self, files: Files) -> dict[Content, str]:
+        """Return the names of the files that are not as the setup left them, by their plain contents."""
+        return {one.plain: name for name, one in files.items() if one != self._before.get(name)}
 
     @property
-    def has_packed_copy(self) -> bool:
-        """Whether it demands a backup in another format, which may hold the time."""
-        return any(self._before[name] != self._after[copy] for name, copy in self._copies.items())
+    def relates_files(self) -> bool:
+        """Whether a verdict can depend on the order in which several files get their names."""
+        return bool(self._copies or self._removed or self._results)
+
+    def read(self, directory: Path) -> dict[str, Content]:
+        """Return the files that it judges."""
+        return contents(directory, self._is_disposable)
 
     def __call__(self, directory: Path, _printed: str) -> bool:
         """Tell whether a directory keeps the rule after a power cut."""
-        return not self.damage(contents(directory))
+        return not self.damage(self.read(directory))
 
-    def compare(self, again: Mapping[str, Content]) -> None:
+    def compare(self, again: Files) -> None:
         """Raise `UsageError` if another undisturbed run differs in a file that the rule depends on."""
-        has_removed = any(name not in self._after for name in self._before)
-        names = sorted({*self._after, *again} if has_removed else self._before)
-        differing = [name for name in names if self._after.get(name) != again.get(name)]
-        whole = set(again.values())
-        if not self._is_confirmed:  # nothing has been judged yet
-            for name, copy in list(self._copies.items()):
-                if self._after[copy] not in whole:
-                    del self._copies[name]
-                    if name in self._emptied:
-                        self._varying[name] = least_length(self._after[copy].size)
-            same = {name for name, one in self._new.items() if again.get(name) == one}
-            self._results.confirm(same, _lengths(again))
-            self._is_confirmed = True
-        required = (copy for name, copy in self._copies.items() if name in self._emptied)
-        differing += [copy for copy in required if self._after[copy] not in whole]
+        differing = [name for name in self._before if self._after.get(name) != again.get(name)]
+        differing += [self._copies[name] for name in self._lost_copies(again)]
         if differing:
             raise UsageError(
                 f"two runs without faults leave different contents in {printable(differing[0])}, so"
-                " raftdeck cannot tell what is correct; name a check, as in: --check ./verify.sh"
+                " raftdeck cannot tell what is correct; name a check, as in: --check ./verify.sh,"
+                " or exempt the file with --disposable"
             )
+        if not self._is_confirmed:  # nothing has been judged yet
+            self._results.confirm(again)
+            self._is_confirmed = True
 
-    def damage(self, found: Mapping[str, Content]) -> dict[str, str]:
+    def damage(self, found: Files) -> dict[str, str]:
         """Return a sentence for each file that is neither old nor new, or whose old content is lost."""
-        broken = [name for name, one in self._new.items() if found.get(name) != one]
         sentences = {}
         for name, old in self._before.items():
-            one, new = found.get(name), self._after.get(name)
-            if one is None and new is not None and old.size and self._has_copy(old, found):
-                continue
-            if one is None and broken:
-                other = _state(broken[0], found.get(broken[0]), self._new[broken[0]])
-                sentences[name] = f"{printable(name)} is missing, and {other}"
-            elif one is None and new is not None and not self._namesake(name):
+            if name in found and found[name] not in (old, self._after.get(name)):
+                sentences[name] = _neither(name, found[name], old, self._after.get(name))
+        for name in self._missing(found):
+            if not self._may_be_replaced(name, found):
                 sentences[name] = f"{printable(name)} is missing"
-            elif one is not None and one not in (old, new):
-                sentences[name] = _neither(name, one, old, new)
-        for name, text in self._lost_copies(found):
-            if name in self._emptied:
-                sentences.setdefault(name, f"{text}; if that copy is optional, use --check")
-            elif not sentences:
-                self.warnings.setdefault("that copy must survive", text)
+        for name in self._lost_copies(found):
+            if name in self._moved:
+                sentences.setdefault(name, self._describe_loss(name, found))
         if not sentences:
-            self._keep_doubt(self._doubts(found))
+            self.keep_doubt(self._doubts(found))
         return sentences
 
-    def see_success(self, found: Mapping[str, Content]) -> None:
+    def _missing(self, found: Files) -> list[str]:
+        """Return the missing files that undisturbed runs keep, unless the program has made its usual backup."""
+        written = self._written(found)
+        return [
+            name
+            for name, old in self._before.items()
+            if name in self._after
+            and name not in found
+            and not (name in self._copies and old.plain in written)
+        ]
+
+    def _may_be_replaced(self, name: str, found: Files) -> bool:
+        """Tell whether a correct program can be without this file for a moment."""
+        if name in self._copies:  # the usual backup is lost too
+            return False
+        old, new = self._before[name], self._after[name]
+        # A rotation removes its oldest file before the next one takes that name.
+        is_oldest = new != old and new.size > 0 and new.plain in self._olds
+        if is_oldest and any(one.plain == new.plain for one in found.values()):
+            return True
+        if not old.size:  # an empty log is rotated too
+            return old in self._written(self._after) and old in self._written(found)
+        return self._results.has_complete(found)  # it may be a backup in an unknown format
+
+    def _lost_copies(self, found: Files) -> list[str]:
+        whole = {one.plain for one in found.values()}
+        return [name for name in self._copies if self._before[name].plain not in whole]
+
+    def _describe_loss(self, name: str, found: Files) -> str:
+        copy = self._copies[name]
+        state = _state(copy, found.get(copy), self._after[copy])
+        if name not in found:
+            return f"{printable(name)} is missing, and {state}"
+        return f"the old content of {printable(name)} is in no file: {state}"
+
+    def see_success(self, found: Files) -> None:
         """Keep a doubt if a program that has exited with 0 after an error lacks a new file."""
-        texts = self._results.incomplete(_lengths(found), may_be_missing=False)
-        self._keep_doubt(f"the program exits with 0, but {text}" for text in texts)
+        texts = list(self._results.incomplete(found))
+        lacking = Counter(one.plain for one in self._after.values())
+        lacking -= Counter(one.plain for one in found.values())
+        for name, one in self._new.items():
+            if (
+                one.size
+                and one.plain in self._olds
+                and lacking[one.plain]
+                and found.get(name) != one
+            ):
+                texts.append(_state(name, found.get(name), one))
+        self.keep_doubt(f"the program exits with 0, but {text}" for text in texts)
 
-    def can_ignore(self, name: str) -> bool:
-        """Tell whether no verdict depends on a file."""
-        return (
-            name not in self._before and not (self._removed or self._emptied) and is_optional(name)
-        )
-
-    def _keep_doubt(self, doubts: Iterator[str]) -> None:
-        if not self.doubt and (text := next(doubts, "")):
+    def keep_doubt(self, doubts: Iterable[str]) -> None:
+        """Keep the first of these sentences, unless there is a `doubt` already."""
+        if not self.doubt and (text := next(iter(doubts), "")):
             self.doubt = text
 
-    def _doubts(self, found: Mapping[str, Content]) -> Iterator[str]:
-        before, after = self._before, self._after
-        for name in (x for x in self._changed if found.get(x) == after[x]):
-            has_shrunk = after[name].size < before[name].size  # the rest may belong in a new file
-            for text in self._results.incomplete(_lengths(found), may_be_missing=not has_shrunk):
-                yield f"{printable(name)} has its new content, but {text}"
-            if name in self._varying:
-                packed = (
-                    one.size for x, one in found.items() if _is_packed(x, name) and x not in before
-                )
-                if max(packed, default=0) < self._varying[name]:
-                    yield f"{printable(name)} is empty, and its packed copy is incomplete"
-        if gone := next((x for x in self._removed if x not in found), None):
-            for name in (x for x in self._changed if found.get(x) == before[x]):
-                yield f"{printable(gone)} is gone, but {printable(name)} still has its old content"
+    def _doubts(self, found: Files) -> Iterator[str]:
+        for name in self._lost_copies(found):
+            yield self._describe_loss(name, found)
+        for name in self._missing(found):
+            yield f"{printable(name)} is missing"
+        # The old content of such a file may belong in a new or a changed one.
+        gone = [x for x in self._removed if x not in found and self._before[x].size]
+        steps = [f"{printable(name)} is gone" for name in gone]
+        for name in self._changed:
+            if found.get(name) == self._after[name]:
+                steps.append(f"{printable(name)} has its new content")
+        if steps:
+            yield from (f"{steps[0]}, but {text}" for text in self._results.incomplete(found))
+        if merged := next((name for name in gone if name not in self._copies), None):
+            for name in (x for x in self._changed if found.get(x) == self._before[x]):
+                yield f"{printable(merged)} is gone, but {printable(name)} still has its old content"
 
-    def is_gone(self, names: Iterable[str], found: Mapping[str, Content]) -> bool:
+    def is_gone(self, names: Iterable[str], found: Files) -> bool:
         """Tell whether one of these files is missing or empty, and no whole new file can have its content."""
         has_new = any(one.size and found.get(name) == one for name, one in self._new.items())
         return not has_new and any(x not in found or not found[x].size for x in names)
 
-    def _lost_copies(self, found: Mapping[str, Content]) -> Iterator[tuple[str, str]]:
-        whole = set(found.values())
-        for name, copy in self._copies.items():
-            if whole.isdisjoint((self._before[name], self._after[copy])):
-                state = f"{printable(copy)} is missing"
-                if copy in found:
-                    state = _state(copy, found[copy], self._after[copy])
-                yield name, f"the old content of {printable(name)} is in no file: {state}"
-
-    def _has_copy(self, old: Content, found: Mapping[str, Content]) -> bool:
-        """Tell whether the program leaves a backup, and has made it. Its name may hold the time."""
-        return all(
-            any(one == old != self._before.get(name) for name, one in files.items())
-            for files in (self._after, found)
-        )
-
-    def _namesake(self, name: str) -> str | None:
-        """Return a new file that may be a backup in another format, as `f.1.gz` is for `f`."""
-        return next((x for x, one in self._new.items() if one.size and _is_packed(x, name)), None)
-
-    def gaps(self) -> Iterator[str]:
-        """Yield notes on old data that the rule does not require, or cannot find."""
-        for condition, text in self.warnings.items():
-            yield f"warning: after a fault, {text}. If {condition}, use --check."
-        if varying := [copy for name, copy in self._find_copies() if name in self._varying]:
-            yield (
-                f"{printable(varying[0])} differs between runs without faults, so the rule checks only its"
-                " length. To check its content, use --check."
-            )
-
-    def undone(self, found: Mapping[str, Content]) -> dict[str, str]:
+    def undone(self, found: Files) -> dict[str, str]:
         """Return a sentence for each file that is not as a program which reports success must leave it."""
         return {
             name: f"{printable(name)} is {'still as before' if name in found else 'missing'}"
@@ -243,12 +199,11 @@ def shown(sentences: Mapping[str, str]) -> Iterator[str]:
         yield f"and {more:,} more"
 
 
-def _is_packed(copy: str, name: str) -> bool:
-    return copy.endswith(_PACKED) and Path(copy).name.startswith(f"{Path(name).name}.")
-
-
-def _lengths(files: Mapping[str, Content]) -> dict[str, int]:
-    return {name: one.size for name, one in files.items()}
+def _keeps_no_record(old: Content, new: Content | None) -> bool:
+    """Tell whether a file is removed, emptied, or cut down to a first line that was the smaller part of it."""
+    if new is None or not new.size:
+        return True
+    return new.digest == old.header and 2 * new.size < old.size
 
 
 def _bytes(count: int) -> str:
@@ -257,7 +212,7 @@ def _bytes(count: int) -> str:
 
 def _state(name: str, one: Content | None, wanted: Content) -> str:
     if one is None:
-        return f"so is {printable(name)}"
+        return f"{printable(name)} is missing"
     if one.size == wanted.size:
         return f"{printable(name)} has the wrong content"
     return f"{printable(name)} has {one.size:,} of its {_bytes(wanted.size)}"

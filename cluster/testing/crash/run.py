@@ -25,7 +25,7 @@ from cluster.testing.chaos.scenario.script import Scenario
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.crash.aftermath import Aftermath
 from cluster.testing.crash.checker import Checker, reading_exit_codes, set_up
-from cluster.testing.crash.context import ERRORS, Context, Progress, outside_notes
+from cluster.testing.crash.context import ERRORS, Context, Progress
 from cluster.testing.crash.cuts import CUTS, PowerCuts
 from cluster.testing.crash.errors import Errors
 from cluster.testing.crash.judge import Judge
@@ -130,7 +130,9 @@ class _CrashTest:
         self._add_gaps()
         self._notes[:] = dict.fromkeys(self._notes)
         if self._rule is not None and self._record.strikes:
-            self._notes += [*self._rule.gaps(), f"rule: {RULE}"]
+            self._notes.append(f"rule: {RULE}")
+        if plan.disposable:
+            self._notes.append(f"disposable: {printable(shlex.join(plan.disposable))}")
         self._evidence.seconds = self._elapsed_s
         self._evidence.save(self._directory)
         self._save_recipe()
@@ -138,7 +140,10 @@ class _CrashTest:
     def _add_gaps(self) -> None:
         """What was not tested takes a pass away. Beside another verdict it is a note."""
         if self._rule is not None and self._rule.doubt:
-            reason = f"after a fault, {self._rule.doubt}; only a check can tell whether that loses data, so name one with --check"
+            reason = (
+                f"after a fault, {self._rule.doubt}; raftdeck cannot tell whether that loses data. Name"
+                " the files that may be lost with --disposable, or decide with --check"
+            )
             self._gaps.append(Finding("the rule", Verdict.UNKNOWN, reason))
         gaps = {one.reason: one for one in self._gaps}
         if all(one.verdict is Verdict.PASS for one in self._found):
@@ -178,8 +183,8 @@ class _CrashTest:
                 self._found.remove(program)  # power cuts judge the program again
             targets = dict(in_turns(one.items() for one in survived))
             self._cut_all_runs(check, stdin, list(targets.values()), judge.check_s)
-        else:  # power cuts have the same note
-            self._notes += outside_notes(outside)
+        else:  # power cuts have the same finding
+            self._context().see_outside(outside)
         if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
             reason = (
                 "the program changes no file of the setup, so the rule demands nothing; make the"
@@ -215,11 +220,9 @@ class _CrashTest:
             plan, began = replace(plan, limit_s=left_s / len(waiting)), monotonic()
         return Context(
             plan, self._seed, self._scratch, self._directory, self._record, self._show, began,
-            self._found, self._notes, self._plan.limit_s, self._gaps, self._can_ignore,
+            self._found, self._notes, self._plan.limit_s, self._gaps,
+            self._rule is None or self._rule.relates_files,
         )  # fmt: skip
-
-    def _can_ignore(self, name: str) -> bool:
-        return self._rule is not None and self._rule.can_ignore(name)
 
     def _save_recipe(self) -> None:
         if (words := self._plan.arguments(self._seed)) is None:

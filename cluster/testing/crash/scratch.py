@@ -79,6 +79,7 @@ class Scratch(Closing):
     def variables(self) -> dict[str, str]:
         """Return what raftdeck changes in the environment of the commands."""
         changed = {HOME_VARIABLE: str(self.home), "PWD": str(self.directory)}
+        changed["PYTHONDONTWRITEBYTECODE"] = "1"  # else the first run would write files of its own
         for name in ("PATH", "PYTHONPATH"):
             before = os.environ.get(name, "")
             places = [str(self.home / x) for x in before.split(os.pathsep)] if before else []

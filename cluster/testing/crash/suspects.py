@@ -14,7 +14,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.external.tracer.records import SYNC_KINDS
-from cluster.testing.crash.rule import Content, contents
+from cluster.testing.crash.content import Content, contents
 from cluster.testing.crash.trials import Trial, Trials
 
 _FILES_MAX: Final = 8

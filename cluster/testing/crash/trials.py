@@ -12,6 +12,7 @@ from pathlib import Path
 
 from cluster.common.closing import Closing
 from cluster.external.tracer import outside, tree
+from cluster.external.tracer.all_files import ask_for_all_files, unwatched_mappings
 from cluster.external.tracer.control_block import DoubtError, Figures
 from cluster.external.tracer.disk import Disk
 from cluster.external.tracer.space import written_parts
@@ -44,6 +45,8 @@ class Trial:
     """The gist of its error output."""
     figures: Figures
     has_left_children: bool
+    mapped: list[str]
+    """The files that it may have changed through `mmap`."""
 
     @property
     def struck(self) -> list[Step]:
@@ -85,6 +88,7 @@ class Trials(Closing):
         self.side = scratch.base / "trial-side"
         """The tracer's directory."""
         self._disk = Disk(scratch.directory, self.side, mode="fast")
+        ask_for_all_files(self.side)
         self.original = scratch.base / "original"
         """What the setup has made."""
         self._shelf = scratch.new_shelf("trial-shelf")
@@ -136,7 +140,7 @@ class Trials(Closing):
             raise DoubtError(doubt)
         return Trial(
             target, targeted_fault.steps, targeted_fault.began, targeted_fault.has_dropped, code, seconds, printed,
-            last_lines_of(self.errors), figures, has_left_children,
+            last_lines_of(self.errors), figures, has_left_children, unwatched_mappings(self.side),
         )  # fmt: skip
 
     def _wait(

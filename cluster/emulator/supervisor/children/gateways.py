@@ -38,6 +38,7 @@ from cluster.emulator.supervisor.children.gateway_channel import (
     View,
     line_of,
 )
+from cluster.emulator.supervisor.children.port_trap import PortTrap
 from cluster.emulator.supervisor.children.processes import NodeProcess
 from cluster.emulator.supervisor.children.sidecars import RESTART_S
 from cluster.emulator.supervisor.children.starter import Starter
@@ -126,8 +127,9 @@ class _Process:
 class _Port:
     """The gateway of one node."""
 
-    def __init__(self, node: NodeProcess, number: int) -> None:
+    def __init__(self, node: NodeProcess, number: int, run_dir: Path) -> None:
         self.node, self.number = node, number
+        self.trap = PortTrap(run_dir, node.node)
         self.reserved: socket.socket | None = None
         self.process: _Process | None = None
         self.is_published = self.awaits_forker = False
@@ -175,6 +177,7 @@ class _Port:
         if self.process is not None:
             self.process.kill()
             self.process.child.end()
+        self.trap.end_outage(self.number)
         if self.reserved is not None:
             self.reserved.close()
 
@@ -205,7 +208,9 @@ class _Gateway:
         for node in self.ports.keys() - nodes.keys():
             self.ports.pop(node).close()
         for node in nodes.keys() - self.ports.keys():
-            self.ports[node] = _Port(nodes[node], self._first and self._first + node - 1)
+            self.ports[node] = _Port(
+                nodes[node], self._first and self._first + node - 1, self._run_dir
+            )
         for port in self.ports.values():
             if port.reserved is None and time.monotonic() >= port.retry_at:
                 port.reserve()
@@ -258,10 +263,12 @@ class _Gateway:
             port.reserved.close()  # it has only chosen the number
         if node.state is not ProcessState.RUNNING or self._awaits_session(node, frame):
             port.is_published = True
+            port.trap.step(port.number)
         elif self._starter.is_loading(self._module):
             port.awaits_forker = True
         elif node.starts != port.life or now >= port.retry_at:
             port.life, port.retry_at = node.starts, now + RESTART_S
+            port.trap.end_outage(port.number)
             try:
                 port.process = self._start(node, port.down_since_ns)
             except OSError as error:

@@ -47,7 +47,9 @@ MIX_VERBS_MAX: Final = 8
 _IDLE_S: Final = 0.5
 """A longer time without a new write is the clients' delay, and not that of the nodes."""
 _KINDS_SHOWN: Final = 5
-_UNSEEN_REFUSAL: Final = "raftdeck sees a refused connection only on Linux, and if it has a timeout"
+_UNSEEN_REFUSAL: Final = (
+    "raftdeck sees a refused connection only on Linux, and best if it has a timeout"
+)
 _KEEP_BUSY: Final = (
     "keep the program sending requests until the faults are over; an idle connection does not count,"
     f" and {_UNSEEN_REFUSAL}"

@@ -15,12 +15,13 @@ from typing import Final, NamedTuple
 import psutil
 
 from cluster.common.exits import UsageError
+from cluster.common.files.arrivals import trap_file
 from cluster.common.files.endpoints import HOST, Published
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from node.system.connections import OpenSocket, socket_owners, tcp_connections, unread_connections
-from node.system.refused import RefusedConnections
+from node.system.refused import UNKNOWN_PORT, RefusedConnections
 
 LOOK_S: Final = 0.05
 """The precision of the times of a program's requests."""
@@ -78,6 +79,8 @@ class RefusalWatcher:
         """`on_look` is called on a thread every `LOOK_S`, with the nodes that have refused meanwhile."""
         self._cluster, self._on_look = cluster, on_look
         self._stopping = threading.Event()
+        self._reported: set[int] = set()
+        """The ports that the kernel's reports have named. They need no trap."""
 
     @contextlib.contextmanager
     def watching(self) -> Iterator[None]:
@@ -105,7 +108,17 @@ class RefusalWatcher:
         if not (numbers := set(refusing)):
             return set()
         ports = _client_ports(self._cluster)
+        self._reported |= numbers & ports.keys()
+        if UNKNOWN_PORT in numbers and not self._cluster.spec.server:
+            self._ask_for_traps(ports)
         return {ports[x].node for x in numbers & ports.keys() if self._is_request(ports[x], ports)}
+
+    def _ask_for_traps(self, ports: dict[int, _Port]) -> None:
+        """Any process of the machine may have been refused, at any port. So let the next call prove it."""
+        listening = {one.local_port for one in tcp_connections("listening")}
+        for number in ports.keys() - listening - self._reported:
+            if self._is_request(ports[number], ports):
+                trap_file(self._cluster.run_dir, number).touch()
 
     def _is_request(self, port: _Port, ports: dict[int, _Port]) -> bool:
         """Tell whether a refused connection shows that the program needed this node."""

@@ -210,7 +210,7 @@ def test_a_long_program_gets_the_same_sample_from_the_same_seed(monkeypatch):
     assert samples[0] == samples[1]
     assert sum(5 < count < 60 for count in samples[0]) >= 3
     assert "6 of 61 cuts" in str(result)
-    assert "covered: a seeded sample" in str(result)
+    assert "only a sample of them was checked" in doubt(result)
 
 
 @pytest.mark.long(1, core=True)

@@ -13,10 +13,11 @@ from cluster.common.exits import UsageError
 from cluster.external.tracer import tree
 from cluster.testing.crash import errors, judge
 from cluster.testing.crash.blame import Remedy
+from cluster.testing.crash.content import Content, contents
 from cluster.testing.crash.context import Context
 from cluster.testing.crash.plan import with_exit_code
 from cluster.testing.crash.replay import Replay
-from cluster.testing.crash.rule import Content, Rule, contents
+from cluster.testing.crash.rule import Rule
 from tests.cluster.testing.crash import rig, savers
 from tests.cluster.testing.crash.rig import doubt, working_directory  # noqa: F401
 from tests.support.commands import RAFTDECK, call_raftdeck
@@ -57,7 +58,7 @@ RIGHT = ["replace", "retrying", "rewriting", "caching", "threaded", "reserving",
 @pytest.mark.long(10)
 @pytest.mark.parametrize("name", RIGHT)
 def test_a_right_program_passes_all_faults_without_a_check(name):
-    result = result_of(name, ["powercut", *BOTH], time_limit_s=900)
+    result = result_of(name, ["powercut", *BOTH], time_limit_s=900, disposable=["cache*", "log"])
 
     assert result.verdict == "pass", result
     covered = result.document()["crash_test"]
@@ -95,7 +96,7 @@ def test_a_wrong_program_gets_a_remedy_that_works(name):
     fault, wanted, mended = WRONG[name]
 
     assert causes(result_of(name, fault, time_limit_s=30)) == wanted
-    assert result_of(mended, fault).verdict == "pass"
+    assert result_of(mended, fault, disposable="swap").verdict == "pass"
 
 
 @pytest.mark.long(1, core=True)
@@ -265,8 +266,9 @@ MAP = (
     ],
     ids=["outside", "only-outside", "child", "mapped-full"],
 )
-def test_what_no_fault_has_reached_gets_one_note(fault, script, note):
-    assert " ".join(result_of(script, fault).notes).count(note) == 1
+def test_what_no_fault_has_reached_is_unknown_and_named_once(fault, script, note):
+    result = result_of(script, fault)
+    assert " ".join([doubt(result), *result.notes]).count(note) == 1
 
 
 @pytest.mark.long(3)
@@ -371,8 +373,10 @@ def test_a_check_sees_a_signal_as_the_shell_does():
 
 
 def files(text):
+    """The content "zip" is "old" in compressed form."""
     pairs = (word.split("=") for word in text.split())
-    return {name: Content(len(content), content.encode()) for name, content in pairs}
+    packed = {"zip": Content(3, b"old")}
+    return {name: Content(len(x), x.encode(), unpacked=packed.get(x)) for name, x in pairs}
 
 
 @pytest.mark.parametrize(
@@ -384,8 +388,8 @@ def files(text):
         ("f=new g=g", "g=g", "f", "f"),
         ("f=new g=g lock=", "g=g lock=", "f", "f"),
         ("f=new g=g f~=old", "g=g f~=old", "", "f"),
-        ("f=new g=g version=1", "g=g version=1", "f", "f"),
-        ("f=new g=g f.sha256=1", "g=g f.sha256=1", "f", "f"),
+        ("f=new g=g version=1", "g=g version=", "f", "f"),
+        ("f=new g=g f.sha256=1", "g=g", "f", "f"),
         ("f=new g=g", "g=g f~=old", "f", "f"),
         ("f=new g=g old/monday=old log=1", "g=g old/tuesday=old log=2", "", "f"),
         ("f=new g=g f~=old", "g=g f~=ol", "f", "f"),
@@ -412,14 +416,12 @@ def test_the_rule_accepts_only_whole_files(after, found, damaged, undone):
     assert "".join(rule.undone(files(found))) == undone
 
 
-def test_the_rule_demands_only_a_copy_that_every_undisturbed_run_makes():
-    varying, steady = (Rule(files("f=old"), files("f= f.gz=1")) for _ in range(2))
-    varying.compare(files("f= f.gz=2"))
-    steady.compare(files("f= f.gz=1"))
+def test_the_rule_refuses_a_copy_that_only_some_undisturbed_runs_make():
+    rule = Rule(files("f=old"), files("f= f.gz=zip"))
+    rule.compare(files("f= monday=old"))
 
-    assert not varying.damage(files("f= f.gz=3"))
     with pytest.raises(UsageError, match=r"different contents in f\.gz"):
-        steady.compare(files("f= f.gz=2"))
+        rule.compare(files("f= f.gz=2"))
 
 
 @pytest.mark.long(10)
@@ -429,31 +431,16 @@ def test_the_result_names_a_file_that_was_written_outside_and_moved_in():
     assert "f came from outside the directory" in doubt(result)
 
 
-@pytest.mark.parametrize(("old", "warnings"), [("1", 0), ("line" * 9, 1)])
-def test_a_short_value_that_another_file_gets_by_chance_is_no_backup(old, warnings):
-    rule = Rule(files(f"f={old} g=0"), files(f"f=2 g={old}"))
-    assert not rule.damage(files("f=2 g=0"))
-    assert len(list(rule.gaps())) == warnings
-
-
 @pytest.mark.long(10)
 def test_a_packed_backup_may_hold_the_time():
-    script = "set -e; (cat f; date +%s) > f.1.gz; sync f.1.gz .; : > f"
+    script = "set -e; touch f; gzip -c f > f.1.gz; sync f.1.gz .; : > f"
     result = result_of(script, ["powercut", *BOTH])
-    assert result.verdict == "pass"
-    assert "f.1.gz differs between runs without faults" in " ".join(result.notes)
-
-
-def test_a_new_backup_of_a_short_value_counts_beside_an_equal_file():
-    rule = Rule(files("f=1 g=0"), files("f=2 backup=1 g=1"))
-    assert not rule.damage(files("f=2 g=0"))
-    assert "backup is missing. If that copy must survive" in next(rule.gaps())
+    assert result.verdict == "pass", result
 
 
 @pytest.mark.long(3)
-@pytest.mark.parametrize(("sync", "warns"), [("true", True), ("sync f~ .", False)])
-def test_an_atomic_save_passes_and_warns_only_if_its_backup_can_be_lost(sync, warns):
+@pytest.mark.parametrize(("sync", "verdict"), [("true", "unknown"), ("sync f~ .", "pass")])
+def test_an_atomic_save_passes_only_if_its_backup_cannot_be_lost(sync, verdict):
     script = f"set -e; cp f f~; {sync}; echo new > t; sync t; mv t f; sync ."
     result = result_of(script, ["powercut", *BOTH])
-    assert result.verdict == "pass", result
-    assert ("warning: after a fault, the old content of f" in " ".join(result.notes)) == warns
+    assert result.verdict == verdict, result

@@ -2,9 +2,12 @@
 
 import pytest
 
+from cluster.common.exits import UsageError
 from cluster.testing.crash import context
-from cluster.testing.crash.rule import Content, Rule
-from tests.cluster.testing.crash.rig import doubt, python, result_of, working_directory  # noqa: F401
+from cluster.testing.crash.content import Content
+from cluster.testing.crash.plan import Plan, patterns_of
+from cluster.testing.crash.rule import Rule
+from tests.cluster.testing.crash.rig import doubt, python, result_of, text_of, working_directory  # noqa: F401
 
 SETUP = "seq 100 > f; echo old > g"
 REPLACE = "set -e; seq 200 400 > t; sync t; mv t f; sync ."
@@ -22,66 +25,114 @@ MERGE = "cat f g > t; sync t; mv t f; sync ."
         for name, words in {
             "moved-in": ("powercut", f"{REPLACE}; {MOVE_IN} g", "g came from outside", f"{REPLACE}; {MOVE_IN} cache"),
             "moved-on": ("error", f"{REPLACE}; {MOVE_IN} tmp; mv tmp g", "tmp came from outside", f"{REPLACE}; {MOVE_IN} cache"),
-            "result": ("powercut", f"{REPLACE}; seq 9 > sums", "the new file sums is incomplete", f"{REPLACE}; seq 9 > t; sync t; mv t sums"),
-            "result-first": ("powercut", f"seq 9 > sums; {REPLACE}", "the new file sums is incomplete", f"set -e; date +%N > sums; sync sums; {REPLACE}"),
+            "result": ("powercut", f"{REPLACE}; seq 9 > sums", "the new file sums is", f"set -e; seq 9 > t; sync t; mv t sums; sync .; {REPLACE}"),
+            "result-first": ("powercut", f"seq 9 > sums; {REPLACE}", "the new file sums is", f"set -e; date +%N > sums; sync sums .; {REPLACE}"),
             "skipped-result": ("full", f"{REPLACE}; seq 9 > sums || true", "the new file sums is", f"{REPLACE}; date >> run.log || true"),
             "varying-name": ("powercut", f"tail -n 50 f > part-$$; {SHRINK}", "whose name varies", f"set -e; tail -n 50 f > part-$$; sync part-$$ .; {SHRINK}"),
             "rows-in-a-log": ("powercut", f"tail -n 50 f > rows.log; {SHRINK}", "the new file rows.log is", f"echo halving > run.log; {SHRINK}"),
             "one-row": ("powercut", f"head -n 1 f > row; {DROP_ONE}", "the new file row is", f"echo dropping a row > run.log; {DROP_ONE}"),
             "merge": ("powercut", "set -e; cat f g > t; sync t; rm g; mv t f", "g is gone, but f still has its old content", f"set -e; {MERGE}; rm g"),
-            "packed": ("powercut", "set -e; (cat f; date +%N) > f.gz; : > f", "its packed copy is incomplete", "set -e; (cat f; date +%N) > f.gz; sync f.gz .; : > f"),
+            "packed": ("powercut", "set -e; (cat f; date +%N) > f.gz; : > f", "the new file f.gz is", "set -e; (cat f; date +%N) > f.gz; sync f.gz .; : > f"),
         }.items()
     ],
 )  # fmt: skip
 def test_the_rule_leaves_open_what_it_has_not_tested(fault, script, reason, correct):
-    assert reason in doubt(result_of(script, None, SETUP, faults=fault))
-    result = result_of(correct, None, SETUP, faults=fault)
+    options = {"faults": fault, "disposable": ["cache", "run.log"]}
+    assert reason in doubt(result_of(script, None, SETUP, **options))
+    result = result_of(correct, None, SETUP, **options)
     assert result.verdict == "pass", result
 
 
 @pytest.mark.process
 @pytest.mark.long(3)
+@pytest.mark.parametrize("name", ["notes", "a.lock"])
 @pytest.mark.parametrize("fault", ["powercut", "error"])
-def test_an_outside_file_is_data_if_the_check_reads_it(fault):
-    script, check = f'{REPLACE}; echo 1 > "$RAFTDECK_CWD/notes"', "test -s f"
+def test_an_outside_file_is_data_unless_it_is_declared_or_the_check_ignores_it(fault, name):
+    script, check = f'{REPLACE}; echo 1 > "$RAFTDECK_CWD/{name}"', "test -s f"
     assert result_of(script, check, faults=fault).verdict == "pass"
-    reading = f'cat "$RAFTDECK_CWD/notes"; {check}'
-    assert "/notes, which no fault reaches" in doubt(result_of(script, reading, faults=fault))
+    for judge in (f'cat "$RAFTDECK_CWD/{name}"; {check}', None):
+        assert "no fault reaches" in doubt(result_of(script, judge, faults=fault))
+        assert result_of(script, judge, faults=fault, disposable=f"/**/{name}").verdict == "pass"
 
 
 @pytest.mark.process
 @pytest.mark.long(3)
-@pytest.mark.parametrize(("name", "verdict"), [("data", "unknown"), ("db-shm", "pass")])
+@pytest.mark.parametrize(
+    ("end", "disposable", "verdict"),
+    [
+        ("pass", (), "unknown"),
+        ("pass", "*-shm", "pass"),
+        ("os.remove('db-shm')", (), "pass"),
+        ("os.rename('db-shm', 'db')", "*-shm", "unknown"),
+        ("os.link('db-shm', 'db'); os.remove('db-shm')", (), "unknown"),
+    ],
+)
 @pytest.mark.parametrize("fault", ["full", "error"])
-def test_a_failed_call_does_not_reach_mapped_data(fault, name, verdict):
+def test_a_failed_call_does_not_reach_mapped_data(fault, end, disposable, verdict):
     source = f"""if True:
         import mmap, os
-        file = os.open({name!r}, os.O_RDWR | os.O_CREAT)
+        file = os.open("db-shm", os.O_RDWR | os.O_CREAT)
         os.ftruncate(file, 1)
         mmap.mmap(file, 1)[0] = 1
+        {end}
     """
-    result = result_of(python(source), "true", faults=fault)
+    result = result_of(python(source), "true", faults=fault, disposable=disposable)
     assert result.verdict == verdict, result
 
 
 @pytest.mark.process
 @pytest.mark.long(10)
-def test_a_program_that_is_stopped_before_its_first_result_does_not_pass():
-    loop = "while sleep 0.2; do echo new > t; {} done"
-    preparing, serving = (
-        result_of(loop.format(x), "test -s f", time_limit_s=8) for x in ("", "sync t; mv t f;")
-    )
-    assert "before it had synced, renamed or printed anything" in doubt(preparing)
-    assert serving.verdict == "pass", serving
+def test_a_program_that_is_stopped_does_not_pass():
+    loop = "while sleep 0.2; do echo new > t; sync t; mv t f; done"
+    result = result_of(loop, "test -s f", time_limit_s=8)
+    assert result.verdict == "unknown", result
+    assert "later changes were not tested" in text_of(result)
+
+
+ROWS = "(echo id; seq 3000) > f"
+KEEP_HEADER = "head -1 f > t; sync t; mv t f; sync ."
+
+
+@pytest.mark.process
+@pytest.mark.parametrize(
+    ("save", "verdict"),
+    [
+        pytest.param("cp f index", "fail", marks=pytest.mark.long(3, core=True)),
+        pytest.param("gzip -c f > index", "fail", marks=pytest.mark.long(3)),
+        pytest.param("xz -c f > index", "fail", marks=pytest.mark.long(3)),
+        pytest.param("tac f > index", "unknown", marks=pytest.mark.long(3)),
+        pytest.param("truncate -s 14K index; sync index .; tac f 1<> index", "unknown", marks=pytest.mark.long(3)),
+    ],
+)  # fmt: skip
+def test_a_rotation_that_keeps_only_the_header_passes_only_with_a_sync(save, verdict):
+    assert result_of(f"{save}; {KEEP_HEADER}", None, ROWS).verdict == verdict
+    assert result_of(f"{save}; sync index .; {KEEP_HEADER}", None, ROWS).verdict == "pass"
 
 
 @pytest.mark.process
 @pytest.mark.long(3)
-def test_one_untried_kind_of_step_is_enough_for_unknown(monkeypatch):
+@pytest.mark.parametrize(
+    "script",
+    [
+        f"cp f extra; {DROP_ONE}",
+        f"{REPLACE}; mkdir extra; seq 9 > extra/a",
+        "seq 9 > extra; gzip --synchronous f",
+        "seq 9 > extra; rm g",
+    ],
+    ids=["backup", "cache", "beside-a-move", "beside-a-removal"],
+)
+def test_an_unsynced_extra_file_is_unknown_until_it_is_declared(script):
+    assert "--disposable" in doubt(result_of(script, None, SETUP))
+    assert result_of(script, None, SETUP, disposable="extra").verdict == "pass"
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
+def test_one_untried_operation_is_enough_for_unknown(monkeypatch):
     runs = lambda one: one.record.sweeps["error"].runs / 3  # noqa: E731
     monkeypatch.setattr(context.Context, "share", property(runs))
     result = result_of("set -e; mkdir a; ln -s a b; ln f c; rm f", "true", faults="error")
-    assert "before every kind of step was tried (3 of 4)" in doubt(result)
+    assert "before every disk operation was tested" in doubt(result)
 
 
 def files(text):
@@ -94,12 +145,15 @@ def files(text):
     [
         ("f=newer g=g sums=12", "f=newer g=g sums=1", True),
         ("f=newer g=g sums=12", "f=old g=g sums=1", False),
-        ("f=newer g=g sums=12", "f=newer g=g", False),
+        ("f=newer g=g sums=12", "f=newer g=g", True),
         ("f=d g=g archive=ol", "f=d g=g", True),
-        ("f=newer g=g catalog=12", "f=newer g=g catalog=1", True),
-        ("f=newer g=g logs/today=12", "f=newer g=g logs/today=1", False),
-        ("f=newer g=g __pycache__/a=12", "f=newer g=g __pycache__/a=1", False),
-        ("f=newer g=g copy=old", "f=newer g=g copy=o", False),
+        ("f=newer g=g copy=old", "f=newer g=g copy=o", True),
+        ("f=newer g=g copy=old", "f=newer g=g other=old", False),
+        ("f=newer g=old", "f=newer g=g", True),
+        ("f=newer g=g sealed=xy", "g=g sealed=xy", True),
+        ("f= g=old", "f=old", True),
+        ("g=g sealed=xy", "g=g sealed=x", True),
+        ("f= g=g sealed=xy", "f= g=g sealed=x", True),
         ("f=oldg", "f=old", True),
         ("f=oldg", "f=oldg g=g", False),
         ("f=newer h=g", "f=old h=g", False),
@@ -113,31 +167,26 @@ def test_a_state_that_keeps_the_rule_may_leave_a_doubt(after, found, is_open):
     assert bool(rule.doubt) == is_open
 
 
-@pytest.mark.parametrize(
-    ("name", "is_open"),
-    [
-        *((x, True) for x in ("site/index.html", "package-lock.json", "Cargo.lock", "old/records")),
-        *((x, True) for x in ("log.csv", "tmp/rows", "cachet", "a.bak.db", "blogs/a", "index/a")),
-        *((x, False) for x in ("a.log", "a.tmp", "a.bak", "a.pid", ".f.swp", "f~", "index", "log")),
-        *(
-            (x, False)
-            for x in ("cache/a", "a/.cache/b/c", ".mypy_cache/a", "var/logs/a", "cache2", "swap")
-        ),
-    ],
-)
-def test_only_a_clear_name_excuses_an_incomplete_new_file(name, is_open):
-    rule = Rule(files("f=old"), files(f"f=newer {name}=12"))
+@pytest.mark.parametrize("name", ["index", "a.log", "a.tmp", "f.bak", "f.gz", "cache/a", "lock"])
+def test_no_name_excuses_an_incomplete_new_file_or_a_removed_one(name):
+    new = Rule(files("f=old"), files(f"f=newer {name}=12"))
+    removed = Rule(files(f"f=old {name}=12"), files("f=newer"))
 
-    assert not rule.damage(files(f"f=newer {name}="))
-    assert bool(rule.doubt) == is_open
+    assert not new.damage(files(f"f=newer {name}="))
+    assert not removed.damage(files("f=old"))
+    assert name in new.doubt
+    assert name in removed.doubt
 
 
-@pytest.mark.parametrize(
-    ("removed", "is_open"),
-    [("stale.cache=x", False), ("app.pid=1", False), ("wal.log=x", True), ("f.bak=newer", True)],
-)
-def test_only_a_removed_file_that_may_hold_data_is_taken_for_a_merge(removed, is_open):
-    rule = Rule(files(f"f=old {removed}"), files("f=newer"))
+def test_a_pattern_names_whole_paths_and_all_below_a_directory():
+    plan = Plan(command=["true"], disposable=("*.log", "cache/", "/var/tmp"))
+    paths = ["a.log", "cache/a/b", "/var/tmp/a", "sub/a.log", "cachet", "var/tmp", "/a.log"]
 
-    assert not rule.damage(files("f=old"))
-    assert (bool(rule.doubt), rule.can_ignore("cache")) == (is_open, not is_open)
+    assert list(filter(plan.is_disposable, paths)) == paths[:3]
+    assert plan.arguments(1).count("--disposable") == 3
+
+
+@pytest.mark.parametrize("pattern", ["", ".", "../cache"])
+def test_a_pattern_that_cannot_name_a_file_is_refused(pattern):
+    with pytest.raises(UsageError, match="names no file"):
+        patterns_of(pattern)

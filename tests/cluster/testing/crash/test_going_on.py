@@ -3,7 +3,7 @@
 import pytest
 
 from cluster.testing.crash.blame import Remedy
-from tests.cluster.testing.crash.rig import python, result_of, text_of, working_directory  # noqa: F401
+from tests.cluster.testing.crash.rig import doubt, python, result_of, text_of, working_directory  # noqa: F401
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
 
@@ -104,27 +104,26 @@ def test_two_errors_with_the_same_reaction_share_their_cuts():
     assert "after a failed call, in 1 of 1 runs" in text_of(result)
 
 
-def test_a_call_that_does_not_come_again_leaves_the_result_complete(tmp_path):
+def test_a_call_that_does_not_come_again_leaves_the_verdict_open(tmp_path):
     script = f"rm f; test -d {tmp_path}/seen || mkdir d || mkdir {tmp_path}/seen"
     result = result_of(script, "true", faults="powercut,error")
-    assert result.document()["crash_test"]["complete"], result
-    assert "not covered: power cuts after 1 failed call" in " ".join(result.notes)
+    assert "after 1 failed call that did not come again" in doubt(result)
 
 
 @pytest.mark.parametrize(
     ("first", "verdict"),
     [
-        ("cp f b && mv b g", "pass"),
-        ("touch optional; ls > b && mv b g", "pass"),
+        ("cp f b && mv b g", "unknown"),
+        ("touch optional; ls > b && mv b g", "unknown"),
         ("(seq 4000; echo end) > b && mv b g", "fail"),
     ],
     ids=["backup", "listing", "hole"],
 )
-def test_when_space_returns_a_skipped_step_warns_and_a_damaged_file_fails(first, verdict):
+def test_when_space_returns_a_skipped_step_is_unknown_and_a_damaged_file_fails(first, verdict):
     script = f"{first}; mkdir d && seq 9000 > t && mv t f"
     result = result_of(script, None, "seq 99 > f; echo old > g", faults="full")
     assert result.verdict == verdict, result
-    assert "must not skip a step on a full disk" in " ".join(result.notes)
+    assert "may have skipped a step" in text_of(result)
 
 
 def test_a_check_that_needs_the_exit_code_of_a_run_cannot_fail_its_cuts():

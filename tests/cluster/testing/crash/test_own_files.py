@@ -43,12 +43,12 @@ pytestmark = [pytest.mark.process, pytest.mark.long(30)]
 
 
 def sampled(command, **options):
-    """A cluster has too many kinds of step for a verdict. Require that a cut lost something, and that no state failed."""
+    """A cluster has too many disk operations for a verdict. Require that a cut lost something, and that no state failed."""
     try:
         return crash_test(command, **options)
     except VerdictError as error:
         record = error.result.evidence.crash
-        is_sample = all("every kind of step" in one.reason for one in error.result.problems)
+        is_sample = all("--time-limit" in one.reason for one in error.result.problems)
         if is_sample and record.outcomes > record.cuts and not record.failed_outcomes:
             return error.result
         raise

@@ -68,7 +68,8 @@ def is_confirmed(reality, fault, cell):
 def test_a_program_that_rewrites_a_file_does_what_the_table_says(name, fault, tmp_path):
     rewriter, cell = REWRITERS[name], row_of(name)[fault]
     rewriter.set_up(tmp_path / "files")
-    code, text = crash_test(rewriter.words, 'cp -R "$RAFTDECK_CWD/files/." .', "--fault", fault)
+    options = ["--fault", fault, "--disposable", "/"]  # some tools have caches and logs in $HOME
+    code, text = crash_test(rewriter.words, 'cp -R "$RAFTDECK_CWD/files/." .', *options)
     if cell == "passes":
         assert code == 0
     elif cell.startswith("unknown: "):
@@ -87,7 +88,8 @@ def rows(database, fault, count=3):
     if "lmdb" in database:
         pytest.importorskip("lmdb")
     check = shlex.join([*words, "check"])
-    return crash_test([*words, "save", str(count)], check, "--check", check, "--fault", fault)
+    options = ["--check", check, "--fault", fault, "--disposable", "**/lock.mdb"]
+    return crash_test([*words, "save", str(count)], check, *options)
 
 
 @pytest.mark.parametrize("fault", FAULTS)

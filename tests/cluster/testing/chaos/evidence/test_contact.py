@@ -1,6 +1,7 @@
 """Which faults the requests of a user's program have met, by the evidence and with live gateways."""
 
 import json
+import socket
 from urllib.request import urlopen
 
 import pytest
@@ -8,13 +9,14 @@ from kafka import KafkaConsumer, KafkaProducer
 from pyarrow import flight
 
 from cluster.client.dlog.admin import Admin
-from cluster.common.files.arrivals import DIRECT, SMALL_TALK
+from cluster.common.files.arrivals import DIRECT, SMALL_TALK, open_arrivals
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.contact import has_met
 from cluster.testing.chaos.evidence.coverage import coverage_of
 from cluster.testing.chaos.evidence.record import CommandRecord, Evidence, PlayedStep, Sample, Scope
 from cluster.testing.chaos.scenario.script import Nemesis, Scenario, Step
 from cluster.testing.fixture import Deck, VerdictError
+from tests.support.waiting import until
 
 LIVE = pytest.mark.long(10)
 
@@ -122,6 +124,18 @@ def expects_a_refusal(cluster):
         put(cluster)
 
 
+def retries_without_a_timeout(cluster):
+    host, port = cluster.etcd_endpoints()[1].split(":")
+    cluster.node.kill(1)
+
+    def is_seen():
+        with pytest.raises(ConnectionRefusedError):
+            socket.create_connection((host, int(port)))
+        return open_arrivals(cluster.run_dir)[1]
+
+    until(is_seen)
+
+
 def expects_a_timeout(cluster):
     cluster.node.pause(1)
     with pytest.raises(TimeoutError):
@@ -197,6 +211,7 @@ def test_a_block_whose_requests_met_no_fault_is_unknown(home, test):
         only_after_the_restart,
         only_a_watch,
         expects_a_refusal,
+        retries_without_a_timeout,
         expects_a_timeout,
         checks_with_raftdecks_client,
         lists_the_logs,
