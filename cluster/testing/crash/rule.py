@@ -93,9 +93,10 @@ class Rule:
     def damage(self, found: Files) -> dict[str, str]:
         """Return a sentence for each file that is neither old nor new, or whose old content is lost."""
         sentences = {}
-        for name, old in self._before.items():
-            if name in found and found[name] not in (old, self._after.get(name)):
-                sentences[name] = _neither(name, found[name], old, self._after.get(name))
+        for name in self._torn(found):
+            if not self._journal_of(name, found):
+                old, new = self._before[name], self._after.get(name)
+                sentences[name] = _neither(name, found[name], old, new)
         for name in self._missing(found):
             if not self._may_be_replaced(name, found):
                 sentences[name] = f"{printable(name)} is missing"
@@ -105,6 +106,23 @@ class Rule:
         if not sentences:
             self.keep_doubt(self._doubts(found))
         return sentences
+
+    def _torn(self, found: Files) -> list[str]:
+        """Return the files that are neither old nor new."""
+        return [
+            name
+            for name, old in self._before.items()
+            if name in found and found[name] not in (old, self._after.get(name))
+        ]
+
+    def _journal_of(self, name: str, found: Files) -> str:
+        """Return a temporary file from which a database may repair what it was overwriting, or nothing."""
+        if name not in self._changed:
+            return ""
+        if found[name].size < min(self._before[name].size, self._after[name].size):
+            return ""  # it was cut off, and not overwritten
+        temporary = found.keys() - self._before.keys() - self._after.keys()
+        return min((x for x in temporary if found[x].length), default="")
 
     def _missing(self, found: Files) -> list[str]:
         """Return the missing files that undisturbed runs keep, unless the program has made its usual backup."""
@@ -162,6 +180,9 @@ class Rule:
             self.doubt = text
 
     def _doubts(self, found: Files) -> Iterator[str]:
+        for name in self._torn(found):
+            journal = printable(self._journal_of(name, found))
+            yield f"{printable(name)} is half written, and {journal} may be its journal"
         for name in self._lost_copies(found):
             yield self._describe_loss(name, found)
         for name in self._missing(found):

@@ -1,5 +1,8 @@
 """What no fault has reached, or no rule can judge, does not pass. The nearest correct program does."""
 
+import contextlib
+import sqlite3
+
 import pytest
 
 from cluster.common.exits import UsageError
@@ -128,6 +131,19 @@ def test_an_unsynced_extra_file_is_unknown_until_it_is_declared(script):
 
 @pytest.mark.process
 @pytest.mark.long(3)
+@pytest.mark.parametrize(("journal", "verdict"), [("DELETE", "unknown"), ("OFF", "fail")])
+def test_sqlite_without_a_check_fails_only_without_a_journal(journal, verdict):
+    def create(directory):
+        with contextlib.closing(sqlite3.connect(directory / "db")) as database:
+            database.execute("CREATE TABLE t(n)")
+
+    script = f"PRAGMA journal_mode={journal}; INSERT INTO t VALUES (1)"
+    command = python(f"import sqlite3; sqlite3.connect('db').executescript({script!r})")
+    assert result_of(command, None, create).verdict == verdict
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
 def test_one_untried_operation_is_enough_for_unknown(monkeypatch):
     runs = lambda one: one.record.sweeps["error"].runs / 3  # noqa: E731
     monkeypatch.setattr(context.Context, "share", property(runs))
@@ -150,6 +166,7 @@ def files(text):
         ("f=newer g=g copy=old", "f=newer g=g copy=o", True),
         ("f=newer g=g copy=old", "f=newer g=g other=old", False),
         ("f=newer g=old", "f=newer g=g", True),
+        ("f=new g=g", "f=nld g=g journal=o", True),
         ("f=newer g=g sealed=xy", "g=g sealed=xy", True),
         ("f= g=old", "f=old", True),
         ("g=g sealed=xy", "g=g sealed=x", True),
