@@ -12,15 +12,14 @@ from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from typing import Final, NamedTuple
 
-import psutil
-
 from cluster.common.exits import UsageError
 from cluster.common.files.arrivals import trap_file
 from cluster.common.files.endpoints import HOST, Published
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
-from node.system.connections import OpenSocket, socket_owners, tcp_connections, unread_connections
+from node.config import EVERYBODY
+from node.system.connections import tcp_connections, unread_connections
 from node.system.refused import UNKNOWN_PORT, RefusedConnections
 
 LOOK_S: Final = 0.05
@@ -34,6 +33,10 @@ class _Port(NamedTuple):
 
 
 def _client_ports(cluster: LocalCluster) -> dict[int, _Port]:
+    """Return the ports that only clients call. A real server's nodes call each other in a network of their own."""
+    spec = cluster.spec
+    if spec.server and spec.open_to == EVERYBODY and not spec.kind.has_switch:
+        return {}  # these nodes share the machine's loopback with their clients
     ports = {
         number: _Port(node, api)
         for api in cluster.spec.apis
@@ -53,23 +56,9 @@ def frozen_with_requests(cluster: LocalCluster, frame: ClusterFrame) -> set[int]
         return set()
     ports = {number: x.node for number, x in _client_ports(cluster).items() if x.node in frozen}
     try:
-        waiting = [one for one in unread_connections() if one.local_port in ports]
-        if waiting and cluster.spec.server:  # its nodes may call each other at this port too
-            owners = socket_owners(set(_node_pids(frame)), "TCP").pids
-            others = {one for one, pid in owners.items() if not pid}
-            waiting = [
-                x for x in waiting if OpenSocket("TCP", x.remote_port, x.local_port) in others
-            ]
+        return {ports[one.local_port] for one in unread_connections() if one.local_port in ports}
     except OSError:
         return set()
-    return {ports[one.local_port] for one in waiting}
-
-
-def _node_pids(frame: ClusterFrame) -> Iterator[int]:
-    for pid in filter(None, (part.process.pid for part in frame.nodes)):
-        yield pid
-        with contextlib.suppress(psutil.Error):  # it has ended
-            yield from (child.pid for child in psutil.Process(pid).children(recursive=True))
 
 
 class RefusalWatcher:
@@ -122,11 +111,9 @@ class RefusalWatcher:
 
     def _is_request(self, port: _Port, ports: dict[int, _Port]) -> bool:
         """Tell whether a refused connection shows that the program needed this node."""
-        others = {x for x, one in ports.items() if one.api == port.api and one.node != port.node}
         if port.api == "etcd":
             # gRPC reconnects to a lost member while its program sleeps. A client with a connection to another
             # member sends its requests there, where they are seen.
+            others = {x for x, one in ports.items() if one.api == "etcd" and one.node != port.node}
             return others.isdisjoint(x.local_port for x in tcp_connections("established"))
-        if self._cluster.spec.server:  # the caller may have been another node
-            return others.isdisjoint(x.local_port for x in tcp_connections("listening"))
         return True
