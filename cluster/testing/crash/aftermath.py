@@ -85,10 +85,11 @@ class Aftermath:
 
     def _struck(self, context: Context, target: Target) -> Recording:
         """Repeat a run until its fault strikes, within bounds."""
-        for _ in range(TRIES_MAX):
-            recording = self._recorded(context, target)
+        recording = self._recorded(context, target)
+        for _ in range(TRIES_MAX - 1):
             if recording.struck or context.share >= 1:
                 break
+            recording = self._recorded(context, target)
         return recording
 
     def _recorded(self, context: Context, target: Target) -> Recording:
