@@ -111,19 +111,21 @@ def test_a_call_that_does_not_come_again_leaves_the_verdict_open(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("first", "verdict"),
+    ("first", "verdict", "text"),
     [
-        ("cp f b && mv b g", "unknown"),
-        ("touch optional; ls > b && mv b g", "unknown"),
-        ("(seq 4000; echo end) > b && mv b g", "fail"),
+        ("cp f b && mv b g", "unknown", "the old content of f is in no file"),
+        ("touch optional; ls > b && mv b g", "unknown", "may have skipped a step"),
+        ("(seq 4000; echo end) > b && mv b g", "fail", "g has "),
     ],
     ids=["backup", "listing", "hole"],
 )
-def test_when_space_returns_a_skipped_step_is_unknown_and_a_damaged_file_fails(first, verdict):
+def test_when_space_returns_a_skipped_step_is_unknown_and_a_damaged_file_fails(
+    first, verdict, text
+):
     script = f"{first}; mkdir d && seq 9000 > t && mv t f"
     result = result_of(script, None, "seq 99 > f; echo old > g", faults="full")
     assert result.verdict == verdict, result
-    assert "may have skipped a step" in text_of(result)
+    assert text in text_of(result)
 
 
 def test_a_check_that_needs_the_exit_code_of_a_run_cannot_fail_its_cuts():
