@@ -38,6 +38,11 @@ def masked(words: Sequence[str]) -> list[str]:
     return shown
 
 
+def masked_line(line: str) -> str:
+    """Return a line of the shell up to its first secret."""
+    return masked([line])[0]
+
+
 def _secret_start(before: Sequence[str], word: str) -> int | None:
     """Return where the first secret in a word begins. `before` are the two words that precede it."""
     starts = [_start_after_options(before, word), _start_after_name(word)]

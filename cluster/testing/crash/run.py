@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.common.exits import UnfitEnvironmentError, UnsupportedFaultError, UsageError
+from cluster.common.text.masking import masked, masked_line
 from cluster.common.text.plain import printable
 from cluster.external.tracer.control_block import DoubtError
 from cluster.external.tracer.support import refusal
@@ -89,9 +90,9 @@ class _CrashTest:
         self._rule: Rule | None = None
         """The rule, once it has files to judge."""
         self._record = CrashRecord(
-            list(map(printable, plan.command)),
-            describe(plan.setup),
-            describe(plan.check),
+            list(map(printable, masked(plan.command))),
+            masked_line(describe(plan.setup)),
+            masked_line(describe(plan.check)),
             plan.model,
             faults=list(plan.faults),
             sweeps={fault: Sweep() for fault in plan.faults if fault != "powercut"},

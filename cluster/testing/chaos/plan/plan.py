@@ -9,6 +9,7 @@ from pathlib import Path
 from typing import Any
 
 from cluster.common.files.endpoints import APIS, SERVICES
+from cluster.common.text.masking import masked
 from cluster.emulator.knobs.timers import names_timeouts, with_fitting_timers
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
@@ -50,7 +51,7 @@ class Plan:
         """Return the evidence with which a run begins."""
         arguments = setup_for(self.scenario.kind).arguments(self.program) if self.program else []
         return Evidence(
-            self.scenario, seed, command=[*self.bin], arguments=arguments, notes=[*self.notes]
+            self.scenario, seed, command=masked(self.bin), arguments=arguments, notes=[*self.notes]
         )
 
     def spec(self, seed: int, directory: Path) -> ClusterSpec:

@@ -5,6 +5,9 @@ import shlex
 import pytest
 
 from cluster.common.text.masking import masked
+from cluster.testing.chaos.plan.plan import Plan
+from cluster.testing.chaos.scenario.script import Scenario
+from tests.support.commands import run_raftdeck
 
 WITH_SECRETS = """\
 etcdctl --user root:tr0mb get k
@@ -62,3 +65,32 @@ def test_a_line_without_a_password_stays(line):
 def test_the_user_and_the_host_stay():
     words = ["--user", "root:x", "http://me:x@n1:2379/v3", "get"]
     assert masked(words) == ["--user", "root:***", "http://me:***@n1:2379/v3", "get"]
+
+
+def test_the_record_of_a_users_own_node_has_no_password():
+    plan = Plan(scenario=Scenario(""), bin=("./node", "--user", "root:tr0mb"))
+    assert plan.evidence(1).command == ["./node", "--user", "root:***"]
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
+@pytest.mark.parametrize(
+    "line",
+    [
+        "run --etcd -n 1 -- true --user root:tr0mb",
+        pytest.param(
+            "crash-test --setup 'true -u a:tr0mb' --check 'true -u b:tr0mb' -- sh -c 'echo > f # -uc:tr0mb'",
+            marks=pytest.mark.tracing,
+        ),
+    ],
+)
+def test_no_report_of_a_run_shows_a_password(home, line):
+    name, *words = shlex.split(line)
+    run_raftdeck(name, "--out", home / "out", "--junit", home / "out/junit.xml", *words)
+    reports = [
+        *home.glob("out/*/report.html"),
+        *home.glob("out/*/results.json"),
+        home / "out/junit.xml",
+    ]
+    assert len(reports) == 3
+    assert [path.name for path in reports if "tr0mb" in path.read_text()] == []
