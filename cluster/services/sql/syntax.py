@@ -13,6 +13,8 @@ NAMES: Final = (
     TokenType.VAR, TokenType.IDENTIFIER, TokenType.NUMBER, TokenType.HEX_STRING, TokenType.BIT_STRING,
 )  # fmt: skip
 """The tokens that may name a log."""
+_CLOSER: Final = re.compile(r"""['"`$]|\*/""")
+"""What can end a quote or a comment."""
 
 
 class Lexicon(Dialect):
@@ -55,18 +57,58 @@ def _blank(gap: str) -> str:
     return re.sub(r"[^\n]", " ", gap) if re.search(r"/\*!|\r(?!\n)", gap) else gap
 
 
-def statements_in(script: str) -> tuple[list[str], str]:
-    """Return the statements that end with a semicolon, and the rest, or "" if that has only comments."""
-    try:
-        tokens = tokens_of(script)
-    except TokenError:
-        return [], script  # a later line may end the quote
-    statements, start, is_blank = [], 0, True
-    for token in tokens:
-        if token.token_type is not TokenType.SEMICOLON:
-            is_blank = False
-            continue
-        if not is_blank:
-            statements.append(script[start : token.start].strip())
-        start, is_blank = token.end + 1, True
-    return statements, "" if is_blank else script[start:]
+class Script:
+    """Splits lines into statements as they come. It does not tokenize a finished line again."""
+
+    def __init__(self) -> None:
+        self._scanned: list[str] = []
+        """The beginning of the current statement. It ends outside of quotes and comments."""
+        self._has_tokens = False
+        self._open: list[str] = []
+        """The lines after it, which begin with a quote or a comment that has not ended."""
+        self._may_close = False
+
+    @property
+    def is_blank(self) -> bool:
+        """Whether only comments have come since the last statement."""
+        return not self._has_tokens and not self._open
+
+    def add(self, line: str) -> list[str]:
+        """Take a line without its newline, and return the statements that it ends."""
+        self._open.append(f"{line}\n")
+        self._may_close = self._may_close or bool(_CLOSER.search(line))
+        if len(self._open) > 1 and not (self._may_close and ";" in line):
+            return []
+        return self._scan()
+
+    def end(self) -> list[str]:
+        """Return the remaining statements. The last one needs no semicolon."""
+        statements = self._scan()
+        if not self.is_blank:
+            statements.append("".join([*self._scanned, *self._open]).strip())
+        return statements
+
+    def _scan(self) -> list[str]:
+        text = "".join(self._open)
+        tokenizer = Lexicon().tokenizer()
+        try:
+            tokens = tokenizer.tokenize(text)
+            end = len(text)
+        except TokenError:  # a later line may end the quote
+            tokens = tokenizer.tokens
+            end = tokens[-1].end + 1 if tokens else 0
+        statements = []
+        start = 0
+        for token in tokens:
+            if token.token_type is not TokenType.SEMICOLON:
+                self._has_tokens = True
+                continue
+            if self._has_tokens:
+                statements.append("".join([*self._scanned, text[start : token.start]]).strip())
+            self._scanned = []
+            self._has_tokens = False
+            start = token.end + 1
+        self._scanned.append(text[start:end])
+        self._open = [text[end:]] if text[end:] else []
+        self._may_close = False
+        return statements

@@ -235,10 +235,11 @@ def _answer(
 
 def _prompt(warehouse: Warehouse, form: str) -> None:
     """At a terminal, an error or Ctrl-C ends only the query. In a script, the first error ends all."""
-    from cluster.services.sql.syntax import statements_in
+    from cluster.services.sql.syntax import Script
 
-    is_person, lines = sys.stdin.isatty(), list[str]()
-    script = _script()
+    is_person = sys.stdin.isatty()
+    lines = _stdin_lines()
+    script = Script()
     if is_person:
         import readline  # noqa: F401 - it gives `input` its editing and history
 
@@ -246,35 +247,33 @@ def _prompt(warehouse: Warehouse, form: str) -> None:
         note("\\d lists the tables, and \\d NAME the columns")
     while True:
         try:
-            lines.append(input("   > " if lines else "sql> ") if is_person else next(script))
-            text = "\n".join(lines).strip()
-            text = "\\d" if text.lower().rstrip(";") in ("help", "show tables") else text
-            if text in ("\\q", "exit", "quit"):
+            prompt = "sql> " if script.is_blank else "   > "
+            line = input(prompt) if is_person else next(lines)
+            command = line.strip() if script.is_blank else ""
+            if command.lower().rstrip(";") in ("help", "show tables"):
+                command = "\\d"
+            if command in ("\\q", "exit", "quit"):
                 return
-            if text.startswith("\\"):
-                lines = []
-                _command(warehouse, text, form)
-            elif ";" in lines[-1] or len(lines) == 1:
-                statements, rest = statements_in("\n".join(lines))
-                lines = [rest] if rest else []
-                for statement in statements:
-                    began = time.monotonic()
-                    _command(warehouse, statement, form)
-                    if is_person:
-                        note(f"({time.monotonic() - began:.2f} s)")
+            if command.startswith("\\"):
+                _command(warehouse, command, form)
+                continue
+            for statement in script.add(line):
+                began = time.monotonic()
+                _command(warehouse, statement, form)
+                if is_person:
+                    note(f"({time.monotonic() - began:.2f} s)")
         except EOFError, StopIteration:
-            statements, rest = statements_in("\n".join(lines))
-            for statement in (*statements, rest.strip()):
+            for statement in script.end():
                 _command(warehouse, statement, form)
             return
         except (ClientError, KeyboardInterrupt) as error:
             if not is_person:
                 raise
-            lines = []
+            script = Script()
             note(printable(f"Error: {error}", keep="\n") if isinstance(error, ClientError) else "")
 
 
-def _script() -> Iterator[str]:
+def _stdin_lines() -> Iterator[str]:
     """Yield the lines of stdin as they come, so that a program can wait for each answer."""
     with as_text(sys.stdin.buffer, "stdin") as text:
         yield from (line.removesuffix("\n") for line in text)

@@ -16,7 +16,6 @@ import pyarrow.parquet as pq
 import pytest
 
 from cluster.client.dlog.errors import QueryError
-from cluster.services.sql.syntax import statements_in
 from cluster.services.sql.warehouse import Warehouse
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from dashboard.sources.queries import Queries
@@ -30,15 +29,32 @@ ENDLESS = "SELECT max(value % 7) FROM range(1000000000000000)"
 @pytest.mark.parametrize(
     ("script", "statements", "rest"),
     [
-        ("a; b;; c", ["a", "b"], " c"),
+        ("a; b;; c", ["a", "b"], "c"),
         ("a -- b;", [], "a -- b;"),
         ("a; -- that's all", ["a"], ""),
-        ("a ';\n", [], "a ';\n"),
+        ("a ';\n", [], "a ';"),
+        ("a ';\n;\n'\nb; c /*;\n*/;", ["a ';\n;\n'\nb", "c /*;\n*/"], ""),
         ("/* a; */", [], ""),
     ],
 )
 def test_only_a_semicolon_outside_comments_and_quotes_ends_a_statement(script, statements, rest):
-    assert statements_in(script) == (statements, rest)
+    reader = Script()
+    assert [x for line in script.split("\n") for x in reader.add(line)] == statements
+    assert reader.end() == ([rest] if rest else [])
+
+
+@pytest.mark.parametrize(
+    ("first", "line", "last"),
+    [("a", "-- b;", ";"), ("a", "'b;',", ";"), ("a '", "b;", "';"), ("a '", "b;'),('c", "';")],
+)
+def test_a_long_statement_is_tokenized_in_linear_time(monkeypatch, first, line, last):
+    sizes, tokenize = [], Lexicon.Tokenizer.tokenize
+    monkeypatch.setattr(
+        Lexicon.Tokenizer, "tokenize", lambda self, x: sizes.append(len(x)) or tokenize(self, x)
+    )
+    reader, lines = Script(), [first, *[line] * 200, last]
+    assert [x for each in lines for x in reader.add(each)] == ["\n".join(lines)[:-1].strip()]
+    assert sum(sizes) < 3 * len("\n".join(lines))
 
 
 @pytest.mark.process
