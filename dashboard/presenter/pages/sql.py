@@ -38,13 +38,14 @@ def _is_number(value: object) -> bool:
 
 
 def cell(value: object) -> str:
-    """Return a value as one line. Small floats have six digits, and times are UTC."""
+    """Return a value as one line. Numbers and times keep all their digits, and times are UTC."""
     if value is None:
         return UNKNOWN
     if isinstance(value, float):
-        return f"{value:.15g}" if abs(value) >= 1e3 else f"{value:g}"
+        return repr(value).removesuffix(".0")
     if isinstance(value, datetime):
-        return value.replace(tzinfo=None).isoformat(" ", "milliseconds")
+        digits = "microseconds" if value.microsecond % 1_000 else "milliseconds"
+        return value.replace(tzinfo=None).isoformat(" ", digits)
     return "".join(x if x.isprintable() else " " for x in str(value))
 
 
