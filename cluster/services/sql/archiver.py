@@ -24,7 +24,7 @@ from cluster.client.dlog.errors import LogError, TrimmedError
 from cluster.services.sql.avro_values import AvroValues, evolved
 from cluster.services.sql.catalog import Catalog, Columns, Gap, Segment, Table, id_of
 from cluster.services.sql.gaps import archived_to, gaps_of, joined
-from cluster.services.sql.rows import columns_in, schema_of, with_columns
+from cluster.services.sql.rows import columns_in, schema_of, with_columns, with_inferred
 from cluster.services.sql.segments import (
     FileName,
     is_outdated,
@@ -90,6 +90,11 @@ class Archiver:
         self._take_over()
         places, has_worked = self._admin.settled(log), False
         segments = self._catalog.segments(id_of(log))
+        if not table.keeps_integers:
+            found = self._with_integers(log, table, [x for own in segments.values() for x in own])
+            if not self._catalog.put_table(id_of(log), table, found):
+                return True
+            table = found
         if id_of(log) not in self._swept and not is_held(self._directory.parent):
             self._sweep(log, table, segments, places)
         for number, place in places.items():
@@ -124,6 +129,22 @@ class Archiver:
                 )
                 has_worked = True
         return has_worked
+
+    def _with_integers(self, log: LogSpec, table: Table, segments: list[Segment]) -> Table:
+        """Migrate a table that stored integers as floats. `_outdated` then finds the segments to rewrite."""
+        fixed = self._catalog.view_columns(id_of(log))
+        integers = {x: kind for x, kind in table.inferred.items() if x not in fixed}
+        for segment in segments:
+            if integers:
+                rows = self._avro.decoded(read_segment(self._directory / segment.file))
+                _, found = with_inferred([rows], integers, integers)
+                integers = {x: kind for x, kind in found.items() if kind == "int"}
+        return replace(
+            table,
+            columns=table.columns and table.columns | integers,
+            declared=tuple(x for x in table.columns or () if x in fixed or x not in table.inferred),
+            keeps_integers=True,
+        )
 
     def _checkpoint(self, log: LogSpec, number: int) -> Ends:
         return self._admin.checkpoint(log, [number])[number]
@@ -204,11 +225,15 @@ class Archiver:
             return bool(span)
         if table.columns is None and not any(map(len, parts)):
             return False
-        if (columns := self._columns(log, table, parts)) != table.columns:
-            old, table = table, replace(table, columns=columns)
+        columns = self._columns(log, table, parts)
+        declared = {*table.declared, *self._catalog.view_columns(id_of(log))}
+        parts, columns = with_inferred(parts, columns, columns.keys() - declared)
+        # The table comes first, so that its inferred columns fit the values of every listed segment.
+        if columns != table.columns or declared != set(table.declared):
+            old, table = table, replace(table, columns=columns, declared=tuple(sorted(declared)))
             if not self._catalog.put_table(id_of(log), old, table):
                 return True
-        rows = pa.concat_tables(with_columns(part, table.columns or {}) for part in parts)
+        rows = pa.concat_tables(parts)
         self._publish(rows, table, FileName(id_of(log), number, start, end), (), gaps)
         if end == span.stop:
             del self._waiting_since[log.partitions[number].id]

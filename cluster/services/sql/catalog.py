@@ -64,6 +64,10 @@ class ReplacedError(DefiniteError):
 class _TableKeywords(msgspec.Struct, frozen=True, kw_only=True):
     starts: tuple[int, ...] | None = None
     """The first offset of each partition when the log was added. None in tables of earlier versions."""
+    declared: tuple[str, ...] = ()
+    """The columns whose types the user chose. The others widen with their values."""
+    keeps_integers: bool = False
+    """False if integers were stored as floats, and the archiver has not yet looked for them in the segments."""
 
 
 class Table(_TableKeywords, frozen=True):
@@ -81,6 +85,15 @@ class Table(_TableKeywords, frozen=True):
     """Whether the nodes give up what is archived. Consumers cannot read the archive."""
     segment_s: float = 10.0
     """After this time, the records that have come form a segment."""
+
+    @property
+    def inferred(self) -> Columns:
+        """The columns whose types follow their values, each with the narrowest type that it may have."""
+        own = {x: kind for x, kind in (self.columns or {}).items() if x not in self.declared}
+        if self.keeps_integers:
+            return own
+        # Such a table does not say which columns were declared. Only its floats may be wrong.
+        return {x: "int" for x, kind in own.items() if kind == "float"}
 
 
 class Segment(msgspec.Struct, frozen=True):
@@ -112,7 +125,9 @@ class _ViewKeywords(msgspec.Struct, frozen=True, kw_only=True):
     sql: str = ""
     """With "sql": the query."""
     columns: tuple[tuple[str, Kind], ...] = ()
-    """With "sql": the fields that the query reads. They keep these types in the table of its log too."""
+    """With "sql": the fields that the query reads."""
+    inferred: tuple[str, ...] | None = None
+    """Those of `columns` whose types follow their values. None if the view reads integers as floats."""
 
 
 class View(_ViewKeywords, frozen=True):
@@ -136,6 +151,13 @@ class View(_ViewKeywords, frozen=True):
     def is_strict(self) -> bool:
         """Whether a misfit or a too large result stops the view. Views of earlier releases go on, and warn."""
         return self.drops_late is not None
+
+    @property
+    def fixed(self) -> Columns:
+        """The columns that keep their types, also in the table of the view's source."""
+        if self.inferred is None:
+            return {x: kind for x, kind in self.columns if kind != "float"}
+        return {x: kind for x, kind in self.columns if x not in self.inferred}
 
     @property
     def state_log(self) -> str:
@@ -283,9 +305,13 @@ class Catalog:
             return []
         return [view for view in self.views() if view.kind == "sql"]
 
+    def views_of(self, log: int) -> list[View]:
+        """Return the SQL views that read a log."""
+        return [view for view in self.sql_views() if log in view.ids[2:]]
+
     def view_columns(self, log: int) -> Columns:
         """Return the columns of a log whose types its SQL views have fixed."""
-        return {x: y for view in self.sql_views() if log in view.ids[2:] for x, y in view.columns}
+        return {x: kind for view in self.views_of(log) for x, kind in view.fixed.items()}
 
     def put_view(self, view: View) -> None:
         """Add a view."""

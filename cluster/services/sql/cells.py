@@ -1,7 +1,7 @@
 """Chooses the type of a CSV column by all of its cells, and converts them.
 
-A column gets a type only if every cell has exactly one meaning in it. Otherwise it stays text, and a warning
-says why if it looks like numbers or dates.
+A column gets a type only if every cell has exactly one meaning in it. Otherwise it stays text. If it then
+looks like numbers or dates, `csv_doubts` gives it a second reading.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from typing import Final, NamedTuple
 import pyarrow as pa
 import pyarrow.compute as pc
 
-from cluster.services.sql.dates import LOCAL_DATE, conversion
+from cluster.services.sql.dates import LOCAL_DATE
 
 
 class Format(NamedTuple):
@@ -25,10 +25,6 @@ class Format(NamedTuple):
     pattern: str
     type: pa.DataType
     grouping: str = ""
-
-
-Choice = tuple[Format, str]
-"""The format of a column, and a warning or ""."""
 
 
 def _decimal(mark: str, other: str) -> Format:
@@ -48,19 +44,22 @@ _ZONE: Final = r"(?:Z|[+-]\d\d(?::?\d\d)?)"
 POINT: Final = _decimal(".", ",")
 COMMA: Final = _decimal(",", ".")
 _MARKS: Final = {POINT: ".", COMMA: ","}
-_WHOLE: Final = Format(
+WHOLE: Final = Format(
     rf"[+{_MINUS}-]?(?:0|[1-9]\d*|[1-9]\d{{0,2}}(?:[{_GROUPING}]\d{{3}})+)",
     pa.int64(),
     f"[{_GROUPING}]",
 )
-_TEXT: Final = Format("", pa.string())
+SHORT_WHOLE: Final = Format(r"[+-]?(?:0|[1-9]\d{0,14})", pa.float64(), WHOLE.grouping)
+"""The integers that have one exact meaning in any column of floats."""
+TEXT: Final = Format("", pa.string())
 _EMPTY: Final = Format("", pa.null())
 _FORMATS: Final = (
-    _WHOLE, POINT, COMMA, Format("(?i:true|false)", pa.bool_()), Format(r"\d{4}-\d\d-\d\d", pa.date32()),
+    WHOLE, POINT, COMMA, Format("(?i:true|false)", pa.bool_()), Format(r"\d{4}-\d\d-\d\d", pa.date32()),
     *(Format(_TIME, pa.timestamp(unit)) for unit in ("us", "ns")),
     *(Format(_TIME + _ZONE, pa.timestamp(unit, "UTC")) for unit in ("us", "ns")),
 )  # fmt: skip
-_MISSING: Final = r"(?i:n/?a|nan|null|none|[-–—]|\\N|#(?:N/A|NV|DIV/0!|VALUE!|REF!|NUM!|NAME\?))"
+_MISSING: Final = r"(?i:n/?a|nan|null|none|[-–—]|\\N|#N/A|#NV)"
+"""An error of a spreadsheet, such as #DIV/0!, is not among them: that value is unknown, and not absent."""
 _ID: Final = r"0\d+|\+\d{7,}|-?\d{20,}|\d{1,3}(?:\.\d{1,3}){3}"
 """Postal codes, phone numbers, long ids and IP addresses: as numbers, they would lose digits or signs."""
 _INFINITE: Final = ".?(?i:inf|infinity)"
@@ -80,7 +79,7 @@ _SIGNS: Final = {
     "digit": r"\D*\d.*",
     "infinite": _INFINITE,
 }
-"""What decides how a column of numbers is read, or needs a warning."""
+"""What decides how a column of numbers is read, or whether they may be codes."""
 _LETTER: Final = r"(?u:[^\W\d_])"
 _SYMBOLS: Final = r"(?u:[\W_²³]){0,3}"
 _NUMBER_LIKE: Final = (
@@ -88,6 +87,16 @@ _NUMBER_LIKE: Final = (
     rf"|\d\d?\.?[ -]{_LETTER}{{3,9}}\.?[ -]\d{{2,4}}|{LOCAL_DATE}|\d{{4}}-\d\d-\d\d[T ]\d\d?:.{{2,30}}"
 )
 """Also with a unit or a currency, and dates in local forms."""
+_ADDRESS: Final = r"\+\d[\d ()/-]{6,}|\d{1,3}(?:\.\d{1,3}){3}"
+"""Phone numbers and IP addresses, which are text for certain."""
+_FIGURE: Final = rf"(?!(?:{_ADDRESS})\Z)(?:{_NUMBER_LIKE})"
+_VALUE: Final = (
+    rf"(?!(?:{_ID})\Z)(?:{'|'.join(x.pattern for x in _FORMATS if x.type != pa.bool_())})"
+)
+_SORTED_LAYOUT: Final = re.compile(rf"0000\D.*|00:00[\d:.]*|[^\d({_MINUS}-]*0+(?:[.,]0+)?[^\d-]*")
+"""With 0 for each digit. Cells that all have one such layout sort correctly as text."""
+_WORDS_MAX: Final = 3
+"""A column that has numbers and at most so many different words has numbers, however often the words occur."""
 # Arrow is slow to infer the type of a Python value, so scalars are made once.
 _BLANK: Final = pa.scalar("", pa.string())
 _NULL: Final = pa.scalar(None, pa.string())
@@ -122,6 +131,10 @@ class _Shapes:
         at = next(compress(range(len(self._shapes)), self._matches(pattern)), None)
         return -1 if at is None else int(self._indices.index(pa.scalar(at, pa.int32())).as_py())
 
+    def distinct(self, pattern: str) -> list[str]:
+        """Return the shapes that match."""
+        return list(compress(self._shapes, self._matches(pattern)))
+
     def _matches(self, pattern: str) -> Iterator[bool]:
         return map(bool, map(_compiled(pattern).fullmatch, self._shapes))
 
@@ -137,7 +150,7 @@ def type_of(form: Format) -> pa.DataType:
 
 def converted(cells: pa.Array, form: Format) -> pa.Array:
     """Return cells as values of a format. Times with a zone become UTC. Raises `ArrowInvalid`."""
-    if form is _TEXT:
+    if form is TEXT:
         return _blank_as_null(cells)
     if form is _EMPTY:
         return pa.nulls(len(cells))
@@ -155,21 +168,49 @@ def converted(cells: pa.Array, form: Format) -> pa.Array:
     return values.cast(type_of(form))
 
 
+def is_number_like(cell: str) -> bool:
+    """Tell whether a cell looks like a number or a date, perhaps with a unit."""
+    return _compiled(_NUMBER_LIKE).fullmatch(cell) is not None
+
+
+def values_among(cells: pa.Array) -> pa.Array:
+    """Return cells, of which only those stay filled that are a number or a date in some format."""
+    cells = pc.utf8_trim_whitespace(cells)
+    return pc.if_else(_Shapes(cells).matching(_VALUE), cells, _BLANK)
+
+
+def misfits_of(cells: pa.Array, form: Format | None) -> pa.Array:
+    """Tell for each cell whether it is filled with something that a format cannot read."""
+    cells = pc.utf8_trim_whitespace(cells)
+    if form is None:
+        return pc.invert(_Shapes(cells).matching(f"{_MISSING}|"))
+    is_misfit = _Shapes(cells).matching(rf"{_ID}|(?!(?:{form.pattern}|{_MISSING}|)\Z).*")
+    invalid = set(_invalid(pc.if_else(is_misfit, _BLANK, cells), form))
+    if not invalid:
+        return is_misfit
+    return pc.or_(is_misfit, pa.array([at in invalid for at in range(len(cells))]))
+
+
 class Column:
     """What the cells of one column have shown so far. Empty cells are null."""
 
     def __init__(self) -> None:
         self.filled = 0
+        self.has_local_dates = False
         self._has_content = False
         """Also if that is only quoted spaces."""
         self._formats = list(_FORMATS)
         """Those that fit every cell."""
-        self._missing = self._number_like = 0
-        self._first_missing = self._obstacle = ""
-        """Cells with their lines: an `n/a`, and the one that left no format."""
-        self._conversion = "to_date()"
+        self._first_format: Format | None = None
+        """The first that fits the first cell."""
+        self._missing = 0
+        self._figures = 0
+        """The number of cells that look like numbers or dates."""
+        self._words: set[str] = set()
+        self._layouts: set[str] = set()
+        """The shapes of the other cells, and the layouts of all. Both stop growing when they are too many."""
         self._first = dict.fromkeys(_SIGNS, "")
-        """The same for each of `_SIGNS`."""
+        """For each of `_SIGNS`: the first such cell, with its line."""
 
     def add(self, cells: pa.Array, lines: Sequence[int]) -> None:
         """Take more cells, with the line of each."""
@@ -181,23 +222,33 @@ class Column:
         cells = _blank_as_null(pc.utf8_trim_whitespace(cells))
         shapes = _Shapes(cells)
         self.filled += len(cells) - cells.null_count
-        self._number_like += shapes.matching(_NUMBER_LIKE).true_count
-        if not self._formats:
-            return
-        if missing := example(shapes.first(_MISSING)):
-            self._missing += shapes.matching(_MISSING).true_count
-            self._first_missing = self._first_missing or missing
-        misfits = {}
-        for form in self._formats:
-            at = shapes.first(rf"{_ID}|(?!(?:{form.pattern}|{_MISSING})\Z).*")
-            misfits[form] = at if at >= 0 else _first_invalid(cells, form)
-        self._formats = [form for form, at in misfits.items() if at < 0]
-        if not self._formats:
-            self._obstacle = example(at := max(misfits.values()))
-            self._conversion = conversion(cells[at].as_py()[:80])
-        elif self._formats[0].grouping:
+        self._missing += shapes.matching(_MISSING).true_count
+        self._note_looks(shapes)
+        self._formats = [
+            form
+            for form in self._formats
+            if shapes.first(rf"{_ID}|(?!(?:{form.pattern}|{_MISSING})\Z).*") < 0
+            and next(_invalid(cells, form), None) is None
+        ]
+        if self._formats and self._formats[0].grouping:
             for sign, pattern in _SIGNS.items():
                 self._first[sign] = self._first[sign] or example(shapes.first(pattern))
+
+    def _note_looks(self, shapes: _Shapes) -> None:
+        figures = shapes.matching(_FIGURE).true_count
+        self._figures += figures
+        if figures and not self.has_local_dates:
+            self.has_local_dates = shapes.first(LOCAL_DATE) >= 0
+        if len(self._words) <= _WORDS_MAX:
+            self._words.update(
+                shapes.distinct(rf"(?!(?:{_FIGURE}|{_MISSING})\Z).*")[: _WORDS_MAX + 1]
+            )
+        if len(self._layouts) <= 1:
+            filled = shapes.distinct(".*")
+            self._layouts.update(x.replace("1", "0") for x in filled)
+            if filled and self._first_format is None:
+                fitting = (x for x in _FORMATS if _compiled(x.pattern).fullmatch(filled[0]))
+                self._first_format = next(fitting, None)
 
     def proven(self, separator: str) -> Format | None:
         """Return `POINT` or `COMMA`, if only that one fits, and a cell has its decimal mark.
@@ -214,81 +265,72 @@ class Column:
         """Whether a cell is neither empty nor a mark such as `n/a`."""
         return self.filled > self._missing
 
-    def choose(self, separator: str, usual: Format | None) -> Choice:
-        """Choose by this file's cells. `usual` is what other columns have proven."""
-        if not self.has_values:
-            return _TEXT if self._has_content else _EMPTY, ""
-        if not self._formats:
-            return _TEXT, self._why_text()
-        form, notes, first = self._formats[0], [], self._first
-        marked = first[","] or first["."]
-        if obstacle := (not marked and first["code"]) or (form in _MARKS and first["long"]):
-            self._obstacle = obstacle
-            return _TEXT, self._why_text()
-        # Between commas, 1.250 has its standard meaning.
-        is_standard = separator == "," and form is POINT and not first[","] and usual is not COMMA
-        if form in _MARKS and not self.proven(separator):
-            if first[" "] and not marked:
-                self._obstacle = first[" "]
-                return _TEXT, self._why_text()
-            if marked and not is_standard:
-                if usual is None or usual not in self._formats:
-                    doubt = (
-                        "be a list or have a decimal comma"
-                        if form is COMMA
-                        else "have a decimal mark or a thousands separator"
-                    )
-                    return _TEXT, (
-                        f"is read as text, because {marked} may {doubt};"
-                        " convert it with replace() and CAST"
-                    )
-                form, mark = usual, "point" if usual is POINT else "comma"
-                notes.append(f"is read with a decimal {mark}, like other columns ({marked})")
-        elif form is COMMA and separator == ",":
-            notes.append(f"is read with a decimal comma ({marked})")
-        return form, ", and ".join([*notes, *self._losses(form)])
+    @property
+    def has_figures(self) -> bool:
+        """Whether the column is meant to have numbers or dates, even if some cells are words."""
+        is_frequent = 3 * self._figures >= self.filled - self._missing
+        return self._figures > 0 and (is_frequent or len(self._words) <= _WORDS_MAX)
 
-    def widened(self, kind: pa.DataType) -> Choice | None:
-        """Choose a format with the type that the column has in other files, if one fits."""
-        form = next((x for x in self._formats if type_of(x) == kind), None)
-        if form in _MARKS and self._first["long"]:
-            return None
-        return None if form is None else (form, ", and ".join(self._losses(form)))
+    @property
+    def sorted_layout(self) -> str | None:
+        """The layout of all cells, such as `00:00`, if their order as text is that of their values."""
+        layout = min(self._layouts, default="")
+        return layout if len(self._layouts) == 1 and _SORTED_LAYOUT.fullmatch(layout) else None
 
-    def _losses(self, form: Format) -> Iterator[str]:
-        """Say what the values do not keep of their cells."""
+    @property
+    def version(self) -> str:
+        """A number with its line that may be a version, as 3.10 is beside 3.9; or ""."""
+        return self._first["tenths"] and self._first["final zero"]
+
+    @property
+    def may_have_codes(self) -> bool:
+        """Whether its numbers may be codes, such as 1e5, +49 or INF."""
         first = self._first
-        if form.grouping:
-            grouped = (first[x] for x in (".", ",", " ", "grouping") if x != _MARKS.get(form))
-            if example := next(filter(None, grouped), ""):
-                yield f"is read without its thousands separators ({example})"
-            if code := (
-                first["exponent"]
-                or (not first["minus"] and first["plus"])  # +49
-                or (first["tenths"] and first["final zero"])  # 3.9 and 3.10
-                or (not first["digit"] and first["infinite"])
-            ):
-                yield f"is read as numbers, although {code} may be a code"
-        if self._missing:
-            yield f"has NULL for {self._missing:,} of its cells, first {self._first_missing}"
-
-    def _why_text(self) -> str:
-        if not self._number_like or 3 * self._number_like < self.filled - self._missing:
-            return ""
-        return (
-            f"is read as text because of {self._obstacle}, so it also sorts as text;"
-            f" for numbers or dates, use TRY_CAST, replace() or {self._conversion}"
+        return bool(
+            first["exponent"]
+            or (first["plus"] and not first["minus"])
+            or (first["infinite"] and not first["digit"])
         )
 
+    def choose(self, separator: str, usual: Format | None) -> Format:
+        """Choose by this file's cells. `usual` is what other columns have proven."""
+        if not self.has_values:
+            return TEXT if self._has_content else _EMPTY
+        if not self._formats:
+            return TEXT
+        form, first = self._formats[0], self._first
+        marked = first[","] or first["."]
+        if (not marked and first["code"]) or (form in _MARKS and first["long"]):
+            return TEXT
+        if form not in _MARKS or self.proven(separator):
+            return form
+        if first[" "] and not marked:
+            return TEXT
+        # Between commas, 1.250 has its standard meaning.
+        is_standard = separator == "," and form is POINT and not first[","] and usual is not COMMA
+        if not marked or is_standard:
+            return form
+        return usual if usual is not None and usual in self._formats else TEXT
 
-def agreed(columns: Mapping[Path, Column], own: dict[Path, Choice]) -> dict[Path, Choice]:
+    def certain_format(self) -> Format:
+        """Return a format that reads only those cells that have one meaning, if no format fits all."""
+        form = self._first_format
+        return SHORT_WHOLE if form is None or form.grouping else form
+
+    def widened(self, kind: pa.DataType) -> Format | None:
+        """Choose a format with the type that the column has in other files, if one fits."""
+        form = next((x for x in self._formats if type_of(x) == kind), None)
+        return None if form in _MARKS and self._first["long"] else form
+
+
+def agreed(columns: Mapping[Path, Column], own: dict[Path, Format]) -> dict[Path, Format]:
     """Give a column one type in all files: the narrowest that fits each of them, or else text.
 
     `own` has each file's own choice. The formats may still differ, as in their decimal marks.
     """
-    types = {path: type_of(own[path][0]) for path, x in columns.items() if x.has_values}
-    if not types:
-        return own if len(set(own.values())) == 1 else dict.fromkeys(own, (_TEXT, ""))
+    types = {path: type_of(own[path]) for path, x in columns.items() if x.has_values}
+    if not types and len(set(own.values())) == 1:
+        return own
     for kind in () if pa.string() in types.values() else dict.fromkeys(types.values()):
         choices = {
             path: choice
@@ -297,24 +339,17 @@ def agreed(columns: Mapping[Path, Column], own: dict[Path, Choice]) -> dict[Path
         }
         if len(choices) == len(columns):
             return choices
-    choices = {path: x if x[0] is _TEXT else (_TEXT, "") for path, x in own.items()}
-    if typed := next((path for path, x in types.items() if x != pa.string()), None):
-        others = (path for path in types if columns[path].widened(types[typed]) is None)
-        texts = (path for path, x in types.items() if x == pa.string())
-        other = next(texts, None) or next(others)
-        reason = f"it is {types[typed]} here, but {types[other]} in {other}"
-        choices[typed] = _TEXT, f"is read as text, because {reason}; convert it with TRY_CAST"
-    return choices
+    return dict.fromkeys(own, TEXT)
 
 
-def _first_invalid(cells: pa.Array, form: Format) -> int:
-    """Find a cell such as 2026-02-30, which has the right pattern. -1: there is none."""
+def _invalid(cells: pa.Array, form: Format) -> Iterator[int]:
+    """Yield the index of each cell such as 2026-02-30, which has the right pattern but no value."""
     try:
         converted(cells, form)
     except pa.ArrowInvalid:
         if len(cells) == 1:
-            return 0
+            yield 0
+            return
         half = len(cells) // 2
-        at = _first_invalid(cells[:half], form)
-        return at if at >= 0 else half + _first_invalid(cells[half:], form)
-    return -1
+        yield from _invalid(cells[:half], form)
+        yield from (half + at for at in _invalid(cells[half:], form))

@@ -10,17 +10,24 @@ import contextlib
 import re
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from functools import partial
 from itertools import chain, islice
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import pyarrow as pa
+import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from cluster.common.text.plain import TextError
-from cluster.services.sql.cells import Column, Format, agreed, converted, type_of
+from cluster.services.sql.cells import TEXT, Column, Format, agreed, converted, type_of
+from cluster.services.sql.csv_doubts import FileColumn, Reading, sort_as_text
 from cluster.services.sql.csv_rows import Row, all_lines, joined_lines, rows_of, trimmed
+from cluster.services.sql.doubts import TYPED, Content, Converted, Doubt, Doubts
 from cluster.services.sql.listing import Listing, check_keys
+from cluster.services.sql.misfits import REFUSAL
+from cluster.services.sql.syntax import quoted
+from cluster.services.sql.totals import Finder
 from cluster.services.sql.unpack import format_suffix, unpacked_text
 
 _SEPARATORS: Final = ("\t", ";", ",", "|")
@@ -34,7 +41,9 @@ _BATCH_CHARACTERS_MAX: Final = 8 << 20
 _NUMBER: Final = re.compile(r"[+-]?[\d.,]*\d")
 _FIGURE: Final = re.compile(r"\W{0,3}\d")
 """The beginning of a number, a price or a date."""
-_TOTAL: Final = re.compile(r"(?:(?:grand |sub)?totals?|sum|summe|gesamt)\b", re.I)
+_YEAR: Final = re.compile(r"(?:19|20)\d\d")
+_LINE: Final = "\0line"
+"""In the texts of the first pass: the column with the line of each row. No name of a header has that sign."""
 
 
 class _Scan(NamedTuple):
@@ -43,105 +52,215 @@ class _Scan(NamedTuple):
     texts: Path
     separator: str
     columns: dict[str, Column]
+    names: list[str]
+    """Also of the empty columns that have no name, which `columns` lacks."""
     notes: list[str]
+    totals: Finder
+    doubt: str
+    """See `Doubts.layout`."""
+
+    def batches(self) -> Iterator[pa.RecordBatch]:
+        with pa.OSFile(str(self.texts)) as file:
+            yield from pa.ipc.open_stream(file)
+
+    def cells(self, name: str) -> Iterator[tuple[pa.Array, pa.Array]]:
+        return ((x[name], x[_LINE]) for x in self.batches())
 
 
-def convert_csv(paths: Listing, target: Path) -> list[str]:
-    """Write the rows of all files to `target`, and return warnings. Raises `TextError`, OSError."""
+class _Layout(NamedTuple):
+    separator: str
+    start: int
+    """The number of lines above the header."""
+    doubt: str = ""
+    is_declared: bool = False
+    """Whether the line above the header is one such as `sep=;`."""
+
+
+class _Typing:
+    """The type of one column in all files that have it, and its second reading, if it is doubtful."""
+
+    def __init__(self, name: str, files: dict[Path, FileColumn]) -> None:
+        self._name = name
+        self._columns = {path: x.column for path, x in files.items()}
+        own = {path: x.column.choose(x.separator, x.usual) for path, x in files.items()}
+        self._forms = agreed(self._columns, own)
+        form = next(iter(self._forms.values()))
+        filled = [x for x in self._columns.values() if x.has_values]
+        self._reading = Reading(name, files) if form is TEXT and _is_doubtful(filled) else None
+        self._has_codes = bool(form.grouping) and any(x.may_have_codes or x.version for x in filled)
+        self.types = {name: type_of(form)}
+        """Of the columns in the copy."""
+        if self._reading:
+            self.types |= {TYPED(name): self._reading.type, REFUSAL(name): pa.string()}
+        elif self._has_codes:
+            self.types = {name: pa.string(), TYPED(name): type_of(form)}
+
+    def arrays(self, path: Path, texts: pa.RecordBatch) -> list[pa.Array]:
+        """Convert the next rows of a file into `types`."""
+        if path not in self._forms:
+            return [pa.nulls(len(texts), x) for x in self.types.values()]
+        cells = texts[self._name]
+        values = converted(cells, self._forms[path])
+        if self._reading:
+            return [values, *self._reading.add(path, cells, texts[_LINE])]
+        if self._has_codes:
+            return [pc.if_else(values.is_valid(), cells, None), values]
+        return [values]
+
+    def doubt(self) -> Doubt | None:
+        """Ask after the last call of `arrays`."""
+        if self._reading:
+            return self._reading.doubt()
+        if not self._has_codes:
+            return None
+        name = quoted(self._name)
+        for path, column in self._columns.items():
+            if column.version:
+                refusal = (
+                    f"{path}: {name} has {column.version}, which may be a number or a version. Sort numbers by"
+                    f" CAST({name} AS DOUBLE), and versions by CAST(string_to_array({name}, '.') AS INT[])"
+                )
+                return Doubt(Content.VERSIONS, refusal)
+        return Doubt(Content.CODES)
+
+
+def _is_doubtful(columns: list[Column]) -> bool:
+    """Tell whether a column of text has numbers or dates. Digits of one width, such as 01067, are identifiers."""
+    is_identifier = sort_as_text(columns) and (columns[0].sorted_layout or "").isdigit()
+    return any(x.has_figures for x in columns) and not is_identifier
+
+
+def convert_csv(paths: Listing, target: Path) -> Converted:
+    """Write the rows of all files to `target`. Raises `TextError`, OSError."""
     scans = {x: _scan(x, target.with_suffix(f".{at}.text")) for at, x in enumerate(paths)}
-    formats = _formats(scans)
-    check_keys(paths, {name for own in formats.values() for name in own})
-    types: dict[str, pa.DataType] = {}
-    for path, keys in paths.items():
-        types |= {name: type_of(form) for name, form in formats[path].items()}
-        types |= dict.fromkeys(keys, pa.string())
-    with pq.ParquetWriter(target, schema := pa.schema(types)) as writer:
+    typings = _typings(scans)
+    check_keys(paths, typings)
+    keys = list(dict.fromkeys(key for own in paths.values() for key in own))
+    types = {name: kind for x in typings.values() for name, kind in x.types.items()}
+    schema = pa.schema(types | dict.fromkeys(keys, pa.string()))
+    doubts = Doubts(layout=next((x.doubt for x in scans.values() if x.doubt), ""))
+    with pq.ParquetWriter(target, schema) as writer:
         for path, scan in scans.items():
-            with pa.OSFile(str(scan.texts)) as file:
-                for part in pa.ipc.open_stream(file):
-                    arrays = [
-                        converted(part[name], formats[path][name])
-                        if name in formats[path]
-                        else pa.repeat(pa.scalar(paths[path].get(name), kind), len(part))
-                        for name, kind in types.items()
-                    ]
-                    writer.write(pa.record_batch(arrays, schema))
+            for texts in scan.batches():
+                arrays = [x for typing in typings.values() for x in typing.arrays(path, texts)]
+                arrays += [
+                    pa.repeat(pa.scalar(paths[path].get(x), pa.string()), len(texts)) for x in keys
+                ]
+                rows = pa.record_batch(arrays, schema)
+                doubts.totals += scan.totals.totals_in(rows, texts[_LINE], scan.names)
+                writer.write(rows)
             scan.texts.unlink()
-    return [f"{path}: {note}" for path, scan in scans.items() for note in scan.notes]
+    doubts.columns = {name: doubt for name, x in typings.items() if (doubt := x.doubt())}
+    return Converted([f"{path}: {note}" for path, x in scans.items() for note in x.notes], doubts)
 
 
-def _formats(scans: dict[Path, _Scan]) -> dict[Path, dict[str, Format]]:
+def _typings(scans: dict[Path, _Scan]) -> dict[str, _Typing]:
     """Choose the format of each column in each file, and add to the notes."""
     proven = {
         path: {form for x in scan.columns.values() if (form := x.proven(scan.separator))}
         for path, scan in scans.items()
     }
     everywhere = {(scans[path].separator, form) for path in scans for form in proven[path]}
-    usual = {}
+    usual: dict[Path, Format | None] = {}
     for path, scan in scans.items():
         marks = proven[path] or {form for x, form in everywhere if x == scan.separator}
         usual[path] = next(iter(marks)) if len(marks) == 1 else None
-    formats: dict[Path, dict[str, Format]] = {path: {} for path in scans}
+    typings = {}
     for name in dict.fromkeys(name for scan in scans.values() for name in scan.columns):
-        columns = {path: x.columns[name] for path, x in scans.items() if name in x.columns}
-        own = {path: x.choose(scans[path].separator, usual[path]) for path, x in columns.items()}
-        for path, (form, warning) in agreed(columns, own).items():
-            formats[path][name] = form
-            if warning:
-                scans[path].notes.append(f'the column "{name}" {warning}')
-        if lacking := [x for path, x in scans.items() if path not in columns]:
+        files = {
+            path: FileColumn(x.columns[name], x.separator, usual[path], partial(x.cells, name))
+            for path, x in scans.items()
+            if name in x.columns
+        }
+        typings[name] = _Typing(name, files)
+        if lacking := [x for path, x in scans.items() if path not in files]:
             lacking[0].notes.append(
                 f'the column "{name}" is missing, and is read as NULL (files: {len(lacking):,})'
             )
-    return formats
+    return typings
 
 
 def _scan(path: Path, texts: Path) -> _Scan:
     notes: list[str] = []
+    totals = Finder(path)
     with contextlib.closing(unpacked_text(path)) as pieces:
         lines = all_lines(pieces, path)
         sample = list(islice(lines, _SAMPLE_LINES))
-        separator, start = _layout(sample, path, notes)
-        rows = rows_of(chain(sample[start:], lines), separator, path, start)
-        rows = _checked(rows, separator, path, notes)
+        layout = _layout(sample, path, notes)
+        rows = rows_of(chain(sample[layout.start :], lines), layout.separator, path, layout.start)
+        rows = _checked(rows, layout, path)
         if (header := next(rows, None)) is None:
             raise TextError(
                 path, "it is empty; a CSV file must begin with the names of its columns"
             )
-        columns = {name: Column() for name in _names(header, notes)}
-        schema = pa.schema(dict.fromkeys(columns, pa.string()))
+        columns = {name: Column() for name in _names(header)}
+        schema = pa.schema(dict.fromkeys(columns, pa.string()) | {_LINE: pa.int64()})
         with pa.ipc.new_stream(str(texts), schema) as writer:
-            for numbers, batch in _batches(rows, header, path, notes):
-                arrays = [pa.array(x, pa.string()) for x in zip(*batch, strict=True)]
+            for batch in _batches(rows, header, path, notes):
+                numbers = [x.line for x in batch]
+                arrays = [
+                    pa.array(x, pa.string()) for x in zip(*(x.cells for x in batch), strict=True)
+                ]
                 for column, cells in zip(columns.values(), arrays, strict=True):
                     column.add(cells, numbers)
-                writer.write_batch(pa.record_batch(arrays, schema))
+                for row in batch:
+                    totals.add_text(row)
+                writer.write_batch(pa.record_batch([*arrays, numbers], schema))
+    totals.end_text()
     named = zip(columns.items(), header.cells, strict=True)
     used = {name: column for (name, column), given in named if given.strip() or column.filled}
-    return _Scan(texts, separator, used, notes)
+    doubt = _layout_doubt(layout, header, list(used))
+    return _Scan(
+        texts, layout.separator, used, list(columns), notes, totals, doubt and f"{path}: {doubt}"
+    )
 
 
-def _checked(rows: Iterable[Row], separator: str, path: Path, notes: list[str]) -> Iterator[Row]:
-    """Trim the cells, and report quotes that may have joined rows."""
-    count, first = 0, ""
-    remedy = 'if a " is part of a cell, write it as "" and put quotes around the cell'
+def _layout_doubt(layout: _Layout, header: Row, names: list[str]) -> str:
+    """Say why the header may be wrong, and how to confirm it. Several years, as in `2025,2026`, are names."""
+    if layout.is_declared:
+        return ""
+    numbers = [x for x in header.cells if _NUMBER.fullmatch(x)]
+    are_years = len(set(numbers)) > 1 and all(map(_YEAR.fullmatch, numbers))
+    doubt = layout.doubt
+    if numbers and not are_years:
+        doubt = f"line {header.line} has {numbers[0]!r}, so it may be data; if it is, add a header"
+    if not doubt or not names:
+        return ""
+    return (
+        f"{doubt}. If {quoted(names[0])} is the name of a column, use it in the query,"
+        f" or begin the file with the line sep={layout.separator}"
+    )
+
+
+def _checked(rows: Iterable[Row], layout: _Layout, path: Path) -> Iterator[Row]:
+    """Trim the cells, and refuse quotes that may have joined rows.
+
+    The standard of CSV lets quotes join lines. There, only ditto marks are doubtful: a lone quote in the same
+    column of the first and the last line.
+    """
+    is_tsv = format_suffix(path) == ".tsv"
     for row in rows:
-        if lines := joined_lines(row, separator):
-            span = f"lines {row.line} to {row.line + len(lines) - 1}"
-            are_lone = all('"' in map(str.strip, x) for x in (lines[0], lines[-1]))
-            if are_lone and format_suffix(path) == ".tsv":
-                raise TextError(path, f"quotes join {span}; {remedy}", line=row.line)
-            count, first = count + 1, first or span
+        lines = [] if layout.is_declared else joined_lines(row, layout.separator)
+        if lines and (is_tsv or _have_ditto_marks(lines, len(row.cells))):
+            reason = (
+                f'quotes join lines {row.line} to {row.line + len(lines) - 1}; if a " is part of a cell, write it'
+                f' as "" and put quotes around the cell; if they are one row, begin the file with the line'
+                f" {f'sep={layout.separator}'!r}"
+            )
+            raise TextError(path, reason, line=row.line)
         row.cells[:] = trimmed(row)
         yield row
-    if count:
-        notes.append(
-            f"quotes join {first} into one row, but they look like separate rows (places: {count:,}); {remedy}"
-        )
 
 
-def _layout(sample: list[str], path: Path, notes: list[str]) -> tuple[str, int]:
-    """Return the separator, and the number of lines above the header."""
+def _have_ditto_marks(lines: list[list[str]], width: int) -> bool:
+    pairs = zip(lines[0], lines[-1], strict=False)
+    return all(len(x) == width for x in lines) and any(
+        x.strip() == y.strip() == '"' for x, y in pairs
+    )
+
+
+def _layout(sample: list[str], path: Path, notes: list[str]) -> _Layout:
+    """Find the separator and the header."""
     declared = re.fullmatch(r'"?sep=([^"\n ])"?\s*', sample[0], re.I)  # as Excel understands it
     skipped, found, tables = int(bool(declared)), {}, {}
     for separator in (declared[1],) if declared else _SEPARATORS:
@@ -161,17 +280,35 @@ def _layout(sample: list[str], path: Path, notes: list[str]) -> tuple[str, int]:
     ]
     _, start, titles = found.get(separator, (0, skipped, 0))
     if titles and not declared and not _has_title(tables[separator], titles, tables.get(",", [])):
-        notes.append("line 1 is taken as the header; if it is a title, put a blank line below it")
-        return ",", 0
-    if others:
-        notes.append(
-            f"the separator is taken to be {separator!r}, but {others[0]!r} would also fit"
-        )
+        return _Layout(",", 0, "line 1 may be a title; if it is, put a blank line below it")
     if titles:
         notes.append(
             f"the header is in line {start + 1}; lines skipped above it: {start - skipped}"
         )
-    return separator, start
+    if others:
+        doubt = (
+            f"both {separator!r} and {others[0]!r} fit as the separator; for {others[0]!r},"
+            f" begin the file with the line sep={others[0]}"
+        )
+        return _Layout(separator, start, doubt)
+    table = tables.get(separator, [])[titles:]
+    if not declared and _continues_header(table):
+        doubt = f"line {table[1].line} may be a part of the header; if it is, merge the two lines"
+        return _Layout(separator, start, doubt)
+    return _Layout(separator, start, is_declared=bool(declared) and not titles)
+
+
+def _continues_header(rows: list[Row]) -> bool:
+    """Tell whether the second row has units or further names: words above numbers, and a gap in the first two."""
+    if not rows[2:]:
+        return False
+    header, second, *body = ([x.strip() for x in row.cells] for row in rows)
+    has_gap = not second[0] or "" in header[: _used(second)]
+    if not has_gap or any(map(_FIGURE.match, second)):
+        return False
+    return any(
+        word and all(map(_FIGURE.match, cells)) for word, *cells in zip(second, *body, strict=False)
+    )
 
 
 def _has_title(rows: list[Row], titles: int, plain: list[Row]) -> bool:
@@ -216,29 +353,25 @@ def _header_in(rows: list[list[str]]) -> int:
     return at if is_header and at + 1 < len(rows) else 0
 
 
-def _names(header: Row, notes: list[str]) -> list[str]:
-    line, cells, _ = header
+def _names(header: Row) -> list[str]:
+    """A repeated name gets the number of its column each time, so that no query reads one of them by chance."""
+    given = [x.replace("\0", "").strip() or f"column_{at}" for at, x in enumerate(header.cells, 1)]
+    counts = Counter(given)
     names: dict[str, None] = {}
-    for at, cell in enumerate(cells, 1):
-        name = given = cell.replace("\0", "").strip() or f"column_{at}"
-        while name in names:
+    for at, own in enumerate(given, 1):
+        name = own
+        while counts[name] > (name == own) or name in names:
             name += f"_{at}"
-        if name != given:
-            notes.append(f'the header repeats "{given}"; column {at} is named "{name}"')
         names[name] = None
-    if number := next((x for x in names if _NUMBER.fullmatch(x)), None):
-        notes.append(
-            f"line {line} is taken as the header, but has {number!r}; if it is data, add a header"
-        )
     return list(names)
 
 
-def _batches(
-    rows: Iterable[Row], header: Row, path: Path, notes: list[str]
-) -> Iterator[tuple[list[int], list[list[str]]]]:
-    """Yield the line numbers and the cells of the rows that have data."""
-    numbers, batch, size, width = list[int](), list[list[str]](), 0, len(header.cells)
-    odd, first, last = Counter[str](), dict[str, int](), header
+def _batches(rows: Iterable[Row], header: Row, path: Path, notes: list[str]) -> Iterator[list[Row]]:
+    """Yield the rows that have data."""
+    batch: list[Row] = []
+    size = 0
+    width = len(header.cells)
+    odd, first = Counter[str](), dict[str, int]()
     size_max = min(max(_BATCH_CHARACTERS, width * _COLUMN_CHARACTERS), _BATCH_CHARACTERS_MAX)
     for row in rows:
         number, cells, _ = row
@@ -256,17 +389,12 @@ def _batches(
                 )
                 raise TextError(path, reason, line=number)
             del cells[width:]
-        last = row
-        numbers.append(number)
-        batch.append(cells)
+        batch.append(row)
         size += len(text) + width
         if size > size_max:
-            yield numbers, batch
-            numbers, batch, size = [], [], 0
+            yield batch
+            batch = []
+            size = 0
     if batch:
-        yield numbers, batch
+        yield batch
     notes += [f"rows {x} are skipped: {n:,}, first in line {first[x]}" for x, n in odd.items()]
-    if last is not header and _TOTAL.match(" ".join(last.cells).strip()):
-        notes.append(
-            f"line {last.line} looks like a total, and is read as a row; exclude it from sums"
-        )

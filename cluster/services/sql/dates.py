@@ -1,9 +1,11 @@
-"""Recognises dates that are not written as in ISO 8601. They stay text, so they compare in the wrong order."""
+"""Recognises dates that are not written as in ISO 8601. They stay text, so a query must not sort them."""
 
 from __future__ import annotations
 
 import re
 from typing import Final
+
+from cluster.services.sql.syntax import quoted
 
 _MONTH: Final = (
     "jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?|july?|aug(?:ust)?|sep(?:tember)?"
@@ -18,7 +20,7 @@ _DATES: Final = (
     rf"(?:{_DAY}{_GAP}{_WORD}|{_WORD}{_GAP}{_DAY}){_GAP}\d{{4}}",
     rf"(?:(?:{_DAY}|\d{{4}}){_GAP}?)?(?:{_MONTH}|sept)(?:{_GAP}?{_DAY})?{_GAP}?\d{{1,4}}",
     rf"(?:{_DAY}|\d{{4}}){_GAP}(?:{_MONTH})",
-    r"\d\d?/\d\d?/\d\d|\d\d?[./-] ?\d\d?[./-] ?\d{4}|\d{4}[./年-] ?\d\d?[./月-] ?\d\d?[.日]?",
+    r"\d\d?/\d\d?/\d\d|\d\d\.\d\d\.\d\d|\d\d?[./-] ?\d\d?[./-] ?\d{4}|\d{4}[./年-] ?\d\d?[./月-] ?\d\d?[.日]?",
     r"(?:q\d[ /-]|\d\d?/)\d{4}",
 )
 LOCAL_DATE: Final = (
@@ -30,13 +32,53 @@ _DIRECTIVES: Final = {
     r"\d\d:\d\d:\d\d": "%T", r"\d\d:\d\d": "%R", r"\d{4}": "%Y", r"\d\d?": "%d", _WEEKDAY: "%A", _MONTH: "%B",
 }  # fmt: skip
 """The engine's %A and %B also read abbreviations."""
+_LOCAL_DATE: Final = re.compile(LOCAL_DATE)
+_ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d\d:.*)?")
+_IN_DIGITS: Final = re.compile(
+    r"(?P<first>\d+)(?P<gap>[./-] ?)(?P<second>\d\d?)(?P=gap)(?P<third>\d+)(?P<clock> \d\d?:\d\d(?::\d\d)?)?"
+)
+_MONTHS: Final = 12
 
 
-def conversion(example: str) -> str:
-    """Return the SQL that reads such a date: with its format, if the month's name leaves no doubt."""
+def is_local_date(text: str) -> bool:
+    """Tell whether a text is a date in another form than ISO's."""
+    return _LOCAL_DATE.fullmatch(text) is not None
+
+
+def are_dates(texts: list[str]) -> bool:
+    """Tell whether at least a third of some texts are dates, in any form."""
+    dates = sum(bool(_ISO_DATE.fullmatch(x)) or is_local_date(x) for x in texts)
+    return dates > 0 and 3 * dates >= len(texts)
+
+
+def date_refusal(place: str, column: str, example: str) -> str:
+    """Return the error for a query that needs the value of a local date, with the SQL that reads it."""
+    name = quoted(column)
+    function = "to_timestamp" if ":" in example else "to_date"
+    calls = " or ".join(f"{function}({name}, '{x}')" for x in _formats(example))
+    return (
+        f"{place}: {name} has {example[:40]!r}, which is not a date in ISO form, so it compares as text."
+        f" Convert it with {calls or f'{function}({name}, FORMAT)'}. To sort it as text, write CAST({name} AS VARCHAR)"
+    )
+
+
+def _formats(example: str) -> list[str]:
+    """Return the formats that a date may have, if it has a usual form."""
+    if found := _IN_DIGITS.fullmatch(example):
+        first, second = int(found["first"]), int(found["second"])
+        year = "%Y" if len(found["third"]) > len("yy") else "%y"
+        orders = []
+        if len(found["first"]) > len("dd"):
+            orders.append(("%Y", "%m", "%d"))
+        else:
+            if second <= _MONTHS:
+                orders.append(("%d", "%m", year))
+            if first <= _MONTHS:
+                orders.append(("%m", "%d", year))
+        clock = ("", " %R", " %T")[example.count(":")]
+        return [found["gap"].join(x) + clock for x in orders]
     form = example
     for pattern, directive in _DIRECTIVES.items():
         form = re.sub(rf"\b(?:{pattern})\b", directive, form, count=1, flags=re.I)
-    if not all(x in form for x in ("%Y", "%B", "%d")) or not re.fullmatch(r"(%\w|[ ,./-])+", form):
-        return "to_date()"
-    return f"to_{'timestamp' if ':' in example else 'date'}(…, '{form}')"
+    is_whole = all(x in form for x in ("%Y", "%B", "%d")) and re.fullmatch(r"(%\w|[ ,./-])+", form)
+    return [form] if is_whole else []

@@ -7,7 +7,6 @@ import json
 import math
 import re
 import sys
-from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import Any, Final
 
@@ -18,6 +17,8 @@ from cluster.services.sql.catalog import Columns, Kind
 EXACT_MAX: Final = 1 << 53
 """A float holds every integer up to this one."""
 _KINDS: Final[dict[type, Kind]] = {int: "int", float: "float", str: "text", bool: "bool"}
+_WIDENING: Final[tuple[Kind, ...]] = ("bool", "text", "int", "float")
+"""A field has the last of these types that any of its values has. As text, 9 would be above 100."""
 _FIELDS: Final = msgspec.json.Decoder(dict[str, Any])
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
@@ -57,25 +58,33 @@ def is_storable(value: object) -> bool:
     return True
 
 
-def kinds_in(objects: Iterable[dict[str, Any]]) -> Columns:
-    """Choose a type for each field that has numbers, strings or booleans.
+def kind_of(value: object) -> Kind | None:
+    """Return the type of a number, a string or a boolean. `8.0` is a float."""
+    return _KINDS.get(type(value))
 
-    A number becomes a float, because a later one may have a fraction. Only an id that is too long for a float
-    becomes an int. A field has the type of its first value, unless numbers are at least as frequent.
-    """
-    seen, long = defaultdict[str, Counter[Kind]](Counter), set[str]()
-    for fields in objects:
-        for name, value in fields.items():
-            if kind := _KINDS.get(type(value)):
-                seen[name]["float" if kind == "int" else kind] += 1
-                if kind == "int" and abs(value) > EXACT_MAX and -(1 << 63) <= value < 1 << 63:
-                    long.add(name)
-    columns: Columns = {}
-    for name, counts in seen.items():
-        first = next(iter(counts))
-        is_numeric = counts["float"] >= counts[first]
-        columns[name] = ("int" if name in long else "float") if is_numeric else first
-    return columns
+
+def is_wider(kind: Kind, other: Kind) -> bool:
+    """Tell whether a value of the first type changes the type of a field that has the other."""
+    return _WIDENING.index(kind) > _WIDENING.index(other)
+
+
+def widest(columns: Iterable[tuple[str, Kind]]) -> Columns:
+    """Return the widest type of each name."""
+    found: Columns = {}
+    for name, kind in columns:
+        if name not in found or is_wider(kind, found[name]):
+            found[name] = kind
+    return found
+
+
+def kinds_in(objects: Iterable[dict[str, Any]]) -> Columns:
+    """Choose a type for each field that has numbers, strings or booleans. The order of the objects has no effect."""
+    return widest(
+        (name, kind)
+        for fields in objects
+        for name, value in fields.items()
+        if (kind := kind_of(value))
+    )
 
 
 def typed(kind: Kind, value: Any) -> tuple[Any, str]:
@@ -87,9 +96,7 @@ def typed(kind: Kind, value: Any) -> tuple[Any, str]:
     if value is None:
         return None, ""
     if kind == "text" != own:
-        return _escaped(
-            json.dumps(value, ensure_ascii=False)
-        ), "is not a string, and is read as text"
+        return _escaped(json.dumps(value, ensure_ascii=False)), ""
     if kind == "text" and not is_unicode(value):
         return _escaped(value), "is not UTF-8, and is read with escapes"
     if own == "float" and not math.isfinite(value):

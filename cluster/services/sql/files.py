@@ -17,9 +17,9 @@ from cluster.client.dlog.errors import QueryError
 from cluster.common.closing import Closing
 from cluster.common.text.plain import TextError
 from cluster.services.sql.csv_files import convert_csv
-from cluster.services.sql.json_files import Converted, convert_json
+from cluster.services.sql.doubts import Converted, Doubts
+from cluster.services.sql.json_files import convert_json
 from cluster.services.sql.listing import CSV, Listing
-from cluster.services.sql.misfits import guarded_file
 from cluster.services.sql.partitions import Keys
 from cluster.services.sql.syntax import quoted
 from cluster.services.sql.unpack import format_suffix
@@ -53,8 +53,8 @@ class Files(Closing):
         paths: Listing,
         warnings: list[str],
         found: Keys | None = None,
-    ) -> datafusion.DataFrame:
-        """Return the rows of `text_files`, and add to `warnings` and `found`. Raises `QueryError`."""
+    ) -> tuple[datafusion.DataFrame, Doubts]:
+        """Return the rows of `text_files` for `Doubts.read`. Add to `warnings` and `found`. Raises `QueryError`."""
         try:
             copy = self._copy(name, paths)
         except TextError as error:
@@ -71,7 +71,7 @@ class Files(Closing):
                 frame = frame.select(*(datafusion.col(quoted(x)) for x in keys_last))
         if found is not None:
             found.add(paths.values())
-        return frame
+        return frame, copy.converted.doubts
 
     def _copy(self, name: str, paths: Listing) -> _Copy:
         statuses, old = {path: path.stat() for path in paths}, self._copies.get(name)
@@ -84,10 +84,7 @@ class Files(Closing):
         is_csv = format_suffix(min(paths)) in CSV
         new = Path(self._directory.name, secrets.token_hex(8) + (".parquet" if is_csv else ".json"))
         try:
-            if is_csv:
-                converted = Converted(convert_csv(paths, new), set(), [])
-            else:
-                converted = convert_json(paths, new)
+            converted = convert_csv(paths, new) if is_csv else convert_json(paths, new)
             self._copies[name] = _Copy(stamp, new, converted)
         except BaseException:
             for part in new.parent.glob(f"{new.stem}.*"):
@@ -97,7 +94,8 @@ class Files(Closing):
 
 
 def _json_table(context: datafusion.SessionContext, copy: _Copy) -> datafusion.DataFrame:
-    url, (_, numbers, unfit) = copy.path.as_uri(), copy.converted
+    url = copy.path.as_uri()
+    numbers = copy.converted.numbers
     inferred = context.read_json(url, schema_infer_max_records=1 << 62).schema()
     schema = pa.schema(
         [
@@ -105,7 +103,7 @@ def _json_table(context: datafusion.SessionContext, copy: _Copy) -> datafusion.D
             for x in inferred
         ]
     )
-    return guarded_file(context.read_json(url, schema=schema), url, unfit)
+    return context.read_json(url, schema=schema)
 
 
 def remove_stale(directory: Path, prefix: str) -> None:

@@ -17,6 +17,7 @@ from typing import Any, Final, NamedTuple
 
 import datafusion
 import pyarrow as pa
+import pyarrow.compute as pc
 from datafusion import Expr, functions
 
 from cluster.client.dlog.errors import QueryError
@@ -24,6 +25,7 @@ from cluster.services.sql import overflow
 from cluster.services.sql.catalog import FIXED, Columns
 from cluster.services.sql.clauses import Word, uses_in, words_in
 from cluster.services.sql.depth import check_depth
+from cluster.services.sql.lineage import Usage, usages_in
 from cluster.services.sql.misfits import guarded, refusal_in
 from cluster.services.sql.results import coerced_schema
 from cluster.services.sql.rewrites import rewritten
@@ -149,12 +151,19 @@ class Incremental:
         return self._parts is not None
 
     @cached_property
+    def sorted_columns(self) -> set[str]:
+        """The columns of the log whose order matters to the query."""
+        usages = usages_in(self._query, self._planned(self.no_rows)[0])(self._log)
+        return {x for x in self._columns if usages[x] & {Usage.ORDER, Usage.VALUE}}
+
+    @cached_property
     def _stored(self) -> pa.Schema:
         return self.merged(None).schema
 
     def _planned(
         self, rows: pa.Table, unfit: Sequence[str] = ()
     ) -> tuple[datafusion.SessionContext, datafusion.DataFrame]:
+        rows = _without_negative_zeros(rows)
         if unfit:
             context = _context({})
             frame = guarded(
@@ -319,6 +328,12 @@ def _widened(groups: pa.Table, schema: pa.Schema) -> pa.Table:
         for x, kind in zip(groups.columns, schema.types, strict=True)
     ]
     return pa.table(columns, groups.column_names).cast(schema)
+
+
+def _without_negative_zeros(rows: pa.Table) -> pa.Table:
+    """See `floats`. The fields of a log have no NaN."""
+    columns = [pc.add(x, 0.0) if x.type == pa.float64() else x for x in rows.columns]
+    return pa.table(columns, schema=rows.schema)
 
 
 def _nullable(schema: pa.Schema) -> pa.Schema:

@@ -10,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator
 from itertools import chain, islice
 from pathlib import Path
-from typing import Any, BinaryIO, Final, NamedTuple
+from typing import Any, BinaryIO, Final
 
 import msgspec
 
@@ -22,8 +22,9 @@ from cluster.common.text.plain import (
     check_depth,
     lines_of,
 )
+from cluster.services.sql import quoted_values
 from cluster.services.sql.catalog import Columns, Kind
-from cluster.services.sql.dates import LOCAL_DATE, conversion
+from cluster.services.sql.doubts import Content, Converted, Doubt, Doubts
 from cluster.services.sql.fields import (
     EXACT_MAX,
     is_storable,
@@ -31,28 +32,18 @@ from cluster.services.sql.fields import (
     kinds_in,
     object_of,
     typed,
+    widest,
 )
 from cluster.services.sql.listing import Listing, check_keys
 from cluster.services.sql.misfits import REFUSAL
 from cluster.services.sql.unpack import unpacked_text
 
-_DATE: Final = re.compile(LOCAL_DATE)
-_DATE_SAMPLE: Final = 1_000
-"""So many texts of each field are examined."""
+_DATE_MAX: Final = 100
+"""No date has so many characters."""
 _NEXT: Final = re.compile(r"\S|\Z")
 _DECODER: Final = json.JSONDecoder(strict=False)
 _TOKEN_MAX: Final = 16
 """A word, a number or an escape that is cut off gives an error within so many characters of the cut."""
-
-
-class Converted(NamedTuple):
-    """What a reader must know about a copy."""
-
-    warnings: list[str]
-    numbers: set[str]
-    """The fields that have numbers. NaN and the infinities are strings in the copy."""
-    unfit: list[str]
-    """Those of them that also have other values. Such a cell is NULL, and a field named by `REFUSAL` says why."""
 
 
 def convert_json(paths: Listing, target: Path) -> Converted:
@@ -63,22 +54,26 @@ def convert_json(paths: Listing, target: Path) -> Converted:
     check_keys(paths, types.names)
     while True:  # a field that turns out to need text starts the copy again
         kinds = dict(types.kinds)
+        doubts = Doubts()
         with target.open("wb") as file:
-            warnings = [x for path, keys in paths.items() for x in _append(path, keys, types, file)]
+            warnings = [
+                x for path, keys in paths.items() for x in _append(path, keys, types, doubts, file)
+            ]
         if kinds == types.kinds:
-            return Converted(warnings, set(types.numbers()), sorted(types.unfit))
+            return Converted(warnings, doubts, frozenset(types.numbers()))
 
 
-def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> list[str]:
-    kinds, mixed, disputed = (
-        types.kinds,
-        types.nested.mixed() | types.nested.rounded(),
-        types.disputed(),
-    )
+def _append(
+    path: Path, keys: dict[str, str], types: _Types, doubts: Doubts, file: BinaryIO
+) -> list[str]:
+    """Copy one file, add to `doubts`, and return warnings. A hidden field has the refusal for a doubtful cell."""
+    kinds = types.kinds
+    mixed = types.nested.mixed() | types.nested.rounded()
+    numbers = types.numbers()
+    contents = types.contents()
     counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
-    start, dates, numbers = file.tell(), _Dates(), types.numbers()
+    start = file.tell()
     for number, line, fields in _objects(path):
-        dates.add({x: y for x, y in fields.items() if x not in numbers}, number)
         # Each name has a colon, so most lines need no second, slower parse.
         if line.count(":") > len(fields) and (repeated := _repeated(line)):
             reason = f'"{repeated[0]}" is repeated in one object; rename or remove one'
@@ -89,25 +84,26 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
             if name in numbers:
                 fields[name], reason = _number(numbers[name], value)
                 if reason:
-                    types.unfit.add(name)
+                    if name not in doubts.unfit:
+                        doubts.unfit.append(name)
                     refusals[REFUSAL(name)] = (
                         f'{path}: line {number}: "{name}" {reason}. Leave out the column or the row,'
                         " replace the value with null, or quote each value of the field and use TRY_CAST"
                     )
-            elif name in kinds and name not in disputed:
+            elif name in kinds:
                 fields[name], problem = typed(kinds[name], value)
-                if problem and kinds[name] != "text":
+                if problem:
                     kinds[name] = "text"
             elif not is_storable(value):
                 fields[name], problem = typed("text", value)
                 kinds[name] = "text"
-            elif (name in mixed or name in disputed) and not isinstance(value, str | None):
+            elif name in mixed and value is not None:
                 fields[name] = msgspec.json.encode(value).decode()
-                problem = (
-                    "has another type in another file, and is read as text"
-                    if name in disputed
-                    else "holds values of different types, and is read as JSON text"
-                )
+            if (content := contents.get(name)) and type(value) is str:
+                place = f"{path}: line {number}"
+                if refusal := quoted_values.refusal_of(content, place, name, value):
+                    refusals[REFUSAL(name)] = refusal
+                    doubts.columns.setdefault(name, Doubt(content, refusal))
             if problem:
                 counts[name, problem] += 1
                 first.setdefault((name, problem), number)
@@ -117,7 +113,7 @@ def _append(path: Path, keys: dict[str, str], types: _Types, file: BinaryIO) -> 
     return [
         f'{path}: the field "{name}" {problem} (lines: {count:,}, first: {first[name, problem]})'
         for (name, problem), count in counts.items()
-    ] + [f"{path}: {warning}" for warning in dates.warnings()]
+    ]
 
 
 def _number(kind: Kind, value: Any) -> tuple[Any, str]:
@@ -134,30 +130,6 @@ def _number(kind: Kind, value: Any) -> tuple[Any, str]:
     return None, "is not a number, but other values of the field are"
 
 
-class _Dates:
-    """Finds the fields in which at least a third of the texts are dates in a local form."""
-
-    def __init__(self) -> None:
-        self._texts, self._dates = Counter[str](), Counter[str]()
-        self._first: dict[str, tuple[str, int]] = {}
-
-    def add(self, fields: dict[str, Any], line: int) -> None:
-        for name, value in fields.items():
-            if type(value) is str and value and self._texts[name] < _DATE_SAMPLE:
-                self._texts[name] += 1
-                if _DATE.fullmatch(value):
-                    self._dates[name] += 1
-                    self._first.setdefault(name, (value, line))
-
-    def warnings(self) -> list[str]:
-        return [
-            f'the field "{name}" is read as text, so dates such as {value[:40]!r} in line {line} also'
-            f" sort as text; use {conversion(value)}"
-            for name, (value, line) in self._first.items()
-            if 3 * self._dates[name] >= self._texts[name]
-        ]
-
-
 class _Types:
     """The types of the fields in all files of a table."""
 
@@ -166,46 +138,34 @@ class _Types:
         """Each field, with the first file that has it."""
         self.kinds: Columns = {}
         self.nested = _NestedTypes()
-        self._seen = defaultdict[str, set[str]](set)
-        """The type that each file by itself gives to a field."""
-        self._numeric, self._long = set[str](), set[str]()
-        self.unfit = set[str]()
-        """See `Converted`."""
+        self._texts = defaultdict[str, list[str]](list)
+        """The beginnings of the first strings of each field."""
 
     def add(self, path: Path) -> None:
         """Read a file."""
-        containers = set[str]()
 
         def objects() -> Iterator[dict[str, Any]]:
             for _, _, fields in _objects(path):
                 for name, value in fields.items():
                     self.names.setdefault(name, path)
-                    if type(value) in (dict, list):
-                        containers.add(name)
-                    elif type(value) in (int, float):
-                        self._numeric.add(name)
-                        if (
-                            type(value) is int
-                            and abs(value) > EXACT_MAX
-                            and -(1 << 63) <= value < 1 << 63
-                        ):
-                            self._long.add(name)
+                    if (
+                        type(value) is str
+                        and value
+                        and len(self._texts[name]) < quoted_values.SAMPLE
+                    ):
+                        self._texts[name].append(value[:_DATE_MAX])
                 yield self.nested.add(fields)
 
-        own = kinds_in(objects())
-        for name in containers - own.keys():
-            self._seen[name].add("nested")
-        for name, kind in own.items():
-            self._seen[name].add(kind)
-            self.kinds[name] = kind
+        self.kinds = widest([*self.kinds.items(), *kinds_in(objects()).items()])
 
     def numbers(self) -> Columns:
-        """Return the fields that have any number. As text, they would compare 9 above 100."""
-        return {name: "int" if name in self._long else "float" for name in self._numeric}
+        """Return the fields that have any number."""
+        return {name: kind for name, kind in self.kinds.items() if kind in ("int", "float")}
 
-    def disputed(self) -> set[str]:
-        """Return the fields for which the files have no common type."""
-        return {name for name, x in self._seen.items() if len(x) > 1}
+    def contents(self) -> dict[str, Content | None]:
+        """Tell for each field of text whether it has numbers or dates."""
+        texts = {name: own for name, own in self._texts.items() if self.kinds[name] == "text"}
+        return {name: quoted_values.content_of(own) for name, own in texts.items()}
 
 
 def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:

@@ -12,7 +12,7 @@ import re
 import shlex
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
-from typing import TYPE_CHECKING, Final, NamedTuple
+from typing import TYPE_CHECKING, Final, NamedTuple, cast
 
 import datafusion
 import pyarrow as pa
@@ -20,6 +20,8 @@ import pyarrow.compute as pc
 from datafusion import functions
 
 from cluster.client.dlog.errors import QueryError
+from cluster.services.sql.catalog import Columns, Kind
+from cluster.services.sql.fields import widest
 from cluster.services.sql.syntax import quoted
 
 if TYPE_CHECKING:
@@ -33,51 +35,98 @@ UNREAD: Final = "_unread"
 """The hidden column with a JSON list of the problems of a row, or NULL. Segments of earlier versions lack it."""
 REFUSAL: Final = "\x01refusal of {}".format
 """Names the hidden column of a file that has the error for each misfit of a column."""
+BROKEN: Final = "the value is not a whole JSON object"
+NOT_AVRO: Final = "the value is not Avro with a schema of the registry"
+"""After these two problems, every field of the record is a misfit."""
+WIDER: Final = 'the field "{}" has the type {}'.format
+"""A value has a wider type than its column. That is no misfit by itself: `8.0` fits a column of integers."""
+_WIDER: Final = re.compile(r'the field "(.*)" has the type (int|float|text)', re.DOTALL)
+_NO_FIELDS: Final = "so its fields are NULL"
+"""Stored segments and states may have this ending, also for plain text."""
+_AS_TEXT: Final = "is not a string, and is read as text"
+"""They may also have this ending, which is no problem."""
 _MISFIT: Final = re.compile(
     r'(?:the field "(.*)"|a field) ([^"]*), and is (?:read as NULL|rounded|left out)', re.DOTALL
 )
 _WRAPPED: Final = re.compile(r"QueryError\((.*)\), traceback", re.DOTALL)
 _HEX: Final = "\\x"
+Check = Callable[..., pa.Array]
+"""Takes cells, and `UNREAD`, the partitions and the offsets of their rows. It returns the cells, or raises."""
 
 
 class Misfit(NamedTuple):
-    """What is wrong with a value. The column is "" if it is unknown."""
+    """What is wrong with a value. The column is "" if it is unknown, and None for all fields of the record."""
 
-    column: str
+    column: str | None
     reason: str
 
     def __str__(self) -> str:
+        if self.column is None:
+            return self.reason
         return f'"{self.column}" {self.reason}' if self.column else f"a field {self.reason}"
 
-    @property
-    def option(self) -> str:
-        """The option that gives the column a type that holds the value."""
-        kind = "int" if self.reason == TOO_LONG else "text"
-        return f"--column {shlex.quote(f'{self.column}:{kind}')}"
+    def columns(self, fields: Iterable[str]) -> list[str]:
+        """Return the columns that a query must not read, in a table with these columns for fields."""
+        return list(fields) if self.column is None else [self.column]
+
+    def remedy(self, command: str) -> str:
+        """Say how to read the record all the same. `command` takes the option --column."""
+        if self.column is None:
+            return 'read only "value"'
+        if self.column == "time":
+            return 'use "appended"'
+        if self.reason == TOO_LONG:
+            return f"change the column's type: {command} {column_option(self.column, 'int')}"
+        return (
+            f"use TRY_CAST({quoted(self.column)} AS …) after you change the column's type:"
+            f" {command} {column_option(self.column, 'text')}"
+        )
+
+
+def column_option(column: str, kind: Kind) -> str:
+    """Return the option that declares a column."""
+    return f"--column {shlex.quote(f'{column}:{kind}')}"
 
 
 def misfits_in(problems: Iterable[str]) -> list[Misfit]:
     """Return those of some problems that are misfits."""
-    return [
-        Misfit(found[1] or "", found[2]) if found else Misfit("time", "is after the year 2255")
-        for problem in problems
-        if (found := _MISFIT.fullmatch(problem)) or problem == TOO_FAR
-    ]
+    misfits = []
+    for problem in problems:
+        if problem == TOO_FAR:
+            misfits.append(Misfit("time", "is after the year 2255"))
+        elif problem in (BROKEN, NOT_AVRO):
+            misfits.append(Misfit(None, problem))
+        elif found := _MISFIT.fullmatch(problem):
+            misfits.append(Misfit(found[1] or "", found[2]))
+    return misfits
+
+
+def wider_in(problems: Iterable[str]) -> Columns:
+    """Return the widest type of each column for which some problems name one."""
+    matches = filter(None, map(_WIDER.fullmatch, problems))
+    return widest((x[1], cast("Kind", x[2])) for x in matches)
 
 
 def notices_in(problems: Iterable[str]) -> dict[str, str]:
     """Return the other problems, each with the words of its warning."""
     return {
-        x: x.replace("so its fields are NULL", "so it has no fields")
+        x: x.replace(_NO_FIELDS, "so it has no fields")
         for x in problems
-        if not misfits_in([x])
+        if not misfits_in([x]) and not wider_in([x]) and not x.endswith(_AS_TEXT)
     }
 
 
-def lacks_text(unread: pa.ChunkedArray, schema: pa.Schema) -> bool:
-    """Tell whether a column of text has misfits. Earlier versions stored NULL for lists, NaN and invalid UTF-8."""
-    problems = (x for each in unread.drop_null().unique().to_pylist() for x in json.loads(each))
-    return any(schema.field(x.column).type == pa.string() for x in misfits_in(problems))
+def has_stale_problems(unread: pa.ChunkedArray, schema: pa.Schema) -> bool:
+    """Tell whether stored rows must be parsed again.
+
+    They may have NULL for a list, NaN or invalid UTF-8 in a column of text. And they may not tell a truncated
+    record from plain text.
+    """
+    problems = [x for each in unread.drop_null().unique().to_pylist() for x in json.loads(each)]
+    if any(x.endswith(_NO_FIELDS) for x in problems):
+        return True
+    columns = (x.column for x in misfits_in(problems) if x.column)
+    return any(schema.field(x).type == pa.string() for x in columns)
 
 
 def _checked(log: str, change: str, column: str, cells: pa.Array, *row: pa.Array) -> pa.Array:
@@ -88,27 +137,39 @@ def _checked(log: str, change: str, column: str, cells: pa.Array, *row: pa.Array
         unread = pc.if_else(is_far, json.dumps([TOO_FAR]), None)
     for problems in unread.drop_null().unique():
         for misfit in misfits_in(json.loads(problems.as_py())):
-            if misfit.column == column:
+            if misfit.column in (column, None):
                 at = pc.index(unread, problems).as_py()
-                how = change or f"raftdeck archive add {log}"
-                remedy = f"change the column's type: {how} {misfit.option}"
-                if misfit.reason != TOO_LONG:
-                    remedy = f"use TRY_CAST({quoted(column)} AS …) after you {remedy}"
-                text = (
+                raise QueryError(
                     f"{log}: in partition {partitions[at]} at offset {offsets[at]}, {misfit}."
-                    f' Leave out the column or the record (WHERE "offset" <> {offsets[at]}), or '
-                    + ('use "appended"' if column == "time" else remedy)
+                    f" Leave out the column {quoted(column)} or the record"
+                    f' (WHERE NOT ("partition" = {partitions[at]} AND "offset" = {offsets[at]})),'
+                    f" or {misfit.remedy(change or f'raftdeck archive add {log}')}"
                 )
-                raise QueryError(text)
     return cells
 
 
 def guarded(
-    frame: datafusion.DataFrame, log: str, columns: Iterable[str], change: str = ""
+    frame: datafusion.DataFrame,
+    log: str,
+    columns: Iterable[str],
+    change: str = "",
+    further: Mapping[str, Check] | None = None,
 ) -> datafusion.DataFrame:
-    """Let a query fail if it reads a misfit of these columns. `change` says where --column goes, if not to the log."""
+    """Let a query fail if it reads a misfit of these columns, or a cell that a `further` check refuses.
+
+    `change` says where --column goes, if not to the log.
+    """
+    steps: dict[str, list[Check]] = {x: [partial(_checked, log, change, x)] for x in columns}
+    for column, check in (further or {}).items():
+        steps.setdefault(column, []).append(check)
     row = (UNREAD, "partition", "offset")
-    return _through(frame, log, {x: (partial(_checked, log, change, x), row) for x in columns})
+    return _through(frame, log, {x: (partial(_all_of, own), row) for x, own in steps.items()})
+
+
+def _all_of(checks: list[Check], cells: pa.Array, *row: pa.Array) -> pa.Array:
+    for check in checks:
+        check(cells, *row)
+    return cells
 
 
 def guarded_file(

@@ -17,7 +17,6 @@ from cluster.client.dlog.errors import QueryError
 from cluster.services.sql.fields import EXACT_MAX
 from cluster.services.sql.listing import Listing, check_keys, whole_directory
 from cluster.services.sql.partitions import Keys
-from cluster.services.sql.syntax import quoted
 
 _STATISTIC_BYTES: Final = 16
 """Writers may cut longer texts in their statistics."""
@@ -51,15 +50,6 @@ def widened_table(
     if found is not None:
         found.add(paths.values())
     return frame
-
-
-def with_every_nan(frame: datafusion.DataFrame) -> datafusion.DataFrame:
-    """Return the same rows, of which the engine skips none by the statistics of a float. Those leave out NaN."""
-    columns = {x: datafusion.col(quoted(x)) for x in frame.schema().names}
-    floats = [x.name for x in frame.schema() if x.type in (pa.float32(), pa.float64())]
-    for name in floats:
-        columns[name] = datafusion.functions.nanvl(columns[name], columns[name]).alias(name)
-    return frame.select(*columns.values()) if floats else frame
 
 
 @contextlib.contextmanager

@@ -3,7 +3,7 @@
 A key such as `dt=20260203` can be an integer or a date, so its uses in the query decide:
 
     dt % 100, max(dt), dt > 20260101            an integer
-    dt LIKE '2026%', dt < '202603'              text in the whole query, with a warning
+    dt LIKE '2026%', dt < '202603'              text in the whole query
     CAST(dt AS DATE), dt < DATE '2026-03-01'    text, which converts to the date
     both arithmetic and dates                   an integer in the arithmetic, a date in casts and comparisons
     dt < to_char(now(), '%Y%m')                 text in that comparison only
@@ -24,7 +24,9 @@ import datafusion
 import pyarrow as pa
 from sqlglot import exp
 
+from cluster.client.dlog.errors import QueryError
 from cluster.services.sql.dates import LOCAL_DATE
+from cluster.services.sql.lineage import Usage, Usages
 from cluster.services.sql.syntax import quoted
 from cluster.services.sql.tree import COMPARISONS, ORDERINGS, function_of, tree_of
 
@@ -117,20 +119,16 @@ class Keys:
             columns[key] = column.alias(key)
         return frame.select(*columns.values()) if self._values else frame
 
-    def warnings(self, name: str, as_text: Container[str]) -> Iterator[str]:
-        """Say where the type of a key may surprise the author of a query."""
+    def check_order(self, name: str, as_text: Container[str], usages: Usages) -> None:
+        """Raise `QueryError` if a query sorts a key as text, although its values have another order."""
         for key, values in self._values.items():
-            filled, its = values.difference(_NULLS), f'{name}: the key "{key}"'
-            if key not in self.types:
-                if example := _misleading(filled):
-                    yield (
-                        f"{its} is read as text, so values such as {example!r} also sort as"
-                        " text; for numbers or dates, use TRY_CAST or to_date()"
-                    )
-            elif key in as_text:
-                yield (
-                    f"{its} is read as text, because the query uses it as text, so it also sorts as"
-                    f" text; to keep its type elsewhere, write CAST({quoted(key)} AS VARCHAR) there"
+            is_text = key not in self.types or (key in as_text and self.types[key] == pa.int64())
+            example = _misleading(values.difference(_NULLS)) if is_text else ""
+            if example and Usage.ORDER in usages[key]:
+                raise QueryError(
+                    f"{name}: the key {quoted(key)} is text in this query, so values such as {example!r} would"
+                    f" sort as text. For numbers or dates, use CAST({quoted(key)} AS DOUBLE) or to_date();"
+                    f" for text, write CAST({quoted(key)} AS VARCHAR)"
                 )
 
     def text_uses(self, key: str, tree: exp.Expr, texts: Container[str]) -> Iterator[exp.Expr]:

@@ -5,11 +5,12 @@ from __future__ import annotations
 import contextlib
 import re
 from collections import defaultdict
-from collections.abc import Container, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import dataclass, field
+from functools import partial
 from itertools import chain, combinations, islice
 from pathlib import Path
-from typing import Final
+from typing import Final, NamedTuple
 
 import datafusion
 import psutil
@@ -18,7 +19,10 @@ from sqlglot import exp
 
 from cluster.client.dlog.errors import QueryError
 from cluster.services.sql import overflow
+from cluster.services.sql.doubts import Doubts
 from cluster.services.sql.files import Files
+from cluster.services.sql.floats import with_plain_floats
+from cluster.services.sql.lineage import Usages, usages_in
 from cluster.services.sql.listing import (
     beside_parquet,
     check_plain,
@@ -28,12 +32,13 @@ from cluster.services.sql.listing import (
     skipped_warnings,
     text_files,
 )
-from cluster.services.sql.parquet_files import widened_table, with_every_nan
+from cluster.services.sql.parquet_files import widened_table
 from cluster.services.sql.partitions import Keys, comparisons_of
 from cluster.services.sql.rewrites import without_shared_columns
 from cluster.services.sql.s3 import is_address, s3_table
 from cluster.services.sql.stack import with_stack_for
 from cluster.services.sql.syntax import quoted
+from cluster.services.sql.totals import check_totals
 from cluster.services.sql.tree import ORDERINGS, Wrap, tree_of, wrapped
 from node.system.machine import usable_cpus
 
@@ -61,6 +66,14 @@ def plain_engine(threads: int | None, *, spills: bool = True) -> datafusion.Sess
     return datafusion.SessionContext(config, runtime)
 
 
+class _Table(NamedTuple):
+    """The files of one name. `rows` may have hidden columns for the `doubts`."""
+
+    rows: datafusion.DataFrame
+    keys: Keys
+    doubts: Doubts
+
+
 @dataclass
 class Planner:
     """Opens the files of one query, and chooses the types of their directories' keys."""
@@ -69,7 +82,7 @@ class Planner:
     files: Files
     warnings: list[str]
     only: Container[str] | None
-    tables: dict[str, tuple[datafusion.DataFrame, Keys]] = field(default_factory=dict)
+    tables: dict[str, _Table] = field(default_factory=dict)
 
     def plans(self, query: str) -> Iterator[tuple[str, datafusion.DataFrame]]:
         """Yield the query with each plan that has valid types, first that with the fewest keys as text."""
@@ -78,7 +91,7 @@ class Planner:
             for text, as_text, counts_days in self._choices(query):
                 try:
                     frame = self._planned(text, dict.fromkeys(as_text, pa.string()))
-                    if any(keys.types for _, keys in self.tables.values()):
+                    if any(x.keys.types for x in self.tables.values()):
                         with_stack_for(text, frame.optimized_logical_plan)  # it checks the types
                 except Exception as error:  # DataFusion raises plain exceptions
                     errors.append(error)
@@ -87,11 +100,9 @@ class Planner:
                 else:
                     if counts_days:
                         raise QueryError(_COUNTS_DAYS)
-                    known, is_planned = len(self.warnings), True
-                    for name, (_, keys) in self.tables.items():
-                        self.warnings += keys.warnings(name, as_text)
+                    is_planned = True
+                    self._check(text, as_text)
                     yield text, frame
-                    del self.warnings[known:]
             if is_planned:
                 return
             if count < len(self.tables):
@@ -103,35 +114,77 @@ class Planner:
                     continue
                 plain = query
             if plain == query:
+                self._check_readings(query)  # a doubt may be the cause
                 raise errors[0]
             query = plain
 
     def _opens_missing_table(self, error: str) -> bool:
-        found, keys = NOT_FOUND.search(error), Keys()
+        found = NOT_FOUND.search(error)
         if (
             not found
             or found[1] in self.tables
             or (self.only is not None and found[1] not in self.only)
         ):
             return False
-        self.tables[found[1]] = (
-            _file_table(found[1], self.context, self.files, self.warnings, keys),
-            keys,
-        )
+        self.tables[found[1]] = _file_table(found[1], self.context, self.files, self.warnings)
         return True
 
-    def _planned(self, query: str, types: dict[str, pa.DataType]) -> datafusion.DataFrame:
-        for name, (rows, keys) in self.tables.items():
-            self.context.deregister_table(quoted(name))
-            self.context.register_view(quoted(name), keys.typed(rows, query, types))
+    def _planned(
+        self, query: str, types: dict[str, pa.DataType], tables: dict[str, _Table] | None = None
+    ) -> datafusion.DataFrame:
+        tables = tables or self.tables
+        self._register(tables, query, types, lambda _: defaultdict(set))
+        if any(
+            x.doubts.columns for x in tables.values()
+        ):  # the usages need the names of the columns
+            self._register(tables, query, types, usages_in(query, self.context))
         return self.context.sql_with_options(query, overflow.READING)
+
+    def _register(
+        self,
+        tables: dict[str, _Table],
+        query: str,
+        types: dict[str, pa.DataType],
+        usages: Callable[[str], Usages],
+    ) -> None:
+        for name, (rows, keys, doubts) in tables.items():
+            self.context.deregister_table(quoted(name))
+            frame = doubts.read(with_plain_floats(rows), name, usages(name))
+            self.context.register_view(quoted(name), keys.typed(frame, query, types))
+
+    def _check(self, query: str, as_text: frozenset[str]) -> None:
+        """Raise `QueryError` if a planned query depends on a doubt of its files."""
+        if not self.tables or isinstance(tree_of(query), exp.Describe):
+            return
+        usages = self._check_readings(query)
+        types = dict.fromkeys(as_text, pa.string())
+        for name, table in self.tables.items():
+            table.keys.check_order(name, as_text, usages(name))
+            table.doubts.check_layout(usages(name), table.rows.schema().names)
+            if table.doubts.totals:
+                plan = partial(self._planned_with, query, types, name)
+                with_stack_for(query, check_totals, table.doubts.totals, query, self.context, plan)
+                self._planned(query, types)
+
+    def _check_readings(self, query: str) -> Callable[[str], Usages]:
+        usages = usages_in(query, self.context)
+        for name, table in self.tables.items():
+            table.doubts.check_columns(usages(name))
+        return usages
+
+    def _planned_with(
+        self, query: str, types: dict[str, pa.DataType], name: str, rows: datafusion.DataFrame
+    ) -> datafusion.DataFrame:
+        return self._planned(
+            query, types, self.tables | {name: self.tables[name]._replace(rows=rows)}
+        )
 
     def _choices(self, query: str) -> Iterator[tuple[str, frozenset[str], bool]]:
         """Yield the query, the keys that are text, and whether a number is taken for a date.
 
         A key that is also a number gets casts.
         """
-        typed = [(x, keys) for _, keys in self.tables.values() for x in keys.types]
+        typed = [(x, keys) for _, keys, _ in self.tables.values() for x in keys.types]
         if not typed:
             yield query, frozenset(), False
             return
@@ -216,19 +269,21 @@ def _as_text(query: str, nodes: list[exp.Expr]) -> str:
 
 
 def _file_table(
-    name: str, context: datafusion.SessionContext, files: Files, warnings: list[str], keys: Keys
-) -> datafusion.DataFrame:
+    name: str, context: datafusion.SessionContext, files: Files, warnings: list[str]
+) -> _Table:
+    keys = Keys()
     if is_address(name):
-        return with_every_nan(s3_table(name, context, warnings, keys))
+        return _Table(s3_table(name, context, warnings, keys), keys, Doubts())
     try:
         check_plain(name)
         warnings += directory_warnings(name)
         if paths := text_files(name, warnings):
-            return files.table(context, name, paths, warnings, keys)
+            rows, doubts = files.table(context, name, paths, warnings, keys)
+            return _Table(rows, keys, doubts)
         paths, others = parquet_files(name), beside_parquet(name)
         if paths:
             warnings += skipped_warnings(name, others)
-            return with_every_nan(widened_table(context, name, paths, warnings, keys))
+            return _Table(widened_table(context, name, paths, warnings, keys), keys, Doubts())
     except OSError as error:
         raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
     filled = [x for x in others if x.is_file() and x.stat().st_size and x.name[0] not in "._"]
@@ -244,7 +299,7 @@ def _file_table(
     frame = plain.sql(f"SELECT * FROM {quoted(name)}")  # noqa: S608 - the name is quoted
     if columns := [datafusion.col(quoted(x.name)) for x in frame.schema() if _is_key(x, others)]:
         keys.add(frame.select(*columns).distinct().to_pylist())
-    return frame
+    return _Table(frame, keys, Doubts())
 
 
 def _is_key(column: pa.Field, paths: list[Path]) -> bool:

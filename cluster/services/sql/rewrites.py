@@ -14,6 +14,7 @@ from cluster.client.dlog.errors import QueryError
 from cluster.services.sql import overflow
 from cluster.services.sql.clauses import words_in
 from cluster.services.sql.depth import check_depth
+from cluster.services.sql.floats import with_plain_results
 from cluster.services.sql.multisets import counts_rows, without_all
 from cluster.services.sql.shared_columns import shares_outer_columns, sharing_joins, with_on
 from cluster.services.sql.tree import Edit, edited, span_of, tree_of
@@ -46,6 +47,7 @@ def rewritten(query: str, context: datafusion.SessionContext) -> str:
     if tree.find(exp.TableSample):
         raise QueryError(_SAMPLE)
     query = edited(query, [y for x in _rounded(tree) for y in _exact(x, query, context)])
+    query = with_plain_results(query, context)
     return _without(lambda x: counts_rows(x) or shares_outer_columns(x), query, context)
 
 

@@ -8,7 +8,8 @@ from __future__ import annotations
 
 import io
 import json
-from collections.abc import Iterable, Sequence
+import re
+from collections.abc import Collection, Container, Iterable, Sequence
 from itertools import repeat
 from operator import attrgetter
 from typing import Any, Final
@@ -19,15 +20,27 @@ import pyarrow.compute as pc
 import pyarrow.json
 
 from cluster.services.sql.catalog import COLUMNS_MAX, FIXED, HIDDEN, Columns
-from cluster.services.sql.fields import EXACT_MAX, is_unicode, kinds_in, object_of, text_of, typed
+from cluster.services.sql.fields import (
+    EXACT_MAX,
+    is_unicode,
+    is_wider,
+    kind_of,
+    kinds_in,
+    object_of,
+    text_of,
+    typed,
+)
 from cluster.services.sql.misfits import (
+    BROKEN,
+    NOT_AVRO,
     TIME_MS_MAX,
     TOO_FAR,
     UNREAD,
-    Misfit,
-    lacks_text,
+    WIDER,
+    has_stale_problems,
     misfits_in,
     notices_in,
+    wider_in,
 )
 from node.dlog.records import Batch, unpack_records
 
@@ -37,6 +50,8 @@ _TIME: Final = pa.timestamp("ms", "UTC")
 _TYPES: Final = {"int": pa.int64(), "float": pa.float64(), "text": pa.string(), "bool": pa.bool_()}
 _TAKEN: Final = frozenset((*FIXED, *HIDDEN, UNREAD, ""))
 _BINARY: Final = "the {} is not UTF-8, and is read as hex digits".format
+_JSON_SIGN: Final = re.compile(r'[{}]|"\s*:')
+"""Any part of a JSON object that has a field has one of these."""
 _PREFIX: Final = "value."
 _BASE: Final = pa.schema(
     {
@@ -122,10 +137,12 @@ def is_decoded(rows: pa.Table) -> pa.ChunkedArray:
 
 
 def why_no_fields(value: str | bytes | None) -> str:
-    """Describe a value that is not a JSON object."""
-    if value and value[0] in ("\0", 0):
-        return "the value is not Avro with a schema of the registry, so its fields are NULL"
-    return "the value is not a JSON object, so its fields are NULL"
+    """Say why a value that is not a JSON object may hide fields. Return "" for plain text, which has none."""
+    if not value:
+        return ""
+    if value[0] in ("\0", 0):
+        return NOT_AVRO
+    return BROKEN if _JSON_SIGN.search(text_of(value)) else ""
 
 
 def fields_of(value: str | bytes | None) -> dict[str, Any]:
@@ -157,22 +174,29 @@ def is_free(name: str) -> bool:
 
 def with_columns(table: pa.Table, columns: Columns) -> pa.Table:
     """Add the columns of the fields to `base_rows`, in place of earlier ones."""
-    if table.schema == schema_of(columns) and not lacks_text(table[UNREAD], table.schema):
+    if table.schema == schema_of(columns) and not has_stale_problems(table[UNREAD], table.schema):
         return table
     table = base_of(table)
     schema = pa.schema({field_of(name): _TYPES[kind] for name, kind in columns.items()})
-    if not columns and not _may_hide_fields(table):
+    if not columns:
         added = [pa.nulls(len(table), pa.string())]
-    elif columns and (fields := _parsed_at_once(table["value"], schema)) is not None:
+    elif (fields := _parsed_at_once(table["value"], schema)) is not None:
         added = [pa.nulls(len(table), pa.string()), *fields.columns]
     else:
         added = _parsed_one_by_one(table, columns)
     return pa.table([*table.columns, *added], schema=schema_of(columns))
 
 
-def _may_hide_fields(table: pa.Table) -> bool:
-    braces = pc.match_substring_regex(table["value"], "^[\\s\ufeff]*\\{")
-    return bool(pc.any(braces).as_py())
+def with_inferred(
+    parts: list[pa.Table], columns: Columns, inferred: Container[str]
+) -> tuple[list[pa.Table], Columns]:
+    """Apply `with_columns`, after widening the `inferred` columns to fit the values. Also return the columns."""
+    parts = [with_columns(part, columns) for part in parts]
+    unread = Unread()
+    for part in parts:
+        unread.add(part)
+    columns = columns | unread.wider(inferred)
+    return [with_columns(part, columns) for part in parts], columns
 
 
 def _parsed_one_by_one(table: pa.Table, columns: Columns) -> list[list[Any]]:
@@ -184,8 +208,8 @@ def _parsed_one_by_one(table: pa.Table, columns: Columns) -> list[list[Any]]:
         fields, problems = {} if value is None else object_of(value), []
         if fields is None:
             fields = {}
-            if columns or text_of(value or "").lstrip().startswith("{"):
-                problems.append(why_no_fields(value))
+            if problem := why_no_fields(value):
+                problems.append(problem)
         for name, field, kind, own in wanted:
             found = fields.get(field)
             if is_avro and kind == "text" and not isinstance(found, str | None):
@@ -194,6 +218,8 @@ def _parsed_one_by_one(table: pa.Table, columns: Columns) -> list[list[Any]]:
             own.append(cell)
             if problem:
                 problems.append(f'the field "{name}" {problem}')
+            if (its := kind_of(found)) and its != kind and is_wider(its, kind):
+                problems.append(WIDER(name, its))
         unread.append(json.dumps(problems) if problems else None)
     return [unread, *cells.values()]
 
@@ -234,9 +260,13 @@ class Unread:
         """Return the number of records for each problem."""
         return {problem: count for problem, (count, _) in self._found.items()}
 
-    def misfits(self) -> set[Misfit]:
-        """Return what the columns could not hold."""
-        return set(misfits_in(self._found))
+    def unfit(self, fields: Collection[str]) -> list[str]:
+        """Return the columns that have misfits, in a table with these columns for fields."""
+        return sorted({x for misfit in misfits_in(self._found) for x in misfit.columns(fields)})
+
+    def wider(self, inferred: Container[str]) -> Columns:
+        """Return those of the `inferred` columns whose values need a wider type, with that type."""
+        return {x: kind for x, kind in wider_in(self._found).items() if x in inferred}
 
     def binary(self) -> list[str]:
         """Return those of the columns `key` and `value` that have bytes which are no text."""

@@ -23,7 +23,7 @@ import tantivy
 from cluster.client.dlog.errors import LogError
 from cluster.services.sql.catalog import Segment, Table
 from cluster.services.sql.fields import text_of
-from cluster.services.sql.misfits import UNREAD, lacks_text
+from cluster.services.sql.misfits import UNREAD, has_stale_problems
 from cluster.services.sql.rows import values_in
 from node.limits import MIB
 from wal import OsFilesystem
@@ -144,7 +144,9 @@ def is_outdated(path: Path, schema: pa.Schema) -> bool:
     """Tell whether a segment must be read again to have the columns of its table. Raises OSError, `LogError`."""
     try:
         with pq.ParquetFile(path) as file:
-            return file.schema_arrow != schema or lacks_text(file.read([UNREAD])[UNREAD], schema)
+            return file.schema_arrow != schema or has_stale_problems(
+                file.read([UNREAD])[UNREAD], schema
+            )
     except pa.ArrowInvalid as error:
         raise LogError(f"{path} is damaged: {error}") from None
 

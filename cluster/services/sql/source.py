@@ -32,6 +32,7 @@ from cluster.services.sql.catalog import (
     View,
     id_of,
 )
+from cluster.services.sql.fields import widest
 from cluster.services.sql.gaps import count_of, gap_warnings, gaps_of, joined, removal_warnings
 from cluster.services.sql.rows import (
     SAMPLE,
@@ -174,8 +175,11 @@ class Source:
         self.columns: Columns = {}
         self.warnings: list[str] = []
         """Both are those of the last `tail`."""
-        self.integers: set[str] = set()
-        """The columns that are read as int instead of float, because later records have long ids."""
+        self.inferred: set[str] = set()
+        """Those of `columns` whose types follow their values."""
+        self.has_typed_segments = True
+        """Whether `columns` are known to fit the values of all segments."""
+        self._widened: Columns = {}
         self._admin, self._catalog, self._directory = admin, Catalog(admin), directory
         self.avro = AvroValues(admin.map)
         self._compacted = defaultdict[int, list[Gap]](list)
@@ -221,10 +225,15 @@ class Source:
         own = self.segments[number]
         return own[0].start if own else self.places[number].start
 
+    def widen(self, columns: Columns) -> None:
+        """Let the next `tail` have at least these types, because some values have them."""
+        self._widened |= columns
+
     def tail(self, enough: int = sys.maxsize) -> pa.Table:
         """Look, and return the committed rows behind the segments.
 
-        It may leave out the rows of a partition after the first `enough`, if they cannot add columns.
+        It may leave out the rows of a partition after the first `enough`, if they cannot add columns. They
+        could still widen an inferred column.
         """
         while True:
             self.look()
@@ -237,7 +246,8 @@ class Source:
                 continue
         table = self._catalog.tables().get(id_of(self.log))
         self.warnings = self._warnings(table)
-        self.columns = columns = self._columns(table)
+        self._choose_columns(table)
+        columns = self.columns
         everything = [schema_of(columns).empty_table()]
         for parts in self._tails.values():
             parts[:] = [with_columns(part, columns) for part in parts]
@@ -262,12 +272,12 @@ class Source:
     def _declared(self) -> Columns:
         return self.avro.columns(part for parts in self._tails.values() for part in parts)
 
-    def _columns(self, table: Table | None) -> Columns:
+    def _choose_columns(self, table: Table | None) -> None:
         declared = self._declared()
+        views = self._catalog.views_of(id_of(self.log))
         if table and table.columns is not None:
-            columns = evolved(table.columns, declared)
-            if columns == table.columns and not self.integers:
-                return columns
+            columns = evolved(table.columns | table.inferred, declared)
+            inferred = set(table.inferred)
         else:
             if self._guessed is None:
                 own = (parts for parts in self._tails.values() if parts)
@@ -275,8 +285,14 @@ class Source:
                     pa.concat_tables(x.select(["value", "_value"]) for x in parts) for parts in own
                 )
             columns = self._result_columns() | self._guessed | declared
-        columns |= {x: "int" for x in self.integers if columns.get(x) == "float"}
-        return with_fixed(columns, self._catalog.view_columns(id_of(self.log)))
+            for view in views:  # its fields are columns even if the first records lack them
+                columns |= {x: kind for x, kind in view.columns if x not in columns}
+            inferred = set(columns)
+        fixed = {x: kind for view in views for x, kind in view.fixed.items()}
+        self.inferred = inferred - fixed.keys()
+        self.has_typed_segments = table is None or table.keeps_integers
+        widened = ((x, kind) for x, kind in self._widened.items() if x in self.inferred)
+        self.columns = with_fixed(widest([*columns.items(), *widened]), fixed)
 
     def _result_columns(self) -> Columns:
         """Return the columns that the log of a view of windows has even before its first result."""
@@ -286,9 +302,11 @@ class Source:
         keys: Columns = {column_of(x): "text" for x in view.keys if x != "key"}
         if view.kind == "join":
             return keys
-        numbers = ["count", *(column_of(f"{x}_{y}") for x, y in view.aggregates)]
-        bounds: Columns = {"start_ms": "float", "end_ms": "float"}
-        return bounds | keys | dict.fromkeys(numbers, "float")
+        numbers: Columns = {
+            column_of(f"{function}_{field}"): "float" if function == "avg" else "int"
+            for function, field in view.aggregates
+        }
+        return {"start_ms": "int", "end_ms": "int", **keys, "count": "int", **numbers}
 
     def _epoch_at(self, number: int, offset: int) -> tuple[int, int] | None:
         session, partition = self._admin.session, self.log.partitions[number].id

@@ -34,6 +34,11 @@ def quoted(name: str) -> str:
     return '"' + name.replace('"', '""') + '"'
 
 
+def literal(text: str) -> str:
+    """Return a text as an SQL string."""
+    return "'" + text.replace("'", "''") + "'"
+
+
 @lru_cache(maxsize=1)  # several steps read the same query, which may have a long list
 def tokens_of(query: str) -> tuple[Token, ...]:
     """Return the tokens of a query. Raises `TokenError` for a quote or a comment that does not end."""

@@ -15,6 +15,7 @@ from cluster.services.sql.catalog import (
     Catalog,
     Columns,
     Table,
+    View,
     id_of,
     keep_records,
 )
@@ -38,13 +39,13 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
             f"{wrong[0]!r} cannot be a column; for a field of this name, write {column_of(wrong[0])!r}"
         )
     fixed = catalog.view_columns(id_of(log))
-    if used := [x for x, kind in (columns or {}).items() if fixed.get(x, kind) != kind]:
-        raise LogError(
-            f"a view reads {used[0]} as {fixed[used[0]]}; remove that view first (raftdeck view ls, raftdeck view rm)"
-        )
+    _check_views(catalog.views_of(id_of(log)), columns or {})
     while True:
         old = catalog.tables().get(id_of(log))
-        table = replace(old or Table(name, starts=_starts(admin, log)), **settings)
+        table = replace(
+            old or Table(name, starts=_starts(admin, log), keeps_integers=True), **settings
+        )
+        table = replace(table, declared=tuple(sorted({*table.declared, *(columns or ())})))
         if table.columns is None:
             found = first_columns(admin, log)
             if columns or found is not None:
@@ -65,6 +66,16 @@ def archive(admin: Admin, name: str, columns: Columns | None = None, **settings:
     if not table.trim:
         finish_trims(admin, log)
     return table
+
+
+def _check_views(views: list[View], columns: Columns) -> None:
+    """Refuse a type that differs from the one with which a view reads the column."""
+    for view in views:
+        for name, kind in view.columns:
+            if columns.get(name, kind) != kind:
+                raise LogError(
+                    f"a view reads {name} as {kind}; remove that view first: raftdeck view rm {view.name}"
+                )
 
 
 def _starts(admin: Admin, log: LogSpec) -> tuple[int, ...]:

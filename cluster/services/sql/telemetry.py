@@ -67,7 +67,15 @@ def observe(cluster: LocalCluster) -> None:
 def _producer(admin: Admin) -> Producer:
     with contextlib.suppress(LogExistsError):
         admin.create(LOG)
-    table = Table(LOG, COLUMNS, bloom=("trace",), trim=True, segment_s=60.0)
+    table = Table(
+        LOG,
+        COLUMNS,
+        bloom=("trace",),
+        trim=True,
+        segment_s=60.0,
+        declared=tuple(COLUMNS),
+        keeps_integers=True,
+    )
     Catalog(admin).put_table(id_of(admin.log(LOG)), None, table)
     return Producer(admin.endpoints, LOG, timeout=_PATIENCE_S)
 

@@ -171,6 +171,14 @@ def rows_needed(query: str) -> int | None:
     return sum(int(x.name) for x in counts) if is_known else None
 
 
+def may_pick(query: str, columns: Iterable[str]) -> bool:
+    """Tell whether a query that has `rows_needed` may return one of some columns."""
+    tree = tree_of(query) or exp.Star()
+    named = {x.name.lower() for x in tree.find_all(exp.Identifier)}
+    takes_all = tree.find(exp.Star) or any(x.columns for x in tree.find_all(exp.TableAlias))
+    return any(takes_all or x.lower() in named for x in columns)
+
+
 def span_of(node: exp.Expr) -> tuple[int, int]:
     """Return where an expression starts and ends."""
     first = last = node

@@ -54,7 +54,7 @@ def _moment_cells(column: pa.ChunkedArray) -> list[Any]:
 def _column(cells: list[Any], kind: pa.DataType) -> pa.Array:
     """Reverse `_cells`."""
     if pa.types.is_floating(kind):
-        cells = [None if x is None else float(x) for x in cells]
+        cells = [float(x) if isinstance(x, str) else x for x in cells]
     if not _is_moment(kind):
         return pa.array(cells, _json_type(kind)).cast(kind)
     numbers = pa.array([x if isinstance(x, int) else None for x in cells], _integer_type(kind))

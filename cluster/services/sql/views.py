@@ -28,7 +28,7 @@ from cluster.services.sql.clauses import words_in
 from cluster.services.sql.fields import is_storable, is_unicode, object_of
 from cluster.services.sql.gaps import start_of
 from cluster.services.sql.incremental import Incremental, source_of
-from cluster.services.sql.misfits import hex_rows, misfits_in
+from cluster.services.sql.misfits import column_option, hex_rows, misfits_in, notices_in
 from cluster.services.sql.rows import (
     Unread,
     column_of,
@@ -36,10 +36,11 @@ from cluster.services.sql.rows import (
     is_free,
     values_in,
     why_no_fields,
-    with_columns,
+    with_inferred,
 )
 from cluster.services.sql.source import Source, first_columns, newest_columns, with_fixed
 from cluster.services.sql.view_rows import by_group, changes, json_rows, packed, unpacked
+from cluster.services.sql.widening import survives_floats
 from cluster.services.sql.windows import FUNCTIONS, Fields, Operator, Result, Stamp, State
 from node.dlog.catalog import LogSpec
 from node.dlog.records import RECORD_BYTES_MAX, Record
@@ -105,8 +106,21 @@ def create_sql_view(admin: Admin, name: str, query: str, columns: Columns | None
         plan.results(plan.merged(plan.merged(None))[:0])
     else:
         plan.selected(plan.no_rows)
-    view = View(name, "sql", (log.name,), 0, sql=query, columns=tuple(used.items()))
+    declared = {*(columns or ()), *_declared_columns(admin, log)}
+    inferred = tuple(x for x in used if x not in declared)
+    view = View(
+        name, "sql", (log.name,), 0, sql=query, columns=tuple(used.items()), inferred=inferred
+    )
     return _add(admin, view, [log], compact=plan.is_grouped)
+
+
+def _declared_columns(admin: Admin, log: LogSpec) -> set[str]:
+    """Return the columns whose types the archive or another view has fixed."""
+    catalog = Catalog(admin)
+    declared = set(catalog.view_columns(id_of(log)))
+    if table := catalog.tables().get(id_of(log)):
+        declared |= (table.columns or {}).keys() - table.inferred.keys()
+    return declared
 
 
 def _columns_of(admin: Admin, log: LogSpec, declared: Columns) -> Columns:
@@ -114,7 +128,7 @@ def _columns_of(admin: Admin, log: LogSpec, declared: Columns) -> Columns:
     # The nodes first: the archiver adds a schema's columns to the table before it trims its records.
     catalog, newest = Catalog(admin), newest_columns(admin, log)
     table = catalog.tables().get(id_of(log))
-    archived = table.columns if table else None
+    archived = table.columns | table.inferred if table and table.columns is not None else None
     fixed = catalog.view_columns(id_of(log))
     if archived is not None:
         fixed = archived = with_fixed(evolved(archived, newest), fixed)
@@ -133,9 +147,14 @@ def _columns_of(admin: Admin, log: LogSpec, declared: Columns) -> Columns:
     return (first_columns(admin, log) or fixed) | declared if archived is None else archived
 
 
-def query_of(view: View) -> Incremental:
-    """Plan the query of an SQL view. Raises `QueryError`."""
-    return Incremental(view.sql, view.logs[0], dict(view.columns))
+def query_of(view: View, state: State | None = None) -> Incremental:
+    """Plan the query of an SQL view, with the types that its columns have in a state. Raises `QueryError`."""
+    return Incremental(view.sql, view.logs[0], _columns_in(view, state))
+
+
+def _columns_in(view: View, state: State | None) -> Columns:
+    floats = state.floats if state else []
+    return {x: "float" if x in floats else kind for x, kind in view.columns}
 
 
 def _add(admin: Admin, view: View, sources: list[LogSpec], **settings: bool) -> View:
@@ -227,7 +246,6 @@ class Runner(Closing):
         ]
         if tuple(map(id_of, logs)) != view.ids:
             raise LogError("one of its logs was removed and created again; create the view again")
-        self._query = query_of(view) if view.kind == "sql" else None
         self._written: dict[bytes, bytes] | None = None
         """The rows that the log of a grouped query has now. None: they must be read from it."""
         self._sources = [Source(admin, directory, log) for log in sources]
@@ -241,6 +259,7 @@ class Runner(Closing):
         )
         try:
             self._state = state_of(admin, view)
+            self._query = query_of(view, self._state) if view.kind == "sql" else None
         except ClientError:
             self.close()
             raise
@@ -274,7 +293,7 @@ class Runner(Closing):
                 records = [_record_of(x) for x in self._run_operator(chosen, rows_max)]
                 self._check_fit()
             else:
-                records = self._run_query(self._query, *self._typed(chosen, rows_max))
+                records = self._run_query(*self._typed(chosen, rows_max))
             records = self._writable(records)
         except QueryError as error:  # store only the error, so that readers of the view learn of it
             self._state = state_of(self._admin, self._view)
@@ -286,18 +305,46 @@ class Runner(Closing):
         self._commit(records)
         return bool(self._behind())
 
-    def _typed(self, chosen: list[tuple[int, int]], rows_max: int) -> tuple[pa.Table, list[str]]:
-        """Read the next rows. Also return the columns whose misfits the query must not read."""
-        columns = dict(self._view.columns)
-        rows = pa.concat_tables(with_columns(self._read(*x, rows_max), columns) for x in chosen)
+    def _typed(
+        self, chosen: list[tuple[int, int]], rows_max: int
+    ) -> tuple[Incremental, pa.Table, list[str]]:
+        """Read the next rows. Return the query for their types, the rows, and the columns that have misfits."""
+        before = _columns_in(self._view, self._state)
+        parts = [self._read(*x, rows_max) for x in chosen]
+        assert self._query is not None
+        # Text holds every value. It only gives numbers the wrong order.
+        followed = [
+            x
+            for x in self._view.inferred or ()
+            if before[x] != "text" or x in self._query.sorted_columns
+        ]
+        parts, columns = with_inferred(parts, before, followed)
+        if columns != before:
+            self._widen(before, columns)
+        rows = pa.concat_tables(parts)
         (unread := Unread()).add(rows)
-        unfit = set[str]()
-        for problem, count in unread.counts().items():
-            if self._view.is_strict and (misfits := misfits_in([problem])):
-                unfit.add(misfits[0].column)
-            else:
+        counts = unread.counts()
+        notices = notices_in(counts)
+        for problem, count in counts.items():
+            if problem in notices or (misfits_in([problem]) and not self._view.is_strict):
                 self._state.count_unread(problem, count)
-        return hex_rows(rows, "value"), sorted(unfit)
+        unfit = unread.unfit(columns) if self._view.is_strict else []
+        return self._query, hex_rows(rows, "value"), unfit
+
+    def _widen(self, before: Columns, columns: Columns) -> None:
+        """Go on with wider columns if the results so far stay right. Otherwise raise `QueryError`."""
+        for name, kind in columns.items():
+            if kind == before[name]:
+                continue
+            is_number = before[name] == "int"
+            if not (is_number and survives_floats(self._view.sql, name)):
+                option = column_option(name, kind if is_number else "text")
+                raise QueryError(
+                    f'"{name}" had the type {before[name]}, but a newer value has the type {kind},'
+                    f" which changes the earlier results; create the view again with {option}"
+                )
+            self._state.floats.append(name)
+        self._query = query_of(self._view, self._state)
 
     def _check_fit(self) -> None:
         """Raise `QueryError` if the operator has met a misfit. A strict view commits none, so it is of this step."""
@@ -444,8 +491,8 @@ def _fields(view: View, state: State, key: str | None, value: str | bytes | None
     found = {} if value is None else object_of(value)
     if found is None:
         found = {}
-        if used:
-            state.count_unread(why_no_fields(value))
+        if used and (problem := why_no_fields(value)):
+            state.count_unread(problem)
     fields = {x: y for x, y in found.items() if is_unicode(x)} if view.kind == "join" else {}
     fields |= {x: found[field_of(x)] for x in used if field_of(x) in found}
     for name, own in fields.items():

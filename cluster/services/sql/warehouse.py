@@ -11,6 +11,7 @@ import os
 import sys
 import tempfile
 import threading
+from collections import defaultdict
 from collections.abc import Callable, Container, Iterator, Sequence
 from datetime import datetime
 from functools import partial
@@ -42,9 +43,10 @@ from cluster.services.sql.catalog import (
 from cluster.services.sql.clauses import Use, strings_in, uses_in
 from cluster.services.sql.depth import check_depth
 from cluster.services.sql.files import Files, remove_stale
+from cluster.services.sql.floats import with_plain_floats
 from cluster.services.sql.freshness import read_view
+from cluster.services.sql.lineage import Usages, usages_in
 from cluster.services.sql.misfits import (
-    TOO_LONG,
     UNREAD,
     guarded,
     guarded_polars,
@@ -52,6 +54,7 @@ from cluster.services.sql.misfits import (
     with_hex,
 )
 from cluster.services.sql.planner import Planner, plain_engine
+from cluster.services.sql.quoted_values import log_check
 from cluster.services.sql.results import Result, until_stopped, ways_to_run
 from cluster.services.sql.rows import Unread, schema_of, with_columns
 from cluster.services.sql.s3 import explained
@@ -65,9 +68,9 @@ from cluster.services.sql.segments import (
 )
 from cluster.services.sql.source import Source
 from cluster.services.sql.syntax import quoted
-from cluster.services.sql.tree import rows_needed, tree_of
+from cluster.services.sql.tree import may_pick, rows_needed, tree_of
 from cluster.services.sql.view_rows import typed_rows, unpacked
-from cluster.services.sql.views import query_of
+from cluster.services.sql.views import query_of, state_of
 from cluster.services.sql.windows import State
 from node.dlog.catalog import LogSpec
 from node.system.machine import run_only_when_idle
@@ -89,8 +92,31 @@ class _Pinned(NamedTuple):
     """The segments that had other columns. `directory` has copies of them, with the present ones."""
     unfit: Sequence[str] = ()
     """The columns that have misfits."""
+    inferred: Sequence[str] = ()
+    """The columns whose types nobody has declared."""
     binary: Sequence[str] = ()
     """See `Unread.binary`."""
+
+
+_Rows = Callable[[Usages], datafusion.DataFrame]
+"""Returns the rows of a table, with the guards that some usages of its columns need."""
+
+
+class _Limit(NamedTuple):
+    """A query that any `rows` rows of its log answer."""
+
+    query: str
+    rows: int
+
+
+class _Extent(NamedTuple):
+    """The number of rows after which the rest of the segments, and of the tail, may be left out."""
+
+    segments: int = sys.maxsize
+    tail: int = sys.maxsize
+
+
+_WHOLE: Final = _Extent()
 
 
 def remove_stale_pins(directory: Path) -> None:
@@ -206,19 +232,19 @@ class Warehouse(Closing):
         context, self.warnings = plain_engine(self._threads, spills=not self._only_logs), []
         is_plain = bool(uses) and all(use == Use(use.log) for use in uses.values())
         needed = rows_needed(query) if is_plain else None
-        enough = sys.maxsize if needed is None else needed
+        limit = None if needed is None else _Limit(query, needed)
         with contextlib.ExitStack() as stack:
+            tables: dict[str, _Rows] = {}
             for log in {use.log for use in uses.values()}:
                 try:
-                    table_of = self._open(context, logs[log], stack, enough)
+                    table_of = self._open(context, logs[log], stack, limit)
                 except QueryError:
                     if _has_table(query, [name for name, use in uses.items() if use.log == log]):
                         raise
                     continue  # only a column or an alias has the name of this log
-                for name, use in uses.items():
-                    if use.log == log:
-                        context.register_view(f'"{name}"', table_of(use))
+                tables |= {name: table_of(use) for name, use in uses.items() if use.log == log}
             with _as_query_error(logs):
+                _register(tables, query, context)
                 only = () if self._only_logs else None
                 plans = Planner(context, self._files, self.warnings, only).plans(query)
                 parts = Result(ways_to_run(plans, context, self.warnings))
@@ -231,16 +257,16 @@ class Warehouse(Closing):
         context: datafusion.SessionContext,
         log: LogSpec,
         stack: contextlib.ExitStack,
-        enough: int,
-    ) -> Callable[[Use], datafusion.DataFrame]:
+        limit: _Limit | None,
+    ) -> Callable[[Use], _Rows]:
         """Fix the rows of a log or a view for one query, which may use them several times.
 
-        Of a log with more than `enough` rows, some may be left out.
+        With a `limit`, further rows of a log may be left out.
         """
         view, state = self._judge_view(log)
         if view is None or view.kind != "sql":
-            return partial(self._table, context, self._pin(log, stack, enough))
-        query = query_of(view)
+            return partial(self._table, context, self._pin(log, stack, limit))
+        query = query_of(view, state)
         if query.is_grouped:
             if state is None:
                 raise QueryError(f"the view {view.name} has lost its groups; create it again")
@@ -248,11 +274,20 @@ class Warehouse(Closing):
             return partial(_current_rows, context, rows)
         pinned = self._link(log, stack)
         self.warnings += self._sources[log.name].warnings
+        if (
+            state is not None and view.inferred
+        ):  # the rows may be newer than `state`, and have wider types
+            query = query_of(view, state_of(self._admin, view))
 
-        def added_rows(use: Use) -> datafusion.DataFrame:
-            values = self._table(context, pinned, use).select("value").to_arrow_table()["value"]
+        def added_rows(use: Use) -> _Rows:
+            values = (
+                self._table(context, pinned, use)(defaultdict(set))
+                .select("value")
+                .to_arrow_table()["value"]
+            )
             parts = (typed_rows(log.name, x, query.schema) for x in values.chunks)
-            return _in_memory(context, pa.concat_tables([query.schema.empty_table(), *parts]))
+            rows = pa.concat_tables([query.schema.empty_table(), *parts])
+            return lambda _: with_plain_floats(_in_memory(context, rows))
 
         return added_rows
 
@@ -296,24 +331,32 @@ class Warehouse(Closing):
         rows = polars.concat([*parts, polars.DataFrame(pinned.tail).lazy()])
         return guarded_polars(rows, spec.name, pinned.unfit, pinned.binary)
 
-    def _pin(self, log: LogSpec, stack: contextlib.ExitStack, enough: int = sys.maxsize) -> _Pinned:
-        """Read a column of floats as int, if only that type holds all its numbers."""
-        pinned, unread = self._counted(log, stack, enough)
-        source, misfits = self._sources[log.name], unread.misfits()
-        if long := {x.column for x in misfits if x.reason == TOO_LONG}:
-            source.integers |= long
-            pinned, unread = self._counted(log, stack, enough)
-        if fractional := source.integers & {x.column for x in unread.misfits()}:
-            source.integers -= fractional
-            pinned, unread = self._counted(log, stack, enough)
+    def _pin(
+        self, log: LogSpec, stack: contextlib.ExitStack, limit: _Limit | None = None
+    ) -> _Pinned:
+        """Fix the rows of a log, with columns that fit all its values."""
+        extent = _Extent(limit.rows, limit.rows) if limit else _WHOLE
+        pinned, unread = self._counted(log, stack, extent)
+        source = self._sources[log.name]
+        may_widen = (x for x in source.inferred if source.columns.get(x, "float") != "float")
+        if limit and may_pick(limit.query, may_widen):
+            # A record behind the limit may decide the type.
+            extent = _Extent(segments=limit.rows) if source.has_typed_segments else _WHOLE
+            pinned, unread = self._counted(log, stack, extent)
+        while wider := unread.wider(source.inferred):
+            source.widen(wider)
+            pinned, unread = self._counted(log, stack, extent)
         self.warnings += [*source.warnings, *unread.warnings(log.name)]
-        unfit = sorted({x.column for x in unread.misfits()})
-        return pinned._replace(unfit=unfit, binary=unread.binary())
+        return pinned._replace(
+            unfit=unread.unfit(source.columns),
+            inferred=[x for x in source.columns if x in source.inferred],
+            binary=unread.binary(),
+        )
 
     def _counted(
-        self, log: LogSpec, stack: contextlib.ExitStack, enough: int
+        self, log: LogSpec, stack: contextlib.ExitStack, extent: _Extent
     ) -> tuple[_Pinned, Unread]:
-        pinned, unread = self._link(log, stack, enough), Unread()
+        pinned, unread = self._link(log, stack, extent), Unread()
         unread.add(pinned.tail)
         for segment in pinned.segments:
             if (key := (segment.file, pinned.tail.schema)) not in self._unread:
@@ -321,20 +364,20 @@ class Warehouse(Closing):
             unread.merge(self._unread[key])
         return pinned, unread
 
-    def _link(
-        self, log: LogSpec, stack: contextlib.ExitStack, enough: int = sys.maxsize
-    ) -> _Pinned:
+    def _link(self, log: LogSpec, stack: contextlib.ExitStack, extent: _Extent = _WHOLE) -> _Pinned:
         source = self._sources.get(log.name)
         if source is None or id_of(source.log) != id_of(log):
             source = self._sources[log.name] = Source(self._admin, self._directory, log)
         missing = None
         while True:
-            tail = source.tail(enough)
+            tail = source.tail(extent.tail)
             segments = [
                 segment for own in source.segments.values() for segment in own if segment.rows
             ]
             before = accumulate((x.rows for x in segments), initial=0)
-            segments = [x for x, rows in zip(segments, before, strict=False) if rows < enough]
+            segments = [
+                x for x, rows in zip(segments, before, strict=False) if rows < extent.segments
+            ]
             if not segments:
                 return _Pinned(self._directory, [], tail)
             pins = Path(
@@ -360,9 +403,7 @@ class Warehouse(Closing):
                 raise QueryError(f"the segment {path} is damaged; restore an intact copy")
             self._intact.add(segment.file)
 
-    def _table(
-        self, context: datafusion.SessionContext, pinned: _Pinned, use: Use
-    ) -> datafusion.DataFrame:
+    def _table(self, context: datafusion.SessionContext, pinned: _Pinned, use: Use) -> _Rows:
         frame = _in_memory(context, pinned.tail)
         if pinned.segments:
             frame = context.read_parquet(
@@ -378,13 +419,7 @@ class Warehouse(Closing):
             frame = frame.join(
                 found, left_on=["partition", "offset"], right_on=hits.column_names, how="semi"
             )
-        return guarded(with_hex(frame, pinned.binary), use.log, pinned.unfit).select(
-            *(
-                datafusion.col(quoted(x))
-                for x in pinned.tail.column_names
-                if x not in (*HIDDEN, UNREAD)
-            )
-        )
+        return partial(_guarded_log, frame, pinned, use.log)
 
     def _hits(self, pinned: _Pinned, words: str) -> pa.Table:
         """Search each segment. Where there is no index, make one in memory."""
@@ -403,6 +438,28 @@ class Warehouse(Closing):
             with contextlib.suppress(ValueError):  # a merge has just deleted it
                 return open_index(self._directory / segment.file)
         return build_index(read_segment(pinned.directory / segment.file))
+
+
+def _guarded_log(
+    frame: datafusion.DataFrame, pinned: _Pinned, log: str, usages: Usages
+) -> datafusion.DataFrame:
+    names = [x for x in pinned.tail.column_names if x not in (*HIDDEN, UNREAD)]
+    checks = {x: check for x in pinned.inferred if (check := log_check(frame, log, x, usages[x]))}
+    frame = with_hex(with_plain_floats(frame), pinned.binary)
+    frame = guarded(frame, log, pinned.unfit, further=checks)
+    return frame.select(*(datafusion.col(quoted(x)) for x in names))
+
+
+def _register(tables: dict[str, _Rows], query: str, context: datafusion.SessionContext) -> None:
+    """Register each table twice, because finding the usages needs the names of the columns."""
+    if not tables:
+        return
+    for name, rows in tables.items():
+        context.register_view(quoted(name), rows(defaultdict(set)))
+    usages = usages_in(query, context)
+    for name, rows in tables.items():
+        context.deregister_table(quoted(name))
+        context.register_view(quoted(name), rows(usages(name)))
 
 
 def _has_table(query: str, names: list[str]) -> bool:
@@ -441,12 +498,10 @@ def _in_memory(context: datafusion.SessionContext, rows: pa.Table) -> datafusion
     return context.create_dataframe([[pa.RecordBatch.from_pylist([], rows.schema)]])
 
 
-def _current_rows(
-    context: datafusion.SessionContext, rows: pa.Table, use: Use
-) -> datafusion.DataFrame:
+def _current_rows(context: datafusion.SessionContext, rows: pa.Table, use: Use) -> _Rows:
     if use != Use(use.log):
         raise QueryError(f"the view {use.log} has only its current groups; omit AS OF and MATCHING")
-    return _in_memory(context, rows)
+    return lambda _: with_plain_floats(_in_memory(context, rows))
 
 
 @contextlib.contextmanager

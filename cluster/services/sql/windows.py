@@ -48,6 +48,8 @@ class _StateKeywords(msgspec.Struct, kw_only=True):
     """The time of the last dropped record, and the `front` that had overtaken it."""
     groups: bytes = b""
     """Of an SQL view: the partial aggregates, from `view_rows.packed`."""
+    floats: list[str] = []
+    """Of an SQL view: the columns that had only integers when it was created, and have become floats."""
     failure: str = ""
     """Why the view cannot take the next records."""
     unwritten: str = ""

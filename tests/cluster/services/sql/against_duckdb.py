@@ -1,11 +1,9 @@
-"""Compares queries of generated files and directories with DuckDB, and exits with 1 on a difference.
+"""Compares queries of generated files, directories and logs with DuckDB, and exits with 1 on a difference.
 
     python -m tests.cluster.services.sql.against_duckdb FIRST_SEED --minutes 30
 
-It uses only what 0.6.0 had, so it also shows what that release gets wrong.
-
 Each seed writes a table, often with the ends of each type's range, as a directory of Parquet, CSV or JSON files with
-the extra files that writers leave.
+the extra files that writers leave. It writes another table to a log, of which none, a part or all is archived.
 """
 
 from __future__ import annotations
@@ -28,8 +26,20 @@ import polars
 import pyarrow.parquet as pq
 
 from cluster.client.types import ClientError
+from cluster.services.sql.catalog import DIRECTORY
+from cluster.services.sql.tables import archive
 from cluster.services.sql.warehouse import Warehouse
-from tests.cluster.services.sql.generated import IN_JSON, TYPES, difference, query_of, table_of
+from tests.cluster.services.sql.generated import (
+    IN_JSON,
+    TYPES,
+    Query,
+    difference,
+    query_of,
+    table_of,
+)
+from tests.cluster.services.sql.orders import catch_up, write_values
+from tests.support.dlog import WAIT_S, launched
+from tests.support.homes import fresh_home
 
 _APPLE_DOUBLE = b"\0\5\x16\7\0\2\0\0Mac OS X".ljust(4096, b"\0")
 _IN_CSV = (*IN_JSON, "day", "moment", "k_day")
@@ -137,18 +147,49 @@ def differences(seed, *, queries=6, starts_processes=True):
                 yield f"seed {seed}: {layout}\n  {query.text}\n  {problem[:400]}"
 
 
+def log_differences(seed, cluster, admin, *, queries=6):
+    """Do the same for the empty log `log`. No column is declared, and one has odd integers around 2**53."""
+    rng = random.Random(seed)
+    rows = table_of(rng, IN_JSON)
+    large = [rng.choice([1, -1]) * (2**53 + rng.randrange(-9, 9, 2)) for _ in range(len(rows))]
+    rows = rows.set_column(rows.column_names.index("j64"), "j64", [large])
+    archived = rng.choice([0, len(rows) // 2, len(rows)])
+    if archived:
+        write_values(admin, *rows[:archived].to_pylist())
+        archive(admin, "log", segment_s=0, trim=True)
+        catch_up(cluster, admin)
+    if archived < len(rows):
+        write_values(admin, *rows[archived:].to_pylist())
+    exact = "SELECT sum(j64), max('no. ' || j64), max('no. ' || id) FROM {table}"
+    chosen = [Query(exact, exact, fits_view=False, may_overflow=False)]
+    chosen += [query_of(rng, rows) for _ in range(queries)]
+    with Warehouse(cluster, threads=2, timeout=WAIT_S) as warehouse:
+        for query in chosen:
+            try:
+                answer = warehouse.sql(query.text.format(table="log"))
+            except ClientError as error:
+                answer = str(error)
+            if problem := difference(query, rows, answer):
+                layout = f"a log with {archived} of {len(rows)} records archived"
+                yield f"seed {seed}: {layout}\n  {query.text}\n  {problem[:400]}"
+
+
 def main():
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("first", type=int, help="the first seed")
     parser.add_argument("--minutes", type=float, default=0, help="by default, one seed runs")
     options = parser.parse_args()
     end, count = time.monotonic() + 60 * options.minutes, 0
-    for seed in itertools.count(options.first):
-        for report in differences(seed):
-            count += 1
-            print(report, flush=True)
-        if time.monotonic() >= end:
-            break
+    with fresh_home() as home, launched(home, nodes=1, dlog_groups=1) as (cluster, admin):
+        (cluster.spec.data_dir / DIRECTORY).mkdir()
+        for seed in itertools.count(options.first):
+            admin.create("log", 2)
+            for report in (*differences(seed), *log_differences(seed, cluster, admin)):
+                count += 1
+                print(report, flush=True)
+            admin.remove("log")
+            if time.monotonic() >= end:
+                break
     print(f"seeds {options.first} to {seed}: {count} differences")
     return 1 if count else 0
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import subprocess
 import sys
@@ -9,6 +10,8 @@ import sys
 import pyarrow as pa
 from raftdeck import Consumer, Record
 
+from cluster.services.sql.catalog import DIRECTORY
+from cluster.services.sql.main import Work
 from tests.support.dlog import WAIT_S, write
 
 WORDS = ("hot pizza", "cold soup", "pizza, not hot")
@@ -26,6 +29,12 @@ def numbers(warehouse, table="log", where="true"):
 def drain(work):
     while work.turn():
         pass
+
+
+def catch_up(cluster, admin):
+    """Run a new archiver, which may have problems."""
+    with contextlib.closing(Work(admin, cluster.spec.data_dir / DIRECTORY, [].append)) as work:
+        drain(work)
 
 
 def rows_of(table):

@@ -45,7 +45,8 @@ def test_an_odd_value_has_no_fields_and_disturbs_no_other_row(odd):
         [None] * 4,
         [None, None, "a", True],
     ]
-    assert table[rows.UNREAD].is_valid().to_pylist() == [False, odd is not None, False]
+    may_hide_fields = odd not in (None, b"", b"\xff", b"[1]", b"7")
+    assert table[rows.UNREAD].is_valid().to_pylist() == [False, may_hide_fields, False]
     stored = table["value"].cast(pa.binary())[1].as_py()
     assert (table["_value"][1].as_py() if stored is None else stored) == odd
 
@@ -58,9 +59,9 @@ def test_columns_come_from_the_first_records():
     assert rows.columns_in([table]) == {
         "a": "float",
         "b": "int",
-        "value.key": "float",
-        "_d": "float",
-        "e": "float",
+        "value.key": "int",
+        "_d": "int",
+        "e": "int",
     }
 
 
@@ -72,8 +73,8 @@ def test_columns_come_from_the_first_records():
         ('{"x": 100}'.encode("utf-16"), "the value is not UTF-8, and is read as hex digits"),
         ('{"x": 100, "s": "Crème"}'.encode("cp1252"), '"s" is not UTF-8'),
         (b'{"x": 100, "ratio": NaN}', ""),
-        (b'{"x": 100, "s": 7}', '"s" is not a string, and is read as text'),
-        (b'{"x": 100, "s": [NaN]}', "text (records: 1, first: partition 0, offset 1)"),
+        (b'{"x": 100, "s": 7}', ""),
+        (b'{"x": 100, "s": [NaN]}', ""),
     ],
 )
 def test_a_flaw_hides_no_other_field_and_is_counted(value, warning):

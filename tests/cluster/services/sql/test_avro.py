@@ -10,6 +10,7 @@ import fastavro
 import pytest
 from raftdeck import Record
 
+from cluster.client.dlog.errors import QueryError
 from cluster.services.schemas.subjects import register
 from cluster.services.sql.tables import archive
 from cluster.services.sql.views import create_sql_view
@@ -40,9 +41,7 @@ def framed(number, body):
     return Record(b"\0" + number.to_bytes(4) + body, b"")
 
 
-def test_each_type_has_a_column_and_each_unreadable_value_a_row_and_a_warning(
-    admin, encoder, warehouse
-):
+def test_each_type_has_a_column_and_each_unreadable_value_a_refusal(admin, encoder, warehouse):
     decimal = {"type": "bytes", "logicalType": "decimal", "scale": 2}
     number, encode = encoder(
         id="long", key="string", note=["null", "string"], hot="boolean", raw="bytes",
@@ -61,15 +60,16 @@ def test_each_type_has_a_column_and_each_unreadable_value_a_row_and_a_warning(
     endless = body.replace(b"\xff\x01\x02\x00", b"\xff\x01" + b"\xfe" * 8 + b"\x01\x00")
     wrong = [framed(number, x) for x in (body[:-1], body + b"\0", endless)]
     write(admin, [framed(number, body), Record(body, b"", schema=number), *wrong, framed(0, body)])
-    table = warehouse.sql('SELECT * FROM log ORDER BY "offset"')
+    table = warehouse.sql('SELECT * FROM log WHERE "offset" < 2')
     rows = table.select(range(6, table.num_columns)).to_pylist()
     cells |= {"value.key": "crêpe", "raw": "/w==", "tags": "[null]", "price": -1.25}
-    assert rows[:2] == [cells | {"wealth": "1.10"}] * 2
-    assert [set(x.values()) for x in rows[2:]] == [{None}] * 4
-    assert "is not Avro with a schema of the registry, so it has no fields (records: 4," in str(
-        warehouse.warnings
-    )
-    assert len(warehouse.sql("SELECT * FROM log MATCHING 'crêpe'")) >= 2
+    assert rows == [cells | {"wealth": "1.10"}] * 2
+    for offset in range(2, 6):
+        with pytest.raises(
+            QueryError, match=f"offset {offset}, the value is not Avro with a schema"
+        ):
+            warehouse.sql(f'SELECT price FROM log WHERE "offset" = {offset}')
+    assert len(warehouse.sql("SELECT value FROM log MATCHING 'crêpe'")) >= 2
 
 
 @pytest.mark.parametrize("is_archived", [False, True])

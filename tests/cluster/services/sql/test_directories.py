@@ -44,7 +44,7 @@ def read(table, select="*"):
 
 
 @pytest.mark.parametrize(
-    ("names", "values", "warning"),
+    ("names", "values", "refusal"),
     [
         (["10", "9", "-1", NULL, "NULL"], [-1, 9, 10, None, None], ""),
         (["2026-10-01", NULL], [date(2026, 10, 1), None], ""),
@@ -58,13 +58,18 @@ def read(table, select="*"):
     ],
 )
 @pytest.mark.parametrize("suffix", ["parquet", "csv", "json"])
-def test_a_key_gets_the_type_that_all_its_values_have(suffix, names, values, warning):
+def test_a_key_gets_the_type_that_all_its_values_have(suffix, names, values, refusal):
     for name in names:
         write(f"t/Key={name}/a.{suffix}")
     write("t/_SUCCESS", b"")
-    table, warnings = read("t", '"Key"')
-    assert table == {"Key": values}
-    assert warning in warnings if warning else not warnings
+    if refusal:
+        with pytest.raises(QueryError, match=refusal):
+            read("t", '"Key"')
+        with Warehouse(threads=1) as warehouse:
+            query = """SELECT "Key" FROM 't' ORDER BY CAST("Key" AS VARCHAR)"""
+            assert warehouse.sql(query).to_pydict() == {"Key": values}
+    else:
+        assert read("t", '"Key"') == ({"Key": values}, "")
 
 
 def keyed(query):
@@ -75,25 +80,30 @@ def keyed(query):
 
 
 @pytest.mark.parametrize(
-    ("query", "values", "keys"),
+    ("query", "values"),
     [
-        ("SELECT max(month) FROM 't' WHERE day LIKE '2024-%'", [10], ["day"]),
-        ("SELECT min(month + 1) FROM 't' WHERE day >= '2024-09'", [10], ["day"]),
-        ("SELECT substr(day, 1, 7) FROM 't' WHERE month LIKE '1%'", ["2024-10"], ["day", "month"]),
-        ("SELECT left(a.day, 4) FROM 't' a JOIN 't/' b ON b.day LIKE '%7' AND a.n = b.n", ["2024"], ["day", "day"]),
-        ("SELECT min(to_date(t.ymd, '%Y%m%d')) FROM 't' t", [date(2023, 2, 1)], ["ymd"]),
-        ("SELECT max(month) FROM 't' WHERE month > '9' AND ymd >= '20240101'", [10], []),
-        ("SELECT n FROM 't' JOIN 'names.parquet' o ON o.name = month", [1], ["month"]),
-        ("SELECT n FROM 't' WHERE month IN (SELECT lower(name) FROM 'names.parquet')", [1], ["month"]),
-        ("SELECT n FROM 't' JOIN 'names.parquet' o(month) USING (month)", [1], ["month"]),
-        ("SELECT max(coalesce(month, name)) FROM 'names.parquet' LEFT JOIN 't' ON n = 7", ["all"], ["month"]),
-        ("SELECT max(month) FROM 't' -- to_date(month, '%m')", [10], []),
+        ("SELECT max(month) FROM 't' WHERE day LIKE '2024-%'", [10]),
+        ("SELECT min(month + 1) FROM 't' WHERE day >= '2024-09'", [10]),
+        ("SELECT substr(day, 1, 7) FROM 't' WHERE month LIKE '1%'", ["2024-10"]),
+        ("SELECT left(a.day, 4) FROM 't' a JOIN 't/' b ON b.day LIKE '%7' AND a.n = b.n", ["2024"]),
+        ("SELECT min(to_date(t.ymd, '%Y%m%d')) FROM 't' t", [date(2023, 2, 1)]),
+        ("SELECT max(month) FROM 't' WHERE month > '9' AND ymd >= '20240101'", [10]),
+        ("SELECT n FROM 't' JOIN 'names.parquet' o ON o.name = month", [1]),
+        ("SELECT n FROM 't' WHERE month IN (SELECT lower(name) FROM 'names.parquet')", [1]),
+        ("SELECT n FROM 't' JOIN 'names.parquet' o(month) USING (month)", [1]),
+        ("SELECT DISTINCT coalesce(month, 'all') FROM 'names.parquet' LEFT JOIN 't' ON n = 7", ["all"]),
+        ("SELECT max(month) FROM 't' -- to_date(month, '%m')", [10]),
     ],
 )  # fmt: skip
-def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values, keys):
+def test_a_key_is_text_for_a_query_that_uses_it_as_text(query, values):
     pq.write_table(pa.table({"name": ["9", "all"]}), "names.parquet")
-    found, warnings = keyed(query)
-    assert (found, [x.split('"')[1] for x in warnings]) == (values, keys)
+    assert keyed(query) == (values, [])
+
+
+def test_a_key_of_numbers_is_not_sorted_while_it_is_text():
+    with pytest.raises(QueryError, match=r'"month" is text in this query.*CAST'):
+        keyed("SELECT max(month) FROM 't' WHERE month LIKE '%'")
+    assert keyed("SELECT max(CAST(month AS DOUBLE)) FROM 't' WHERE month LIKE '%'")[0] == [10]
 
 
 @pytest.mark.parametrize(

@@ -66,7 +66,7 @@ def test_a_limit_fetches_the_first_committed_records_and_a_later_query_the_rest(
         raise ZeroDivisionError
     for start in range(0, 1_000, 50):
         write(admin, orders(start, start + 50), partition=0)
-    assert warehouse.sql("SELECT n FROM log LIMIT 3")["n"].to_pylist() == [0, 1, 2]
+    assert warehouse.sql("SELECT key FROM log LIMIT 3")["key"].to_pylist() == ["k0", "k1", "k2"]
     assert sum(fetched) <= 200
     assert warehouse.sql("SELECT n FROM log LIMIT 2 OFFSET 300")["n"].to_pylist() == [300, 301]
     assert len(warehouse.sql("SELECT * FROM log MATCHING '999' LIMIT 3")) == 1

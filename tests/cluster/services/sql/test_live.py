@@ -159,7 +159,7 @@ def test_the_verbs_archive_and_make_views(admin, work, said):
 
     write(admin, orders(0, 4))
     assert "no column price" in said("archive add log --sort-by price", 2)
-    assert "n:float, dish:text" in said("archive add log --segment-s 0 --no-trim")
+    assert "n:int, dish:text" in said("archive add log --segment-s 0 --no-trim")
     said("view create pairs --from log --join log --by dish --within 1s")
     assert "--window" in said("view create v --from log --every 1s", 2)
     drain(work)

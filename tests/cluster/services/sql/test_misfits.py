@@ -46,7 +46,7 @@ def cells(warehouse, query):
 def test_later_long_ids_stay_distinct(admin, work, warehouse, is_archived):
     write_values(admin, *({"id": x} for x in IDS))
     if is_archived:
-        assert archive(admin, "log", segment_s=0, trim=True).columns == {"id": "float"}
+        assert archive(admin, "log", segment_s=0, trim=True).columns == {"id": "int"}
         drain(work)
     assert cells(warehouse, "SELECT DISTINCT id FROM log ORDER BY id") == IDS
     assert not warehouse.warnings
@@ -101,7 +101,7 @@ def test_binary_keys_and_values_stay_distinct(admin, work, warehouse):
 def test_a_view_stops_before_it_merges_ids(admin, catch_up, warehouse):
     query = "SELECT id, count(*) AS n FROM log GROUP BY id"
     write_values(admin, *({"id": x} for x in IDS))
-    create_sql_view(admin, "v", query)
+    create_sql_view(admin, "v", query, {"id": "float"})
     catch_up()
     with pytest.raises(QueryError, match=r"the view v has stopped.*--column id:int"):
         warehouse.sql("SELECT * FROM v")

@@ -25,6 +25,7 @@ from cluster.common.text.plain import TextError
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.services.sql import csv_files, json_files
+from cluster.services.sql.dates import is_local_date
 from cluster.services.sql.files import Files
 from cluster.services.sql.json_files import _items_of
 from cluster.services.sql.warehouse import Warehouse, plan
@@ -49,14 +50,11 @@ def query(text):
 def read(tmp_path, monkeypatch, request):
     monkeypatch.setattr(csv_files, "_BATCH_CHARACTERS_MAX", request.param)
 
-    def read(content, name="My menu.csv"):
+    def read(content, name="My menu.csv", select="*"):
         (tmp_path / name).write_bytes(content if isinstance(content, bytes) else content.encode())
-        return query(f"SELECT * FROM '{tmp_path / name}'")
+        return query(f"SELECT {select} FROM '{tmp_path / name}'")
 
     return read
-
-
-SEPARATORS = '"price" is read without its thousands separators'
 
 
 @pytest.mark.parametrize(
@@ -66,9 +64,9 @@ SEPARATORS = '"price" is read without its thousands separators'
         (CLEAN.replace(",", "\t").replace("\n", "\r\n").encode("utf-16"), ""),
         (CLEAN.replace(",", "|"), ""),
         (CLEAN.replace("\n", ",\n"), ""),
-        ("dish;price\nCrème;1.250,75\nSoup;-8,50", SEPARATORS),
-        ("sep=;\ndish;price\nCrème;1\u00a0250,75\nSoup;\N{MINUS SIGN}8,50", SEPARATORS),
-        (' dish , price\n\n Crème , "1,250.75"\n   \nSoup, -8.5 \n  ', SEPARATORS),
+        ("dish;price\nCrème;1.250,75\nSoup;-8,50", ""),
+        ("sep=;\ndish;price\nCrème;1\u00a0250,75\nSoup;\N{MINUS SIGN}8,50", ""),
+        (' dish , price\n\n Crème , "1,250.75"\n   \nSoup, -8.5 \n  ', ""),
         (f"Our menu\n\n{CLEAN}", "header is in line 3; lines skipped above it: 2"),
         (f"Our menu,\n,\n{CLEAN}", "header is in line 3"),
         ("Menu, May\n" + CLEAN.replace(",", ";"), "header is in line 2"),
@@ -116,7 +114,7 @@ def test_a_decimal_comma_elsewhere_makes_no_number_of_an_address(read, cell, val
     ],
 )
 def test_a_header_is_not_taken_for_a_title(read, content, table):
-    assert read(content)[0] == table
+    assert read(content, select=", ".join(table))[0] == table
 
 
 @pytest.mark.parametrize(
@@ -137,19 +135,17 @@ def test_a_compressed_file_is_read_like_a_plain_one(read, suffix, pack):
 
 
 @pytest.mark.parametrize(
-    ("lines", "values", "warning"),
+    ("lines", "values"),
     [
-        ('{"a":2,"a":2}', [2], ""),
-        ('{"a":{"b":1}}\n{"a":{"b":"x"}}', ['{"b":1}', '{"b":"x"}'], "read as JSON text"),
-        ('{"a":[1]}\n{"a":{"b":1}}', ["[1]", '{"b":1}'], "read as JSON text"),
-        ('{"a":[9007199254740993,1.5]}', ["[9007199254740993,1.5]"], "JSON text"),
-        ('{"a":[9007199254740993,null]}', [[2**53 + 1, None]], ""),
+        ('{"a":2,"a":2}', [2]),
+        ('{"a":{"b":1}}\n{"a":{"b":"x"}}', ['{"b":1}', '{"b":"x"}']),
+        ('{"a":[1]}\n{"a":{"b":1}}', ["[1]", '{"b":1}']),
+        ('{"a":[9007199254740993,1.5]}', ["[9007199254740993,1.5]"]),
+        ('{"a":[9007199254740993,null]}', [[2**53 + 1, None]]),
     ],
 )
-def test_json_that_fits_no_column_gets_a_warning(read, lines, values, warning):
-    table, warnings = read(lines, "a.json")
-    assert table == {"a": values}
-    assert warning in warnings if warning else not warnings
+def test_json_that_fits_no_column_is_json_text(read, lines, values):
+    assert read(lines, "a.json") == ({"a": values}, "")
 
 
 def test_only_partitions_of_a_directory_are_entered_and_they_become_columns(tmp_path):
@@ -166,53 +162,51 @@ def test_only_partitions_of_a_directory_are_entered_and_they_become_columns(tmp_
 
 
 @pytest.mark.parametrize(
-    ("cells", "values", "warning"),
+    ("cells", "values"),
     [
-        (["10115", "01067"], ["10115", "01067"], "text because of '01067' in line 3"),
-        (["1,250", "3"], ["1,250", "3"], "'1,250' in line 2 may have a decimal mark"),
-        (["1.250", "3"], ["1.250", "3"], "'1.250' in line 2 may have a decimal mark"),
-        (["1,250", "3,5"], [1.25, 3.5], ""),
-        (["1.5", "3,5"], ["1.5", "3,5"], "text because of '3,5'"),
-        (["n/a", "3", ""], [None, 3, None], "NULL for 1 of its cells, first 'n/a' in line 2"),
-        (["$5", "$10"], ["$5", "$10"], "sorts as text"),
-        (["+49301234567"], ["+49301234567"], "read as text"),
-        ([25 * "1"], [25 * "1"], "read as text"),
-        (["9007199254740993"], [9007199254740993], ""),
-        (["9007199254740993", "1.5"], ["9007199254740993", "1.5"], "text because of"),
-        (["1234", "12E3"], ["1234", "12E3"], "text because of '12E3' in line 3"),
-        (["1.5", "12E3"], [1.5, 12e3], "'12E3' in line 3 may be a code"),
-        (["1e5"], [1e5], "may be a code"),
-        (["1e-05", "1.2E3", "inf"], [1e-5, 1200, float("inf")], ""),
-        (["1E999"], ["1E999"], "text because of '1E999'"),
-        (["3.9", "3.10"], [3.9, 3.1], "'3.10' in line 3 may be a code"),
-        (["+49", "+1"], [49, 1], "may be a code"),
-        (["+2", "-1"], [2, -1], ""),
-        (["INF"], [float("inf")], "may be a code"),
-        (['" a "', " b ", '" "', '""'], [" a ", "b", " ", None], ""),
-        (['" "'], [" "], ""),
-        (['" 5 "', '" "'], [5, None], ""),
-        (["NA", "DE"], ["NA", "DE"], ""),
-        (["TRUE", "false"], [True, False], ""),
-        (["2026-02-28"], [date(2026, 2, 28)], ""),
-        (["2026-02-28", "2026-02-30"], ["2026-02-28", "2026-02-30"], "'2026-02-30' in line 3"),
-        (["2026-02-28T13:00:00+01:00"], [datetime.fromisoformat("2026-02-28 12:00")], ""),
-        (["2 Jan 2026"], ["2 Jan 2026"], "to_date"),
-        (["", ""], [None, None], ""),
-        (["01/02/2026"], ["01/02/2026"], "to_date"),
-        (['"a;\n\n""b"""'], ['a;\n\n"b"'], ""),
+        (["10115", "01067"], ["10115", "01067"]),
+        (["1,250", "3"], ["1,250", "3"]),
+        (["1.250", "3"], ["1.250", "3"]),
+        (["1,250", "3,5"], [1.25, 3.5]),
+        (["1.5", "3,5"], ["1.5", "3,5"]),
+        (["n/a", "3", ""], [None, 3, None]),
+        (["#DIV/0!", "3"], ["#DIV/0!", "3"]),
+        (["$5", "$10"], ["$5", "$10"]),
+        (["+49301234567"], ["+49301234567"]),
+        ([25 * "1"], [25 * "1"]),
+        (["9007199254740993"], [9007199254740993]),
+        (["9007199254740993", "1.5"], ["9007199254740993", "1.5"]),
+        (["1234", "12E3"], ["1234", "12E3"]),
+        (["1.5", "12E3"], ["1.5", "12E3"]),
+        (["1e5"], ["1e5"]),
+        (["1e-05", "1.2E3", "inf"], [1e-5, 1200, float("inf")]),
+        (["1E999"], ["1E999"]),
+        (["3.9", "3.10"], ["3.9", "3.10"]),
+        (["+49", "+1"], ["+49", "+1"]),
+        (["+2", "-1"], [2, -1]),
+        (["INF"], ["INF"]),
+        (['" a "', " b ", '" "', '""'], [" a ", "b", " ", None]),
+        (['" "'], [" "]),
+        (['" 5 "', '" "'], [5, None]),
+        (["NA", "DE"], ["NA", "DE"]),
+        (["TRUE", "false"], [True, False]),
+        (["2026-02-28"], [date(2026, 2, 28)]),
+        (["2026-02-28", "2026-02-30"], ["2026-02-28", "2026-02-30"]),
+        (["2026-02-28T13:00:00+01:00"], [datetime.fromisoformat("2026-02-28 12:00")]),
+        (["2 Jan 2026"], ["2 Jan 2026"]),
+        (["", ""], [None, None]),
+        (["01/02/2026"], ["01/02/2026"]),
+        (['"a;\n\n""b"""'], ['a;\n\n"b"']),
     ],
 )
-def test_a_column_has_a_type_only_if_every_cell_fits(read, cells, values, warning):
+def test_a_column_is_shown_with_a_type_only_if_every_cell_fits(read, cells, values):
     table, warnings = read("id;x\n" + "".join(f"a;{cell}\n" for cell in cells))
-    assert table["x"] == values
-    assert warning in warnings if warning else not warnings
+    assert (table["x"], warnings) == (values, "")
 
 
 def test_between_commas_a_decimal_comma_needs_proof(read):
-    table, warnings = read('a,b,c\n"1,2","3,4",1.250\n')
-    assert table == {"a": ["1,2"], "b": ["3,4"], "c": [1.25]}
-    assert "'1,2' in line 2 may be a list" in warnings
-    assert "replace() and CAST" in warnings
+    content = 'a,b,c\n"1,2","3,4",1.250\n'
+    assert read(content) == ({"a": ["1,2"], "b": ["3,4"], "c": [1.25]}, "")
     assert read('a,b\n"1,2","1.234,5"\n')[0] == {"a": [1.2], "b": [1234.5]}
 
 
@@ -241,7 +235,7 @@ def test_the_rest_of_a_file_decides_an_ambiguous_number(read):
     assert read("a,b\n1.250,x\n") == ({"a": [1.25], "b": ["x"]}, "")
     table, warnings = read("a;b\n1.250;0,5\n")
     assert table == {"a": [1250], "b": [0.5]}
-    assert '"a" is read with a decimal comma' in warnings
+    assert not warnings
 
 
 @pytest.mark.parametrize(
@@ -281,7 +275,7 @@ def test_json_numbers_stay_numbers_beside_nan_and_the_infinities(read, encoding)
 @pytest.mark.parametrize("is_split", [False, True])
 @pytest.mark.parametrize(
     ("most", "odd"),
-    [(100, '"n/a"'), (100, "true"), (100, "[1]"), (100, "9" * 20), (2**53 + 1, 0.5)],
+    [(100, '"n/a"'), (100, "true"), (100, "[1]"), (100, "9" * 20), (0.5, 2**53 + 1)],
 )
 def test_a_query_that_reads_a_misfit_among_json_numbers_fails(tmp_path, most, odd, is_split):
     for n, x in enumerate((odd, 9, most)):
@@ -317,17 +311,17 @@ MIDNIGHT, NOON = (datetime.fromisoformat(f"2026-01-02 {x}") for x in ("00:00", "
     ("suffix", "cells", "values", "warning"),
     [
         ("csv", ["8", "2.75"], [8.0, 2.75], ""),
-        ("csv", ["10115", "01067"], ["10115", "01067"], "int64 here, but string in"),
-        ("csv", ["1.50", "TRUE"], ["1.50", "TRUE"], "is read as text"),
-        ("csv", ["n/a", "3"], [None, 3], "has NULL for 1"),
+        ("csv", ["10115", "01067"], ["10115", "01067"], ""),
+        ("csv", ["1.50", "TRUE"], ["1.50", "TRUE"], ""),
+        ("csv", ["n/a", "3"], [None, 3], ""),
         ("csv", ["", "3"], [None, 3], ""),
         ("csv", ["", "n/a"], [None, "n/a"], ""),
-        ("csv", ["1,250", "0,5"], [1.25, 0.5], "with a decimal comma"),
-        ("csv", [2**53 + 1, 0.5], ["9007199254740993", "0.5"], "read as text"),
+        ("csv", ["1,250", "0,5"], [1.25, 0.5], ""),
+        ("csv", [2**53 + 1, 0.5], ["9007199254740993", "0.5"], ""),
         ("csv", [NOON.date(), NOON], [MIDNIGHT, NOON], ""),
         ("json", [8, 2.75], [8.0, 2.75], ""),
-        ("json", ["true", '"a"'], ["true", "a"], "another type in another file"),
-        ("json", ["true", [1]], ["true", "[1]"], "another type in another file"),
+        ("json", ["true", '"a"'], ["true", "a"], ""),
+        ("json", ["true", [1]], ["true", "[1]"], ""),
         ("json", ["null", 3], [None, 3], ""),
         ("json", [2**53 + 1, 3], [2**53 + 1, 3], ""),
         ("json", ['{"a":1}', '{"a":0.5,"b":1}'], [{"a": 1, "b": None}, {"a": 0.5, "b": 1}], ""),
@@ -424,17 +418,24 @@ def test_a_tsv_file_with_stray_quotes_is_refused_with_line_and_remedy(read, rows
 @pytest.mark.parametrize(
     ("content", "name", "warning"),
     [
-        ('x,y\na,"\nb,c\nd,"\n', "a.csv", "quotes join lines 2 to 4"),
-        ('x,"y\na,5"\nb,c\n', "a.csv", "quotes join lines 1 to 2"),
-        ('x\ty\na\t"big\nb\t5"\n', "a.tsv", "quotes join lines 2 to 3"),
+        ('x,y\na,"Main Street\nBonn, Germany"\n', "a.csv", ""),
         ('x\n""\na\n', "a.csv", "only empty cells are skipped: 1"),
         ('x\ty\na\t"two\nlines"\n', "a.tsv", ""),
     ],
 )
-def test_quotes_that_may_hide_rows_get_a_warning(read, content, name, warning):
+def test_standard_quotes_join_lines(read, content, name, warning):
     table, warnings = read(content, name)
     assert len(table["x"]) == 1
     assert warning in warnings if warning else not warnings
+
+
+@pytest.mark.parametrize(
+    ("content", "name"), [('x,y\na,"\nb,c\nd,"\n', "a.csv"), ('x\ty\na\t"big\nb\t5"\n', "a.tsv")]
+)
+def test_quotes_that_may_hide_rows_are_refused(read, content, name):
+    with pytest.raises(QueryError, match="line 2: quotes join lines 2 to"):
+        read(content, name)
+    assert len(read(f"sep={content[1]}\n{content}", name)[0]["x"]) == 1
 
 
 def test_quoted_text_is_read_exactly_and_other_text_is_trimmed(read):
@@ -489,23 +490,14 @@ def test_a_json_array_is_a_table(read, indent):
     assert read(f"\n {json.dumps(rows, indent=indent)}".encode("utf-16"), "a.json") == (MENU, "")
 
 
-def test_dates_that_stay_text_get_a_warning_and_other_texts_get_none(read):
+def test_local_dates_are_recognised_and_other_texts_are_not():
     dates = [
         "Jan 1 2000", "Sept. 3rd, 2001", "Jan-01-2000", "01JAN2000", "Jan 2000", "Jan-00", "2000-Jan-01",
         "1. März 2000", "1 de enero de 2000", "1/2/2000 3:04 PM", "Sat, 01 Jan 2000 10:00:00 GMT",
         "Sat Jan  1 10:00:00 UTC 2000", "10/Oct/2000:13:55:36 -0700", "2000年1月2日", "Q1 2000",
     ]  # fmt: skip
     texts = [*dates, "May", "Route 66", "Windows 2000", "12 Main Street", "2000-01-02"]
-    row = {f"c{at}": text for at, text in enumerate(texts)}
-    files = {"a.json": json.dumps(row), "a.csv": f"{';'.join(row)}\n{';'.join(texts)}"}
-    for name, content in files.items():
-        assert [row[x] for x in re.findall(r'"(c\d+)"', read(content, name)[1])] == dates
-
-
-@pytest.mark.parametrize("day", ["Jan 2 2000", "2-JAN-2000", "Sun, January 2, 2000 10:30"])
-def test_the_warning_for_a_date_has_the_call_that_reads_it(read, day):
-    call = re.search(r"to_\w+\(….*", read(f"day;n\n{day};1")[1])[0].replace("…", f"'{day}'")
-    assert query(f"SELECT CAST({call} AS DATE) AS day")[0] == {"day": [date(2000, 1, 2)]}
+    assert list(filter(is_local_date, texts)) == dates
 
 
 @pytest.mark.process

@@ -234,17 +234,15 @@ def test_the_log_of_a_view_has_each_change_and_a_tombstone_for_a_group_that_leav
 
 
 @pytest.mark.long(3)
-def test_a_field_keeps_its_type_in_the_log_while_a_view_reads_it(admin, work, warehouse):
+def test_a_declared_field_keeps_its_type_in_the_log_while_a_view_reads_it(admin, work, warehouse):
     query = "SELECT code, count(*) FROM log GROUP BY code"
     write_values(admin, {"code": "a"})
-    create_sql_view(admin, "v", query)
+    create_sql_view(admin, "v", query, {"code": "text"})
     write_values(admin, {"code": 1}, {"code": 2})
     drain(work)
     assert_equal(warehouse, "v", query)
     warehouse.sql("SELECT * FROM v")
-    assert warehouse.warnings == [
-        'v: the field "code" is not a string, and is read as text (records of its source: 2)'
-    ]
+    assert not warehouse.warnings
     with pytest.raises(LogError, match="a view reads code as text"):
         archive(admin, "log", {"code": "float"})
     assert archive(admin, "log").columns == {"code": "text"}

@@ -16,6 +16,7 @@ import pyarrow.parquet as pq
 import pytest
 
 from cluster.client.dlog.errors import QueryError
+from cluster.services.sql.syntax import Lexicon, Script
 from cluster.services.sql.warehouse import Warehouse
 from dashboard.cli.streams.sql_output import RAW_CSV, write_result
 from dashboard.sources.queries import Queries

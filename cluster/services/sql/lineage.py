@@ -1,0 +1,316 @@
+"""Finds what a query does with each column of its tables. It follows aliases, subqueries, WITH and `*`.
+
+A column of text may hold numbers or dates. Showing it is always right, but sorting it is not. So `doubts` needs
+to know the uses. A use that this module does not know counts as `Usage.VALUE`, which is the strictest one.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Mapping
+from enum import Enum, auto
+from typing import Final, NamedTuple
+
+import datafusion
+from sqlglot import exp
+
+from cluster.services.sql.scopes import name_of
+from cluster.services.sql.syntax import quoted
+from cluster.services.sql.tree import ORDERINGS, function_of, tree_of
+
+
+class Usage(Enum):
+    """What a query does with a column."""
+
+    NAMED = auto()
+    """It has the column's name, and not only `*`."""
+    TEXT = auto()
+    """It needs text, as in `LIKE` or `= 'pending'`."""
+    CAST = auto()
+    """It converts the column to a number or a date by itself."""
+    ISO_DATE = auto()
+    """It tests the column for equality with a date such as '2026-01-09'."""
+    ORDER = auto()
+    """It sorts the column, or asks for the smaller of two values."""
+    VALUE = auto()
+    """It needs a number or a date, as in `sum`."""
+
+
+class _Origin(NamedTuple):
+    table: str
+    column: str
+
+
+class _Output(NamedTuple):
+    """A column of a table or a subquery, with the columns whose values it passes on."""
+
+    name: str
+    origins: frozenset[_Origin]
+    qualifier: str = ""
+
+
+class _Scope(NamedTuple):
+    """The columns that a name can mean, the nearest ones first, and the tables that WITH defines."""
+
+    levels: tuple[list[_Output], ...]
+    tables: Mapping[str, list[_Output]]
+
+    def inside(self, outputs: list[_Output]) -> _Scope:
+        return self._replace(levels=(outputs, *self.levels))
+
+
+Usages = Mapping[str, set[Usage]]
+"""By the name of a column."""
+_PASSING: Final = frozenset(
+    {
+        "paren",
+        "alias",
+        "distinct",
+        "tuple",
+        "ignorenulls",
+        "respectnulls",
+        "order",
+        "coalesce",
+        "nvl",
+    }
+    | {"ifnull", "nullif", "first_value", "last_value", "nth_value", "any_value", "lag", "lead"}
+    | {"array_agg", "trim", "btrim", "ltrim", "rtrim", "replace", "min", "max", "greatest", "least"}
+)
+"""Their results are, or sort like, the values of their operands."""
+_OF_TEXT: Final = re.compile(
+    r"i?like|similarto|regexp\w*|dpipe|concat\w*|[blr]?trim|replace|translate|lower|upper|initcap"
+    r"|\w*length|left|right|[lr]pad|substr\w*|split_part|str\w+|instr|overlay|reverse|repeat|ascii"
+    r"|contains|(?:starts|ends)_with|levenshtein|md5|sha\d+|to_(?:date|time\w*|unixtime)"
+)
+_SORTING: Final = ("ordered", "min", "max", "greatest", "least", *ORDERINGS)
+_MATCHING: Final = (
+    *("eq", "neq", "in", "nullsafeeq", "nullsafeneq"),
+    *("coalesce", "nvl", "ifnull", "nullif"),
+)
+_NEUTRAL: Final = ("is", "count", "approx_distinct", "arrow_typeof", "group", "rollup", "cube")
+_ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
+
+
+def usages_in(query: str, context: datafusion.SessionContext) -> Callable[[str], Usages]:
+    """Return a function that gives the usages of a table. `context` has the query's tables."""
+    tracer = _Tracer(context)
+    if (tree := tree_of(query)) is not None:
+        try:
+            tracer.outputs(tree, _Scope((), {}))
+        except RecursionError:
+            pass  # as without a tree
+        else:
+            return lambda table: tracer.usages[table]
+    return lambda _: defaultdict(lambda: {Usage.NAMED, Usage.VALUE})
+
+
+class _Tracer:
+    def __init__(self, context: datafusion.SessionContext) -> None:
+        self._context = context
+        self.usages = defaultdict[str, defaultdict[str, set[Usage]]](lambda: defaultdict(set))
+
+    def outputs(self, node: exp.Expr, scope: _Scope) -> list[_Output]:
+        """Note the usages inside a query or a table, and return its columns."""
+        for table in node.args["with_"].expressions if node.args.get("with_") else ():
+            own = _renamed(self.outputs(table.this, scope), table)
+            scope = scope._replace(tables={**scope.tables, name_of(table.args["alias"]): own})
+        sources: list[_Output] = []
+        if isinstance(node, exp.Select):
+            sources = self._sources(node, scope)
+            outputs = self._selected(node, sources, scope)
+        elif isinstance(node, exp.SetOperation):
+            left = self.outputs(node.this, scope)
+            right = self.outputs(node.expression, scope)
+            outputs = [
+                x._replace(origins=x.origins | y.origins) for x, y in zip(left, right, strict=False)
+            ]
+        elif isinstance(node, exp.Subquery | exp.Lateral):
+            outputs = _renamed(self._joined(node.this, scope), node)
+        elif isinstance(node, exp.Table):
+            outputs = _renamed(self._table(node, scope), node)
+        else:
+            outputs = []
+        if order := node.args.get("order"):
+            self._order(order, outputs, scope.inside(sources))
+        return outputs
+
+    def _table(self, node: exp.Table, scope: _Scope) -> list[_Output]:
+        if not isinstance(node.this, exp.Identifier):
+            return []
+        name = name_of(node.this)
+        if name in scope.tables:
+            return [x._replace(qualifier=name) for x in scope.tables[name]]
+        if not self._context.table_exist(quoted(name)):
+            return []
+        columns = self._context.table(quoted(name)).schema().names
+        return [_Output(x, frozenset({_Origin(name, x)}), name) for x in columns]
+
+    def _sources(self, select: exp.Select, scope: _Scope) -> list[_Output]:
+        first = select.args.get("from_")
+        sources = self._joined(first.this, scope) if first else []
+        return self._with_joins(sources, select, scope)
+
+    def _joined(self, node: exp.Expr, scope: _Scope) -> list[_Output]:
+        """A table in brackets has the joins that follow it."""
+        outputs = self.outputs(node, scope)
+        return outputs if isinstance(node, exp.Select) else self._with_joins(outputs, node, scope)
+
+    def _with_joins(self, sources: list[_Output], node: exp.Expr, scope: _Scope) -> list[_Output]:
+        for join in node.args.get("joins") or ():
+            sources = sources + self._joined(join.this, scope.inside(sources))
+            if condition := join.args.get("on"):
+                self._note(self._origins(condition, scope.inside(sources)), Usage.VALUE)
+        return sources
+
+    def _selected(self, select: exp.Select, sources: list[_Output], scope: _Scope) -> list[_Output]:
+        inner = scope.inside(sources)
+        outputs = []
+        for item in select.expressions:
+            if item.is_star and isinstance(item, exp.Star | exp.Column):
+                outputs += self._expanded(item, sources, inner)
+            else:
+                outputs.append(_Output(_output_name(item), self._origins(item, inner)))
+        with_aliases = scope.inside(outputs).inside(sources)
+        for key in ("where", "group", "having", "qualify"):
+            if clause := select.args.get(key):
+                self._origins(clause, with_aliases)
+        for window in select.args.get("windows") or ():
+            self._origins(window, inner)
+        return outputs
+
+    def _expanded(self, item: exp.Expr, sources: list[_Output], scope: _Scope) -> Iterator[_Output]:
+        star = item.this if isinstance(item, exp.Column) else item
+        table = item.args.get("table")
+        omitted = {name_of(x) for x in star.args.get("except_") or ()}
+        replaced = {
+            _output_name(x): self._origins(x, scope) for x in star.args.get("replace") or ()
+        }
+        for source in sources:
+            if source.name not in omitted and (not table or name_of(table) == source.qualifier):
+                yield _Output(source.name, replaced.get(source.name, source.origins))
+
+    def _order(self, order: exp.Expr, outputs: list[_Output], scope: _Scope) -> None:
+        """A bare name is first that of a result column. In an expression, it is first that of a table."""
+        with_aliases = scope._replace(levels=(scope.levels[0], outputs, *scope.levels[1:]))
+        for item in order.expressions:
+            key = item.this
+            if (
+                key.is_number
+                or key.key == "all"
+                or (key.key != "literal" and key.name.lower() == "all")
+            ):
+                for output in _at_position(key, outputs, order):
+                    self._note(output.origins, Usage.ORDER)
+            self._origins(item, scope.inside(outputs) if key.key == "column" else with_aliases)
+
+    def _origins(self, root: exp.Expr, scope: _Scope) -> frozenset[_Origin]:
+        """Note the usages inside an expression, and return the columns whose values it passes on."""
+        passed = frozenset[_Origin]()
+        for leaf in root.dfs(prune=lambda x: isinstance(x, exp.Query | exp.Column)):
+            if isinstance(leaf, exp.Query):
+                origins = frozenset(x for each in self.outputs(leaf, scope) for x in each.origins)
+            elif isinstance(leaf, exp.Column):
+                origins = _resolved(leaf, scope)
+                self._note(origins, Usage.NAMED)
+            else:
+                continue
+            node = leaf
+            while node is not root and (user := node.parent) is not None:
+                if usage := _usage(user, node):
+                    self._note(origins, usage)
+                if not _passes(user, node):
+                    break
+                node = user
+            else:
+                passed |= origins
+        return passed
+
+    def _note(self, origins: frozenset[_Origin], usage: Usage) -> None:
+        for table, column in origins:
+            self.usages[table][column].add(usage)
+
+
+def _output_name(item: exp.Expr) -> str:
+    if isinstance(item, exp.Alias):
+        return name_of(item.args["alias"])
+    return name_of(item.this) if isinstance(item, exp.Column) else ""
+
+
+def _renamed(outputs: list[_Output], node: exp.Expr) -> list[_Output]:
+    """Apply an alias such as `AS t(a, b)`."""
+    if (alias := node.args.get("alias")) is None or alias.this is None:
+        return outputs
+    names = [name_of(x) for x in alias.columns] + [x.name for x in outputs[len(alias.columns) :]]
+    pairs = zip(names, outputs, strict=False)
+    return [_Output(name, x.origins, name_of(alias.this)) for name, x in pairs]
+
+
+def _at_position(key: exp.Expr, outputs: list[_Output], order: exp.Expr) -> list[_Output]:
+    """Return the columns that `ORDER BY 2` or `ORDER BY ALL` may mean. The `*` of a join may merge columns."""
+    query = order.parent or exp.Null()
+    if not key.name.isdecimal() or (
+        query.find(exp.Join) and any(x.is_star for x in query.expressions)
+    ):
+        return outputs
+    return outputs[int(key.name) - 1 : int(key.name)]
+
+
+def _resolved(column: exp.Column, scope: _Scope) -> frozenset[_Origin]:
+    name = name_of(column.this)
+    table = column.args.get("table")
+    for level in scope.levels:
+        found = [
+            x for x in level if x.name == name and (not table or x.qualifier == name_of(table))
+        ]
+        if found:
+            return frozenset(x for each in found for x in each.origins)
+    return frozenset()
+
+
+def _passes(user: exp.Expr, node: exp.Expr) -> bool:
+    """Tell whether the values of `node` are those of its parent."""
+    match user.key:
+        case "window" | "filter":
+            return node.arg_key == "this"
+        case "case":
+            return node.arg_key != "this"
+        case "if":
+            return node.arg_key == "true"
+        case "ordered":
+            return False
+    return (function_of(user) or user.key) in _PASSING
+
+
+def _usage(user: exp.Expr, node: exp.Expr) -> Usage | None:
+    """Return what a parent does with `node`. None if that has the same result for text and for values."""
+    name = function_of(user) or user.key
+    if isinstance(user, exp.Cast):
+        return None if user.to.is_type(*exp.DataType.TEXT_TYPES) else Usage.CAST
+    if _OF_TEXT.fullmatch(name):
+        return Usage.TEXT
+    if name in _SORTING:
+        return Usage.VALUE if _matching(user, node) is Usage.VALUE else Usage.ORDER
+    if name in _MATCHING:
+        return _matching(user, node)
+    if name == "case" and node.arg_key == "this":
+        return _compared([x.this for x in user.args["ifs"]])
+    is_neutral = name in _NEUTRAL or name in ("window", "exists", "groupingsets", "grouping")
+    return None if is_neutral or _passes(user, node) else Usage.VALUE
+
+
+def _matching(user: exp.Expr, node: exp.Expr) -> Usage | None:
+    return _compared([x.unnest() for x in user.iter_expressions() if x is not node])
+
+
+def _compared(others: list[exp.Expr]) -> Usage | None:
+    """Return the usage of a column that must have the type of some other operands."""
+    if any(x.is_number or x.key in ("neg", "add", "sub", "mul", "div", "boolean") for x in others):
+        return Usage.VALUE
+    strings = [x.name for x in others if x.is_string]
+    is_date = any(
+        isinstance(x, exp.Cast) and x.to.is_type(*exp.DataType.TEMPORAL_TYPES) for x in others
+    )
+    if is_date or any(map(_ISO_DATE.match, strings)):
+        return Usage.ISO_DATE
+    return Usage.TEXT if strings else None
