@@ -6,6 +6,7 @@ to know the uses. A use that this module does not know counts as `Usage.VALUE`, 
 
 from __future__ import annotations
 
+import contextlib
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
@@ -96,11 +97,8 @@ def usages_in(query: str, context: datafusion.SessionContext) -> Callable[[str],
     """Return a function that gives the usages of a table. `context` has the query's tables."""
     tracer = _Tracer(context)
     if (tree := tree_of(query)) is not None:
-        try:
+        with contextlib.suppress(RecursionError):  # then every usage is assumed, as without a tree
             tracer.outputs(tree, _Scope((), {}))
-        except RecursionError:
-            pass  # as without a tree
-        else:
             return lambda table: tracer.usages[table]
     return lambda _: defaultdict(lambda: {Usage.NAMED, Usage.VALUE})
 
@@ -165,7 +163,7 @@ class _Tracer:
 
     def _selected(self, select: exp.Select, sources: list[_Output], scope: _Scope) -> list[_Output]:
         inner = scope.inside(sources)
-        outputs = []
+        outputs: list[_Output] = []
         for item in select.expressions:
             if item.is_star and isinstance(item, exp.Star | exp.Column):
                 outputs += self._expanded(item, sources, inner)
@@ -215,7 +213,7 @@ class _Tracer:
                 self._note(origins, Usage.NAMED)
             else:
                 continue
-            node = leaf
+            node: exp.Expr = leaf
             while node is not root and (user := node.parent) is not None:
                 if usage := _usage(user, node):
                     self._note(origins, usage)
