@@ -6,7 +6,7 @@ import re
 from functools import cache
 from typing import Final
 
-VERSION: Final = "0.20.0"
+VERSION: Final = "0.21.0"
 """As in pyproject.toml. Reading it from the installation's metadata would slow every command down."""
 
 
