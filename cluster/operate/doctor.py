@@ -105,7 +105,7 @@ def _power_cuts(name: str, _: Path) -> Diagnosis:
 def _packets(name: str, _: Path) -> Diagnosis:
     """Make a network namespace, as `--network packets` does. Real servers need one to keep other users out."""
     if found := obstacle():
-        text = f"no --network packets, and --server may need --open-to all: {found.reason}"
+        text = f"no --network packets, and without namespaces --server needs --open-to all: {found.reason}"
         return Diagnosis(name, "unusual", text, found.remedy)
     return Diagnosis(name, "fit", "real servers can get network namespaces of their own")
 

@@ -31,6 +31,7 @@ from cluster.testing.chaos.scenario import script
 from cluster.testing.chaos.scenario.checks import check_step
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.expectations import Directed, VotersChanged, parse_expectation
+from cluster.testing.chaos.scenario.moments import parse_moment
 from dashboard.course.experiments import check_call
 from dashboard.course.lab import LessonCluster
 from dashboard.course.raft_experiments import chosen
@@ -116,8 +117,9 @@ class Step(Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, 
         """`do`, parsed, with the keys of a scenario's step. These belong to the last command. Raises `CommandError`."""
         lines = [CommandLine.parse(line) for line in self.do]
         expect = parse_expectation(self.expect) if self.expect and not self.answers else None
-        keys = ("name", "when", "hint", "at", "within_s", "optional", "seed")
-        final = script.Step(expect=expect, **{key: getattr(self, key) for key in keys})
+        when = parse_moment(self.when) if self.when else None
+        keys = ("name", "hint", "at", "within_s", "optional", "seed")
+        final = script.Step(expect=expect, when=when, **{key: getattr(self, key) for key in keys})
         if final == script.Step():
             return [*lines]
         if not lines:

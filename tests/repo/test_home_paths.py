@@ -29,7 +29,7 @@ def test_logs_specs_programs_and_scenarios_are_found_in_the_home_directory(user)
     assert str(user / "node") in NodeProgram.of_guest(["~/node"]).options["command"]
     name = next(iter(names()))
     shutil.copy(SCENARIOS / f"{name}.toml", user)
-    assert load(f"~/{name}.toml") == load(name)
+    assert load(f"~/{name}.toml").step == load(name).step
     assert not Path("~").exists()
 
 

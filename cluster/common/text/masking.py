@@ -13,10 +13,13 @@ _SECRET: Final = re.compile(
     r"|(api|access|account|auth|private|master|encryption|license|keystore)[-_.]?key$"
 )
 """In the name of an option, a property, a variable or a header whose whole value is secret."""
-_LOGIN: Final = re.compile(r"(?i:user|login|auth|-cert)$|^-[a-zA-Z#]*[uUE]$")
+_LOGIN: Final = re.compile(r"(?i:user|login|auth)$|^-[a-zA-Z#]*[uU]$")
 """The name of an option or a variable whose value is NAME:PASSWORD, as in etcdctl and curl."""
-_ATTACHED_LOGIN: Final = re.compile(r"-[a-zA-Z#]*?[uUE][^\s:=]*:")
+_ATTACHED_LOGIN: Final = re.compile(r"-[a-zA-Z#]*?[uU][^\s:=]*:")
 """The beginning of curl's `-uNAME:PASSWORD`."""
+_CERTIFICATE: Final = re.compile(r"\.(pem|crt|p12|pfx):(?!/)")
+"""The end of the file in curl's `--cert FILE:PASSWORD`."""
+_URL_TOKEN: Final = re.compile(r"(https?://)[^\s/:@]+(?=@)")
 _NAME: Final = re.compile(r"""([\w.-]+)(=|\\?["']\s*:\s*|: +|(?<=Authorization):)""", re.IGNORECASE)
 """The name before a value: in an assignment, in JSON, in YAML or in a header."""
 _URL_PASSWORD: Final = re.compile(
@@ -33,6 +36,7 @@ def masked(words: Sequence[str]) -> list[str]:
     shown = []
     for at, word in enumerate(words):
         text = _URL_PASSWORD.sub(lambda found: (found[1] or found[2]) + HIDDEN, word)
+        text = _URL_TOKEN.sub(rf"\1{HIDDEN}", text)
         start = _secret_start(words[max(0, at - 2) : at], text)
         shown.append(text if start is None else text[:start] + HIDDEN)
     return shown
@@ -46,6 +50,8 @@ def masked_line(line: str) -> str:
 def _secret_start(before: Sequence[str], word: str) -> int | None:
     """Return where the first secret in a word begins. `before` are the two words that precede it."""
     starts = [_start_after_options(before, word), _start_after_name(word)]
+    if found := _CERTIFICATE.search(word):
+        starts.append(found.end())
     earlier: list[str] = []
     for piece in re.finditer(r"\S+", word):
         if earlier and (start := _start_after_options(earlier[-2:], piece[0])) is not None:

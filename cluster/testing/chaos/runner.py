@@ -57,7 +57,8 @@ def run_plan(
     """As `run_scenario`, for a test that is planned already."""
     program, cluster = plan.program, plan.cluster
     evidence, profile = plan.evidence(seed), profile_of(plan.scenario)
-    evidence.save_recipe(directory, ending=profile.setup.options(program) if program else ())
+    ending = profile.setup.options(program) if program else ()
+    evidence.save_recipe(directory, bin=plan.bin, ending=ending)
     run: Run | None = None
     try:
         with contextlib.ExitStack() as stack:

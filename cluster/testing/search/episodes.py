@@ -13,6 +13,7 @@ from cluster.emulator.status.expectation import Expectation
 from cluster.testing.chaos.play.player import STEP_TIMEOUT_S
 from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.chaos.scenario.expectations import Expect, parse_expectation
+from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Step
 from cluster.testing.kinds.server.recipe import LogCut
 from cluster.testing.search.ingredients import (
@@ -228,8 +229,9 @@ class Timeline:
         """The step has its own seed, so it keeps its victim when the shrinker removes others."""
         at_s, seed = round(self.at_s, 2), self._draws.below(1 << 20)
         self._waits_s += _MOMENT_S if when else 0
+        moment = parse_moment(when) if when else None
         self.steps.append(
-            Step(at=at_s, do=parse_fault(do), name=name, when=when, optional=True, seed=seed)
+            Step(at=at_s, do=parse_fault(do), name=name, when=moment, optional=True, seed=seed)
         )
 
     def _inject(self, command: str, seconds: float, *, name: str = "", when: str = "") -> None:

@@ -82,9 +82,9 @@ def _masked(scenario: Scenario, packer: Packer) -> Scenario:
     """Hide the values of options in free text. A pattern for a log line must still match."""
     steps, hide = [], packer.hide
     for step in scenario.step:
-        nodes, verb, pattern = step.when.partition(" logs ")
+        when = step.when and step.when._replace(pattern=hide(step.when.pattern, "(.*)"))
         texts = {key: hide(getattr(step, key)) for key in ("title", "say", "hint")}
-        steps.append(replace(step, when=nodes + verb + hide(pattern, "(.*)"), **texts))
+        steps.append(replace(step, when=when, **texts))
     hint, source = hide(scenario.hint), hide(scenario.source)
     return replace(scenario, step=tuple(steps), hint=hint, source=source)
 

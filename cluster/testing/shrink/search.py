@@ -73,7 +73,7 @@ def size_of(scenario: Scenario) -> str:
 def step_lines(scenario: Scenario) -> list[str]:
     """Return each command with its time and its moment, as Markdown."""
     return [
-        f"at {step.at:.1f} s{step.when and f', when {code(step.when)}'}: {code(str(step.do))}"
+        f"at {step.at:.1f} s{f', when {code(str(step.when))}' if step.when else ''}: {code(str(step.do))}"
         for step in scenario.step
         if step.do
     ]

@@ -47,7 +47,6 @@ from cluster.testing.chaos.play.stepped import SteppedSystem
 from cluster.testing.chaos.report.files import conclude
 from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.scenario.files import OF_PROCESSES, without_shipped_limits
-from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Scenario, Traffic
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.check.formats.exports import export_history
@@ -140,7 +139,7 @@ def differences(scenario: Scenario) -> list[str]:
     found += [
         f"`{step.when}` never comes, because a simulated node has no output and no directory"
         for step in scenario.step
-        if step.when and parse_moment(step.when).trigger.needs_files
+        if step.when and step.when.trigger.needs_files
     ]
     return found + [why for tune in scenario.tunes if (why := _refusal(tune.changes))]
 

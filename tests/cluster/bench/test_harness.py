@@ -21,7 +21,7 @@ def bench_of(home, monkeypatch):
     """Return the bench that a command would run."""
     made = []
 
-    def take(bench, say):
+    def take(bench, say, open_to):
         made.append(bench)
         raise click.Abort
 
@@ -115,3 +115,16 @@ def test_a_run_that_its_options_shorten_is_marked_as_quick(
     monkeypatch.setattr(type(bench), "needs", lambda _: Needs())
     monkeypatch.setattr(type(bench), "measure", lambda *_: Results([], []))
     assert run_bench(bench, print).machine.get("quick", False) is is_quick
+
+
+@pytest.mark.parametrize(
+    ("words", "has_servers"),
+    [
+        ("bench failover", False),
+        ("bench failover --peers", True),
+        ("bench wal --batching --peers", True),
+        ("bench client", True),
+    ],
+)
+def test_a_bench_declares_that_it_starts_other_servers(words, has_servers, bench_of):
+    assert bench_of(words).needs().has_servers is has_servers

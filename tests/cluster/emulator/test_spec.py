@@ -196,7 +196,7 @@ def test_recording_can_be_turned_off_and_on_and_stays_so(tmp_path, home, monkeyp
         prepare_data_dir(spec)
         raise CommandError(Exit.FAILED, "far enough")
 
-    monkeypatch.setattr(LocalCluster, "launch_detached", launch)
+    monkeypatch.setattr(LocalCluster, "launch", launch)
     for flags in ([], ["--no-record"], [], ["--record"], []):
         arguments = ["up", "-d", "--data", str(tmp_path / "data"), *flags]
         CliRunner().invoke(raftdeck, arguments, obj=State())

@@ -14,7 +14,7 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
 from cluster.testing.kinds.server.layout import read_layout
-from tests.support.commands import RAFTDECK
+from tests.support.commands import RAFTDECK, run_raftdeck
 from tests.support.packets import needs_packets
 from tests.support.refusals import need_namespaces
 
@@ -67,6 +67,17 @@ def test_the_own_port_of_a_server_is_not_on_the_machine(home, recipe):
 @pytest.mark.unprivileged
 def test_the_own_port_is_private_without_root_too(home, recipe):
     check_that_only_the_proxy_is_reachable(home, recipe)
+
+
+def test_a_server_that_needs_a_port_of_the_machine_is_told_the_option(home, recipe):
+    with socket.create_server(("127.0.0.1", 0)) as database:
+        call = f"import socket; socket.create_connection({database.getsockname()})"
+        recipe.write_text(
+            f'''ports = ["client"]\nrun = [{{ command = ["{{python}}", "-c", "{call}"] }}]'''
+        )
+        done = run_raftdeck("up", "-d", "-n", 1, "--server", recipe)
+    assert done.returncode == Exit.FAILED
+    assert "give --open-to all" in done.stderr
 
 
 def test_a_cluster_that_is_open_to_all_listens_on_the_machine(home, recipe):

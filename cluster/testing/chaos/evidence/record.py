@@ -337,20 +337,25 @@ class Evidence:
             place = shlex.quote(self.repeat_in or str(Path.cwd()))
             _write_script(directory, f"# Runs the test again.\ncd {place} || exit\n{self.repeat}")
 
-    def save_recipe(self, directory: Path, *, ending: Sequence[str] = ()) -> None:
-        """Write the scenario, and a script that runs it again with `ending` as its last words. Raises OSError."""
+    def save_recipe(
+        self, directory: Path, *, bin: Sequence[str] = (), ending: Sequence[str] = ()
+    ) -> None:
+        """Write the scenario, and a script that runs it again with `ending` as its last words. Raises OSError.
+
+        `bin` is the user's node with its secrets, which `command` hides.
+        """
         (directory / "scenario.toml").write_text(as_toml(self.scenario), encoding="utf-8")
         is_exact = self.system == SIMULATED
         how = "exactly" if is_exact else "with the same steps. The timing of real processes differs"
         options = f"--seed {self.seed}" + (" --simulated" if is_exact else "")
         before, after = "", f" {shlex.join(ending)}" if ending else ""
-        if self.command:  # the program's path and arguments may be relative
+        if bin:  # the program's path and arguments may be relative
             before = (
                 f'here=$(cd "$(dirname "$0")" && pwd)\ncd {shlex.quote(str(Path.cwd()))} || exit\n'
             )
-            options += f" --bin {shlex.quote(self.command[0])}"
-            after = f" -- {shlex.join(self.command[1:])}" if self.command[1:] else ""
-        place = "$here" if self.command else '$(dirname "$0")'
+            options += f" --bin {shlex.quote(bin[0])}"
+            after = f" -- {shlex.join(bin[1:])}" if bin[1:] else ""
+        place = "$here" if bin else '$(dirname "$0")'
         _write_script(
             directory,
             f"# Runs the scenario again, {how}.\n{before}"

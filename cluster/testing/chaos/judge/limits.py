@@ -84,10 +84,9 @@ def _elections(evidence: Evidence, limit: int) -> Iterator[Finding]:
     changes = sum(before != after for before, after in pairwise(leaders))
     if changes > limit:
         yield _compared(key, changes, limit, topic=Topic.ELECTIONS)
-    elif has_shipped_limit(evidence.scenario, key):
-        reason = f"the leader changed {changes} times; the nodes report no terms"
-        yield Finding(key, Verdict.PASS, reason, topic=Topic.ELECTIONS)
-    else:
+    elif not has_shipped_limit(
+        evidence.scenario, key
+    ):  # otherwise nobody has declared it for these nodes
         reason = "the nodes report no terms, so an election that the same node wins is invisible"
         yield _unchecked(key, reason, "add `term` to the recipe's [role]")
 

@@ -53,7 +53,7 @@ from cluster.testing.chaos.scenario.commands import (
     Query,
 )
 from cluster.testing.chaos.scenario.expectations import Expect, LeaderNot, Send
-from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
+from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger
 from cluster.testing.chaos.scenario.nemesis import aimed
 from cluster.testing.chaos.scenario.script import (
     AimedStep,
@@ -218,12 +218,15 @@ class Player:
         except CommandError as error:
             missed = error
         if step.do and not isinstance(step.do, Query):
-            self.evidence.aims.append(Aim(f"`{printable(step.when)}`", is_hit=missed is None))
+            self.evidence.aims.append(Aim(f"`{printable(str(step.when))}`", is_hit=missed is None))
         return missed
 
     def _meet_moments(self, step: Step, number: int, played: PlayedStep) -> Iterator[None]:
         """Name a node `it` when its moment has come, and run the command. Raises `CommandError`."""
-        moment, seed, nodes = parse_moment(step.when), self.evidence.seed, tuple[int, ...]()
+        moment = step.when
+        assert moment is not None
+        seed = self.evidence.seed
+        nodes: tuple[int, ...] = ()
         is_each = moment.selector == EACH and EACH not in self._names
         if moment.selector != ANY and not is_each:
             nodes = select(self._named(moment.selector), self.system.frame(), seed=seed).nodes

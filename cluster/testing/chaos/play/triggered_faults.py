@@ -134,7 +134,7 @@ class TriggeredFaults:
             say=f"  when: {moment._replace(selector=names)}",
             do=self._fault(names, for_ms),
             optional=True,
-            waiting=Step(when=str(when), do=self._fault(IT, for_ms), optional=True),
+            waiting=Step(when=when, do=self._fault(IT, for_ms), optional=True),
         )
         return self._play(step)
 

@@ -21,7 +21,7 @@ from cluster.testing.chaos.scenario.commands import (
 )
 from cluster.testing.chaos.scenario.expectations import OF_WRITES, LeaderNot, VotersChanged
 from cluster.testing.chaos.scenario.kinds import NEMESES, OF_LINKS
-from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger, parse_moment
+from cluster.testing.chaos.scenario.moments import ANY, EACH, IT, Trigger
 from cluster.testing.chaos.scenario.nemesis import sample_command
 from cluster.testing.chaos.scenario.script import (
     Scenario,
@@ -82,7 +82,7 @@ def check(scenario: Scenario) -> None:
                     f"{str(step.send or step.expect)!r} needs the workload lin-kv, with --bin"
                 )
             check_step(step, known)
-            trigger = step.when and parse_moment(step.when).trigger
+            trigger = step.when and step.when.trigger
             if trigger is Trigger.FETCHES and not scenario.kind.runs_raft:
                 raise UsageError(
                     "when: only raftdeck's own nodes report a fetch; wait for a line of the output,"
@@ -190,7 +190,7 @@ def check_watched(scenario: Scenario) -> None:
         return
     nodes = scenario.cluster.nodes
     for number, step in enumerate(scenario.step, 1):
-        for term in parse_moment(step.when).selector.split(",") if step.when else ():
+        for term in step.when.selector.split(",") if step.when else ():
             if re.fullmatch(r"n\d{1,9}", term) and int(term[1:]) > nodes:
                 raise UsageError(
                     f"step {number}: when: there is no node {term} in a cluster of {nodes};"
@@ -219,7 +219,7 @@ def check_step(step: Step, known: Collection[str]) -> None:
     if step.seed and step.seed >= 1 << 64:
         raise UsageError(f"seed {step.seed} has more than 64 bits")
     if step.when:
-        if (watched := parse_moment(step.when).selector) not in (ANY, EACH):
+        if (watched := step.when.selector) not in (ANY, EACH):
             _check_selectors([watched], known)
         known = [*known, IT]
     selectors = step.send.selectors if step.send else []

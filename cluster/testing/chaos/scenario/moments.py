@@ -9,7 +9,7 @@ from typing import Final, NamedTuple
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import choices
 from cluster.testing.chaos.scenario.kinds import SECONDS_MAX
-from wal.common.quantities import read_quantity
+from wal.common.quantities import decimal_text, read_quantity
 
 ANY: Final = "any"
 """In `when`, it selects every node, also one that joins later."""
@@ -46,7 +46,7 @@ class Moment(NamedTuple):
 
     def __str__(self) -> str:
         """Return it as the value of `when`."""
-        delay = f"{round(1000 * self.delay_s)}ms after " if self.delay_s else ""
+        delay = f"{decimal_text(round(1000 * self.delay_s, 6))}ms after " if self.delay_s else ""
         return f"{delay}{self.selector} {self.trigger} {self.pattern}".rstrip()
 
 

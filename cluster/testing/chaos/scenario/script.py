@@ -47,6 +47,7 @@ from cluster.testing.chaos.scenario.kinds import (
     LatencyDist,
     WorkloadName,
 )
+from cluster.testing.chaos.scenario.moments import Moment
 from cluster.testing.chaos.scenario.nemesis import draw_faults
 from cluster.testing.chaos.workloads import GUEST_WORKLOADS
 from cluster.testing.chaos.workloads.catalog import CLIENT_API
@@ -266,8 +267,8 @@ class Step(_Table, frozen=True):
     """Requests for a user's nodes, after `do`: "write 3 to leader" or "read to n2". "stop" ends the workload."""
     hint: str = ""
     """Advice that is shown if this step fails."""
-    when: str = ""
-    """A moment that the step waits for after `at`, such as "n2 starts" (`cluster.testing.chaos.scenario.moments`)."""
+    when: Moment | None = None
+    """A moment that the step waits for after `at`, such as "n2 starts"."""
     seed: Annotated[int, Meta(ge=0)] | None = None
     """For the choices of `do`. Without it, they follow from the seed of the run and the number of the step."""
     within_s: Annotated[float, Meta(gt=0, le=600)] | None = None

@@ -1,4 +1,4 @@
-"""Converts between scenarios and the tables of TOML and JSON files. Only in these tables are `do`, `expect` and `send` text."""
+"""Converts between scenarios and the tables of TOML and JSON files. Only in these tables are `do`, `expect`, `send` and `when` text."""
 
 from __future__ import annotations
 
@@ -12,9 +12,10 @@ from cluster.common.exits import CommandError, UsageError
 from cluster.common.text.command_line import Command
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.expectations import parse_expectation, parse_send
+from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Scenario, Step
 
-_PARSED: Final = ("do", "expect", "send")
+_PARSED: Final = ("do", "expect", "send", "when")
 type Parser = Callable[[str], Command]
 
 
@@ -39,11 +40,16 @@ def read_scenario(table: Mapping[str, Any], parse: Parser = parse_command) -> Sc
 
 
 def _parsed(table: object, parse: Parser) -> object:
-    """Replace the three texts of a step by their values. msgspec checks the rest."""
+    """Replace the four texts of a step by their values. msgspec checks the rest."""
     if not isinstance(table, dict):
         return table
     parsed = dict(table)
-    parsers: tuple[Callable[[str], object], ...] = (parse, parse_expectation, parse_send)
+    parsers: tuple[Callable[[str], object], ...] = (
+        parse,
+        parse_expectation,
+        parse_send,
+        parse_moment,
+    )
     for key, parser in zip(_PARSED, parsers, strict=True):
         if not isinstance(text := table.get(key, ""), str):
             raise UsageError(f"{key}: expected a string, got {text!r:.40}")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 import time
 from collections.abc import Callable
 from typing import Final
@@ -11,6 +12,7 @@ from cluster.common.exits import InconclusiveError, OperationFailedError, WaitTi
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.servers import why_not_ready
+from cluster.testing.kinds.server.layout import has_private_loopback
 from node.console import shortened
 from node.exits import NodeExit
 from wal.common.system.clock import monotonic
@@ -25,6 +27,10 @@ _HOST_MARK: Final = " raftdeck: "
 """After the time, this marks a line of the host. The supervisor's lines begin with "--- "."""
 STARTED: Final = "--- raftdeck: the server starts"
 """The first line of each host."""
+_NO_WAY: Final = re.compile(
+    r"(?i)connection ?refused|network is unreachable|name resolution|UnknownHost|no such host"
+)
+"""In the output of a server that has called something outside its namespace."""
 
 
 def await_servers(
@@ -62,7 +68,10 @@ def last_lines(spec: ClusterSpec, node: int) -> str:
         return "It has written nothing."
     if len(lines) > LINES_MAX:
         lines = [*lines[:3], "…", *lines[4 - LINES_MAX :]]
-    return "\n  ".join([f"Its last lines, from {spec.node_dir(node) / 'node.log'}:", *lines])
+    text = "\n  ".join([f"Its last lines, from {spec.node_dir(node) / 'node.log'}:", *lines])
+    if has_private_loopback(spec.open_to, has_switch=spec.kind.has_switch) and _NO_WAY.search(text):
+        text += "\nThe servers have a private loopback. If this one needs the machine's network, give --open-to all."
+    return text
 
 
 def last_output(spec: ClusterSpec, node: int) -> str:

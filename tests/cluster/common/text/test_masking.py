@@ -5,8 +5,6 @@ import shlex
 import pytest
 
 from cluster.common.text.masking import masked
-from cluster.testing.chaos.plan.plan import Plan
-from cluster.testing.chaos.scenario.script import Scenario
 from tests.support.commands import run_raftdeck
 
 WITH_SECRETS = """\
@@ -26,6 +24,7 @@ curl --cert client.pem:tr0mb -E client.pem:tr0mb localhost
 curl --oauth2-bearer tr0mb localhost
 curl -H 'Authorization: Bearer tr0mb' -H Authorization:tr0mb -H 'X-Api-Key: tr0mb' localhost
 curl -d '{"name":"root","password":"tr0mb"}' -d 'name=root&password=tr0mb' localhost
+curl https://tr0mb@localhost/x
 curl root:tr0mb@localhost:2379/version
 curl http://root:tr0mb@localhost http://:tr0mb@localhost http://root:a/b@c-tr0mb@localhost/x
 curl 'http://localhost/?user=root&access_token=tr0mb'
@@ -44,6 +43,7 @@ HARMLESS = """\
 etcdctl --user root --endpoints http://127.0.0.1:2379,http://127.0.0.1:2380 put app=web a:b
 python -u worker.py --listen 127.0.0.1:80
 curl http://127.0.0.1:80/people/me@example.org
+sh -c "grep -E 'a:b' f && ./verify"
 kcat -b 127.0.0.1:9092 -K: -X acks=all
 sh -c 'etcdctl put key value && etcdctl get key'
 """
@@ -67,9 +67,14 @@ def test_the_user_and_the_host_stay():
     assert masked(words) == ["--user", "root:***", "http://me:***@n1:2379/v3", "get"]
 
 
-def test_the_record_of_a_users_own_node_has_no_password():
-    plan = Plan(scenario=Scenario(""), bin=("./node", "--user", "root:tr0mb"))
-    assert plan.evidence(1).command == ["./node", "--user", "root:***"]
+@pytest.mark.process
+@pytest.mark.long(3)
+def test_only_the_script_that_repeats_a_run_has_the_password_of_a_users_node(home):
+    run_raftdeck(
+        "test", "--out", home / "out", "--bin", "/bin/false", "-w", "echo", "--", "-u", "a:tr0mb"
+    )
+    files = [path for path in home.glob("out/*/*") if path.is_file()]
+    assert [path.name for path in files if b"tr0mb" in path.read_bytes()] == ["repro.sh"]
 
 
 @pytest.mark.process

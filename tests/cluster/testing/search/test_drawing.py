@@ -160,7 +160,7 @@ sign = "log cut"
     for drawn in aimed:
         plan = space.plan(drawn.setup, space.scenario(drawn.setup, drawn.steps, drawn.seconds))
         assert plan.program.server.args == ("--tiny",)
-        returns = {str(x.do) for x in drawn.steps if x.when == "up,-behind logs log cut"}
+        returns = {str(x.do) for x in drawn.steps if str(x.when) == "up,-behind logs log cut"}
         assert returns & {"net heal behind", "node start behind"}
     state.excluded["setting small (2)"] = f"{NO_START}: exit code 2"
     assert not [y for x in runs_of(space, state, 20) for y in x.episodes if y.aim == SNAPSHOT]

@@ -17,6 +17,7 @@ from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import load
+from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
 from cluster.testing.check.finding import Finding, Judgement, Verdict
 from cluster.testing.kinds.server.clients.program import find_client
@@ -162,7 +163,7 @@ def test_plain_settings_stay_unless_their_name_suggests_a_login(tmp_path):
 def test_the_folder_hides_a_value_in_every_text_and_renders_no_markup_of_the_user(tmp_path):
     step = Step(
         do=parse_command("node kill n1"),
-        when="any logs `<b>` *x* elephant",
+        when=parse_moment("any logs `<b>` *x* elephant"),
         say="log in with elephant",
     )
     scenario = Scenario("t", step=(step,), hint="elephant")

@@ -9,6 +9,7 @@ from cluster.testing.chaos.evidence.record import SIMULATED, Evidence, PlayedSte
 from cluster.testing.chaos.plan.plan import Plan
 from cluster.testing.chaos.report.result import RunResult
 from cluster.testing.chaos.scenario.commands import parse_command
+from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import Invariants, Scenario, Step
 from cluster.testing.check.finding import Anomaly, Finding, Judgement, Topic, Verdict
 from cluster.testing.shrink.folder import write_folder
@@ -118,7 +119,7 @@ def test_a_broken_limit_keeps_the_step_that_ends_an_outage(shrink):
 
 @pytest.mark.parametrize(("needed", "kept"), [("it", ["n9", "it"]), ("n9", ["n9"])])
 def test_a_step_with_a_moment_never_stays_without_its_cause(shrink, needed, kept):
-    aimed = Step(at=90, when="n9 starts", do=parse_command("node kill it --for 1s"))
+    aimed = Step(at=90, when=parse_moment("n9 starts"), do=parse_command("node kill it --for 1s"))
     start = Scenario("t", seconds=100, step=(*STEPS, aimed))
     assert killed(shrink(needing(needed), start)) == kept
 

@@ -12,6 +12,7 @@ from cluster.testing.chaos.play.player import Player
 from cluster.testing.chaos.scenario.checks import warnings
 from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import as_short_toml, load, names
+from cluster.testing.chaos.scenario.moments import parse_moment
 from cluster.testing.chaos.scenario.script import (
     Nemesis,
     Scenario,
@@ -58,7 +59,10 @@ def test_a_drawn_fault_gets_its_real_duration_and_the_role_that_it_struck(has_st
 
 
 def test_the_strikes_at_one_recovery_are_one_step_that_waits_in_time():
-    evidence, aimed = Evidence(DRAWN, 1), Step(when="each starts", do=parse_command("node kill it"))
+    evidence, aimed = (
+        Evidence(DRAWN, 1),
+        Step(when=parse_moment("each starts"), do=parse_command("node kill it")),
+    )
     strike(evidence, "node kill all --for 1s", 1, (1, 2))
     for node in (1, 2):
         strike(evidence, f"node kill n{node}", node, (2, 3), step=aimed)
@@ -92,14 +96,16 @@ def test_each_node_is_struck_at_its_own_moment(tmp_path):
         Step(at=1, do=parse_command(f"node kill n{node} --for {300 * node}ms"))
         for node in (1, 2, 3)
     ]
-    steps.append(Step(when="each starts", do=parse_command("node kill it --for 100ms")))
+    steps.append(
+        Step(when=parse_moment("each starts"), do=parse_command("node kill it --for 100ms"))
+    )
     result = simulate_scenario(read_back(CALM.with_only(steps), tmp_path), 1, tmp_path)
     assert [x.nodes for x in result.evidence.faults.values()] == [(1,), (2,), (3,)] * 2
 
 
 def test_a_fault_at_a_moment_is_stored_as_the_step_that_waits_for_it():
     waiting, evidence = (
-        Step(when="each starts", do=parse_command("node kill it")),
+        Step(when=parse_moment("each starts"), do=parse_command("node kill it")),
         Evidence(Scenario("t"), 1),
     )
     system = SimpleNamespace(act=lambda *_, **__: SimpleNamespace(nodes=(2,), fault=7))

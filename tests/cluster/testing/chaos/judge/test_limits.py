@@ -48,13 +48,13 @@ def test_every_limit_without_a_measurement_is_unknown_and_names_a_remedy(key, ki
 
 @pytest.mark.parametrize(
     ("name", "leaders", "verdict"),
-    [("mine", [1, 1], "unknown"), ("mine", [1, 2], "fail"), ("rejoin-high-term", [1, 1], "pass")],
+    [("mine", [1, 1], ["unknown"]), ("mine", [1, 2], ["fail"]), ("rejoin-high-term", [1, 1], [])],
 )
 def test_without_terms_only_changes_of_the_leader_count_as_elections(name, leaders, verdict):
     limits = Invariants(elections_max=0)
     evidence = Evidence(Scenario("", name, invariants=limits, is_built_in=name != "mine"), 1)
     evidence.samples += [Sample(at, {}, [(0, node)]) for at, node in enumerate(leaders)]
-    assert verdicts(evidence) == [verdict]
+    assert verdicts(evidence) == verdict
 
 
 def test_the_limits_in_a_users_copy_of_a_built_in_scenario_are_the_users(tmp_path):

@@ -191,7 +191,7 @@ def test_the_recipe_runs_the_program_from_the_same_directory(tmp_path, monkeypat
     (directory := tmp_path / "a run").mkdir()
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("PATH", str(tmp_path), prepend=":")
-    Evidence(ECHO, 7, command=["./my node", "it's"]).save_recipe(directory)
+    Evidence(ECHO, 7).save_recipe(directory, bin=["./my node", "it's"])
     done = subprocess.run(["./repro.sh", "--json"], cwd=directory, capture_output=True, check=True)
     assert done.stdout.decode().splitlines() == [
         str(Path.cwd()), "test", str(directory / "scenario.toml"), "--seed", "7",

@@ -17,6 +17,7 @@ from cluster.testing.chaos.scenario.commands import parse_command
 from cluster.testing.chaos.scenario.files import as_toml, load
 from cluster.testing.chaos.scenario.moments import Moment, Trigger, parse_moment
 from cluster.testing.chaos.scenario.script import Scenario, ScenarioCluster, Step
+from cluster.testing.chaos.scenario.tables import read_scenario
 from cluster.testing.sim.scenario import simulate_scenario
 from tests.support.paths import ROOT
 
@@ -36,9 +37,9 @@ def scenario(*steps, seconds=1, **shape):
 def test_a_moment_is_read_and_written_again(text, moment, tmp_path):
     assert parse_moment(text) == parse_moment(str(moment)) == moment
     (path := tmp_path / "t.toml").write_text(
-        as_toml(scenario(Step(when=text, do=parse_command("node kill it"))))
+        as_toml(scenario(Step(when=moment, do=parse_command("node kill it"))))
     )
-    assert load(path).step[0].when == text
+    assert load(path).step[0].when == moment
 
 
 @pytest.mark.parametrize(
@@ -55,14 +56,21 @@ def test_a_moment_is_read_and_written_again(text, moment, tmp_path):
     ],
 )
 def test_a_wrong_moment_is_refused_before_the_run(when, error):
+    table = {
+        "title": "t",
+        "cluster": {"server": "etcd"},
+        "step": [{"when": when, "do": "node kill it"}],
+    }
     with pytest.raises(UsageError, match=f"step 1: .*{error}"):
-        check(scenario(Step(when=when, do=parse_command("node kill it")), server="etcd"))
+        check(read_scenario(table))
 
 
 def test_a_moment_needs_a_node_that_can_exist():
-    check_watched(scenario(Step(do=parse_command("tune --nodes 4")), Step(when="n4 starts")))
+    check_watched(
+        scenario(Step(do=parse_command("tune --nodes 4")), Step(when=parse_moment("n4 starts")))
+    )
     with pytest.raises(UsageError, match="step 1: when: there is no node n4"):
-        check_watched(scenario(Step(when="n4 starts")))
+        check_watched(scenario(Step(when=parse_moment("n4 starts"))))
 
 
 def watching(directory, when):
@@ -120,7 +128,10 @@ def test_a_simulated_node_is_killed_while_it_fetches_a_snapshot(tmp_path):
     steps = (
         Step(do=parse_command("node kill n3 --for 15s")),
         Step(at=14.9, do=parse_command("net delay n3 --by 30ms --for 2s")),
-        Step(when="any fetches a snapshot", do=parse_command("node kill it --for 200ms")),
+        Step(
+            when=parse_moment("any fetches a snapshot"),
+            do=parse_command("node kill it --for 200ms"),
+        ),
     )
     result = simulate_scenario(scenario(*steps, seconds=17), 1, tmp_path)
     assert result.verdict == "pass", str(result)
@@ -135,7 +146,7 @@ def test_a_simulated_node_is_killed_while_it_fetches_a_snapshot(tmp_path):
 def test_a_moment_that_never_comes_is_no_pass(when, why, tmp_path, monkeypatch):
     monkeypatch.setattr(player, "STEP_TIMEOUT_S", 1)
     result = simulate_scenario(
-        scenario(Step(at=1, when=when, do=parse_command("node kill it"))), 1, tmp_path
+        scenario(Step(at=1, when=parse_moment(when), do=parse_command("node kill it"))), 1, tmp_path
     )
     assert (result.verdict, result.evidence.faults) == ("unknown", {})
     assert why in str(result)
