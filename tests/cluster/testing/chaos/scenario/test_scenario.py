@@ -7,6 +7,7 @@ from pathlib import Path
 from xml.etree import ElementTree
 
 import pytest
+from msgspec.structs import replace
 
 from cluster.common.exits import CommandError
 from cluster.emulator.faults.table import ACTIONS
@@ -32,7 +33,7 @@ def written(tmp_path: Path, text: str) -> Path:
 def test_a_scenario_is_written_as_it_was_read_and_has_a_planted_bug(name, tmp_path):
     scenario = load(name).lasting(20)
     (tmp_path / "copy.toml").write_text(as_toml(scenario), encoding="utf-8")
-    assert load(tmp_path / "copy.toml") == scenario
+    assert load(tmp_path / "copy.toml") == replace(scenario, is_built_in=False)
     assert name in BUGS or name == "random"
 
 
