@@ -74,8 +74,6 @@ _SIGNS: Final = {
     "code": r"\d{2,}[eE]\d+",
     "plus": r"\+\d+",
     "minus": f"[{_MINUS}-].+",
-    "tenths": r"\d+\.\d",
-    "final zero": r"\d+\.[1-9]0",
     "digit": r"\D*\d.*",
     "infinite": _INFINITE,
 }
@@ -93,10 +91,6 @@ _FIGURE: Final = rf"(?!(?:{_ADDRESS})\Z)(?:{_NUMBER_LIKE})"
 _VALUE: Final = (
     rf"(?!(?:{_ID})\Z)(?:{'|'.join(x.pattern for x in _FORMATS if x.type != pa.bool_())})"
 )
-_SORTED_LAYOUT: Final = re.compile(rf"0000\D.*|00:00[\d:.]*|[^\d({_MINUS}-]*0+(?:[.,]0+)?[^\d-]*")
-"""With 0 for each digit. Cells that all have one such layout sort correctly as text."""
-_WORDS_MAX: Final = 3
-"""A column that has numbers and at most so many different words has numbers, however often the words occur."""
 # Arrow is slow to infer the type of a Python value, so scalars are made once.
 _BLANK: Final = pa.scalar("", pa.string())
 _NULL: Final = pa.scalar(None, pa.string())
@@ -131,9 +125,9 @@ class _Shapes:
         at = next(compress(range(len(self._shapes)), self._matches(pattern)), None)
         return -1 if at is None else int(self._indices.index(pa.scalar(at, pa.int32())).as_py())
 
-    def distinct(self, pattern: str) -> list[str]:
-        """Return the shapes that match."""
-        return list(compress(self._shapes, self._matches(pattern)))
+    def first_shape(self, pattern: str) -> str:
+        """Return the shape of the first cell that matches. There must be one."""
+        return next(compress(self._shapes, self._matches(pattern)))
 
     def _matches(self, pattern: str) -> Iterator[bool]:
         return map(bool, map(_compiled(pattern).fullmatch, self._shapes))
@@ -173,6 +167,11 @@ def is_number_like(cell: str) -> bool:
     return _compiled(_NUMBER_LIKE).fullmatch(cell) is not None
 
 
+def figures_among(cells: pa.Array) -> pa.Array:
+    """Tell for each cell whether it looks like a number or a date, and is no phone number or IP address."""
+    return _Shapes(pc.utf8_trim_whitespace(cells)).matching(_FIGURE)
+
+
 def values_among(cells: pa.Array) -> pa.Array:
     """Return cells, of which only those stay filled that are a number or a date in some format."""
     cells = pc.utf8_trim_whitespace(cells)
@@ -196,19 +195,16 @@ class Column:
 
     def __init__(self) -> None:
         self.filled = 0
+        self.has_figures = False
+        """Whether any cell looks like a number or a date."""
         self.has_local_dates = False
         self._has_content = False
         """Also if that is only quoted spaces."""
         self._formats = list(_FORMATS)
         """Those that fit every cell."""
         self._first_format: Format | None = None
-        """The first that fits the first cell."""
+        """The first that fits the first figure."""
         self._missing = 0
-        self._figures = 0
-        """The number of cells that look like numbers or dates."""
-        self._words: set[str] = set()
-        self._layouts: set[str] = set()
-        """The shapes of the other cells, and the layouts of all. Both stop growing when they are too many."""
         self._first = dict.fromkeys(_SIGNS, "")
         """For each of `_SIGNS`: the first such cell, with its line."""
 
@@ -235,20 +231,14 @@ class Column:
                 self._first[sign] = self._first[sign] or example(shapes.first(pattern))
 
     def _note_looks(self, shapes: _Shapes) -> None:
-        figures = shapes.matching(_FIGURE).true_count
-        self._figures += figures
-        if figures and not self.has_local_dates:
-            self.has_local_dates = shapes.first(LOCAL_DATE) >= 0
-        if len(self._words) <= _WORDS_MAX:
-            self._words.update(
-                shapes.distinct(rf"(?!(?:{_FIGURE}|{_MISSING})\Z).*")[: _WORDS_MAX + 1]
-            )
-        if len(self._layouts) <= 1:
-            filled = shapes.distinct(".*")
-            self._layouts.update(x.replace("1", "0") for x in filled)
-            if filled and self._first_format is None:
-                fitting = (x for x in _FORMATS if _compiled(x.pattern).fullmatch(filled[0]))
-                self._first_format = next(fitting, None)
+        if shapes.first(_FIGURE) < 0:
+            return
+        self.has_figures = True
+        self.has_local_dates = self.has_local_dates or shapes.first(LOCAL_DATE) >= 0
+        if self._first_format is None:
+            first = shapes.first_shape(_FIGURE)
+            fitting = (x for x in _FORMATS if _compiled(x.pattern).fullmatch(first))
+            self._first_format = next(fitting, None)
 
     def proven(self, separator: str) -> Format | None:
         """Return `POINT` or `COMMA`, if only that one fits, and a cell has its decimal mark.
@@ -264,23 +254,6 @@ class Column:
     def has_values(self) -> bool:
         """Whether a cell is neither empty nor a mark such as `n/a`."""
         return self.filled > self._missing
-
-    @property
-    def has_figures(self) -> bool:
-        """Whether the column is meant to have numbers or dates, even if some cells are words."""
-        is_frequent = 3 * self._figures >= self.filled - self._missing
-        return self._figures > 0 and (is_frequent or len(self._words) <= _WORDS_MAX)
-
-    @property
-    def sorted_layout(self) -> str | None:
-        """The layout of all cells, such as `00:00`, if their order as text is that of their values."""
-        layout = min(self._layouts, default="")
-        return layout if len(self._layouts) == 1 and _SORTED_LAYOUT.fullmatch(layout) else None
-
-    @property
-    def version(self) -> str:
-        """A number with its line that may be a version, as 3.10 is beside 3.9; or ""."""
-        return self._first["tenths"] and self._first["final zero"]
 
     @property
     def may_have_codes(self) -> bool:

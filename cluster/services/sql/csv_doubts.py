@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,13 +19,16 @@ from cluster.services.sql.cells import (
     Column,
     Format,
     converted,
+    figures_among,
     is_number_like,
     misfits_of,
     type_of,
     values_among,
 )
 from cluster.services.sql.dates import date_refusal, is_local_date
-from cluster.services.sql.doubts import Content, Doubt
+from cluster.services.sql.doubts import Doubt
+from cluster.services.sql.figures import Figures
+from cluster.services.sql.lineage import Usage
 from cluster.services.sql.syntax import literal, quoted
 
 _AMOUNT: Final = re.compile(
@@ -47,21 +50,25 @@ class FileColumn(NamedTuple):
 class Reading:
     """The numbers or dates of a column in all files, and a refusal for each cell that is neither."""
 
-    def __init__(self, name: str, files: Mapping[Path, FileColumn]) -> None:
+    def __init__(self, name: str, files: Mapping[Path, FileColumn], figures: Figures) -> None:
         self._name = name
+        self._figures = figures
         forms = {path: _format_of_values(x) for path, x in files.items()}
         self._forms, self.type = _agreed(forms)
-        self._columns = [x.column for x in files.values() if x.column.has_values]
+        self._has_local_dates = any(x.column.has_local_dates for x in files.values())
         self._first_refusal = ""
+        self._for_words = {path: self._remedy_for_words(path, x) for path, x in files.items()}
 
     def add(self, path: Path, cells: pa.Array, lines: pa.Array) -> tuple[pa.Array, pa.Array]:
         """Return the values of some cells, and their refusals."""
         form = self._forms[path]
         is_misfit = misfits_of(cells, form)
         refusals: list[str | None] = [None] * len(cells)
-        for at in pc.indices_nonzero(is_misfit).to_pylist():
-            refusals[at] = self._refusal(f"{path}: line {lines[at]}", cells[at].as_py(), form)
-            self._first_refusal = self._first_refusal or refusals[at] or ""
+        misfits = pc.indices_nonzero(is_misfit)
+        found = (x.to_pylist() for x in (misfits, lines.take(misfits), cells.take(misfits)))
+        for at, line, cell in zip(*found, strict=True):
+            refusals[at] = refusal = self._refusal(path, line, cell.strip())
+            self._first_refusal = self._first_refusal or refusal
         if form is None:
             return pa.nulls(len(cells), self.type), pa.array(refusals, pa.string())
         values = converted(pc.if_else(is_misfit, "", cells), form)
@@ -69,17 +76,28 @@ class Reading:
 
     def doubt(self) -> Doubt:
         """Ask after the last `add`."""
-        if any(x.has_local_dates for x in self._columns):
-            content = Content.LOCAL_DATES
-        else:
-            content = Content.SORTED_VALUES if sort_as_text(self._columns) else Content.VALUES
-        return Doubt(content, self._first_refusal)
-
-    def _refusal(self, place: str, cell: str, form: Format | None) -> str:
+        misled = self._figures.misled_usages() | {Usage.VALUE}
+        if self._has_local_dates:
+            misled |= {Usage.ISO_DATE}
         name = quoted(self._name)
-        cell = cell.strip()
+        refusal = self._first_refusal or (
+            f"{name} has numbers or dates. For their values, write"
+            f" {_try_cast(name, next(filter(None, self._forms.values()), None))}"
+        )
+        return Doubt(misled, self._unsuited_usages(), refusal)
+
+    def _unsuited_usages(self) -> frozenset[Usage]:
+        if pa.types.is_temporal(self.type):
+            return frozenset({Usage.TEXT})
+        if self._has_local_dates or not any(self._forms.values()):
+            return frozenset(Usage)  # the type would be a guess
+        return frozenset({Usage.TEXT, Usage.ISO_DATE})
+
+    def _refusal(self, path: Path, line: int, cell: str) -> str:
+        place = f"{path}: line {line}"
         if is_local_date(cell):
             return date_refusal(place, self._name, cell)
+        name = quoted(self._name)
         start = f"{place}: {name} has {cell[:40]!r}"
         as_text = f"To sort it as text, write CAST({name} AS VARCHAR)"
         if is_number_like(cell):
@@ -87,16 +105,36 @@ class Reading:
             return (
                 f"{start}, which has no certain value. Say how to read it, with {casts}. {as_text}"
             )
-        return (
-            f"{start} among {'dates' if pa.types.is_temporal(self.type) else 'numbers'}. Leave out its row"
-            f" by another column, or read such cells as NULL with {_try_cast(name, form)}. {as_text}"
-        )
+        return f"{start} {self._for_words[path]}. {as_text}"
+
+    def _remedy_for_words(self, path: Path, file: FileColumn) -> str:
+        """TRY_CAST is no remedy if it would also drop a figure, such as $5."""
+        form = self._forms[path]
+        are_dates = pa.types.is_temporal(self.type) or self._has_local_dates
+        among = f"among {'dates' if are_dates else 'numbers'}"
+        for cells, lines in file.cells():
+            is_uncertain = pc.and_(figures_among(cells), misfits_of(cells, form))
+            if (at := pc.index(is_uncertain, True).as_py()) >= 0:
+                return (
+                    f"{among}, and line {lines[at]} has {cells[at].as_py()[:40]!r}. Leave out the words"
+                    " with WHERE, and convert the other cells with replace() and CAST, or with to_date()"
+                )
+        return f"{among}. Read such cells as NULL with {_try_cast(quoted(self._name), form)}"
 
 
-def sort_as_text(columns: Sequence[Column]) -> bool:
-    """Tell whether the cells of all files have one layout, in which text has the order of its values."""
-    layouts = {x.sorted_layout for x in columns}
-    return len(layouts) == 1 and None not in layouts
+def reading_of(name: str, files: Mapping[Path, FileColumn]) -> Reading | None:
+    """Return the second reading of a column of text, unless it has no figures, or only identifiers."""
+    if not any(x.column.has_figures for x in files.values()):
+        return None
+    figures = Figures()
+    for file in files.values():
+        for cells, _ in file.cells():
+            filled = cells.filter(pc.not_equal(cells, "")).unique()
+            is_figure = figures_among(filled)
+            figures.has_words = figures.has_words or is_figure.false_count > 0
+            for cell in filled.filter(is_figure).to_pylist():
+                figures.add(cell)
+    return None if figures.are_identifiers else Reading(name, files, figures)
 
 
 def _format_of_values(file: FileColumn) -> Format | None:

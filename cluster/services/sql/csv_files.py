@@ -21,9 +21,9 @@ import pyarrow.parquet as pq
 
 from cluster.common.text.plain import TextError
 from cluster.services.sql.cells import TEXT, Column, Format, agreed, converted, type_of
-from cluster.services.sql.csv_doubts import FileColumn, Reading, sort_as_text
+from cluster.services.sql.csv_doubts import FileColumn, reading_of
 from cluster.services.sql.csv_rows import Row, all_lines, joined_lines, rows_of, trimmed
-from cluster.services.sql.doubts import TYPED, Content, Converted, Doubt, Doubts
+from cluster.services.sql.doubts import CODES, TYPED, Converted, Doubt, Doubts
 from cluster.services.sql.listing import Listing, check_keys
 from cluster.services.sql.misfits import REFUSAL
 from cluster.services.sql.syntax import quoted
@@ -41,7 +41,6 @@ _BATCH_CHARACTERS_MAX: Final = 8 << 20
 _NUMBER: Final = re.compile(r"[+-]?[\d.,]*\d")
 _FIGURE: Final = re.compile(r"\W{0,3}\d")
 """The beginning of a number, a price or a date."""
-_YEAR: Final = re.compile(r"(?:19|20)\d\d")
 _LINE: Final = "\0line"
 """In the texts of the first pass: the column with the line of each row. No name of a header has that sign."""
 
@@ -86,8 +85,8 @@ class _Typing:
         self._forms = agreed(self._columns, own)
         form = next(iter(self._forms.values()))
         filled = [x for x in self._columns.values() if x.has_values]
-        self._reading = Reading(name, files) if form is TEXT and _is_doubtful(filled) else None
-        self._has_codes = bool(form.grouping) and any(x.may_have_codes or x.version for x in filled)
+        self._reading = reading_of(name, files) if form is TEXT else None
+        self._has_codes = bool(form.grouping) and any(x.may_have_codes for x in filled)
         self.types = {name: type_of(form)}
         """Of the columns in the copy."""
         if self._reading:
@@ -111,23 +110,7 @@ class _Typing:
         """Ask after the last call of `arrays`."""
         if self._reading:
             return self._reading.doubt()
-        if not self._has_codes:
-            return None
-        name = quoted(self._name)
-        for path, column in self._columns.items():
-            if column.version:
-                refusal = (
-                    f"{path}: {name} has {column.version}, which may be a number or a version. Sort numbers by"
-                    f" CAST({name} AS DOUBLE), and versions by CAST(string_to_array({name}, '.') AS INT[])"
-                )
-                return Doubt(Content.VERSIONS, refusal)
-        return Doubt(Content.CODES)
-
-
-def _is_doubtful(columns: list[Column]) -> bool:
-    """Tell whether a column of text has numbers or dates. Digits of one width, such as 01067, are identifiers."""
-    is_identifier = sort_as_text(columns) and (columns[0].sorted_layout or "").isdigit()
-    return any(x.has_figures for x in columns) and not is_identifier
+        return CODES if self._has_codes else None
 
 
 def convert_csv(paths: Listing, target: Path) -> Converted:
@@ -216,13 +199,12 @@ def _scan(path: Path, texts: Path) -> _Scan:
 
 
 def _layout_doubt(layout: _Layout, header: Row, names: list[str]) -> str:
-    """Say why the header may be wrong, and how to confirm it. Several years, as in `2025,2026`, are names."""
+    """Say why the header may be wrong, and how to confirm it."""
     if layout.is_declared:
         return ""
     numbers = [x for x in header.cells if _NUMBER.fullmatch(x)]
-    are_years = len(set(numbers)) > 1 and all(map(_YEAR.fullmatch, numbers))
     doubt = layout.doubt
-    if numbers and not are_years:
+    if numbers:
         doubt = f"line {header.line} has {numbers[0]!r}, so it may be data; if it is, add a header"
     if not doubt or not names:
         return ""

@@ -38,17 +38,21 @@ _IN_DIGITS: Final = re.compile(
     r"(?P<first>\d+)(?P<gap>[./-] ?)(?P<second>\d\d?)(?P=gap)(?P<third>\d+)(?P<clock> \d\d?:\d\d(?::\d\d)?)?"
 )
 _MONTHS: Final = 12
+_DATE_MAX: Final = 100
+"""No date has so many characters."""
+_DIGIT: Final = re.compile(r"\d")
 
 
 def is_local_date(text: str) -> bool:
     """Tell whether a text is a date in another form than ISO's."""
+    if len(text) > _DATE_MAX or not _DIGIT.search(text):  # much faster than the pattern
+        return False
     return _LOCAL_DATE.fullmatch(text) is not None
 
 
-def are_dates(texts: list[str]) -> bool:
-    """Tell whether at least a third of some texts are dates, in any form."""
-    dates = sum(bool(_ISO_DATE.fullmatch(x)) or is_local_date(x) for x in texts)
-    return dates > 0 and 3 * dates >= len(texts)
+def is_iso_date(text: str) -> bool:
+    """Tell whether a text is a date in ISO form, perhaps with a time."""
+    return _ISO_DATE.fullmatch(text) is not None
 
 
 def date_refusal(place: str, column: str, example: str) -> str:

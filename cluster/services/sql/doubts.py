@@ -8,7 +8,6 @@ need. With the numbers, it fails if it reads the cell of `pending`, and only the
 from __future__ import annotations
 
 from dataclasses import dataclass, field
-from enum import Enum, auto
 from typing import Final, NamedTuple
 
 import datafusion
@@ -23,50 +22,33 @@ TYPED: Final = "\x01values of {}".format
 """Names the hidden column that has a doubtful column's numbers or dates."""
 
 
-class Content(Enum):
-    """What a doubtful column has besides text."""
-
-    VALUES = auto()
-    """Numbers or ISO dates, beside words or in forms without one meaning."""
-    SORTED_VALUES = auto()
-    """The same, but in one layout that also sorts correctly as text, such as 09:15."""
-    LOCAL_DATES = auto()
-    """Dates such as 9.1.2026."""
-    QUOTED_NUMBERS = auto()
-    """Numbers in strings of JSON."""
-    CODES = auto()
-    """Numbers that may be codes, such as +49 or 1e5."""
-    VERSIONS = auto()
-    """Numbers that would have another order as versions, such as 3.9 and 3.10."""
-
-
-_NEEDS_VALUES: Final = {
-    Content.VALUES: {Usage.ORDER, Usage.VALUE},
-    Content.SORTED_VALUES: {Usage.VALUE},
-    Content.LOCAL_DATES: {Usage.ORDER, Usage.VALUE, Usage.ISO_DATE},
-    Content.QUOTED_NUMBERS: {Usage.ORDER},
-    Content.CODES: {Usage.ORDER, Usage.VALUE, Usage.CAST},
-    Content.VERSIONS: {Usage.ORDER, Usage.VALUE, Usage.CAST},
-}
+_BOTH_WAYS: Final = (
+    "the query uses {} both as text (as in <> 'word', LIKE or upper) and by its value or order, but a column has"
+    " one type. Keep the use as text, and convert the column in the other places. "
+).format
 
 
 class Doubt(NamedTuple):
-    """A column with two readings. `refusal` has the first doubtful cell, its place and the remedy."""
+    """A column with two readings."""
 
-    content: Content
+    misled: frozenset[Usage]
+    """The usages for which the text may give a wrong result."""
+    unsuited: frozenset[Usage] = frozenset({Usage.TEXT})
+    """The usages that the values cannot serve."""
     refusal: str = ""
+    """The first doubtful cell, its place, and the SQL that converts it."""
 
     def needs_values(self, usages: set[Usage]) -> bool:
         """Tell whether the text would give a wrong result."""
-        return bool(usages & _NEEDS_VALUES[self.content])
+        return bool(usages & self.misled)
 
     def has_no_reading(self, usages: set[Usage]) -> bool:
         """Tell whether neither the text nor the values suit all usages."""
-        if self.content is Content.VERSIONS:
-            return Usage.ORDER in usages and not usages & {Usage.VALUE, Usage.CAST}
-        return (
-            self.content is not Content.CODES and Usage.TEXT in usages and self.needs_values(usages)
-        )
+        return self.needs_values(usages) and bool(usages & self.unsuited)
+
+
+CODES: Final = Doubt(frozenset({Usage.ORDER, Usage.VALUE, Usage.CAST}), unsuited=frozenset())
+"""Numbers that may be codes, such as +49 or 1e5."""
 
 
 @dataclass
@@ -88,8 +70,11 @@ class Doubts:
     def check_columns(self, usages: Usages) -> None:
         """Raise `QueryError` if no reading of a column suits a query."""
         for name, doubt in self.columns.items():
-            if doubt.has_no_reading(usages[name]):
+            if not doubt.has_no_reading(usages[name]):
+                continue
+            if doubt.has_no_reading(usages[name] - {Usage.TEXT}):
                 raise QueryError(doubt.refusal)
+            raise QueryError(_BOTH_WAYS(quoted(name)) + doubt.refusal)
 
     def read(self, rows: datafusion.DataFrame, table: str, usages: Usages) -> datafusion.DataFrame:
         """Return the rows of a copy without its hidden columns, in the readings that the usages need."""

@@ -12,6 +12,7 @@ So no such float reaches a comparison. The columns of tables, and the results of
 from __future__ import annotations
 
 import math
+import re
 from collections import defaultdict
 from typing import Final
 
@@ -19,7 +20,10 @@ import datafusion
 import pyarrow as pa
 from sqlglot import exp
 
+from cluster.client.dlog.errors import QueryError
 from cluster.services.sql import overflow
+from cluster.services.sql.clauses import words_in
+from cluster.services.sql.stack import with_stack_for
 from cluster.services.sql.syntax import quoted
 from cluster.services.sql.tree import COMPARISONS, Wrap, function_of, spelling, tree_of, wrapped
 
@@ -76,6 +80,13 @@ _SQL_TYPES: Final = {"Float64": "DOUBLE", "Float32": "FLOAT"}
 _EXPRESSIONS_MAX: Final = 1_000
 _LEVELS_MAX: Final = 8
 """Each level of expressions inside others plans the query once more."""
+_FLOAT_WORD: Final = re.compile(r"double|float\d*|real|\d*\.\d+.*|\d+\.|\d+e.*")
+_FLOAT_TYPE: Final = re.compile(r"\bFloat(?:16|32|64)\b")
+_UNREPAIRED: Final = (
+    "this query computes with floats, and is too complex to be checked for -0.0 and NaN, which the engine"
+    " compares wrongly; split it into smaller queries, nest fewer calls, or put double quotes around names"
+    " that are keywords"
+)
 
 
 def with_plain_floats(frame: datafusion.DataFrame) -> datafusion.DataFrame:
@@ -95,14 +106,18 @@ def with_plain_floats(frame: datafusion.DataFrame) -> datafusion.DataFrame:
 def with_plain_results(query: str, context: datafusion.SessionContext) -> str:
     """Return a query whose expressions give one zero and one NaN, if it compares anything.
 
-    A query with too many expressions, or whose types the engine does not tell, stays as it is.
+    Raises `QueryError` for a query with floats that cannot be rewritten.
     """
     tree = tree_of(query)
-    if tree is None or not any((function_of(x) or x.key) in _COMPARING for x in tree.dfs()):
+    if tree is None:
+        words = {x.text for x in words_in(query) if x.kind != "string"}
+        computes = words & {"-", "*", "/", "%", "double", "float", "real", *_FUNCTIONS}
+        return _without_floats(query, context) if computes else query
+    if not any((function_of(x) or x.key) in _COMPARING for x in tree.dfs()):
         return query
     levels = _results_by_level(tree)
     if len(levels) > _LEVELS_MAX or sum(map(len, levels)) > _EXPRESSIONS_MAX:
-        return query
+        return _without_floats(query, context)
     wraps = []
     try:
         for nodes in levels:
@@ -112,8 +127,26 @@ def with_plain_results(query: str, context: datafusion.SessionContext) -> str:
                     after = f") + CAST(0.0 AS {kind}), CAST('NaN' AS {kind}))"
                     wraps.append(Wrap(node, "nanvl((", after))
     except LookupError:
-        return query
+        return _without_floats(query, context)
     return wrapped(query, wraps)
+
+
+def _without_floats(query: str, context: datafusion.SessionContext) -> str:
+    """Return a query if it has no float, and otherwise raise `QueryError`.
+
+    The optimized plan has only the columns that the query reads. It lacks the constants that it has folded, so
+    the words count too.
+    """
+    if any(x.kind != "string" and _FLOAT_WORD.fullmatch(x.text) for x in words_in(query)):
+        raise QueryError(_UNREPAIRED)
+
+    def plan() -> str:
+        frame = context.sql_with_options(query, overflow.READING)
+        return str(frame.optimized_logical_plan().display_indent_schema())
+
+    if _FLOAT_TYPE.search(with_stack_for(query, plan)):
+        raise QueryError(_UNREPAIRED)
+    return query
 
 
 def _results_by_level(tree: exp.Expr) -> list[list[exp.Expr]]:

@@ -24,7 +24,7 @@ from cluster.common.text.plain import (
 )
 from cluster.services.sql import quoted_values
 from cluster.services.sql.catalog import Columns, Kind
-from cluster.services.sql.doubts import Content, Converted, Doubt, Doubts
+from cluster.services.sql.doubts import Converted, Doubt, Doubts
 from cluster.services.sql.fields import (
     EXACT_MAX,
     is_storable,
@@ -34,12 +34,11 @@ from cluster.services.sql.fields import (
     typed,
     widest,
 )
+from cluster.services.sql.lineage import Usage
 from cluster.services.sql.listing import Listing, check_keys
 from cluster.services.sql.misfits import REFUSAL
 from cluster.services.sql.unpack import unpacked_text
 
-_DATE_MAX: Final = 100
-"""No date has so many characters."""
 _NEXT: Final = re.compile(r"\S|\Z")
 _DECODER: Final = json.JSONDecoder(strict=False)
 _TOKEN_MAX: Final = 16
@@ -70,7 +69,7 @@ def _append(
     kinds = types.kinds
     mixed = types.nested.mixed() | types.nested.rounded()
     numbers = types.numbers()
-    contents = types.contents()
+    misled = types.misled_usages()
     counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
     start = file.tell()
     for number, line, fields in _objects(path):
@@ -99,11 +98,11 @@ def _append(
                 kinds[name] = "text"
             elif name in mixed and value is not None:
                 fields[name] = msgspec.json.encode(value).decode()
-            if (content := contents.get(name)) and type(value) is str:
+            if (usages := misled.get(name)) and type(value) is str:
                 place = f"{path}: line {number}"
-                if refusal := quoted_values.refusal_of(content, place, name, value):
+                if refusal := quoted_values.refusal_of(place, name, value):
                     refusals[REFUSAL(name)] = refusal
-                    doubts.columns.setdefault(name, Doubt(content, refusal))
+                    doubts.columns.setdefault(name, Doubt(usages, refusal=refusal))
             if problem:
                 counts[name, problem] += 1
                 first.setdefault((name, problem), number)
@@ -138,8 +137,7 @@ class _Types:
         """Each field, with the first file that has it."""
         self.kinds: Columns = {}
         self.nested = _NestedTypes()
-        self._texts = defaultdict[str, list[str]](list)
-        """The beginnings of the first strings of each field."""
+        self._strings = defaultdict[str, quoted_values.Strings](quoted_values.Strings)
 
     def add(self, path: Path) -> None:
         """Read a file."""
@@ -148,12 +146,8 @@ class _Types:
             for _, _, fields in _objects(path):
                 for name, value in fields.items():
                     self.names.setdefault(name, path)
-                    if (
-                        type(value) is str
-                        and value
-                        and len(self._texts[name]) < quoted_values.SAMPLE
-                    ):
-                        self._texts[name].append(value[:_DATE_MAX])
+                    if type(value) is str:
+                        self._strings[name].add(value)
                 yield self.nested.add(fields)
 
         self.kinds = widest([*self.kinds.items(), *kinds_in(objects()).items()])
@@ -162,10 +156,10 @@ class _Types:
         """Return the fields that have any number."""
         return {name: kind for name, kind in self.kinds.items() if kind in ("int", "float")}
 
-    def contents(self) -> dict[str, Content | None]:
-        """Tell for each field of text whether it has numbers or dates."""
-        texts = {name: own for name, own in self._texts.items() if self.kinds[name] == "text"}
-        return {name: quoted_values.content_of(own) for name, own in texts.items()}
+    def misled_usages(self) -> dict[str, frozenset[Usage]]:
+        """Return for each field of text the usages for which its strings may give a wrong result."""
+        texts = {name: x for name, x in self._strings.items() if self.kinds.get(name) == "text"}
+        return {name: x.misled_usages() for name, x in texts.items()}
 
 
 def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:

@@ -31,9 +31,11 @@ class Usage(Enum):
     CAST = auto()
     """It converts the column to a number or a date by itself."""
     ISO_DATE = auto()
-    """It tests the column for equality with a date such as '2026-01-09'."""
+    """It compares the column with a date such as '2026-01-09'."""
     ORDER = auto()
     """It sorts the column, or asks for the smaller of two values."""
+    COMPARISON = auto()
+    """Besides `ORDER`: it takes the smaller or the greater of values, as in `max` or `> '5'`."""
     VALUE = auto()
     """It needs a number or a date, as in `sum`."""
 
@@ -76,13 +78,17 @@ _PASSING: Final = frozenset(
         "nvl",
     }
     | {"ifnull", "nullif", "first_value", "last_value", "nth_value", "any_value", "lag", "lead"}
-    | {"array_agg", "trim", "btrim", "ltrim", "rtrim", "replace", "min", "max", "greatest", "least"}
+    | {"array_agg", "min", "max", "greatest", "least"}
 )
 """Their results are, or sort like, the values of their operands."""
+_TEXT_TO_TEXT: Final = re.compile(
+    r"dpipe|concat\w*|[blr]?trim|(?:regexp_)?replace|translate|lower|upper|initcap"
+    r"|left|right|[lr]pad|substr\w*|split_part|overlay|reverse|repeat"
+)
+"""Their results may still be numbers or dates in text, so they pass their operands on."""
 _OF_TEXT: Final = re.compile(
-    r"i?like|similarto|regexp\w*|dpipe|concat\w*|[blr]?trim|replace|translate|lower|upper|initcap"
-    r"|\w*length|left|right|[lr]pad|substr\w*|split_part|str\w+|instr|overlay|reverse|repeat|ascii"
-    r"|contains|(?:starts|ends)_with|levenshtein|md5|sha\d+|to_(?:date|time\w*|unixtime)"
+    rf"{_TEXT_TO_TEXT.pattern}|i?like|similarto|regexp\w*|\w*length|str\w+|instr|ascii|groupconcat|find_in_set"
+    r"|contains|(?:starts|ends)_with|levenshtein|md5|sha\d+|digest|encode|to_(?:date|time\w*|unixtime)"
 )
 _SORTING: Final = ("ordered", "min", "max", "greatest", "least", *ORDERINGS)
 _MATCHING: Final = (
@@ -91,6 +97,7 @@ _MATCHING: Final = (
 )
 _NEUTRAL: Final = ("is", "count", "approx_distinct", "arrow_typeof", "group", "rollup", "cube")
 _ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
+_NUMBER: Final = re.compile(r"-?\d+(?:\.\d+)?")
 
 
 def usages_in(query: str, context: datafusion.SessionContext) -> Callable[[str], Usages]:
@@ -100,7 +107,7 @@ def usages_in(query: str, context: datafusion.SessionContext) -> Callable[[str],
         with contextlib.suppress(RecursionError):  # then every usage is assumed, as without a tree
             tracer.outputs(tree, _Scope((), {}))
             return lambda table: tracer.usages[table]
-    return lambda _: defaultdict(lambda: {Usage.NAMED, Usage.VALUE})
+    return lambda _: defaultdict(lambda: {Usage.NAMED, Usage.ORDER, Usage.COMPARISON, Usage.VALUE})
 
 
 class _Tracer:
@@ -215,7 +222,7 @@ class _Tracer:
                 continue
             node: exp.Expr = leaf
             while node is not root and (user := node.parent) is not None:
-                if usage := _usage(user, node):
+                for usage in _usages(user, node):
                     self._note(origins, usage)
                 if not _passes(user, node):
                     break
@@ -277,18 +284,41 @@ def _passes(user: exp.Expr, node: exp.Expr) -> bool:
             return node.arg_key == "true"
         case "ordered":
             return False
-    return (function_of(user) or user.key) in _PASSING
+    name = function_of(user) or user.key
+    return name in _PASSING or _TEXT_TO_TEXT.fullmatch(name) is not None
+
+
+def _usages(user: exp.Expr, node: exp.Expr) -> set[Usage]:
+    """Return what a parent does with `node`."""
+    if (function_of(user) or user.key) in _SORTING:
+        return _sorting(user, node)
+    usage = _usage(user, node)
+    return {usage} if usage else set()
+
+
+def _sorting(user: exp.Expr, node: exp.Expr) -> set[Usage]:
+    if user.key == "ordered":
+        return {Usage.ORDER}
+    matching = _matching(user, node)
+    if matching is Usage.VALUE:
+        return {Usage.VALUE}
+    strings = [x.name for x in _other_operands(user, node) if x.is_string]
+    if matching is Usage.ISO_DATE:
+        return {Usage.ORDER, Usage.COMPARISON, Usage.ISO_DATE}
+    if all(map(_NUMBER.fullmatch, strings)):
+        return {Usage.ORDER, Usage.COMPARISON}
+    if any(x[:1].isdigit() for x in strings):  # as in >= '09:30'
+        return {Usage.ORDER, Usage.COMPARISON, Usage.TEXT}
+    return {Usage.ORDER, Usage.TEXT}
 
 
 def _usage(user: exp.Expr, node: exp.Expr) -> Usage | None:
-    """Return what a parent does with `node`. None if that has the same result for text and for values."""
+    """Return the usage by a parent that does not sort. None if it has the same result for text and for values."""
     name = function_of(user) or user.key
     if isinstance(user, exp.Cast):
         return None if user.to.is_type(*exp.DataType.TEXT_TYPES) else Usage.CAST
     if _OF_TEXT.fullmatch(name):
         return Usage.TEXT
-    if name in _SORTING:
-        return Usage.VALUE if _matching(user, node) is Usage.VALUE else Usage.ORDER
     if name in _MATCHING:
         return _matching(user, node)
     if name == "case" and node.arg_key == "this":
@@ -298,7 +328,11 @@ def _usage(user: exp.Expr, node: exp.Expr) -> Usage | None:
 
 
 def _matching(user: exp.Expr, node: exp.Expr) -> Usage | None:
-    return _compared([x.unnest() for x in user.iter_expressions() if x is not node])
+    return _compared(_other_operands(user, node))
+
+
+def _other_operands(user: exp.Expr, node: exp.Expr) -> list[exp.Expr]:
+    return [x.unnest() for x in user.iter_expressions() if x is not node]
 
 
 def _compared(others: list[exp.Expr]) -> Usage | None:

@@ -1,11 +1,7 @@
 """Finds the files that a table's name stands for: a path, a pattern or a directory.
 
-If a directory has several formats, the first rule that applies chooses the table:
-
-1. The CSV or JSON files, if `--output` saved all the Parquet files from a query of this directory.
-2. The CSV files, if they outnumber the Parquet files and all have the same header.
-3. The Parquet files, if there are any.
-4. The files in the format of the first one by name, without hidden files.
+A table has one format. A directory with further data is refused, because the answer would lack it. Only the Parquet
+files that `--output` saved from a query of the directory's CSV or JSON files are no such data.
 """
 
 from __future__ import annotations
@@ -13,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import glob
 import os
+import re
 from collections.abc import Container, Iterable, Iterator
 from fnmatch import fnmatchcase
 from pathlib import Path
@@ -24,7 +21,7 @@ import pyarrow.parquet as pq
 
 from cluster.client.dlog.errors import QueryError
 from cluster.common.text.plain import TextError
-from cluster.services.sql.unpack import format_suffix, unpacked_text
+from cluster.services.sql.unpack import format_suffix
 
 CSV: Final = (".csv", ".tsv")
 _JSON: Final = (".json", ".jsonl", ".ndjson")
@@ -37,6 +34,11 @@ TABLE_LOGS: Final = {
     "metadata/*.metadata.json": "Iceberg",
 }
 """Such a log says which of the files beside and below it belong to the table."""
+_NO_DATA: Final = re.compile(
+    r"(?:readme|licen[cs]e)(?:\.txt)?|.*\.(?:md|rst|html|pdf|png|jpe?g|svg|py|ipynb|sql|sh|ya?ml|toml|log|crc)",
+    re.I,
+)
+"""The names of documents, pictures and programs. Any other file may have rows."""
 Listing = dict[Path, dict[str, str]]
 """Files, each with the keys and values of its KEY=VALUE directories."""
 
@@ -56,7 +58,7 @@ def text_files(name: str, warnings: list[str]) -> Listing:
     kind, suffixes = ("CSV", CSV) if format_suffix(filled[0]) in CSV else ("JSON", _JSON)
     taken = {x for x in visible if format_suffix(x) in suffixes}
     parts = [x for x in filled if x in taken]
-    if _is_parquet_table(root, list(filter(_is_parquet, found)), parts):
+    if any(_is_parquet(x) and not _is_result(x, root) for x in found):
         return {}
     markers = set(filter(_is_marker, found)).difference(texts)
     if skipped := [x for x in found if x not in taken and x not in markers]:
@@ -68,29 +70,11 @@ def text_files(name: str, warnings: list[str]) -> Listing:
     return {x: _partition(x.parent.relative_to(root)) for x in parts}
 
 
-def _is_parquet_table(root: Path, parquet: list[Path], texts: list[Path]) -> bool:
-    """Tell whether the text files are strays beside the Parquet files, and not the other way round.
-
-    Results that were saved beside their input have a mark. Without one, only a series of CSV files wins.
-    """
-    if not (parts := [x for x in parquet if not _is_result(x, root)]):
-        return False
-    is_series = len(texts) > len(parts) and format_suffix(texts[0]) in CSV
-    return not (is_series and len(set(map(_first_line, texts))) == 1)
-
-
 def _is_result(path: Path, root: Path) -> bool:
     with contextlib.suppress(pa.ArrowException, OSError):  # the reader of the table reports it
         marks = pq.read_schema(path).metadata or {}
         return bool(marks.get(_RESULT_OF) == os.fsencode(root.resolve().name))
     return False
-
-
-def _first_line(path: Path) -> str | Path:
-    """Return the path itself if the file is no text."""
-    with contextlib.suppress(TextError), contextlib.closing(unpacked_text(path)) as pieces:
-        return next(pieces, "").partition("\n")[0]
-    return path
 
 
 def result_marks(tables: Iterable[str], result: Path) -> dict[bytes, bytes]:
@@ -165,22 +149,46 @@ def table_format_error(name: str, directory: str, log: str) -> QueryError:
     )
 
 
-def directory_warnings(name: str) -> list[str]:
-    """Return the warnings for directories that a pattern cannot search."""
+def check_complete(name: str, paths: Listing) -> None:
+    """Raise `QueryError` if a directory or a pattern may have rows outside `paths`. Raises OSError."""
+    root, found = _matches(name)
+    for entry in found:
+        if entry not in paths and _may_have_rows(entry, root):
+            if not entry.exists():
+                raise QueryError(f"{name}: {entry} is a broken link; repair it or remove it")
+            first = min(paths)
+            pattern = root / ("*" if entry.parent == root and entry.is_file() else "**/*")
+            suffix = first.name[first.name.lower().rfind(format_suffix(first)) :]
+            raise QueryError(
+                f"{name}: {entry} may have rows, but cannot be read together with {first}. Move it away,"
+                f" or choose the files with a pattern such as '{pattern}{suffix}'"
+            )
+
+
+def _may_have_rows(path: Path, root: Path) -> bool:
+    if _is_marker(path) or _NO_DATA.fullmatch(path.name):
+        return False
+    if path.is_dir():
+        return path.is_symlink() or any(_may_have_rows(x, root) for x in path.iterdir())
+    if not path.is_file():
+        return True  # such as a broken link
+    return path.stat().st_size > 0 and not (_is_parquet(path) and _is_result(path, root))
+
+
+def check_searchable(name: str) -> None:
+    """Raise `QueryError` if a pattern cannot search one of its directories."""
     root = _root_of(path := _path_of(name))
     if path.is_file():
-        return []
-    warnings = []
+        return
     parts = path.relative_to(root).parts
     patterns = ("/".join(parts[:n]) + "/" for n in range(1, len(parts) + ("**" in parts[-1:])))
     searched = {
         root / x for each in patterns for x in glob.glob(each, root_dir=root, recursive=True)
     }
     if closed := [x for x in searched if not os.access(x, os.R_OK | os.X_OK, effective_ids=True)]:
-        warnings.append(
-            f"{name}: directories that you may not read are skipped: {len(closed):,}, first {min(closed)}"
+        raise QueryError(
+            f"{name}: you may not read {min(closed)}; change its permissions, or use a pattern that leaves it out"
         )
-    return warnings
 
 
 def whole_directory(name: str, paths: Listing) -> Path | None:

@@ -14,9 +14,12 @@ import pyarrow.compute as pc
 import pyarrow.parquet as pq
 
 from cluster.client.dlog.errors import QueryError
+from cluster.services.sql.doubts import Doubt, Doubts
 from cluster.services.sql.fields import EXACT_MAX
+from cluster.services.sql.lineage import Usage
 from cluster.services.sql.listing import Listing, check_keys, whole_directory
 from cluster.services.sql.partitions import Keys
+from cluster.services.sql.syntax import quoted
 
 _STATISTIC_BYTES: Final = 16
 """Writers may cut longer texts in their statistics."""
@@ -27,15 +30,16 @@ def widened_table(
     name: str,
     paths: Listing,
     warnings: list[str],
-    found: Keys | None = None,
-) -> datafusion.DataFrame:
+    found: Keys,
+) -> tuple[datafusion.DataFrame, Doubts]:
     """Return the rows of `parquet_files`, and add to `warnings` and `found`. Raises `QueryError`, `TextError`."""
-    schemas, in_files = {}, _keys_in_files(name, paths, warnings)
+    schemas, in_files = {}, _keys_in_files(paths)
     for path in paths:
         with _opened(path) as file:
             schemas[path] = file.schema_arrow
     paths = {x: {k: v for k, v in own.items() if k not in in_files} for x, own in paths.items()}
-    schema = _schema(name, schemas, warnings)
+    doubts = Doubts()
+    schema = _schema(name, schemas, warnings, doubts)
     check_keys(paths, schema.names)
     # The engine keeps the exact types of equal files, such as dictionaries.
     given = None if len({x.remove_metadata() for x in schemas.values()}) == 1 else schema
@@ -47,9 +51,8 @@ def widened_table(
         )
     else:
         frame = _union([_part(context, x, given, keys, own) for x, own in paths.items()])
-    if found is not None:
-        found.add(paths.values())
-    return frame
+    found.add(paths.values())
+    return frame, doubts
 
 
 @contextlib.contextmanager
@@ -61,9 +64,9 @@ def _opened(path: Path) -> Iterator[pq.ParquetFile]:
         raise QueryError(f"{path}: {error}") from None
 
 
-def _keys_in_files(name: str, paths: Listing, warnings: list[str]) -> set[str]:
+def _keys_in_files(paths: Listing) -> set[str]:
     """Return the keys that all their files also have as columns, as Polars writes them."""
-    kept, lacking, differing = set[str](), set[str](), dict[str, Path]()
+    kept, lacking = set[str](), set[str]()
     for path, keys in paths.items():
         if not keys:
             continue
@@ -71,11 +74,10 @@ def _keys_in_files(name: str, paths: Listing, warnings: list[str]) -> set[str]:
             for key, value in keys.items():
                 (kept if key in file.schema_arrow.names else lacking).add(key)
                 if _has_other_values(file.metadata, key, value):
-                    differing.setdefault(key, path)
-    warnings += [
-        f'{name}: "{key}" is read from the files, and differs from the directory in {path}'
-        for key, path in differing.items()
-    ]
+                    raise QueryError(
+                        f'{path}: the column "{key}" differs from the directory, which says {value!r}. Move the'
+                        " rows to the right directory, or rename the directories so that they are not KEY=VALUE"
+                    )
     return kept - lacking
 
 
@@ -94,7 +96,9 @@ def _has_other_values(metadata: pq.FileMetaData, key: str, value: str) -> bool:
     return False
 
 
-def _schema(name: str, schemas: dict[Path, pa.Schema], warnings: list[str]) -> pa.Schema:
+def _schema(
+    name: str, schemas: dict[Path, pa.Schema], warnings: list[str], doubts: Doubts
+) -> pa.Schema:
     columns = defaultdict[str, dict[pa.DataType, Path]](dict)
     for path, fields in schemas.items():
         for field in fields:
@@ -111,6 +115,12 @@ def _schema(name: str, schemas: dict[Path, pa.Schema], warnings: list[str]) -> p
                 f'the column "{column}" is {places}, and a float cannot hold its integers;'
                 " query these files separately"
             )
+        if common == pa.string() and not all(map(_is_text, types)):
+            refusal = (
+                f'{name}: the column "{column}" is {places}, so it is read as text. For its values, write'
+                f" a cast such as CAST({quoted(column)} AS DOUBLE); for text, CAST({quoted(column)} AS VARCHAR)"
+            )
+            doubts.columns[column] = Doubt(frozenset({Usage.ORDER}), frozenset(Usage), refusal)
         if len(types) > 1:
             warnings.append(f'{name}: the column "{column}" is read as {common}; it is {places}')
         if lacking := [path for path, own in names.items() if column not in own]:
@@ -120,6 +130,10 @@ def _schema(name: str, schemas: dict[Path, pa.Schema], warnings: list[str]) -> p
             )
         schema[column] = common
     return pa.schema(schema)
+
+
+def _is_text(kind: pa.DataType) -> bool:
+    return kind in (pa.string(), pa.large_string())
 
 
 def _has_long_ids(column: str, schemas: dict[Path, pa.Schema]) -> bool:

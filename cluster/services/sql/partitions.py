@@ -26,6 +26,7 @@ from sqlglot import exp
 
 from cluster.client.dlog.errors import QueryError
 from cluster.services.sql.dates import LOCAL_DATE
+from cluster.services.sql.figures import Figures
 from cluster.services.sql.lineage import Usage, Usages
 from cluster.services.sql.syntax import quoted
 from cluster.services.sql.tree import COMPARISONS, ORDERINGS, function_of, tree_of
@@ -123,8 +124,8 @@ class Keys:
         """Raise `QueryError` if a query sorts a key as text, although its values have another order."""
         for key, values in self._values.items():
             is_text = key not in self.types or (key in as_text and self.types[key] == pa.int64())
-            example = _misleading(values.difference(_NULLS)) if is_text else ""
-            if example and Usage.ORDER in usages[key]:
+            example = _misleading(values.difference(_NULLS), usages[key]) if is_text else ""
+            if example:
                 raise QueryError(
                     f"{name}: the key {quoted(key)} is text in this query, so values such as {example!r} would"
                     f" sort as text. For numbers or dates, use CAST({quoted(key)} AS DOUBLE) or to_date();"
@@ -222,9 +223,11 @@ def _type_of(values: Collection[str]) -> pa.DataType:
     return pa.string()
 
 
-def _misleading(values: Collection[str]) -> str:
-    """Return a value that looks like a number or a date. Digits of one width, as 01 to 12, sort rightly."""
-    if all(map(str.isdecimal, values)) and len(set(map(len, values))) == 1:
-        return ""
-    figures = sorted(filter(_FIGURE.fullmatch, values))
-    return figures[0] if figures and 3 * len(figures) >= len(values) else ""
+def _misleading(values: Collection[str], usages: set[Usage]) -> str:
+    """Return a value that looks like a number or a date, if the text may give a wrong result for the usages."""
+    found = sorted(filter(_FIGURE.fullmatch, values))
+    figures = Figures()
+    figures.has_words = len(found) < len(values)
+    for value in found:
+        figures.add(value)
+    return found[0] if usages & figures.misled_usages() else ""

@@ -25,8 +25,9 @@ from cluster.services.sql.floats import with_plain_floats
 from cluster.services.sql.lineage import Usages, usages_in
 from cluster.services.sql.listing import (
     beside_parquet,
+    check_complete,
     check_plain,
-    directory_warnings,
+    check_searchable,
     is_directory,
     parquet_files,
     skipped_warnings,
@@ -273,17 +274,20 @@ def _file_table(
 ) -> _Table:
     keys = Keys()
     if is_address(name):
-        return _Table(s3_table(name, context, warnings, keys), keys, Doubts())
+        return _Table(s3_table(name, context, keys), keys, Doubts())
     try:
         check_plain(name)
-        warnings += directory_warnings(name)
+        check_searchable(name)
         if paths := text_files(name, warnings):
+            check_complete(name, paths)
             rows, doubts = files.table(context, name, paths, warnings, keys)
             return _Table(rows, keys, doubts)
         paths, others = parquet_files(name), beside_parquet(name)
         if paths:
+            check_complete(name, paths)
             warnings += skipped_warnings(name, others)
-            return _Table(widened_table(context, name, paths, warnings, keys), keys, Doubts())
+            rows, doubts = widened_table(context, name, paths, warnings, keys)
+            return _Table(rows, keys, doubts)
     except OSError as error:
         raise QueryError(f"{error.filename or name}: {error.strerror or error}") from None
     filled = [x for x in others if x.is_file() and x.stat().st_size and x.name[0] not in "._"]

@@ -11,33 +11,48 @@ import pyarrow as pa
 import pyarrow.compute as pc
 
 from cluster.client.dlog.errors import QueryError
-from cluster.services.sql.dates import are_dates, date_refusal, is_local_date
-from cluster.services.sql.doubts import Content, Doubt
+from cluster.services.sql.dates import date_refusal, is_iso_date, is_local_date
+from cluster.services.sql.figures import Figures
 from cluster.services.sql.lineage import Usage
 from cluster.services.sql.misfits import Check
 from cluster.services.sql.syntax import quoted
 
-SAMPLE: Final = 1_000
-"""So many strings of a field tell what it has."""
 _NUMBER: Final = re.compile(r"-?\d+(?:\.\d+)?", re.ASCII)
-_ZEROS: Final = str.maketrans("123456789", "000000000")
 
 
-def content_of(texts: list[str]) -> Content | None:
-    """Tell what the first strings of a field are. Numbers of one layout, such as postal codes, sort correctly."""
-    if are_dates(texts):
-        return Content.LOCAL_DATES
-    numbers = [x.translate(_ZEROS) for x in texts if _NUMBER.fullmatch(x)]
-    is_sorted = len(set(numbers)) <= 1 and not any(x.startswith("-") for x in numbers)
-    return None if is_sorted or 3 * len(numbers) < len(texts) else Content.QUOTED_NUMBERS
+class Strings:
+    """All strings of one field."""
+
+    def __init__(self) -> None:
+        self._figures = Figures()
+        self._has_local_dates = False
+        self._has_iso_dates = False
+
+    def add(self, text: str) -> None:
+        """Take one more string."""
+        if _NUMBER.fullmatch(text):
+            self._figures.add(text)
+        elif is_local_date(text):
+            self._has_local_dates = True
+            self._figures.add(text)
+        elif text:
+            self._figures.has_words = True
+            self._has_iso_dates = self._has_iso_dates or is_iso_date(text)
+
+    def misled_usages(self) -> frozenset[Usage]:
+        """Return the usages for which the strings may give a wrong result."""
+        usages = self._figures.misled_usages()
+        if self._has_local_dates:
+            usages |= {Usage.VALUE, Usage.ISO_DATE}
+            if self._has_iso_dates:
+                usages |= {Usage.ORDER}
+        return usages
 
 
-def refusal_of(content: Content, place: str, column: str, text: str) -> str:
+def refusal_of(place: str, column: str, text: str) -> str:
     """Return the error for a query that needs the value of a string; "" if the string is plain."""
-    if content is Content.LOCAL_DATES:
-        return date_refusal(place, column, text) if is_local_date(text) else ""
     if not _NUMBER.fullmatch(text):
-        return ""
+        return date_refusal(place, column, text) if is_local_date(text) else ""
     name = quoted(column)
     return (
         f"{place}: {name} has the string {text[:40]!r}, so 9 would be above 100. For numbers, write"
@@ -46,23 +61,22 @@ def refusal_of(content: Content, place: str, column: str, text: str) -> str:
 
 
 def log_check(frame: datafusion.DataFrame, log: str, name: str, usages: set[Usage]) -> Check | None:
-    """Return the check that a column of a log needs for some usages, if any."""
+    """Return the check that a column of a log needs for some usages, if any. It reads the whole column."""
     is_text = frame.schema().field(name).type == pa.string()
     if not is_text or not usages & {Usage.ORDER, Usage.VALUE, Usage.ISO_DATE}:
         return None
-    column = datafusion.col(quoted(name))
-    content = content_of(frame.select(column).filter(column != "").limit(SAMPLE).to_pydict()[name])
-    if content is None or not Doubt(content).needs_values(usages):
-        return None
-    return partial(_checked, content, log, name)
+    strings = Strings()
+    for batch in frame.select(datafusion.col(quoted(name))).execute_stream():
+        for text in batch.to_pyarrow()[0].drop_null().unique().to_pylist():
+            strings.add(text)
+    return partial(_checked, log, name) if usages & strings.misled_usages() else None
 
 
-def _checked(content: Content, log: str, column: str, cells: pa.Array, *row: pa.Array) -> pa.Array:
+def _checked(log: str, column: str, cells: pa.Array, *row: pa.Array) -> pa.Array:
     _, partitions, offsets = row
-    others = cells.filter(pc.invert(pc.match_substring_regex(cells, r"^\d{4}-\d\d-\d\d")))
-    for text in others.unique().to_pylist():
-        if refusal_of(content, "", column, text):
+    for text in cells.drop_null().unique().to_pylist():
+        if refusal_of("", column, text):
             at = pc.index(cells, text).as_py()
             place = f"{log}: in partition {partitions[at]} at offset {offsets[at]}"
-            raise QueryError(refusal_of(content, place, column, text))
+            raise QueryError(refusal_of(place, column, text))
     return cells

@@ -149,11 +149,11 @@ def _store(bucket: str) -> AmazonS3:
 
 
 def s3_table(
-    name: str, context: datafusion.SessionContext, warnings: list[str], found: Keys | None = None
+    name: str, context: datafusion.SessionContext, found: Keys | None = None
 ) -> datafusion.DataFrame:
     """Return a Parquet file, or a directory of them, for a query in `context`.
 
-    It adds to `warnings` and `found`. Raises `QueryError`.
+    It adds to `found`. Raises `QueryError`.
     """
     if not name.lower().startswith("s3://"):
         scheme = name.strip().partition(":")[0]
@@ -181,9 +181,9 @@ def s3_table(
             text += "; if macOS has left files such as ._part.parquet there, delete them"
         raise QueryError(f"{name}: {explained(text)}") from None
     if skipped:
-        warnings.append(
-            f"{name}: Parquet files in subdirectories that are not KEY=VALUE are skipped:"
-            f" {skipped:,}; to read a subdirectory, name it"
+        raise QueryError(
+            f"{name}: Parquet files in subdirectories that are not KEY=VALUE cannot be read: {skipped:,};"
+            " move them, or name each subdirectory or file, and combine them with UNION ALL"
         )
     return frame
 

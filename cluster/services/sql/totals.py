@@ -1,15 +1,16 @@
 """Finds the rows of a CSV file that may be totals of other rows, and the queries that would count them.
 
 Only the user knows whether such a row is data. So it stays in the table, and a query that computes with it is
-refused until a condition leaves it out, or the query names its label.
+refused until a condition leaves it out, or the query compares its label.
 """
 
 from __future__ import annotations
 
 import math
 import re
-from collections import Counter
-from collections.abc import Callable, Mapping, Sequence
+from collections import Counter, deque
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import product
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -19,19 +20,31 @@ import pyarrow.compute as pc
 from sqlglot import exp
 
 from cluster.client.dlog.errors import QueryError
+from cluster.services.sql.cells import is_number_like
 from cluster.services.sql.csv_rows import Row
+from cluster.services.sql.scopes import name_of
 from cluster.services.sql.syntax import literal, quoted
 from cluster.services.sql.tree import tree_of
 
 PROBE: Final = "raftdeck_totals"
 """The table that has only rows of totals."""
-_WORD: Final = r"(?:(?:grand |sub[ -]?)?totals?|sum|(?:zwischen|gesamt)?summe|(?:ins)?gesamt)"
+_WORD: Final = (
+    r"(?:(?:grand |sub[ -]?)?totals?|sum|overall|(?:zwischen|gesamt)?summe|(?:ins)?gesamt|summ?a|somm[ae]"
+    r"|totale|totaal|totalt|razem|celkem|toplam|yhteensä|összesen|итого|всего|合计|总计|合計|합계)"
+)
 _HAS_WORD: Final = re.compile(rf"\b{_WORD}\b", re.I)
 _ONLY_WORD: Final = re.compile(rf"\W*{_WORD}\W*(?:\(.*\)\W*)?", re.I)
+_AT_EDGE: Final = re.compile(rf"^\W*{_WORD}\b|\b{_WORD}\W*$", re.I)
+_AMOUNT: Final = re.compile(r"\W{0,3}\d[\d.,'\s]*\W{0,3}")
+_TRAILING: Final = 10
+"""So many rows at the end of a file are tested by their sums, whatever their labels."""
+_COUNT_MAX: Final = 9
+"""Such small integers are often the sum of others by chance."""
 _CANDIDATES_MAX: Final = 10_000
-"""Of one file, besides its last row. Each one stays in memory."""
+"""Of one file, besides its trailing rows. Each one stays in memory."""
 _ROUNDING: Final = 0.011
 """A spreadsheet adds the exact values, and saves each one rounded to cents."""
+_ZERO: Final = pa.scalar(0.0, pa.float64())
 _ROW_BY_ROW: Final = ("Filter", "Projection", "SubqueryAlias")
 _SCALAR_SUBQUERIES: Final = "datafusion.optimizer.enable_physical_uncorrelated_scalar_subquery"
 
@@ -39,6 +52,7 @@ _SCALAR_SUBQUERIES: Final = "datafusion.optimizer.enable_physical_uncorrelated_s
 class Total(NamedTuple):
     """A row that may be a total. `row` has the columns of the table's copy."""
 
+    column: str
     label: str
     refusal: str
     row: pa.RecordBatch
@@ -47,7 +61,7 @@ class Total(NamedTuple):
 class _Candidate(NamedTuple):
     column: int
     label: str
-    """It is "" in a last row whose first cell is empty."""
+    """It is "" in a trailing row whose first cell is empty."""
 
 
 class Finder:
@@ -58,7 +72,9 @@ class Finder:
         self._candidates: dict[int, _Candidate] = {}
         """By line."""
         self._first_line = 0
-        self._last: Row | None = None
+        self._trailing = deque[Row](maxlen=_TRAILING)
+        self._last_line = 0
+        """Of the last row with an amount. Only footers follow it."""
         self._all = _Sums()
         self._section = _Sums()
         """Of the rows that are no totals: all so far, and those since the last total."""
@@ -67,16 +83,18 @@ class Finder:
     def add_text(self, row: Row) -> None:
         """Take the next row of data."""
         self._first_line = self._first_line or row.line
-        self._last = row
+        self._trailing.append(row)
         if len(self._candidates) < _CANDIDATES_MAX and _HAS_WORD.search(row.text):
             self._note(row)
 
     def end_text(self) -> None:
         """Call it after the last `add_text`."""
-        if self._last is not None:
-            if not self._last.cells[0]:
-                self._candidates[self._last.line] = _Candidate(0, "")
-            self._note(self._last)
+        for row in self._trailing:
+            if not is_number_like(row.cells[0]):
+                self._candidates[row.line] = _Candidate(0, row.cells[0])
+            self._note(row)
+        amounts = [x for x in self._trailing if any(map(_AMOUNT.fullmatch, x.cells[1:]))]
+        self._last_line = max((x.line for x in amounts or self._trailing), default=0)
         self._labels = Counter(x.label for x in self._candidates.values())
 
     def _note(self, row: Row) -> None:
@@ -97,26 +115,33 @@ class Finder:
                 added = at
                 row = rows[at : at + 1]
                 if self._is_total(line, candidate.label, row):
-                    refusal = self._refusal(line, names[candidate.column], candidate.label)
-                    totals.append(Total(candidate.label, refusal, rows.take([at])))
+                    column = names[candidate.column]
+                    refusal = self._refusal(line, column, candidate.label)
+                    totals.append(Total(column, candidate.label, refusal, rows.take([at])))
                     self._section = _Sums()
                     added = at + 1
         self._add(rows[added:])
         return totals
 
     def _add(self, rows: pa.RecordBatch) -> None:
-        sums = {x: pc.sum(cells).as_py() or 0.0 for x, cells in _numbers(rows).items()}
-        self._all.add(sums, len(rows))
-        self._section.add(sums, len(rows))
+        numbers = _numbers(rows)
+        self._all.add(numbers, len(rows))
+        self._section.add(numbers, len(rows))
 
     def _is_total(self, line: int, label: str, row: pa.RecordBatch) -> bool:
-        assert self._last is not None
         is_word = bool(_ONLY_WORD.fullmatch(label))
-        if is_word and self._labels[label] == 1 and line in (self._first_line, self._last.line):
-            return True
+        is_last = line == self._last_line
+        if self._labels[label] == 1:
+            if is_word and (line == self._first_line or line >= self._last_line):
+                return True
+            if is_last and _AT_EDGE.search(label):
+                return True
         values = {x: cells[0].as_py() for x, cells in _numbers(row).items()}
-        rows_min = 1 if is_word else 2
-        return any(x.rows >= rows_min and x.match(values) for x in (self._section, self._all))
+        if _HAS_WORD.search(label) or (is_last and not label):
+            rows_min = 1 if is_word else 2
+            return any(x.rows >= rows_min and x.match(values) for x in (self._section, self._all))
+        terms_min = 2 if is_last else 3
+        return self._all.match(values) and self._all.is_no_accident(values, terms_min)
 
     def _refusal(self, line: int, column: str, label: str) -> str:
         name = quoted(column)
@@ -136,20 +161,37 @@ class _Sums:
     def __init__(self) -> None:
         self.rows = 0
         self._sums: dict[str, float] = {}
+        self._terms: dict[str, list[float]] = {}
+        """The first three numbers of each column that are not 0."""
 
-    def add(self, sums: Mapping[str, float], rows: int) -> None:
+    def add(self, numbers: Mapping[str, pa.Array], rows: int) -> None:
         self.rows += rows
-        for name, value in sums.items():
-            self._sums[name] = self._sums.get(name, 0.0) + value
+        for name, cells in numbers.items():
+            self._sums[name] = self._sums.get(name, 0.0) + (pc.sum(cells).as_py() or 0.0)
+            terms = self._terms.setdefault(name, [])
+            if len(terms) < 3:
+                terms += cells.filter(pc.not_equal(cells, _ZERO))[: 3 - len(terms)].to_pylist()
 
     def match(self, values: Mapping[str, float | None]) -> bool:
         """Tell whether most numbers of a row are these sums. One may be an average, or the row's number."""
-        equal = [
-            math.isclose(value, self._sums.get(name, 0.0), abs_tol=min(_ROUNDING, abs(value) / 100))
-            for name, value in values.items()
-            if value
-        ]
+        equal = [self._is_sum(name, value) for name, value in values.items() if value]
         return any(equal) and 3 * sum(equal) >= len(equal)
+
+    def is_no_accident(self, values: Mapping[str, float | None], terms_min: int) -> bool:
+        """Tell whether a row has a sum that ordinary data rarely has. 2, 3, 5 and 10, 20, 30 are ordinary."""
+        for name, value in values.items():
+            terms = self._terms.get(name, [])
+            if not value or len(terms) < terms_min or not self._is_sum(name, value):
+                continue
+            is_count = value.is_integer() and abs(value) <= _COUNT_MAX
+            is_series = len(terms) == 2 and terms[1] in (terms[0], 2 * terms[0])
+            if not is_count and not is_series:
+                return True
+        return False
+
+    def _is_sum(self, name: str, value: float) -> bool:
+        tolerance = min(_ROUNDING, abs(value) / 100)
+        return math.isclose(value, self._sums.get(name, 0.0), abs_tol=tolerance)
 
 
 def _numbers(rows: pa.RecordBatch) -> dict[str, pa.Array]:
@@ -167,24 +209,23 @@ def check_totals(
     totals: list[Total], query: str, context: datafusion.SessionContext, plan: Planning
 ) -> None:
     """Raise `QueryError` if a query computes with one of the totals. Plan it again afterwards."""
-    tree = tree_of(query) or exp.Null()
-    mentions = Counter(x.name for x in tree.find_all(exp.Literal) if x.is_string and x.name)
+    mentions = Counter(_comparisons(tree_of(query) or exp.Null()))
 
     def counts(some: list[Total]) -> bool:
         context.deregister_table(PROBE)
         context.register_record_batches(PROBE, [[x.row for x in some]])
         optimized = plan(context.table(PROBE)).optimized_logical_plan()
         scans = optimized.display_indent().count(f"TableScan: {PROBE}")
-        # A query that names the label for each use of the table has decided about the row.
-        is_decided = all(mentions[x.label] >= scans for x in some)
+        # A query that compares the label for each use of the table has decided about the row.
+        is_decided = all(mentions[x.column, x.label] >= scans for x in some)
         return not is_decided and _counting_scans(optimized, context, scans) > 0
 
     context.sql(
         f"SET {_SCALAR_SUBQUERIES} = false"
     )  # then they are joins, and the plan has their steps
     try:
-        for count in sorted({mentions[x.label] for x in totals}):
-            suspects = [x for x in totals if mentions[x.label] == count]
+        for count in sorted({mentions[x.column, x.label] for x in totals}):
+            suspects = [x for x in totals if mentions[x.column, x.label] == count]
             if counts(suspects):
                 while len(suspects) > 1:
                     half = len(suspects) // 2
@@ -192,6 +233,17 @@ def check_totals(
                 raise QueryError(suspects[0].refusal)
     finally:
         context.sql(f"SET {_SCALAR_SUBQUERIES} = true")
+
+
+def _comparisons(tree: exp.Expr) -> Iterator[tuple[str, str]]:
+    """Yield the name of a column and a string, each time that a query tests them for equality."""
+    for node in tree.find_all(exp.EQ, exp.NEQ, exp.NullSafeEQ, exp.NullSafeNEQ, exp.In, exp.Case):
+        if isinstance(node, exp.Case):
+            operands = [node.this, *(x.this for x in node.args["ifs"])] if node.this else []
+        else:
+            operands = [x.unnest() for x in node.iter_expressions()]
+        columns = [name_of(x.this) for x in operands if isinstance(x, exp.Column)]
+        yield from product(columns, {x.name for x in operands if x.is_string and x.name})
 
 
 def _counting_scans(

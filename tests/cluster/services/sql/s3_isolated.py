@@ -106,17 +106,18 @@ def test_keys_get_their_types_beside_markers_and_may_be_in_the_files():
 
 
 @pytest.mark.parametrize(
-    ("path", "read", "skipped"),
-    [
-        ("nested/", 1, 2), ("deep/", 1, 1), ("set.parquet", 1, 1), ("nested/old/", 1, 1),
-        ("nested/a.parquet", 1, 0), ("spark/", 2, 0), ("years/", 2, 0),
-    ],
-)  # fmt: skip
-def test_files_in_plain_subdirectories_are_counted_in_a_warning(path, read, skipped):
+    ("path", "skipped"), [("nested/", 2), ("deep/", 1), ("set.parquet", 1), ("nested/old/", 1)]
+)
+def test_a_directory_with_files_in_plain_subdirectories_is_refused(path, skipped):
+    with pytest.raises(QueryError, match=f"not KEY=VALUE cannot be read: {skipped};"):
+        rows(f"SELECT * FROM 's3://shop/{path}'")
+
+
+@pytest.mark.parametrize(("path", "read"), [("nested/a.parquet", 1), ("spark/", 2), ("years/", 2)])
+def test_a_table_without_such_files_is_read_whole(path, read):
     with Warehouse() as warehouse:
         assert len(warehouse.sql(f"SELECT * FROM 's3://shop/{path}'")) == read * len(MENU)
-        counts = [re.search(r"are skipped: (\d+)", x)[1] for x in warehouse.warnings]
-    assert counts == ([str(skipped)] if skipped else [])
+        assert not warehouse.warnings
 
 
 def test_a_join_sees_new_records_and_nothing_keeps_the_secret(home):

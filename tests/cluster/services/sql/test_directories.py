@@ -53,7 +53,8 @@ def read(table, select="*"):
         (["01", "12"], ["01", "12"], ""),
         (["01067", "9"], ["01067", "9"], "sort as text"),
         (["10.5", "9"], ["10.5", "9"], "sort as text"),
-        ([str(2**63), "9"], ["9", str(2**63)], "sort as text"),
+        ([str(2**63), "95"], [str(2**63), "95"], "sort as text"),
+        (["10", "9", *"abcdefg"], ["10", "9", *"abcdefg"], "sort as text"),
         (["2026-02-30"], ["2026-02-30"], ""),
     ],
 )
@@ -185,12 +186,12 @@ def test_a_file_outside_a_key_is_read_with_null():
     assert read("t", "x, y") == ({"x": [1, 3, None], "y": [None, 2, None]}, "")
 
 
-@pytest.mark.parametrize(("value", "warning"), [(7, ""), (8, "differs from the directory")])
-def test_a_key_that_is_also_in_the_files_is_read_from_them(value, warning):
-    write("t/k=7/a.parquet", k=value)
-    table, warnings = read("t")
-    assert table == {"k": [value]}
-    assert warning in warnings if warning else not warnings
+def test_a_key_that_is_also_in_the_files_must_have_the_same_value_there():
+    write("t/k=7/a.parquet", k=7)
+    assert read("t") == ({"k": [7]}, "")
+    write("t/k=7/b.parquet", k=8)
+    with pytest.raises(QueryError, match=r'b.parquet: the column "k" differs from the directory'):
+        read("t")
 
 
 @pytest.mark.parametrize("table", ["sales [2026]", "sales [2026]/*.parquet", "a=b"])
@@ -218,7 +219,8 @@ def test_an_empty_part_is_named(table, suffix):
 def test_a_broken_link_is_named(tmp_path, table, suffix):
     write(f"t/a.{suffix}")
     (tmp_path / f"t/b.{suffix}").symlink_to("gone")
-    assert f"t/b.{suffix}" in read(table)[1]
+    with pytest.raises(QueryError, match=f"t/b.{suffix} is a broken link"):
+        read(table)
 
 
 def test_a_directory_that_may_not_be_read_is_named(tmp_path, heeds_permissions):
@@ -227,7 +229,8 @@ def test_a_directory_that_may_not_be_read_is_named(tmp_path, heeds_permissions):
     try:
         with pytest.raises(QueryError, match="t/k=2: Permission denied"):
             read("t")
-        assert "first t/k=2" in read("t/**/*.parquet")[1]
+        with pytest.raises(QueryError, match="you may not read t/k=2"):
+            read("t/**/*.parquet")
     finally:
         closed.rmdir()
 
@@ -271,20 +274,29 @@ def test_a_pattern_reads_the_directories_that_it_matches(suffix, value):
     assert read(f"t/*.{suffix}")[0] == {"n": [value]}
 
 
-@pytest.mark.parametrize(
-    ("texts", "wanted"),
-    [
-        ({"a.csv": b"n\n1\n", "b.csv": b"n\n2\n"}, [1, 2]),
-        ({"a.csv": b"n\n1\n"}, [9]),
-        ({"a.csv": b"n\n1\n", "b.csv": b"notes\nx\n"}, [9]),
-    ],
-)
-def test_beside_parquet_only_a_series_of_csv_files_is_the_table(texts, wanted):
-    for name, content in texts.items():
-        write(f"t/{name}", content)
-    write("t/total.parquet", n=9)
-    table, warnings = read("t")
-    assert (table, "are skipped" in warnings) == ({"n": wanted}, True)
+@pytest.mark.parametrize("own", ["a.csv", "a.json", "a.parquet"])
+@pytest.mark.parametrize("other", ["z.txt", "z.xlsx", "000000_0", "old/z.tsv.bak", "k=1/z.arrow"])
+def test_a_directory_with_further_data_is_refused_with_a_pattern_that_works(own, other):
+    write(f"t/{own}")
+    write(f"t/{other}", b"n\n2\n")
+    with pytest.raises(QueryError, match="may have rows") as error:
+        read("t")
+    assert read(str(error.value).split("'")[-2])[0] == {"n": [1]}
+
+
+@pytest.mark.parametrize("other", ["README", "notes.md", "load.py", "docs/plot.png"])
+def test_documents_beside_the_data_are_skipped(other):
+    write("t/a.csv")
+    write(f"t/{other}", b"words")
+    assert read("t")[0] == {"n": [1]}
+
+
+def test_a_column_of_numbers_and_text_in_different_parquet_files_is_not_sorted_as_text():
+    write("t/a.parquet", n=100)
+    write("t/b.parquet", n="9")
+    with pytest.raises(QueryError, match=r'"n" is int64 in .* so it is read as text'):
+        read("t")
+    assert read("t", "max(CAST(n AS DOUBLE)) AS x")[0] == {"x": [100]}
 
 
 @pytest.mark.parametrize(

@@ -3,13 +3,17 @@
 from __future__ import annotations
 
 import json
+import random
 import re
 from datetime import date
 
 import pytest
 
 from cluster.client.dlog.errors import QueryError
+from cluster.services.sql.figures import Figures
 from cluster.services.sql.warehouse import Warehouse
+from tests.cluster.services.sql.orders import orders
+from tests.support.dlog import write
 
 PENDING = "item,price\na,9\nb,10\nc,100\nd,pending\n"
 TOTAL = "item,price\na,9\nb,10\nc,100\nTotal,119\n"
@@ -100,13 +104,110 @@ def test_text_that_sorts_correctly_is_sorted(ask, cells):
     assert ask(content, "SELECT x FROM FILE ORDER BY x") == cells
 
 
-def test_numbers_that_may_be_versions_are_added_but_not_sorted(ask):
-    content = "id,x\na,3.9\nb,3.10\n"
-    assert ask(content, "SELECT sum(x) FROM FILE") == [7]
-    text = refusal(ask, content, "SELECT x FROM FILE ORDER BY x")
-    as_number, as_version = re.search(r"numbers by (.*), and versions by (.*)", text).groups()
-    assert ask(content, f"SELECT id FROM FILE ORDER BY {as_number}") == ["b", "a"]
-    assert ask(content, f"SELECT id FROM FILE ORDER BY {as_version}") == ["a", "b"]
+def test_decimal_numbers_are_numbers_even_with_a_final_zero(ask):
+    content = "id,x\na,3.5\nb,3.10\nc,2.25\n"
+    assert ask(content, "SELECT max(x) FROM FILE") == [3.5]
+    assert ask(content, "SELECT x FROM FILE ORDER BY x") == [2.25, 3.1, 3.5]
+
+
+def file_of(cells, name):
+    if name == "t.csv":
+        return "id;x\n" + "".join(f"{at};{x}\n" for at, x in enumerate(cells))
+    return "\n".join(json.dumps({"id": at, "x": x}) for at, x in enumerate(cells))
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.jsonl"])
+@pytest.mark.parametrize(
+    "query",
+    [
+        "SELECT 1 FROM FILE WHERE x > '2026-01-01'",
+        "SELECT 1 FROM FILE WHERE x = '2026-01-09'",
+        "SELECT 1 FROM FILE WHERE x BETWEEN '2026-01-01' AND '2026-02-01'",
+        "SELECT 1 FROM FILE WHERE x > DATE '2026-01-01'",
+        "SELECT date_trunc('month', x) FROM FILE",
+        "SELECT max(upper(x)) FROM FILE",
+        "SELECT x || '' AS y FROM FILE ORDER BY y",
+        "SELECT min(substr(x, 1, 10)) FROM FILE",
+    ],
+)
+def test_a_query_that_needs_the_value_of_a_local_date_is_refused(ask, query, name):
+    text = refusal(ask, file_of(["9.1.2026", "10.2.2026", "3.12.2025"], name), query, name)
+    assert re.search(r"line \d: .* has '9.1.2026'.* to_date\(", text)
+
+
+@pytest.mark.parametrize(
+    ("cells", "test"),
+    [
+        (["9:15", "10:30"], "x > '10:00'"),
+        (["9", "100", "pending"], "x > 'a'"),
+        (["9", "100", "pending"], "x > '2026-01-01'"),
+        (["9", "9.1.2026"], "x = '2026-01-09'"),
+    ],
+)
+def test_a_comparison_that_suits_no_reading_is_refused_with_a_line(ask, cells, test):
+    text = refusal(ask, file_of(cells, "t.csv"), f"SELECT 1 FROM FILE WHERE {test}")
+    assert "t.csv: line " in text
+
+
+def test_many_words_do_not_make_9_the_maximum(ask):
+    cells = ["9", "100", "open", "late", "void", "held", "lost"]
+    query = "SELECT max(x) FROM FILE WHERE id < 2"
+    assert ask(file_of(cells, "t.csv"), query) == [100]
+    assert "would be above" in refusal(ask, file_of(cells, "t.jsonl"), query, "t.jsonl")
+
+
+def test_the_last_string_of_a_json_file_decides_too(ask):
+    content = file_of([*["999"] * 1_000, "1000"], "t.jsonl")
+    assert "would be above" in refusal(ask, content, "SELECT max(x) FROM FILE", "t.jsonl")
+
+
+@pytest.mark.long(10)
+def test_the_last_string_of_a_log_decides_too(admin, warehouse):
+    (record,) = orders(0, 1)
+    write(admin, [record._replace(value=b'{"x": "999"}')] * 1_000, partition=0)
+    assert warehouse.sql("SELECT max(x) FROM log")[0].to_pylist() == ["999"]
+    write(admin, [record._replace(value=b'{"x": "1000"}')], partition=0)
+    with pytest.raises(QueryError, match="would be above"):
+        warehouse.sql("SELECT max(x) FROM log")
+
+
+@pytest.mark.parametrize("name", ["t.csv", "t.jsonl"])
+def test_words_beside_numbers_in_order_are_sorted_but_are_no_maximum(ask, name):
+    cells = ["1984", "2012", "Alien"]
+    content = file_of(cells[::-1], name)
+    assert ask(content, "SELECT x FROM FILE ORDER BY lower(x)", name) == cells
+    assert ask(content, "SELECT x FROM FILE WHERE x >= 'A'", name) == ["Alien"]
+    assert "AS VARCHAR" in refusal(ask, content, "SELECT max(x) FROM FILE", name)
+
+
+def test_sorting_is_doubtful_exactly_if_the_numbers_have_another_order_as_text():
+    rng = random.Random(1)
+    for _ in range(2_000):
+        texts = [
+            rng.choice(["", "", "", "-"])
+            + f"{rng.randrange(120):0{rng.randrange(1, 4)}}"
+            + rng.choice(["", "", ".5", ".25"])
+            for _ in range(rng.randrange(1, 6))
+        ]
+        figures = Figures()
+        for text in texts:
+            figures.add(text)
+        numbers = [float(x) for x in sorted(texts)]
+        assert bool(figures.misled_usages()) == (numbers != sorted(numbers)), texts
+
+
+def test_a_filter_on_the_word_is_refused_with_its_cause_and_a_conversion_that_works(ask):
+    query = "SELECT sum({}) FROM FILE WHERE price <> 'pending'"
+    content = 'item,price\na,9.50\nb,"1,250.00"\nc,pending\n'
+    text = refusal(ask, content, query.format("price"))
+    assert text.startswith('the query uses "price" both as text')
+    assert ask(content, query.format(re.search(r"with (TRY_CAST.*?)\. To", text)[1])) == [1259.5]
+
+
+def test_no_refusal_names_a_cast_that_would_drop_an_amount(ask):
+    text = refusal(ask, file_of(["9", "pending", "$100"], "t.csv"), "SELECT sum(x) FROM FILE")
+    assert "line 4 has '$100'" in text
+    assert "TRY_CAST" not in text
 
 
 def test_the_local_dates_of_json_are_shown_but_not_compared(ask):
@@ -121,6 +222,8 @@ def test_the_local_dates_of_json_are_shown_but_not_compared(ask):
     [
         "SELECT sum(price) FROM FILE",
         "SELECT count(*) FROM FILE",
+        "SELECT 'Total' AS item, sum(price) FROM FILE",
+        "SELECT sum(price) FROM FILE WHERE CAST(price AS VARCHAR) <> 'Total'",
         "SELECT item FROM FILE ORDER BY price DESC LIMIT 1",
         "SELECT item FROM FILE WHERE item <> 'Total' AND price > (SELECT avg(price) FROM FILE) + 0 * (SELECT count(*) FROM FILE)",
         "SELECT price / (SELECT sum(price) FROM FILE) FROM FILE WHERE item <> 'Total'",
@@ -153,7 +256,11 @@ def test_a_query_that_lists_a_total_or_decides_about_it_is_answered(ask, query, 
         "a,9\nb,110\n,119",
         "a,4\nb,5\nSubtotal A,9\nc,10\nd,100\nB total,110\nGrand Total,119",
         "a,9\nb,110\nSumme,119\nSource: shop,",
-        "a,9\nb,10\nTotal Recall,100",
+        "a,9\nTotal Recall,100\nb,10",
+        "a,9\nb,110\nTotal sales,125",
+        "a,9\nb,110\nEverything,119",
+        "a,9\nb,110\n,119\nExported 2026,",
+        "a,9\nb,110\nIn all,119\nExported 2026,",
     ],
 )
 def test_the_conditions_that_refusals_name_leave_out_every_total(ask, rows):
@@ -164,6 +271,28 @@ def test_the_conditions_that_refusals_name_leave_out_every_total(ask, rows):
         except QueryError as error:
             query += " AND " + re.search(r"out with WHERE (\(.*?\))", str(error))[1]
     assert ask(content, query) == [119]
+
+
+@pytest.mark.parametrize("last", ["Suma,30,3", ",30,3\nExported 2026,,", "Total sales,35,3"])
+def test_the_total_of_two_rows_is_refused(ask, last):
+    text = refusal(ask, f"item,n,m\na,10,1\nb,20,2\n{last}\n", "SELECT sum(n) FROM FILE")
+    assert "t.csv: line 4 " in text
+
+
+@pytest.mark.parametrize(
+    "numbers", [(1, 2, 3), (2, 3, 5), (10, 20, 30), (50, 50, 100), (70, 0, 70), (20, 30, 50, 7)]
+)
+def test_an_ordinary_row_that_equals_a_sum_is_data(ask, numbers):
+    content = "item,n\n" + "".join(f"{x},{n}\n" for x, n in zip("abcd", numbers, strict=False))
+    assert ask(content, "SELECT sum(n) FROM FILE") == [sum(numbers)]
+
+
+def test_a_first_line_of_years_is_a_header_only_if_the_query_says_so(ask):
+    content = "2019,2020\n2021,2022\n"
+    assert "line 1 has '2019', so it may be data" in refusal(
+        ask, content, "SELECT count(*) FROM FILE"
+    )
+    assert ask(content, 'SELECT sum("2019") FROM FILE') == [2021]
 
 
 @pytest.mark.parametrize(

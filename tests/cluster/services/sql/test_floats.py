@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import math
+from types import SimpleNamespace
 
 import duckdb
 import pyarrow as pa
 import pyarrow.parquet as pq
 import pytest
 
+from cluster.client.dlog.errors import QueryError
+from cluster.services.sql import floats
 from cluster.services.sql.warehouse import Warehouse
 from dashboard.presenter.pages.sql import cell
 
@@ -77,6 +80,31 @@ def test_zeros_and_nans_compare_as_in_duckdb(tmp_path, source, query):
         answer = warehouse.sql(text.format(f"'{path}'"))
         ours = zip(*(x.to_pylist() for x in answer.columns), strict=True)
         assert comparable(ours) == comparable(oracle.execute(text.format("given")).fetchall())
+
+
+def no_types(*_):
+    raise LookupError
+
+
+@pytest.mark.parametrize(
+    ("setting", "value"),
+    [
+        ("_EXPRESSIONS_MAX", 0),
+        ("_LEVELS_MAX", 0),
+        ("overflow", SimpleNamespace(READING=floats.overflow.READING, types_of=no_types)),
+        ("tree_of", lambda _: None),
+    ],
+)
+def test_a_query_that_cannot_be_rewritten_is_answered_only_without_floats(
+    tmp_path, monkeypatch, setting, value
+):
+    monkeypatch.setattr(floats, setting, value)
+    pq.write_table(pa.table({"id": [2, 4], "x": [0.0, 1.0]}), path := tmp_path / "t.parquet")
+    with Warehouse(threads=1) as warehouse:
+        assert warehouse.sql(f"SELECT min(id / 2) FROM '{path}'")[0].to_pylist() == [1]
+        for result in ("min(x / x)", "max(sqrt(id))", "least(0.0 / 0, 1)"):
+            with pytest.raises(QueryError, match="computes with floats"):
+                warehouse.sql(f"SELECT {result} FROM '{path}'")
 
 
 @pytest.mark.parametrize("number", [0.1234567, 12.3456789, 1790000000000015.0, 0.1 + 0.2, 1e300])

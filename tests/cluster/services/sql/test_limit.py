@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from contextlib import suppress
 
+import pyarrow as pa
 import pytest
 from raftdeck import TransactionalProducer, Warehouse
 
@@ -71,6 +72,18 @@ def test_a_limit_fetches_the_first_committed_records_and_a_later_query_the_rest(
     assert warehouse.sql("SELECT n FROM log LIMIT 2 OFFSET 300")["n"].to_pylist() == [300, 301]
     assert len(warehouse.sql("SELECT * FROM log MATCHING '999' LIMIT 3")) == 1
     assert numbers(warehouse) == list(range(1_000))
+
+
+@pytest.mark.long(10)
+def test_a_limit_on_an_inferred_integer_reads_every_record_because_any_may_be_a_float(
+    admin, warehouse, fetched
+):
+    for start in range(0, 500, 50):
+        write(admin, orders(start, start + 50), partition=0)
+    write(admin, [orders(0, 1)[0]._replace(value=b'{"n": 0.5}')], partition=0)
+    column = warehouse.sql("SELECT n FROM log LIMIT 3")["n"]
+    assert (column.type, column.to_pylist()) == (pa.float64(), [0, 1, 2])
+    assert sum(fetched) >= 501
 
 
 @pytest.mark.long(10)

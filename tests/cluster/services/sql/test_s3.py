@@ -149,5 +149,5 @@ def test_a_directory_is_not_read_if_the_search_for_a_table_log_fails(monkeypatch
     monkeypatch.setattr(s3, "_store", mock.Mock())
     monkeypatch.setattr(s3, "_read", read)
     with pytest.raises(QueryError, match="s3://shop/delta/: the listing broke off"):
-        s3.s3_table("s3://shop/delta/", context, [])
+        s3.s3_table("s3://shop/delta/", context)
     read.assert_not_called()

@@ -154,9 +154,10 @@ def test_only_partitions_of_a_directory_are_entered_and_they_become_columns(tmp_
         (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
         (tmp_path / name).write_text(f"n\n{value}\n")
     (tmp_path / "r/empty.csv").touch()
-    for name, total in (("r/", 3), ("r/*.csv", 3), ("r/**/*.csv", 103)):
-        table, warnings = query(f"SELECT sum(n) AS s FROM '{tmp_path}/{name}'")
-        assert (table, "r/old" in warnings) == ({"s": [total]}, name == "r/")
+    for name, total in (("r/*.csv", 3), ("r/**/*.csv", 103)):
+        assert query(f"SELECT sum(n) AS s FROM '{tmp_path}/{name}'")[0] == {"s": [total]}
+    with pytest.raises(QueryError, match="r/old may have rows"):
+        query(f"SELECT sum(n) FROM '{tmp_path}/r/'")
     for name in ("h", "h/*.csv", "h/**/*.csv"):
         assert query(f"SELECT * FROM '{tmp_path}/{name}'")[0] == {"n": ["01"], "y": ["a b"]}
 
@@ -181,7 +182,7 @@ def test_only_partitions_of_a_directory_are_entered_and_they_become_columns(tmp_
         (["1e5"], ["1e5"]),
         (["1e-05", "1.2E3", "inf"], [1e-5, 1200, float("inf")]),
         (["1E999"], ["1E999"]),
-        (["3.9", "3.10"], ["3.9", "3.10"]),
+        (["3.9", "3.10"], [3.9, 3.1]),
         (["+49", "+1"], ["+49", "+1"]),
         (["+2", "-1"], [2, -1]),
         (["INF"], ["INF"]),
@@ -210,21 +211,21 @@ def test_between_commas_a_decimal_comma_needs_proof(read):
     assert read('a,b\n"1,2","1.234,5"\n')[0] == {"a": [1.2], "b": [1234.5]}
 
 
-@pytest.mark.parametrize(
-    ("other", "table"),
-    [
-        ("meta.json", {"a": [1]}),
-        ("a.json", {"b": [2]}),
-        (".b.csv", {"a": [1]}),
-        ("._b.csv", {"a": [1]}),
-    ],
-)
-def test_a_directory_has_the_format_of_its_first_file_that_is_not_hidden(tmp_path, other, table):
+@pytest.mark.parametrize("other", [".b.csv", "._b.csv"])
+def test_a_hidden_file_of_a_directory_is_skipped(tmp_path, other):
     (tmp_path / "b.csv").write_text("a\n1\n")
     (tmp_path / other).write_text('{"b": 2}\n')
     found, warnings = query(f"SELECT * FROM '{tmp_path}'")
-    assert found == table
-    assert f"skipped: 1, first {tmp_path / (other if 'a' in table else 'b.csv')}" in warnings
+    assert found == {"a": [1]}
+    assert f"skipped: 1, first {tmp_path / other}" in warnings
+
+
+@pytest.mark.parametrize("other", ["a.json", "meta.json"])
+def test_a_directory_of_csv_and_json_files_is_refused(tmp_path, other):
+    (tmp_path / "b.csv").write_text("a\n1\n")
+    (tmp_path / other).write_text('{"b": 2}\n')
+    with pytest.raises(QueryError, match="may have rows, but cannot be read together"):
+        query(f"SELECT * FROM '{tmp_path}'")
 
 
 def test_a_file_may_have_one_column(read):
@@ -363,13 +364,18 @@ def test_a_column_gets_a_type_that_fits_all_files(
         ("*.parquet", "a.parquet", "old/b.parquet", None),
     ],
 )
-def test_what_is_skipped_beside_parquet_files_gets_a_warning(tmp_path, name, read, other, skipped):
+def test_data_that_would_be_skipped_beside_parquet_files_is_refused(
+    tmp_path, name, read, other, skipped
+):
     for n, path in enumerate([tmp_path / read, tmp_path / other]):
         path.parent.mkdir(parents=True, exist_ok=True)
         pq.write_table(pa.table({"n": [n]}), path)
-    found, warnings = query(f"SELECT n FROM '{tmp_path}/{name}'")
-    assert found == {"n": [0]}
-    assert warnings.endswith(f"skipped: 1, first {tmp_path / skipped}") if skipped else not warnings
+    text = f"SELECT n FROM '{tmp_path}/{name}'"
+    if skipped:
+        with pytest.raises(QueryError, match=f"{tmp_path / skipped} may have rows"):
+            query(text)
+    else:
+        assert query(text) == ({"n": [0]}, "")
 
 
 def test_a_directory_whose_files_are_all_in_plain_subdirectories_names_the_pattern(tmp_path):
