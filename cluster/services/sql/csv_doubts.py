@@ -2,17 +2,15 @@
 
 from __future__ import annotations
 
-import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
 from typing import Final, NamedTuple
 
 import pyarrow as pa
 import pyarrow.compute as pc
 
+from cluster.services.sql.amounts import Amounts
 from cluster.services.sql.cells import (
-    COMMA,
-    POINT,
     SHORT_WHOLE,
     TEXT,
     WHOLE,
@@ -29,11 +27,10 @@ from cluster.services.sql.dates import date_refusal, is_local_date
 from cluster.services.sql.doubts import Doubt
 from cluster.services.sql.figures import Figures
 from cluster.services.sql.lineage import Usage
-from cluster.services.sql.syntax import literal, quoted
+from cluster.services.sql.syntax import quoted
 
-_AMOUNT: Final = re.compile(
-    r"-?(?P<before>[^\d-]*)-?(?P<digits>\d(?:[\d.,'’\s]*\d)?)(?P<after>[^\d-]*)"
-)
+_HAS_NUMBER: Final = r"^[^#].*\d|^\d"
+"""A word such as `5k` or `about 7`, but no error of a spreadsheet, such as #DIV/0!."""
 
 
 class FileColumn(NamedTuple):
@@ -50,14 +47,18 @@ class FileColumn(NamedTuple):
 class Reading:
     """The numbers or dates of a column in all files, and a refusal for each cell that is neither."""
 
-    def __init__(self, name: str, files: Mapping[Path, FileColumn], figures: Figures) -> None:
+    def __init__(
+        self, name: str, files: Mapping[Path, FileColumn], figures: Figures, amounts: Amounts
+    ) -> None:
         self._name = name
         self._figures = figures
         forms = {path: _format_of_values(x) for path, x in files.items()}
         self._forms, self.type = _agreed(forms)
         self._has_local_dates = any(x.column.has_local_dates for x in files.values())
         self._first_refusal = ""
-        self._for_words = {path: self._remedy_for_words(path, x) for path, x in files.items()}
+        self._are_dates = pa.types.is_temporal(self.type) or self._has_local_dates
+        casts = self._date_casts(files) if self._are_dates else self._number_casts(amounts)
+        self._remedy = _remedy(quoted(name), casts)
 
     def add(self, path: Path, cells: pa.Array, lines: pa.Array) -> tuple[pa.Array, pa.Array]:
         """Return the values of some cells, and their refusals."""
@@ -79,11 +80,7 @@ class Reading:
         misled = self._figures.misled_usages() | {Usage.VALUE}
         if self._has_local_dates:
             misled |= {Usage.ISO_DATE}
-        name = quoted(self._name)
-        refusal = self._first_refusal or (
-            f"{name} has numbers or dates. For their values, write"
-            f" {_try_cast(name, next(filter(None, self._forms.values()), None))}"
-        )
+        refusal = self._first_refusal or f"{quoted(self._name)} is text. {self._remedy}"
         return Doubt(misled, self._unsuited_usages(), refusal)
 
     def _unsuited_usages(self) -> frozenset[Usage]:
@@ -96,30 +93,32 @@ class Reading:
     def _refusal(self, path: Path, line: int, cell: str) -> str:
         place = f"{path}: line {line}"
         if is_local_date(cell):
-            return date_refusal(place, self._name, cell)
-        name = quoted(self._name)
-        start = f"{place}: {name} has {cell[:40]!r}"
-        as_text = f"To sort it as text, write CAST({name} AS VARCHAR)"
+            return date_refusal(place, quoted(self._name), cell)
+        start = f"{place}: {quoted(self._name)} has {cell[:40]!r}"
         if is_number_like(cell):
-            casts = " or ".join(_casts(name, cell)) or "replace() and CAST"
-            return (
-                f"{start}, which has no certain value. Say how to read it, with {casts}. {as_text}"
-            )
-        return f"{start} {self._for_words[path]}. {as_text}"
+            return f"{start}, which has no certain value. {self._remedy}"
+        return f"{start} among {'dates' if self._are_dates else 'numbers'}. {self._remedy}"
 
-    def _remedy_for_words(self, path: Path, file: FileColumn) -> str:
-        """TRY_CAST is no remedy if it would also drop a figure, such as $5."""
-        form = self._forms[path]
-        are_dates = pa.types.is_temporal(self.type) or self._has_local_dates
-        among = f"among {'dates' if are_dates else 'numbers'}"
-        for cells, lines in file.cells():
-            is_uncertain = pc.and_(figures_among(cells), misfits_of(cells, form))
-            if (at := pc.index(is_uncertain, True).as_py()) >= 0:
-                return (
-                    f"{among}, and line {lines[at]} has {cells[at].as_py()[:40]!r}. Leave out the words"
-                    " with WHERE, and convert the other cells with replace() and CAST, or with to_date()"
-                )
-        return f"{among}. Read such cells as NULL with {_try_cast(quoted(self._name), form)}"
+    def _number_casts(self, amounts: Amounts) -> list[str]:
+        cast = "TRY_CAST" if self._figures.has_words else "CAST"
+        kind = "BIGINT" if self.type == pa.int64() and amounts.are_bare_integers else "DOUBLE"
+        return [f"{cast}({x} AS {kind})" for x in amounts.expressions(quoted(self._name))]
+
+    def _date_casts(self, files: Mapping[Path, FileColumn]) -> list[str]:
+        """TRY_CAST is no remedy if it would also drop a figure, such as 9.1.2026."""
+        for path, file in files.items():
+            for cells, _ in file.cells():
+                if pc.and_(figures_among(cells), misfits_of(cells, self._forms[path])).true_count:
+                    return []
+        kind = "DATE" if self.type == pa.date32() else "TIMESTAMP"
+        return [f"TRY_CAST({quoted(self._name)} AS {kind})"]
+
+
+def _remedy(name: str, casts: list[str]) -> str:
+    as_text = f"To sort it as text, write CAST({name} AS VARCHAR)"
+    if casts:
+        return f"Read the column's values with {' or '.join(casts)}. {as_text}"
+    return f"No single cast reads all values of the column; correct the file, or convert each form with CASE. {as_text}"
 
 
 def reading_of(name: str, files: Mapping[Path, FileColumn]) -> Reading | None:
@@ -127,6 +126,7 @@ def reading_of(name: str, files: Mapping[Path, FileColumn]) -> Reading | None:
     if not any(x.column.has_figures for x in files.values()):
         return None
     figures = Figures()
+    amounts = Amounts()
     for file in files.values():
         for cells, _ in file.cells():
             filled = cells.filter(pc.not_equal(cells, "")).unique()
@@ -134,7 +134,11 @@ def reading_of(name: str, files: Mapping[Path, FileColumn]) -> Reading | None:
             figures.has_words = figures.has_words or is_figure.false_count > 0
             for cell in filled.filter(is_figure).to_pylist():
                 figures.add(cell)
-    return None if figures.are_identifiers else Reading(name, files, figures)
+                amounts.add(cell)
+            words = filled.filter(pc.invert(is_figure))
+            if pc.match_substring_regex(words, _HAS_NUMBER).true_count:
+                amounts.is_readable = False
+    return None if figures.are_identifiers else Reading(name, files, figures, amounts)
 
 
 def _format_of_values(file: FileColumn) -> Format | None:
@@ -159,43 +163,3 @@ def _agreed(forms: dict[Path, Format | None]) -> tuple[dict[Path, Format | None]
     if not found:
         return forms, pa.float64()
     return dict.fromkeys(forms, found[0]), type_of(found[0])
-
-
-def _casts(name: str, cell: str) -> Iterator[str]:
-    """Yield SQL for each number that a cell such as `$1,250` may be."""
-    if not (found := _AMOUNT.fullmatch(cell)):
-        return
-    for sign in dict.fromkeys(filter(None, (found["before"], found["after"], *found["digits"]))):
-        if not sign.isdigit() and sign not in ".,":
-            is_minus = "(" in sign or "\N{MINUS SIGN}" in sign
-            name = (
-                f"replace({name}, {literal(sign)}, '-')"
-                if is_minus and sign == found["before"]
-                else _without(name, sign)
-            )
-    digits = found["digits"]
-    if "," not in digits and "." not in digits:
-        yield f"CAST({name} AS DOUBLE)"
-        return
-    if re.fullmatch(POINT.pattern, digits):
-        yield f"CAST({_without(name, ',')} AS DOUBLE)"
-    if re.fullmatch(COMMA.pattern, digits):
-        yield f"CAST(replace({_without(name, '.')}, ',', '.') AS DOUBLE)"
-
-
-def _without(text: str, sign: str) -> str:
-    return f"replace({text}, {literal(sign)}, '')"
-
-
-def _try_cast(name: str, form: Format | None) -> str:
-    if form is COMMA:
-        return f"TRY_CAST(replace(replace({name}, '.', ''), ',', '.') AS DOUBLE)"
-    if form is POINT:
-        return f"TRY_CAST(replace({name}, ',', '') AS DOUBLE)"
-    kinds = {
-        pa.int64(): "BIGINT",
-        pa.float64(): "DOUBLE",
-        pa.date32(): "DATE",
-        pa.bool_(): "BOOLEAN",
-    }
-    return f"TRY_CAST({name} AS {kinds.get(type_of(form or POINT), 'TIMESTAMP')})"

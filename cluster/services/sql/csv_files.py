@@ -86,13 +86,29 @@ class _Typing:
         form = next(iter(self._forms.values()))
         filled = [x for x in self._columns.values() if x.has_values]
         self._reading = reading_of(name, files) if form is TEXT else None
-        self._has_codes = bool(form.grouping) and any(x.may_have_codes for x in filled)
+        self._has_codes = (
+            bool(form.grouping)
+            and any(x.may_have_codes for x in filled)
+            and not self._spells_a_number_twice(files)
+        )
         self.types = {name: type_of(form)}
         """Of the columns in the copy."""
         if self._reading:
             self.types |= {TYPED(name): self._reading.type, REFUSAL(name): pa.string()}
         elif self._has_codes:
             self.types = {name: pa.string(), TYPED(name): type_of(form)}
+
+    def _spells_a_number_twice(self, files: dict[Path, FileColumn]) -> bool:
+        """As text, 5 and +5 would be two values in a group or a join."""
+        spellings: dict[float, str] = {}
+        for path, file in files.items():
+            for cells, _ in file.cells():
+                texts = cells.unique()
+                values = converted(texts, self._forms[path])
+                for value, text in zip(values.to_pylist(), texts.to_pylist(), strict=True):
+                    if value is not None and spellings.setdefault(value, text) != text:
+                        return True
+        return False
 
     def arrays(self, path: Path, texts: pa.RecordBatch) -> list[pa.Array]:
         """Convert the next rows of a file into `types`."""
@@ -122,6 +138,7 @@ def convert_csv(paths: Listing, target: Path) -> Converted:
     types = {name: kind for x in typings.values() for name, kind in x.types.items()}
     schema = pa.schema(types | dict.fromkeys(keys, pa.string()))
     doubts = Doubts(layout=next((x.doubt for x in scans.values() if x.doubt), ""))
+    doubts.add_renames({path: x.columns for path, x in scans.items()})
     with pq.ParquetWriter(target, schema) as writer:
         for path, scan in scans.items():
             for texts in scan.batches():

@@ -5,8 +5,6 @@ from __future__ import annotations
 import re
 from typing import Final
 
-from cluster.services.sql.syntax import quoted
-
 _MONTH: Final = (
     "jan(?:uary)?|feb(?:ruary)?|mar(?:ch)?|apr(?:il)?|may|june?|july?|aug(?:ust)?|sep(?:tember)?"
     "|oct(?:ober)?|nov(?:ember)?|dec(?:ember)?"
@@ -33,7 +31,11 @@ _DIRECTIVES: Final = {
 }  # fmt: skip
 """The engine's %A and %B also read abbreviations."""
 _LOCAL_DATE: Final = re.compile(LOCAL_DATE)
-_ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d(?:[T ]\d\d:.*)?")
+ISO_DATE: Final = re.compile(
+    r"\d{4}-\d\d-\d\d(?:(?P<gap>[T ])\d\d:\d\d(?P<seconds>:\d\d(?P<fraction>\.\d+)?)?"
+    r"(?P<zone>Z|[+-]\d\d(?::?\d\d)?)?)?",
+    re.ASCII,
+)
 _IN_DIGITS: Final = re.compile(
     r"(?P<first>\d+)(?P<gap>[./-] ?)(?P<second>\d\d?)(?P=gap)(?P<third>\d+)(?P<clock> \d\d?:\d\d(?::\d\d)?)?"
 )
@@ -50,14 +52,8 @@ def is_local_date(text: str) -> bool:
     return _LOCAL_DATE.fullmatch(text) is not None
 
 
-def is_iso_date(text: str) -> bool:
-    """Tell whether a text is a date in ISO form, perhaps with a time."""
-    return _ISO_DATE.fullmatch(text) is not None
-
-
-def date_refusal(place: str, column: str, example: str) -> str:
-    """Return the error for a query that needs the value of a local date, with the SQL that reads it."""
-    name = quoted(column)
+def date_refusal(place: str, name: str, example: str) -> str:
+    """Return the error for a query that needs the value of a local date, with the SQL that reads it. `name` is SQL."""
     function = "to_timestamp" if ":" in example else "to_date"
     calls = " or ".join(f"{function}({name}, '{x}')" for x in _formats(example))
     return (

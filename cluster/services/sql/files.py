@@ -6,6 +6,7 @@ import os
 import secrets
 import shutil
 import tempfile
+from dataclasses import replace
 from pathlib import Path
 from typing import Final, NamedTuple
 
@@ -71,7 +72,10 @@ class Files(Closing):
                 frame = frame.select(*(datafusion.col(quoted(x)) for x in keys_last))
         if found is not None:
             found.add(paths.values())
-        return frame, copy.converted.doubts
+        doubts = copy.converted.doubts
+        if labels := copy.converted.labels:
+            doubts = replace(doubts, totals=[x.total_in(frame) for x in labels])
+        return frame, doubts
 
     def _copy(self, name: str, paths: Listing) -> _Copy:
         statuses, old = {path: path.stat() for path in paths}, self._copies.get(name)

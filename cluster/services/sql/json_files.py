@@ -34,9 +34,10 @@ from cluster.services.sql.fields import (
     typed,
     widest,
 )
-from cluster.services.sql.lineage import Usage
+from cluster.services.sql.lineage import MEMBER, Usage
 from cluster.services.sql.listing import Listing, check_keys
 from cluster.services.sql.misfits import REFUSAL
+from cluster.services.sql.totals import Label, is_total_word, total_records
 from cluster.services.sql.unpack import unpacked_text
 
 _NEXT: Final = re.compile(r"\S|\Z")
@@ -59,7 +60,14 @@ def convert_json(paths: Listing, target: Path) -> Converted:
                 x for path, keys in paths.items() for x in _append(path, keys, types, doubts, file)
             ]
         if kinds == types.kinds:
-            return Converted(warnings, doubts, frozenset(types.numbers()))
+            doubts.columns |= types.nested_doubts()
+            labels = tuple(x for path in types.with_total_words for x in _totals(path, kinds))
+            return Converted(warnings, doubts, frozenset(types.numbers()), labels)
+
+
+def _totals(path: Path, kinds: Columns) -> Iterator[Label]:
+    records = ((line, fields) for line, _, fields in _objects(path))
+    return (x for x in total_records(path, records) if kinds.get(x.column) == "text")
 
 
 def _append(
@@ -69,7 +77,7 @@ def _append(
     kinds = types.kinds
     mixed = types.nested.mixed() | types.nested.rounded()
     numbers = types.numbers()
-    misled = types.misled_usages()
+    doubtful = types.doubts()
     counts, first = Counter[tuple[str, str]](), dict[tuple[str, str], int]()
     start = file.tell()
     for number, line, fields in _objects(path):
@@ -98,11 +106,14 @@ def _append(
                 kinds[name] = "text"
             elif name in mixed and value is not None:
                 fields[name] = msgspec.json.encode(value).decode()
-            if (usages := misled.get(name)) and type(value) is str:
-                place = f"{path}: line {number}"
-                if refusal := quoted_values.refusal_of(place, name, value):
+            doubt = doubtful.get(name)
+            # If a cast reads every string, then only the first refusal is needed.
+            if doubt and type(value) is str and not (doubt.cast and name in doubts.columns):
+                refusal = quoted_values.refusal_of(f"{path}: line {number}", name, value)
+                if refusal and name not in doubts.columns:
+                    doubts.columns[name] = doubt._replace(refusal=refusal)
+                if refusal and not doubt.cast:
                     refusals[REFUSAL(name)] = refusal
-                    doubts.columns.setdefault(name, Doubt(usages, refusal=refusal))
             if problem:
                 counts[name, problem] += 1
                 first.setdefault((name, problem), number)
@@ -138,28 +149,59 @@ class _Types:
         self.kinds: Columns = {}
         self.nested = _NestedTypes()
         self._strings = defaultdict[str, quoted_values.Strings](quoted_values.Strings)
+        """By the name of a field, or of a member of one."""
+        self._nested_refusals: dict[str, str] = {}
+        self.with_total_words: dict[Path, None] = {}
+        """The files in which a field is a word such as `Total`."""
 
     def add(self, path: Path) -> None:
         """Read a file."""
 
         def objects() -> Iterator[dict[str, Any]]:
-            for _, _, fields in _objects(path):
+            for line, _, fields in _objects(path):
                 for name, value in fields.items():
                     self.names.setdefault(name, path)
                     if type(value) is str:
                         self._strings[name].add(value)
+                        if is_total_word(value):
+                            self.with_total_words[path] = None
+                    elif type(value) in (dict, list):
+                        self._add_nested(name, value, f"{path}: line {line}")
                 yield self.nested.add(fields)
 
         self.kinds = widest([*self.kinds.items(), *kinds_in(objects()).items()])
+
+    def _add_nested(self, name: str, value: Any, place: str) -> None:
+        if type(value) is dict:
+            for key, member in value.items():
+                self._add_nested(MEMBER(name, key), member, place)
+        elif type(value) is list:
+            for item in value:
+                self._add_nested(name, item, place)
+        elif type(value) is str:
+            self._strings[name].add(value)
+            if not self._nested_refusals.get(name):
+                self._nested_refusals[name] = quoted_values.refusal_of(place, name, value)
 
     def numbers(self) -> Columns:
         """Return the fields that have any number."""
         return {name: kind for name, kind in self.kinds.items() if kind in ("int", "float")}
 
-    def misled_usages(self) -> dict[str, frozenset[Usage]]:
-        """Return for each field of text the usages for which its strings may give a wrong result."""
-        texts = {name: x for name, x in self._strings.items() if self.kinds.get(name) == "text"}
-        return {name: x.misled_usages() for name, x in texts.items()}
+    def doubts(self) -> dict[str, Doubt]:
+        """Return those of the fields of text, without their refusals."""
+        texts = {name: x.doubt() for name, x in self._strings.items() if self._is_text(name)}
+        return {name: doubt for name, doubt in texts.items() if doubt.misled}
+
+    def nested_doubts(self) -> dict[str, Doubt]:
+        """Return those of the strings inside lists and objects. They have no second reading."""
+        return {
+            name: Doubt(self._strings[name].doubt().misled, frozenset(Usage), refusal)
+            for name, refusal in self._nested_refusals.items()
+            if refusal and name not in self.kinds
+        }
+
+    def _is_text(self, name: str) -> bool:
+        return self.kinds.get(name) == "text"
 
 
 def _objects(path: Path) -> Iterator[tuple[int, str, dict[str, Any]]]:

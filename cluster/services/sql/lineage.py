@@ -11,13 +11,15 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Mapping
 from enum import Enum, auto
+from functools import reduce
+from itertools import chain
 from typing import Final, NamedTuple
 
 import datafusion
 from sqlglot import exp
 
 from cluster.services.sql.scopes import name_of
-from cluster.services.sql.syntax import quoted
+from cluster.services.sql.syntax import literal, quoted
 from cluster.services.sql.tree import ORDERINGS, function_of, tree_of
 
 
@@ -32,6 +34,8 @@ class Usage(Enum):
     """It converts the column to a number or a date by itself."""
     ISO_DATE = auto()
     """It compares the column with a date such as '2026-01-09'."""
+    ISO_TIME = auto()
+    """Besides `ISO_DATE`: that date has a time of day, which the column may spell in another way."""
     ORDER = auto()
     """It sorts the column, or asks for the smaller of two values."""
     COMPARISON = auto()
@@ -64,7 +68,9 @@ class _Scope(NamedTuple):
 
 
 Usages = Mapping[str, set[Usage]]
-"""By the name of a column."""
+"""By the name of a column, or by `MEMBER`."""
+MEMBER: Final = "{}\0{}".format
+"""Names a member of a struct, such as `o['p']`. The items of a list have the name of the list."""
 _PASSING: Final = frozenset(
     {
         "paren",
@@ -78,7 +84,7 @@ _PASSING: Final = frozenset(
         "nvl",
     }
     | {"ifnull", "nullif", "first_value", "last_value", "nth_value", "any_value", "lag", "lead"}
-    | {"array_agg", "min", "max", "greatest", "least"}
+    | {"array_agg", "unnest", "explode", "min", "max", "greatest", "least"}
 )
 """Their results are, or sort like, the values of their operands."""
 _TEXT_TO_TEXT: Final = re.compile(
@@ -97,7 +103,14 @@ _MATCHING: Final = (
 )
 _NEUTRAL: Final = ("is", "count", "approx_distinct", "arrow_typeof", "group", "rollup", "cube")
 _ISO_DATE: Final = re.compile(r"\d{4}-\d\d-\d\d")
+_ISO_TIME: Final = re.compile(r"\d{4}-\d\d-\d\d[T ]\d\d:\d\d")
 _NUMBER: Final = re.compile(r"-?\d+(?:\.\d+)?")
+
+
+def sql_of(name: str) -> str:
+    """Return the expression for the name of a column or of a `MEMBER`."""
+    column, *keys = name.split("\0")
+    return quoted(column) + "".join(f"[{literal(x)}]" for x in keys)
 
 
 def usages_in(query: str, context: datafusion.SessionContext) -> Callable[[str], Usages]:
@@ -226,6 +239,8 @@ class _Tracer:
                     self._note(origins, usage)
                 if not _passes(user, node):
                     break
+                if (key := _member_key(user)) is not None:
+                    origins = _members(origins, key)
                 node = user
             else:
                 passed |= origins
@@ -270,13 +285,34 @@ def _resolved(column: exp.Column, scope: _Scope) -> frozenset[_Origin]:
         ]
         if found:
             return frozenset(x for each in found for x in each.origins)
+    return _resolved_member([name_of(x) for x in column.parts], scope)
+
+
+def _resolved_member(parts: list[str], scope: _Scope) -> frozenset[_Origin]:
+    """Resolve a name such as `o.p` or `t.o.p`, where `o` is a struct."""
+    for output in chain.from_iterable(scope.levels):
+        path = parts[1:] if parts[0] == output.qualifier else parts
+        if path[1:] and path[0] == output.name:
+            return reduce(_members, path[1:], output.origins)
     return frozenset()
+
+
+def _member_key(node: exp.Expr) -> str | None:
+    if isinstance(node, exp.Dot) and isinstance(node.expression, exp.Identifier):
+        return name_of(node.expression)
+    if isinstance(node, exp.Bracket) and node.expressions and node.expressions[0].is_string:
+        return str(node.expressions[0].name)
+    return None
+
+
+def _members(origins: frozenset[_Origin], key: str) -> frozenset[_Origin]:
+    return frozenset(_Origin(table, MEMBER(column, key)) for table, column in origins)
 
 
 def _passes(user: exp.Expr, node: exp.Expr) -> bool:
     """Tell whether the values of `node` are those of its parent."""
     match user.key:
-        case "window" | "filter":
+        case "window" | "filter" | "bracket" | "dot":
             return node.arg_key == "this"
         case "case":
             return node.arg_key != "this"
@@ -291,9 +327,14 @@ def _passes(user: exp.Expr, node: exp.Expr) -> bool:
 def _usages(user: exp.Expr, node: exp.Expr) -> set[Usage]:
     """Return what a parent does with `node`."""
     if (function_of(user) or user.key) in _SORTING:
-        return _sorting(user, node)
-    usage = _usage(user, node)
-    return {usage} if usage else set()
+        usages = _sorting(user, node)
+    else:
+        usages = set(filter(None, [_usage(user, node)]))
+    if Usage.ISO_DATE in usages and any(
+        x.is_string and _ISO_TIME.match(x.name) for x in _other_operands(user, node)
+    ):
+        usages.add(Usage.ISO_TIME)
+    return usages
 
 
 def _sorting(user: exp.Expr, node: exp.Expr) -> set[Usage]:

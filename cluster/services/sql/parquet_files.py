@@ -39,6 +39,7 @@ def widened_table(
             schemas[path] = file.schema_arrow
     paths = {x: {k: v for k, v in own.items() if k not in in_files} for x, own in paths.items()}
     doubts = Doubts()
+    doubts.add_renames({path: x.names for path, x in schemas.items()})
     schema = _schema(name, schemas, warnings, doubts)
     check_keys(paths, schema.names)
     # The engine keeps the exact types of equal files, such as dictionaries.

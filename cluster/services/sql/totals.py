@@ -1,4 +1,4 @@
-"""Finds the rows of a CSV file that may be totals of other rows, and the queries that would count them.
+"""Finds the rows of a CSV or JSON file that may be totals of other rows, and the queries that would count them.
 
 Only the user knows whether such a row is data. So it stays in the table, and a query that computes with it is
 refused until a condition leaves it out, or the query compares its label.
@@ -8,11 +8,12 @@ from __future__ import annotations
 
 import math
 import re
+import sys
 from collections import Counter, deque
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import product
 from pathlib import Path
-from typing import Final, NamedTuple
+from typing import Any, Final, NamedTuple
 
 import datafusion
 import pyarrow as pa
@@ -58,6 +59,46 @@ class Total(NamedTuple):
     row: pa.RecordBatch
 
 
+class Label(NamedTuple):
+    """The label of a record of JSON that is a total."""
+
+    column: str
+    label: str
+    refusal: str
+
+    def total_in(self, rows: datafusion.DataFrame) -> Total:
+        """Find the record in the table's copy."""
+        found = rows.filter(datafusion.col(quoted(self.column)) == self.label).limit(1)
+        return Total(*self, found.to_arrow_table().combine_chunks().to_batches()[0])
+
+
+def is_total_word(text: str) -> bool:
+    """Tell whether a text is only a word such as `Total`."""
+    return _ONLY_WORD.fullmatch(text) is not None
+
+
+def total_records(path: Path, records: Iterable[tuple[int, dict[str, Any]]]) -> Iterator[Label]:
+    """Take records with their lines. Yield the label of each that has such a word and the sums of those above it."""
+    sums = _Sums()
+    section = _Sums()
+    seen = set()
+    for line, fields in records:
+        numbers = {name: float(x) for name, x in fields.items() if _is_number(x)}
+        labels = [(name, x) for name, x in fields.items() if type(x) is str and is_total_word(x)]
+        if labels and (sums.match(numbers) or section.match(numbers)):
+            section = _Sums()
+            if labels[0] not in seen:
+                seen.add(labels[0])
+                yield Label(*labels[0], _refusal(path, line, *labels[0]))
+        else:
+            sums.add_record(numbers)
+            section.add_record(numbers)
+
+
+def _is_number(value: Any) -> bool:
+    return type(value) in (int, float) and abs(value) <= sys.float_info.max
+
+
 class _Candidate(NamedTuple):
     column: int
     label: str
@@ -90,7 +131,7 @@ class Finder:
     def end_text(self) -> None:
         """Call it after the last `add_text`."""
         for row in self._trailing:
-            if not is_number_like(row.cells[0]):
+            if row is self._trailing[-1] or not is_number_like(row.cells[0]):
                 self._candidates[row.line] = _Candidate(0, row.cells[0])
             self._note(row)
         amounts = [x for x in self._trailing if any(map(_AMOUNT.fullmatch, x.cells[1:]))]
@@ -114,10 +155,9 @@ class Finder:
                 self._add(rows[added:at])
                 added = at
                 row = rows[at : at + 1]
-                if self._is_total(line, candidate.label, row):
-                    column = names[candidate.column]
-                    refusal = self._refusal(line, column, candidate.label)
-                    totals.append(Total(column, candidate.label, refusal, rows.take([at])))
+                column = names[candidate.column]
+                if found := self._label(line, column, candidate.label, row):
+                    totals.append(Total(*found, rows.take([at])))
                     self._section = _Sums()
                     added = at + 1
         self._add(rows[added:])
@@ -127,6 +167,21 @@ class Finder:
         numbers = _numbers(rows)
         self._all.add(numbers, len(rows))
         self._section.add(numbers, len(rows))
+
+    def _label(self, line: int, column: str, cell: str, row: pa.RecordBatch) -> Label | None:
+        """Return the label of a row, if the row is a total."""
+        if not is_number_like(cell):
+            is_total = self._is_total(line, cell, row)
+            return (
+                Label(column, cell, _refusal(self._path, line, column, cell)) if is_total else None
+            )
+        # A last row of only numbers is named by its first one, which must be a sum too.
+        values = {x: cells[0].as_py() for x, cells in _numbers(row).items()}
+        first = {column: values.get(column)}
+        if not self._all.match(values) or not self._all.is_no_accident(first, terms_min=3):
+            return None
+        number = str(row[column][0].as_py())
+        return Label(column, number, _labelled_refusal(self._path, line, quoted(column), number))
 
     def _is_total(self, line: int, label: str, row: pa.RecordBatch) -> bool:
         is_word = bool(_ONLY_WORD.fullmatch(label))
@@ -143,18 +198,22 @@ class Finder:
         terms_min = 2 if is_last else 3
         return self._all.match(values) and self._all.is_no_accident(values, terms_min)
 
-    def _refusal(self, line: int, column: str, label: str) -> str:
-        name = quoted(column)
-        if not label:
-            return (
-                f"{self._path}: line {line} has the sum of the rows above it, and the query would count it"
-                f" as data. Leave it out with WHERE ({name} IS NOT NULL); if it is data, fill in its first cell"
-            )
-        text = literal(label)
+
+def _refusal(path: Path, line: int, column: str, label: str) -> str:
+    name = quoted(column)
+    if not label:
         return (
-            f"{self._path}: line {line} looks like a total, and the query would count it as data. Leave it out"
-            f" with WHERE ({name} IS DISTINCT FROM {text}), or count it with WHERE ({name} = {text} OR true)"
+            f"{path}: line {line} has the sum of the rows above it, and the query would count it"
+            f" as data. Leave it out with WHERE ({name} IS NOT NULL); if it is data, fill in its first cell"
         )
+    return _labelled_refusal(path, line, name, literal(label))
+
+
+def _labelled_refusal(path: Path, line: int, name: str, text: str) -> str:
+    return (
+        f"{path}: line {line} looks like a total, and the query would count it as data. Leave it out"
+        f" with WHERE ({name} IS DISTINCT FROM {text}), or count it with WHERE ({name} = {text} OR true)"
+    )
 
 
 class _Sums:
@@ -171,6 +230,11 @@ class _Sums:
             terms = self._terms.setdefault(name, [])
             if len(terms) < 3:
                 terms += cells.filter(pc.not_equal(cells, _ZERO))[: 3 - len(terms)].to_pylist()
+
+    def add_record(self, numbers: Mapping[str, float]) -> None:
+        self.rows += 1
+        for name, value in numbers.items():
+            self._sums[name] = self._sums.get(name, 0.0) + value
 
     def match(self, values: Mapping[str, float | None]) -> bool:
         """Tell whether most numbers of a row are these sums. One may be an average, or the row's number."""
@@ -236,14 +300,15 @@ def check_totals(
 
 
 def _comparisons(tree: exp.Expr) -> Iterator[tuple[str, str]]:
-    """Yield the name of a column and a string, each time that a query tests them for equality."""
+    """Yield the name of a column and a literal, each time that a query tests them for equality."""
     for node in tree.find_all(exp.EQ, exp.NEQ, exp.NullSafeEQ, exp.NullSafeNEQ, exp.In, exp.Case):
         if isinstance(node, exp.Case):
             operands = [node.this, *(x.this for x in node.args["ifs"])] if node.this else []
         else:
             operands = [x.unnest() for x in node.iter_expressions()]
         columns = [name_of(x.this) for x in operands if isinstance(x, exp.Column)]
-        yield from product(columns, {x.name for x in operands if x.is_string and x.name})
+        labels = {x.name for x in operands if x.is_string and x.name}
+        yield from product(columns, labels | {x.sql() for x in operands if x.is_number})
 
 
 def _counting_scans(

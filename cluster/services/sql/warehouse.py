@@ -54,7 +54,7 @@ from cluster.services.sql.misfits import (
     with_hex,
 )
 from cluster.services.sql.planner import Planner, plain_engine
-from cluster.services.sql.quoted_values import log_check
+from cluster.services.sql.quoted_values import log_reading
 from cluster.services.sql.results import Result, until_stopped, ways_to_run
 from cluster.services.sql.rows import Unread, schema_of, with_columns
 from cluster.services.sql.s3 import explained
@@ -444,7 +444,11 @@ def _guarded_log(
     frame: datafusion.DataFrame, pinned: _Pinned, log: str, usages: Usages
 ) -> datafusion.DataFrame:
     names = [x for x in pinned.tail.column_names if x not in (*HIDDEN, UNREAD)]
-    checks = {x: check for x in pinned.inferred if (check := log_check(frame, log, x, usages[x]))}
+    checks = {}
+    for name in pinned.inferred:
+        frame, check = log_reading(frame, log, name, usages[name])
+        if check:
+            checks[name] = check
     frame = with_hex(with_plain_floats(frame), pinned.binary)
     frame = guarded(frame, log, pinned.unfit, further=checks)
     return frame.select(*(datafusion.col(quoted(x)) for x in names))

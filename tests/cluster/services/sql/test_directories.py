@@ -32,7 +32,8 @@ def write(name, content=None, **columns):
     if content is None and name.endswith(".parquet"):
         pq.write_table(pa.Table.from_pylist([columns]), name)
         return
-    text = f'{{"n": {columns["n"]}}}' if name.endswith(".json") else f"n\n{columns['n']}\n"
+    row = f"{','.join(columns)}\n{','.join(map(str, columns.values()))}\n"
+    text = f'{{"n": {columns["n"]}}}' if name.endswith(".json") else row
     with open(name, "wb") as file:
         file.write(text.encode() if content is None else content)
 
@@ -233,6 +234,15 @@ def test_a_directory_that_may_not_be_read_is_named(tmp_path, heeds_permissions):
             read("t/**/*.parquet")
     finally:
         closed.rmdir()
+
+
+@pytest.mark.parametrize("suffix", ["csv", "parquet"])
+def test_a_column_that_may_have_another_name_in_one_file_is_not_read_alone(suffix):
+    write(f"t/a.{suffix}", p=1)
+    write(f"t/b.{suffix}", P=1)
+    with pytest.raises(QueryError, match=r'has no column "p" .* coalesce\("p", "P"\)'):
+        read("t", "sum(p)")
+    assert read("t", 'sum(coalesce("p", "P")) AS x')[0] == {"x": [2]}
 
 
 def test_a_missing_column_is_named():

@@ -204,10 +204,82 @@ def test_a_filter_on_the_word_is_refused_with_its_cause_and_a_conversion_that_wo
     assert ask(content, query.format(re.search(r"with (TRY_CAST.*?)\. To", text)[1])) == [1259.5]
 
 
-def test_no_refusal_names_a_cast_that_would_drop_an_amount(ask):
-    text = refusal(ask, file_of(["9", "pending", "$100"], "t.csv"), "SELECT sum(x) FROM FILE")
-    assert "line 4 has '$100'" in text
-    assert "TRY_CAST" not in text
+@pytest.mark.parametrize(
+    ("cells", "total"),
+    [
+        (["9", "100", "pending", "1,250"], 1359),
+        (["9", "pending", "$100"], 109),
+        (["$9", "$1,250"], 1259),
+        (["1e3", "2.5", "pending"], 1002.5),
+        (["2.5", "100", "1,5"], None),
+        (["5 kg", "500 g"], None),
+        (["9", "pending", "5k"], None),
+    ],
+)
+def test_a_refusal_names_a_cast_only_if_that_reads_every_number(ask, cells, total):
+    content = file_of(cells, "t.csv")
+    text = refusal(ask, content, "SELECT sum(x) FROM FILE")
+    call = re.search(r"values with (.*?)(?: or |\. To)", text)
+    assert (call and ask(content, f"SELECT sum({call[1]}) FROM FILE")[0]) == total
+
+
+@pytest.mark.parametrize("cells", [["9.5", "9.50", "10"], ["5", "+5", "10"]])
+def test_two_spellings_of_a_number_are_one_value(ask, cells):
+    assert ask(file_of(cells, "t.csv"), "SELECT count(DISTINCT x) FROM FILE") == [2]
+
+
+TIMES = [
+    ["2026-01-01T10:00:00Z", "2026-01-01T10:00:00.500Z"],
+    ["2026-01-01T10:00:00+02:00", "2026-01-01T09:00:00Z"],
+]
+
+
+@pytest.mark.parametrize("times", TIMES)
+def test_the_times_of_json_are_sorted_as_times(ask, times):
+    query = "SELECT id FROM FILE ORDER BY x"
+    assert ask(file_of(times, "t.jsonl"), query, "t.jsonl") == [0, 1]
+    assert "AS TIMESTAMP" in refusal(ask, file_of([*times, "soon"], "t.jsonl"), query, "t.jsonl")
+
+
+@pytest.mark.parametrize("time", ["2026-01-01 10:00:00", "2026-01-01 10:00"])
+def test_a_time_of_json_is_compared_with_one_in_another_form(ask, time):
+    content = file_of(["2026-01-01T09:00:00", "2026-01-01T11:00:00"], "t.jsonl")
+    assert ask(content, f"SELECT id FROM FILE WHERE x > '{time}'", "t.jsonl") == [1]
+    assert ask(content, "SELECT max(x) FROM FILE", "t.jsonl") == ["2026-01-01T11:00:00"]
+
+
+@pytest.mark.long(10)
+@pytest.mark.parametrize("times", TIMES)
+def test_the_times_of_a_log_are_sorted_as_times(admin, warehouse, times):
+    (record,) = orders(0, 1)
+    values = file_of(times, "t.jsonl").encode().splitlines()
+    write(admin, [record._replace(value=x) for x in values], partition=0)
+    assert warehouse.sql("SELECT id FROM log ORDER BY x")[0].to_pylist() == [0, 1]
+
+
+@pytest.mark.parametrize("member", ["x['p']", "x.p", "t.x.p", "x['l'][1]"])
+@pytest.mark.parametrize("cells", [["9", "100"], ["9.1.2026", "10.2.2026"]])
+def test_nested_strings_are_not_sorted_as_text(ask, member, cells):
+    content = file_of([{"p": x, "l": [x], "word": "a"} for x in cells], "t.jsonl")
+    text = refusal(ask, content, f"SELECT max({member}) FROM FILE t", "t.jsonl")
+    assert f"'{cells[0]}'" in text
+    assert ask(content, "SELECT max(x['word']) FROM FILE", "t.jsonl") == ["a"]
+
+
+@pytest.mark.parametrize(
+    ("content", "name"),
+    [
+        ("p\n9\n10\n100\n119\n", "t.csv"),
+        ("k,q,p\na,1,9\nb,5,10\nc,7,100\nAll,13,119\n", "t.csv"),
+        ('{"k": "a", "p": 9}\n{"k": "b", "p": 110}\n{"k": "Total", "p": 119}', "t.jsonl"),
+    ],
+)
+def test_both_conditions_of_a_refused_total_work(ask, content, name):
+    query = "SELECT sum(p) FROM FILE"
+    text = refusal(ask, content, query, name)
+    without, counted = re.findall(r"WHERE \(.*?\)", text)
+    assert ask(content, f"{query} {without}", name) == [119]
+    assert ask(content, f"{query} {counted}", name) == [238]
 
 
 def test_the_local_dates_of_json_are_shown_but_not_compared(ask):
