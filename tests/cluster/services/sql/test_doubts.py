@@ -8,11 +8,11 @@ import re
 from datetime import date
 
 import pytest
+from raftdeck import Record
 
 from cluster.client.dlog.errors import QueryError
 from cluster.services.sql.figures import Figures
 from cluster.services.sql.warehouse import Warehouse
-from tests.cluster.services.sql.orders import orders
 from tests.support.dlog import write
 
 PENDING = "item,price\na,9\nb,10\nc,100\nd,pending\n"
@@ -163,10 +163,9 @@ def test_the_last_string_of_a_json_file_decides_too(ask):
 
 @pytest.mark.long(10)
 def test_the_last_string_of_a_log_decides_too(admin, warehouse):
-    (record,) = orders(0, 1)
-    write(admin, [record._replace(value=b'{"x": "999"}')] * 1_000, partition=0)
+    write(admin, [Record(b'{"x": "999"}')] * 1_000, partition=0)
     assert warehouse.sql("SELECT max(x) FROM log")[0].to_pylist() == ["999"]
-    write(admin, [record._replace(value=b'{"x": "1000"}')], partition=0)
+    write(admin, [Record(b'{"x": "1000"}')], partition=0)
     with pytest.raises(QueryError, match="would be above"):
         warehouse.sql("SELECT max(x) FROM log")
 
@@ -251,9 +250,8 @@ def test_a_time_of_json_is_compared_with_one_in_another_form(ask, time):
 @pytest.mark.long(10)
 @pytest.mark.parametrize("times", TIMES)
 def test_the_times_of_a_log_are_sorted_as_times(admin, warehouse, times):
-    (record,) = orders(0, 1)
     values = file_of(times, "t.jsonl").encode().splitlines()
-    write(admin, [record._replace(value=x) for x in values], partition=0)
+    write(admin, [Record(x) for x in values], partition=0)
     assert warehouse.sql("SELECT id FROM log ORDER BY x")[0].to_pylist() == [0, 1]
 
 

@@ -6,7 +6,7 @@ from contextlib import suppress
 
 import pyarrow as pa
 import pytest
-from raftdeck import TransactionalProducer, Warehouse
+from raftdeck import Record, TransactionalProducer, Warehouse
 
 from cluster.services.sql import source
 from cluster.services.sql import warehouse as warehouse_module
@@ -80,7 +80,7 @@ def test_a_limit_on_an_inferred_integer_reads_every_record_because_any_may_be_a_
 ):
     for start in range(0, 500, 50):
         write(admin, orders(start, start + 50), partition=0)
-    write(admin, [orders(0, 1)[0]._replace(value=b'{"n": 0.5}')], partition=0)
+    write(admin, [Record(b'{"n": 0.5}')], partition=0)
     column = warehouse.sql("SELECT n FROM log LIMIT 3")["n"]
     assert (column.type, column.to_pylist()) == (pa.float64(), [0, 1, 2])
     assert sum(fetched) >= 501

@@ -151,3 +151,11 @@ def test_a_directory_is_not_read_if_the_search_for_a_table_log_fails(monkeypatch
     with pytest.raises(QueryError, match="s3://shop/delta/: the listing broke off"):
         s3.s3_table("s3://shop/delta/", context)
     read.assert_not_called()
+
+
+def test_a_directory_is_refused_if_the_engine_would_skip_some_of_its_files(monkeypatch):
+    for name in ("_store", "_check_plain", "_read"):
+        monkeypatch.setattr(s3, name, mock.Mock())
+    monkeypatch.setattr(s3, "_count_skipped", lambda *_: 2)
+    with pytest.raises(QueryError, match="not KEY=VALUE cannot be read: 2;"):
+        s3.s3_table("s3://shop/nested/", mock.Mock())
