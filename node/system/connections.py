@@ -18,7 +18,7 @@ _HEADER: Final = struct.Struct("=IHHII")
 _NOT_TIME_WAIT: Final = 0xFFF & ~(1 << 6)
 _ESTABLISHED, _SYN_SENT, _LISTEN = 1 << 1, 1 << 2, 1 << 10
 _CLOSE_WAIT: Final = 1 << 8
-_MAPPED: Final = bytes(10) + b"\xff\xff"
+MAPPED_PREFIX: Final = bytes(10) + b"\xff\xff"
 """What precedes an IPv4 address in an IPv6 socket."""
 _SHOW_PEER, _PEER = 4, 2
 
@@ -54,7 +54,7 @@ def dialers(host: str, port: int) -> list[Dialer]:
     for family, row in _rows(socket.IPPROTO_TCP, _SYN_SENT):
         local, remote, *ends = struct.unpack_from("!HH16s16s", row, 4)
         source, target = (
-            x[:4] if family == socket.AF_INET else x.removeprefix(_MAPPED) for x in ends
+            x[:4] if family == socket.AF_INET else x.removeprefix(MAPPED_PREFIX) for x in ends
         )
         if (target, remote) == (socket.inet_aton(host), port) and len(source) == len(target):
             found.append(Dialer(_inode(row), socket.inet_ntoa(source), local))

@@ -12,11 +12,11 @@ import contextlib
 import errno
 import socket
 import struct
-import time
 from collections.abc import Iterator
 from typing import Final
 
-from node.system.connections import open_kernel
+from node.system.connections import MAPPED_PREFIX, open_kernel
+from wal.common.system.clock import monotonic
 
 UNKNOWN_PORT: Final = 0
 _TCP_DESTROYED: Final = 0b101
@@ -27,7 +27,6 @@ _ATTRIBUTE: Final = struct.Struct("=HH")
 _INET_DIAG_INFO: Final = 2
 _BYTES_ACKED: Final = struct.Struct("=120xQ")
 """In `tcp_info`."""
-_MAPPED: Final = bytes(10) + b"\xff\xff"
 _BUFFER_BYTES: Final = 4 << 20
 _FLUSH_S: Final = 1.0
 
@@ -50,8 +49,8 @@ class RefusedConnections:
 
     def ports(self, seconds: float) -> Iterator[int]:
         """For some time, yield the port of each refused connection when its caller closes the socket."""
-        deadline = time.monotonic() + seconds
-        while (left_s := deadline - time.monotonic()) > 0:
+        deadline = monotonic() + seconds
+        while (left_s := deadline - monotonic()) > 0:
             self._kernel.settimeout(left_s)
             try:
                 event = self._kernel.recv(1 << 16)
@@ -62,7 +61,9 @@ class RefusedConnections:
                     raise
                 continue
             family, port, address = _EVENT.unpack_from(event)
-            address = address[:4] if family == socket.AF_INET else address.removeprefix(_MAPPED)
+            address = (
+                address[:4] if family == socket.AF_INET else address.removeprefix(MAPPED_PREFIX)
+            )
             if address == socket.inet_aton(self._host) and _was_never_acked(event):
                 yield port
 

@@ -49,6 +49,7 @@ The run directory holds:
     loopback.user  loopback.net                with --server: links to the servers' namespaces (`cluster.external.loopback`)
     arrivals                                   when each node last had a request of a client
     observed                                   empty; exists while a test observes the requests of a user's program
+    trap-PORT                                  empty; that test asks who calls the port of a dead gateway
     paused  nI.restart                         empty; a real server is frozen; one has just exited on purpose
     addresses.json                             with --on: the hosts and the key
     awaits-client                              empty; exists until the command of raftdeck run connects
@@ -367,7 +368,7 @@ def how_to_end(holder: Holder | None) -> str:
 _OURS: Final = (
     r"(n[0-9]{1,10}\.(control|data|snapshot|client|admin|grpc|json)|supervisor\.(control|frames|guests))(\.shut)?"
     r"|supervisor\.lock|(rules|etcd|kafka|metrics|registry|flight|addresses|hardware)\.json(\.new)?|fault-[0-9]+\.(tally|skipped)"
-    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|paused|awaits-client|refusals|slow|clock|down"
+    r"|n[0-9]+\.(acks|learner|host(\.new)?|listens|ready|done|starting|sent|received)|accounts\.marks|arrivals|observed|trap-[0-9]+|paused|awaits-client|refusals|slow|clock|down"
     r"|client-rules\.json(\.new)?|link-[0-9]+-[0-9]+\.busy|requests(\.limit)?|n[0-9]+\.[0-9a-f]{4}"
     r"|loopback\.(user|net)|switch(\.counts|\.hosts)?|n[0-9]+\.(re)?start|step-\w{8}\.code"
 )

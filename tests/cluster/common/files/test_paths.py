@@ -6,6 +6,7 @@ from pathlib import Path
 import pytest
 
 from cluster.common.exits import CommandError, Exit
+from cluster.common.files.arrivals import trap_file
 from cluster.common.files.paths import (
     LOCK_FILE,
     FileLock,
@@ -193,6 +194,7 @@ def test_a_persons_file_in_a_run_directory_survives(home):
     run_dir = run_dir_of("deck")
     leave_a_run_directory(run_dir)
     Tally(run_dir, 12).create()
+    trap_file(run_dir, 2379).touch()
     (run_dir / "notes.txt").write_text("mine")
     assert remove_run_files(run_dir) == ["notes.txt"]
     assert [path.name for path in run_dir.iterdir()] == ["notes.txt"]
