@@ -12,7 +12,6 @@ from __future__ import annotations
 from collections.abc import Sequence
 from contextlib import closing
 from dataclasses import replace
-from typing import Final
 
 from cluster.external.tracer.disk import Disk
 from cluster.external.tracer.outcomes import Outcome
@@ -27,9 +26,6 @@ from cluster.testing.crash.replay import Replay
 from cluster.testing.crash.search import Search
 from cluster.testing.crash.states import State
 from cluster.testing.crash.trials import copy_directory
-
-_RUNS_MAX: Final = 4
-"""Up to so many runs share the remaining time, so that one long run cannot use all of it."""
 
 
 class Aftermath:
@@ -59,8 +55,7 @@ class Aftermath:
             text = f"power cuts after a failed call: {at:,} of {len(targets):,} runs"
             context.show(Progress(max(context.share, at / len(targets)), text))
             if (recording := self._struck(context, target)).struck:
-                share_max = context.share + (1 - context.share) / min(len(targets) - at, _RUNS_MAX)
-                done += self._search(context, recording, share_max)
+                done += self._search(context, recording)
             else:  # threads or chance have changed the run, so that the call did not come
                 total -= 1
         self._record.is_complete &= done == len(targets)
@@ -104,22 +99,22 @@ class Aftermath:
                 errors, lambda _: None
             )
 
-    def _search(self, context: Context, recording: Recording, share_max: float) -> bool:
+    def _search(self, context: Context, recording: Recording) -> bool:
         """Return whether all cuts of a run were checked."""
         search = Search(self._scratch, self._checker, bytes(recording.printed), self._check_s)
         if context.plan.check is not None and recording.exit_code is not None:
             # A check may accept what an error leaves only if it gets an exit code.
             search.appeal = Checker(with_exit_code(self._check, recording.exit_code), self._scratch)
         end = State(recording.cuts[-1], Outcome())
+        search.build(end)
+        context.see_end(self._scratch.directory)
         if search.check(end).checked.answer is not Answer.PASSED:
             return False  # this run differs from the first one
         knows_errors = not search.excused  # else the check cannot judge this run before its exit
         # Some file systems refuse every sync of a directory, so SQLite ignores that error for a new file.
         is_lenient = recording.struck[0].operation.kind == "dir-sync"
         model = "ext4" if is_lenient else context.plan.model
-        is_done = search.explore(
-            recording.cuts, model, context.seed, lambda _: context.share < share_max
-        )
+        is_done = search.explore(recording.cuts, model, context.seed, lambda _: context.share < 1)
         self._excused += search.excused
         cuts = PowerCuts(context)
         self._record.cuts_possible += recording.cuts_possible

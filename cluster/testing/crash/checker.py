@@ -179,7 +179,7 @@ class Checker:
             advice = _advice(ending.code, self._scratch)
             return Checked(answer, text, lines, monotonic() - began, advice)
         if isinstance(self._check, Rule):
-            lines = list(shown(self._check.damage(self._check.read(self._scratch.directory))))
+            lines = list(shown(self._check.damage_after_cut(self._scratch.directory)))
             answer = Answer.LOST if lines else Answer.PASSED
             text = "of the default rule failed" if lines else "of the default rule passed"
             return Checked(answer, text, lines, monotonic() - began, DIFFERENT)

@@ -65,6 +65,22 @@ def contents(
     return found
 
 
+def is_extended(old: Path, new: Path) -> bool:
+    """Tell whether a regular file begins with all bytes of another one."""
+    if not (old.is_file(follow_symlinks=False) and new.is_file(follow_symlinks=False)):
+        return False
+    with (
+        tree.permitted(old, os.R_OK),
+        tree.permitted(new, os.R_OK),
+        old.open("rb") as first,
+        new.open("rb") as second,
+    ):
+        while block := first.read(tree.BLOCK_BYTES):
+            if second.read(len(block)) != block:
+                return False
+    return True
+
+
 def _summary(blocks: Iterable[tuple[int, bytes]]) -> Content:
     """`blocks` are as from `tree.content`, so the last one gives the size."""
     digest = hashlib.sha256()

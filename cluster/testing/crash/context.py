@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import glob
 import math
+import shlex
 from collections.abc import Callable, Iterable, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass, field
@@ -33,7 +35,6 @@ LEFT_CHILDREN: Final = (
     " let the program wait for its children, or end them"
 )
 MORE_TIME: Final = "raise --time-limit, or give the program less work"
-DECLARE: Final = "if that file may be lost, name it with --disposable"
 TRIES_MAX: Final = 20
 """Of a run with a failed call, if threads or chance keep the call from coming."""
 
@@ -65,6 +66,8 @@ class Context:
     """What the faults have not tested. Each turns a pass into `unknown`, and none excuses a failure."""
     needs_all_names: bool = True
     """Whether the verdict can depend on the order of changes of names, which a rename from outside hides."""
+    see_end: Callable[[Path], None] = lambda _: None
+    """Gets the directory as a run has left it, before the power cuts of that run are checked."""
 
     def leave_open(self, subject: str, reason: str) -> None:
         """Add to the `gaps`."""
@@ -76,9 +79,8 @@ class Context:
         def on_read(path: str) -> None:
             if not self.plan.is_disposable(path):
                 reason = f"it reads {path}, which no fault reaches"
-                self.leave_open(
-                    CHECK, f"{reason}; give the program a relative path for it, or {DECLARE}"
-                )
+                advice = f"give the program a relative path for it, or {advise_declaring(path)}"
+                self.leave_open(CHECK, f"{reason}; {advice}")
 
         return outside.watching_reads(side, on_read)
 
@@ -92,7 +94,7 @@ class Context:
         )
         advice = "give the program a relative path for it"
         if self.plan.check is None:
-            self.leave_open(PROGRAM, f"it wrote {place}; {advice}, or {DECLARE}")
+            self.leave_open(PROGRAM, f"it wrote {place}; {advice}, or {advise_declaring(kept[0])}")
         else:
             self.notes.append(f"The program wrote {place}. To test such a file, {advice}.")
 
@@ -139,6 +141,16 @@ class Context:
 def quoted(output: list[str]) -> list[str]:
     """Return the lines of a command's output for a finding."""
     return [f"| {line}" for line in output]
+
+
+def declaration(path: str) -> str:
+    """Return the option that declares exactly this file disposable, ready for a shell."""
+    return f"--disposable {printable(shlex.quote(glob.escape(path)))}"
+
+
+def advise_declaring(path: str) -> str:
+    """Return the advice for a file that may be a cache."""
+    return f"if that file may be lost, add {declaration(path)}"
 
 
 def hang_advice(limit_s: float) -> str:

@@ -37,13 +37,13 @@ from cluster.testing.crash.context import (
     CHECK,
     CHECK_FACTOR,
     CHECK_S_MIN,
-    DECLARE,
     ERRORS,
     LEFT_CHILDREN,
     MORE_TIME,
     PROGRAM,
     Context,
     Progress,
+    advise_declaring,
     after_refusal,
     hang_advice,
     quoted,
@@ -64,10 +64,7 @@ _STATES_PER_CUT: Final = 8
 class PowerCuts:
     """Runs the program once in the directory that the setup has filled, and checks what each cut can leave."""
 
-    def __init__(self, context: Context, share_max: float = 1) -> None:
-        """The search ends at `share_max` of the time limit, if it has tried each kind of step by then."""
-        self._share_max = share_max
-        self._search_began, self._kinds = 0.0, 0
+    def __init__(self, context: Context) -> None:
         self._context, self._record = context, context.record
         self._plan, self._seed, self._scratch = context.plan, context.seed, context.scratch
         self._directory, self._show = context.directory, context.show
@@ -115,7 +112,9 @@ class PowerCuts:
             return
         search = Search(self._scratch, checker, printed, self._plan.limit_s)
         end = State(recording.cuts[-1], Outcome())
-        self._search_began, self._kinds = monotonic(), recording.kinds
+        search.build(end)
+        self._context.see_end(self._scratch.directory)
+        search_began = monotonic()
         with self._context.watching_check(self._side):
             checked = search.check(end).checked
         if checked.answer is not Answer.PASSED:
@@ -143,7 +142,7 @@ class PowerCuts:
             reason = f"it was stopped after {recording.seconds:.0f} s, so its later changes were not tested"
             self._context.leave_open(PROGRAM, f"{reason}; {MORE_TIME}")
         if not (is_done or search.failures):
-            state_s = (monotonic() - self._search_began) / len(search.checked)
+            state_s = (monotonic() - search_began) / len(search.checked)
             self._context.run_out_of_time(CUTS, state_s * _STATES_PER_CUT * record.cuts_possible)
         elif not (record.is_complete or search.failures):
             self._context.leave_open(CUTS, f"only a sample of them was checked; {MORE_TIME}")
@@ -159,7 +158,8 @@ class PowerCuts:
             elif gap.why is not Untested.MAPPED:
                 self._context.leave_open(CUTS, str(gap))
         if mapped := self._context.lasting(recording.unwatched, operations):
-            self._context.leave_open(CUTS, f"{Gap(Untested.MAPPED, mapped[0])}; {DECLARE}")
+            gap = Gap(Untested.MAPPED, mapped[0])
+            self._context.leave_open(CUTS, f"{gap}; {advise_declaring(mapped[0])}")
         if recording.has_left_children:
             self._context.leave_open(PROGRAM, LEFT_CHILDREN)
 
@@ -207,8 +207,7 @@ class PowerCuts:
         failed = ", with a failure" if search.failures else ""
         text = f"checking: {cuts}, {len(search.checked):,} states{failed}"
         self._show(Progress(max(share, done), text))
-        has_enough = search.has_lost_something and len(search.tried) == self._kinds
-        return share < (self._share_max if has_enough else 1)
+        return share < 1
 
     def judge_failures(self, search: Search, recording: Recording, end: State) -> list[Finding]:
         """Shrink, confirm and keep one failure of each cause. `end` is a state that has passed."""

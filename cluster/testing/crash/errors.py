@@ -25,11 +25,11 @@ from cluster.testing.crash.cause import ROWS_MAX, in_words
 from cluster.testing.crash.context import (
     CAUSES_MAX,
     CHECK,
-    DECLARE,
     ERRORS,
     TRIES_MAX,
     Context,
     Progress,
+    advise_declaring,
 )
 from cluster.testing.crash.judge import Judge, Ruling
 from cluster.testing.crash.plan import EXIT_VARIABLE
@@ -233,7 +233,8 @@ class Errors:
         if moved := self._context.moved_in(operations):
             yield str(Gap(Untested.MOVED_IN, moved))
         if mapped := self._context.lasting(trial.mapped, operations):
-            yield f"{Gap(Untested.MAPPED, mapped[0])}; {_MAPPED_RISKS[self._fault]}; {DECLARE}"
+            gap = Gap(Untested.MAPPED, mapped[0])
+            yield f"{gap}; {_MAPPED_RISKS[self._fault]}; {advise_declaring(mapped[0])}"
         if self._fault == "error" and sweep.struck < sweep.runs:
             yield "a call did not come again, so it never failed; let the program make the same calls in each run"
         if self._fault == "error":

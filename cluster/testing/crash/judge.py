@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import time
 from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import Final, NamedTuple
 
 from cluster.common.exits import UsageError
+from cluster.external.tracer import tree
 from cluster.external.tracer.records import DATA_KINDS
 from cluster.external.tracer.targeted_fault import Target
 from cluster.testing.chaos.command.transcript import OUTPUT
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.crash.checker import ELSEWHERE, Answer, Checked, Checker, explained
-from cluster.testing.crash.content import contents
+from cluster.testing.crash.content import contents, is_extended
 from cluster.testing.crash.context import (
     ACCEPT_END,
     ACCEPT_START,
@@ -28,6 +30,7 @@ from cluster.testing.crash.context import (
     hang_advice,
     quoted,
 )
+from cluster.testing.crash.new_files import Doubt, count_writes, fully_written
 from cluster.testing.crash.plan import with_exit_code
 from cluster.testing.crash.rule import Rule, shown
 from cluster.testing.crash.search import CONFIRMATIONS
@@ -81,6 +84,9 @@ class Judge:
         self.rule: Rule | None = None
         self.is_idle = False
         """Whether the rule has nothing to judge, because the program leaves the setup's files alone."""
+        self.exempt = ""
+        """A file of the setup that the program changes, but that is disposable."""
+        self._usual_writes: dict[str, int] = {}
 
     def prepare(self) -> Finding:
         """Run the program without a fault, and return how it did. Raises `UsageError`."""
@@ -100,11 +106,7 @@ class Judge:
             lines = [*quoted(trial.output), *([ELSEWHERE] if trial.exit_code else [])]
             return Finding(PROGRAM, Verdict.UNKNOWN, problem, lines)
         if plan.check is None:
-            self.rule = Rule(
-                self._before, contents(directory, plan.is_disposable), plan.is_disposable
-            )
-            names = {x for one in trial.steps for x in (one.operation.path, one.operation.source)}
-            self.is_idle = names.isdisjoint(self._before) and not self.rule.undone(self._before)
+            self._learn_rule(trial)
             return self._repeat(self._show) or Finding(PROGRAM, Verdict.PASS, "it exited with 0")
         directory.rename(self._end)
         self._trials.restore(self._end)
@@ -113,6 +115,22 @@ class Judge:
         self._demand(checked, "after", ACCEPT_END)
         self.check_s = min(plan.limit_s, max(CHECK_S_MIN, CHECK_FACTOR * checked.seconds))
         return Finding(PROGRAM, Verdict.PASS, "it exited with 0")
+
+    def _learn_rule(self, trial: Trial) -> None:
+        """Derive the rule from the files that the first undisturbed run has left."""
+        original, directory = self._trials.original, self._context.scratch.directory
+        is_disposable = self._plan.is_disposable
+        after = contents(directory, is_disposable)
+        changed = (name for name, old in self._before.items() if after.get(name, old) != old)
+        extended = {name for name in changed if is_extended(original / name, directory / name)}
+        self.rule = Rule(self._before, after, is_disposable, extended)
+        self._usual_writes = count_writes(trial, directory)
+        names = {x for one in trial.steps for x in (one.operation.path, one.operation.source)}
+        self.is_idle = names.isdisjoint(self._before) and not self.rule.undone(self._before)
+        of_setup = {str(x.relative_to(original)) for x, _ in tree.walk(original) if not x.is_dir()}
+        self.exempt = min(filter(is_disposable, names & of_setup), default="")
+        if self.rule.has_results:
+            time.sleep(1)  # so that a file which holds the time differs in the second run
 
     def _show(self) -> None:
         self._context.show(Progress(self._context.share, "the program runs without a fault"))
@@ -135,12 +153,14 @@ class Judge:
             return Ruling(Answer.HANGS.value, [usual])
         if self.rule is not None:
             found = self.rule.read(self._context.scratch.directory)
-            if wrong := self.rule.damage(found):
+            writes = count_writes(trial, self._context.scratch.directory)
+            whole = fully_written(writes, self._usual_writes)
+            if wrong := self.rule.damage(found, whole):
                 return Ruling(Answer.LOST.value, list(shown(wrong)), wrong, is_by_rule=True)
             if trial.exit_code == 0 and (wrong := self.rule.undone(found)):
                 return Ruling(UNTRUE, list(shown(wrong)), wrong, is_by_rule=True)
             if trial.exit_code == 0 and trial.struck:
-                self.rule.see_success(found)
+                self.rule.see_success(found, whole)
             return None
         checked = self._checker(trial.exit_code).run(trial.printed, self.check_s)
         if checked.answer is Answer.PASSED:
@@ -162,7 +182,7 @@ class Judge:
         is_gone = self.rule.is_gone(ruling.files, self.rule.read(self._context.scratch.directory))
         if ruling.name != UNTRUE and (is_gone or names.intersection(ruling.files)):
             return False
-        self.rule.keep_doubt([f"the program may have skipped a step: {ruling.lines[0]}"])
+        self.rule.keep_doubt([Doubt(f"the program may have skipped a step: {ruling.lines[0]}")])
         return True
 
     def examine(

@@ -11,14 +11,15 @@ A state that keeps the rule, but may have lost data in a way that only the user 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 from typing import Final
 
 from cluster.common.exits import UsageError
 from cluster.common.text.plain import printable
 from cluster.testing.crash.content import Content, contents
-from cluster.testing.crash.new_files import NewFiles
+from cluster.testing.crash.context import declaration
+from cluster.testing.crash.new_files import Doubt, NewFiles
 
 RULE: Final = (
     "Each file of the setup must be exactly as it was before, or as after a run without faults."
@@ -36,9 +37,13 @@ class Rule:
     """Knows the files before and after an undisturbed run. Any thread."""
 
     def __init__(
-        self, before: Files, after: Files, is_disposable: Callable[[str], bool] = lambda _: False
+        self,
+        before: Files,
+        after: Files,
+        is_disposable: Callable[[str], bool] = lambda _: False,
+        extended: Collection[str] = (),
     ) -> None:
-        """`before` and `after` have no disposable files."""
+        """`before` and `after` have no disposable files. The `extended` ones still begin with their old content."""
         self._before, self._after = before, after
         self._is_disposable = is_disposable
         self._new = {name: one for name, one in after.items() if name not in before}
@@ -53,10 +58,23 @@ class Rule:
         """For a changed or removed file, the name under which undisturbed runs keep its old content."""
         self._moved = {x for x in self._copies if _keeps_no_record(before[x], after.get(x))}
         self._olds = {one.plain for one in before.values()}
+        self._givers = [
+            x
+            for x in self._changed
+            if x not in extended and x not in self._copies and before[x].size
+        ]
+        """The changed files that may give up data."""
+        self._takers = [
+            x
+            for x in self._changed
+            if x not in self._moved and after[x].size and after[x].plain not in self._olds
+        ]
+        """The changed files that may take that data."""
         results = {name: one for name, one in self._new.items() if one.plain not in self._olds}
         self._results = NewFiles(results, {*before, *after})
         self._is_confirmed = False
-        self.doubt = ""
+        self._end: Files = {}
+        self.doubt: Doubt | None = None
         """The first state that a fault has left, and that only the user can judge."""
 
     def _written(self, files: Files) -> dict[Content, str]:
@@ -66,15 +84,31 @@ class Rule:
     @property
     def relates_files(self) -> bool:
         """Whether a verdict can depend on the order in which several files get their names."""
-        return bool(self._copies or self._removed or self._results)
+        has_pair = any(giver != taker for giver in self._givers for taker in self._takers)
+        return bool(self._copies or self._removed or self._results or has_pair)
+
+    @property
+    def has_results(self) -> bool:
+        """Whether the program creates files that are no copies."""
+        return bool(self._results)
 
     def read(self, directory: Path) -> dict[str, Content]:
         """Return the files that it judges."""
         return contents(directory, self._is_disposable)
 
+    def see_end(self, directory: Path) -> None:
+        """Take the files that a run has left. Call it before the power cuts of that run are checked."""
+        self._end = self.read(directory)
+
     def __call__(self, directory: Path, _printed: str) -> bool:
         """Tell whether a directory keeps the rule after a power cut."""
-        return not self.damage(self.read(directory))
+        return not self.damage_after_cut(directory)
+
+    def damage_after_cut(self, directory: Path) -> dict[str, str]:
+        """As `damage`, for a power cut of the run that `see_end` has seen."""
+        found = self.read(directory)
+        whole = {name for name, one in found.items() if one == self._end.get(name)}
+        return self.damage(found, whole)
 
     def compare(self, again: Files) -> None:
         """Raise `UsageError` if another undisturbed run differs in a file that the rule depends on."""
@@ -84,27 +118,30 @@ class Rule:
             raise UsageError(
                 f"two runs without faults leave different contents in {printable(differing[0])}, so"
                 " raftdeck cannot tell what is correct; name a check, as in: --check ./verify.sh,"
-                " or exempt the file with --disposable"
+                f" or exempt the file with {declaration(differing[0])}"
             )
         if not self._is_confirmed:  # nothing has been judged yet
             self._results.confirm(again)
             self._is_confirmed = True
 
-    def damage(self, found: Files) -> dict[str, str]:
-        """Return a sentence for each file that is neither old nor new, or whose old content is lost."""
+    def damage(self, found: Files, whole: Collection[str] = ()) -> dict[str, str]:
+        """Return a sentence for each file that is neither old nor new, or whose old content is lost.
+
+        `whole` names the files that have all that this run meant to write (see `new_files`).
+        """
         sentences = {}
         for name in self._torn(found):
             if not self._journal_of(name, found):
                 old, new = self._before[name], self._after.get(name)
                 sentences[name] = _neither(name, found[name], old, new)
         for name in self._missing(found):
-            if not self._may_be_replaced(name, found):
+            if not self._may_be_replaced(name, found, whole):
                 sentences[name] = f"{printable(name)} is missing"
         for name in self._lost_copies(found):
             if name in self._moved:
                 sentences.setdefault(name, self._describe_loss(name, found))
         if not sentences:
-            self.keep_doubt(self._doubts(found))
+            self.keep_doubt(self._doubts(found, whole))
         return sentences
 
     def _torn(self, found: Files) -> list[str]:
@@ -135,7 +172,7 @@ class Rule:
             and not (name in self._copies and old.plain in written)
         ]
 
-    def _may_be_replaced(self, name: str, found: Files) -> bool:
+    def _may_be_replaced(self, name: str, found: Files, whole: Collection[str]) -> bool:
         """Tell whether a correct program can be without this file for a moment."""
         if name in self._copies:  # the usual backup is lost too
             return False
@@ -146,7 +183,9 @@ class Rule:
             return True
         if not old.size:  # an empty log is rotated too
             return old in self._written(self._after) and old in self._written(found)
-        return self._results.has_complete(found)  # it may be a backup in an unknown format
+        if old.plain in self._written(found):  # a backup that the program removes in the end
+            return True
+        return self._results.has_complete(found, whole)  # perhaps a backup in an unknown format
 
     def _lost_copies(self, found: Files) -> list[str]:
         whole = {one.plain for one in found.values()}
@@ -159,9 +198,9 @@ class Rule:
             return f"{printable(name)} is missing, and {state}"
         return f"the old content of {printable(name)} is in no file: {state}"
 
-    def see_success(self, found: Files) -> None:
+    def see_success(self, found: Files, whole: Collection[str]) -> None:
         """Keep a doubt if a program that has exited with 0 after an error lacks a new file."""
-        texts = list(self._results.incomplete(found))
+        doubts = list(self._results.incomplete(found, whole))
         lacking = Counter(one.plain for one in self._after.values())
         lacking -= Counter(one.plain for one in found.values())
         for name, one in self._new.items():
@@ -171,22 +210,21 @@ class Rule:
                 and lacking[one.plain]
                 and found.get(name) != one
             ):
-                texts.append(_state(name, found.get(name), one))
-        self.keep_doubt(f"the program exits with 0, but {text}" for text in texts)
+                doubts.append(Doubt(_state(name, found.get(name), one), name))
+        self.keep_doubt(Doubt(f"the program exits with 0, but {x.text}", x.file) for x in doubts)
 
-    def keep_doubt(self, doubts: Iterable[str]) -> None:
-        """Keep the first of these sentences, unless there is a `doubt` already."""
-        if not self.doubt and (text := next(iter(doubts), "")):
-            self.doubt = text
+    def keep_doubt(self, doubts: Iterable[Doubt]) -> None:
+        """Keep the first of these, unless there is a `doubt` already."""
+        self.doubt = self.doubt or next(iter(doubts), None)
 
-    def _doubts(self, found: Files) -> Iterator[str]:
+    def _doubts(self, found: Files, whole: Collection[str]) -> Iterator[Doubt]:
         for name in self._torn(found):
             journal = printable(self._journal_of(name, found))
-            yield f"{printable(name)} is half written, and {journal} may be its journal"
+            yield Doubt(f"{printable(name)} is half written, and {journal} may be its journal")
         for name in self._lost_copies(found):
-            yield self._describe_loss(name, found)
+            yield Doubt(self._describe_loss(name, found), self._copies[name])
         for name in self._missing(found):
-            yield f"{printable(name)} is missing"
+            yield Doubt(f"{printable(name)} is missing", name)
         # The old content of such a file may belong in a new or a changed one.
         gone = [x for x in self._removed if x not in found and self._before[x].size]
         steps = [f"{printable(name)} is gone" for name in gone]
@@ -194,10 +232,16 @@ class Rule:
             if found.get(name) == self._after[name]:
                 steps.append(f"{printable(name)} has its new content")
         if steps:
-            yield from (f"{steps[0]}, but {text}" for text in self._results.incomplete(found))
+            for text, file in self._results.incomplete(found, whole):
+                yield Doubt(f"{steps[0]}, but {text}", file)
         if merged := next((name for name in gone if name not in self._copies), None):
             for name in (x for x in self._changed if found.get(x) == self._before[x]):
-                yield f"{printable(merged)} is gone, but {printable(name)} still has its old content"
+                state = f"{printable(name)} still has its old content"
+                yield Doubt(f"{printable(merged)} is gone, but {state}", merged)
+        if giver := next((x for x in self._givers if found.get(x) == self._after[x]), None):
+            for name in (x for x in self._takers if found.get(x) == self._before[x]):
+                state = f"{printable(name)} still has its old content"
+                yield Doubt(f"{printable(giver)} is rewritten, but {state}", name)
 
     def is_gone(self, names: Iterable[str], found: Files) -> bool:
         """Tell whether one of these files is missing or empty, and no whole new file can have its content."""

@@ -26,7 +26,7 @@ from cluster.testing.chaos.scenario.script import Scenario
 from cluster.testing.check.finding import Finding, Verdict
 from cluster.testing.crash.aftermath import Aftermath
 from cluster.testing.crash.checker import Checker, reading_exit_codes, set_up
-from cluster.testing.crash.context import ERRORS, Context, Progress
+from cluster.testing.crash.context import ERRORS, Context, Progress, declaration
 from cluster.testing.crash.cuts import CUTS, PowerCuts
 from cluster.testing.crash.errors import Errors
 from cluster.testing.crash.judge import Judge
@@ -40,8 +40,6 @@ from node.system import cluster_time
 from wal.common.system.clock import monotonic
 
 _NO_SPACE: Final = (errno.ENOSPC, errno.EDQUOT)
-_UNDISTURBED_SHARE: Final = 0.6
-"""Of the time for power cuts, if cuts after other faults follow."""
 _DEEDS: Final = {
     "powercut": "cut the power", "full": "filled the disk", "error": "failed single disk operations",
 }  # fmt: skip
@@ -140,10 +138,13 @@ class _CrashTest:
 
     def _add_gaps(self) -> None:
         """What was not tested takes a pass away. Beside another verdict it is a note."""
-        if self._rule is not None and self._rule.doubt:
+        if self._rule is not None and (doubt := self._rule.doubt):
+            advice = "name the files that may be lost with --disposable"
+            if doubt.file:
+                advice = f"if {printable(doubt.file)} may be lost, add {declaration(doubt.file)}"
             reason = (
-                f"after a fault, {self._rule.doubt}; raftdeck cannot tell whether that loses data. Name"
-                " the files that may be lost with --disposable, or decide with --check"
+                f"after a fault, {doubt.text}; raftdeck cannot tell whether that loses data."
+                f" Decide with --check, or {advice}"
             )
             self._gaps.append(Finding("the rule", Verdict.UNKNOWN, reason))
         gaps = {one.reason: one for one in self._gaps}
@@ -187,11 +188,7 @@ class _CrashTest:
         else:  # power cuts have the same finding
             self._context().see_outside(outside)
         if judge.is_idle and all(one.verdict is Verdict.PASS for one in self._found):
-            reason = (
-                "the program changes no file of the setup, so the rule demands nothing; make the"
-                " files that it replaces with --setup, or name a check with --check"
-            )
-            self._found.append(Finding("the rule", Verdict.UNKNOWN, reason))
+            self._found.append(Finding("the rule", Verdict.UNKNOWN, _why_idle(judge.exempt)))
             self._rule = None
 
     def _cut_all_runs(
@@ -206,7 +203,7 @@ class _CrashTest:
         aftermath = Aftermath(context, check, stdin, check_s) if targets else None
         with stdin.opened() as descriptor:
             context.plan = replace(context.plan, stdin=descriptor)
-            PowerCuts(context, _UNDISTURBED_SHARE if targets else 1).run(checker)
+            PowerCuts(context).run(checker)
         if aftermath and all(one.verdict is Verdict.PASS for one in self._found[earlier:]):
             aftermath.run(self._context(["powercut"]), targets)
 
@@ -219,11 +216,14 @@ class _CrashTest:
         if waiting and len(plan.faults) > 1:
             left_s = max(plan.limit_s - self._elapsed_s, plan.limit_s / (2 * len(plan.faults)))
             plan, began = replace(plan, limit_s=left_s / len(waiting)), monotonic()
-        return Context(
+        context = Context(
             plan, self._seed, self._scratch, self._directory, self._record, self._show, began,
             self._found, self._notes, self._plan.limit_s, self._gaps,
             self._rule is None or self._rule.relates_files,
         )  # fmt: skip
+        if self._rule is not None:
+            context.see_end = self._rule.see_end
+        return context
 
     def _save_recipe(self) -> None:
         if (words := self._plan.arguments(self._seed)) is None:
@@ -236,3 +236,16 @@ class _CrashTest:
             errors="surrogateescape",
         )
         script.chmod(0o700)
+
+
+def _why_idle(exempt: str) -> str:
+    """Explain why the rule has nothing to judge. `exempt` is a disposable file that the program changes."""
+    if exempt:
+        return (
+            f"--disposable exempts {printable(exempt)} and any other file of the setup that the program"
+            " changes, so the rule demands nothing; narrow the pattern, or name a check with --check"
+        )
+    return (
+        "the program changes no file of the setup, so the rule demands nothing; make the"
+        " files that it replaces with --setup, or name a check with --check"
+    )

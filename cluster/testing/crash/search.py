@@ -117,7 +117,6 @@ class Search:
         self.workers_used, self.why_alone = 1, ""
         self.limit_s = limit_s
         self._known: dict[Key, Checked] = {}
-        self.has_lost_something = False
         self.tried: set[Hashable] = set()
         """The kinds of step with a checked cut."""
         self.failures: list[Failure] = []
@@ -170,7 +169,7 @@ class Search:
             return is_done
         self.workers_used, self.why_alone = 1, "they disturbed each other"
         self._known = {key: x for key, x in self._known.items() if key not in workers.passed}
-        self.answers, self.has_lost_something = {}, False  # failures were found alone, and stay
+        self.answers = {}  # failures were found alone, and stay
         queue = _Queue(cuts, model, seed)
         return self._explore(queue, queue.states, goes_on)
 
@@ -224,7 +223,6 @@ class Search:
     def _visit(self, state: State) -> Failure:
         found = self.check(state)
         self.tried |= {state.cut.kind} - {None}
-        self.has_lost_something |= bool(damaged(state.outcome))
         if found.checked.answer in (Answer.LOST, Answer.NO_START):
             whole = self.check(State(state.cut, Outcome()))
             found = found if whole.checked.answer is Answer.PASSED else whole

@@ -21,6 +21,8 @@ class Rewriter(NamedTuple):
     text: str
     """PAD stands for as many letters as fill the file."""
     others: tuple[tuple[str, str], ...] = ()
+    caches: tuple[str, ...] = ()
+    """What it writes outside its working directory."""
 
     @property
     def words(self):
@@ -36,11 +38,12 @@ class Rewriter(NamedTuple):
 PYTHON = "import os, sys\n# PAD\nx=[os,sys]\n"
 TEXT = "old\nPAD\n"
 CRATE = '[package]\nname = "{}"\nversion = "1.0.0"\nedition = "2024"\n'
+GO = ("/**/go/telemetry",)
 REWRITERS = {
     "ruff format": Rewriter("ruff format --no-cache a.py", "a.py", PYTHON),
-    "black": Rewriter("black -q a.py", "a.py", PYTHON),
+    "black": Rewriter("black -q a.py", "a.py", PYTHON, caches=("/**/*cache/black",)),
     "isort": Rewriter("isort -q a.py", "a.py", PYTHON),
-    "gofmt -w": Rewriter("gofmt -w a.go", "a.go", "package a\n\n// PAD\nvar x=1\n"),
+    "gofmt -w": Rewriter("gofmt -w a.go", "a.go", "package a\n\n// PAD\nvar x=1\n", caches=GO),
     "rustfmt": Rewriter("rustfmt a.rs", "a.rs", "// PAD\nfn main(){}\n"),
     "prettier --write": Rewriter("prettier --write a.js", "a.js", "// PAD\nlet x=1\n"),
     "clang-format -i": Rewriter("clang-format -i a.c", "a.c", "// PAD\nint x=1;\n"),
@@ -57,8 +60,9 @@ REWRITERS = {
     "cargo add": Rewriter(
         "cargo add --offline --path b", "Cargo.toml", "# PAD\n" + CRATE.format("a"),
         (("src/lib.rs", ""), ("b/Cargo.toml", CRATE.format("b")), ("b/src/lib.rs", "")),
+        caches=("/**/.global-cache",),
     ),
-    "go mod edit": Rewriter("go mod edit -go=1.21", "go.mod", "// PAD\nmodule a\n"),
+    "go mod edit": Rewriter("go mod edit -go=1.21", "go.mod", "// PAD\nmodule a\n", caches=GO),
     "uv version": Rewriter(
         "uv version --offline --no-cache --frozen 1.0.10", "pyproject.toml",
         '# PAD\n[project]\nname = "a"\nversion = "1.0.9"\n',

@@ -1,6 +1,7 @@
 """What no fault has reached, or no rule can judge, does not pass. The nearest correct program does."""
 
 import contextlib
+import shlex
 import sqlite3
 
 import pytest
@@ -35,6 +36,9 @@ MERGE = "cat f g > t; sync t; mv t f; sync ."
             "rows-in-a-log": ("powercut", f"tail -n 50 f > rows.log; {SHRINK}", "the new file rows.log is", f"echo halving > run.log; {SHRINK}"),
             "one-row": ("powercut", f"head -n 1 f > row; {DROP_ONE}", "the new file row is", f"echo dropping a row > run.log; {DROP_ONE}"),
             "merge": ("powercut", "set -e; cat f g > t; sync t; rm g; mv t f", "g is gone, but f still has its old content", f"set -e; {MERGE}; rm g"),
+            "move": ("powercut", f"set -e; cat g f > u; {REPLACE}; sync u; mv u g; sync .", "f is rewritten, but g still has its old content", f"set -e; cat g f > u; sync u; mv u g; sync .; {REPLACE}"),
+            "unordered-move": ("powercut", f"set -e; cat g f > u; sync u; mv u g; {REPLACE}", "f is rewritten, but g still has its old content", f"set -e; cat g f > u; sync u; mv u g; sync .; {REPLACE}"),
+            "temporary-backup": ("powercut", f"set -e; mv f b; sync .; {REPLACE}; rm b", "f is missing", f"set -e; ln f b; sync .; {REPLACE}; rm b"),
             "packed": ("powercut", "set -e; (cat f; date +%N) > f.gz; : > f", "the new file f.gz is", "set -e; (cat f; date +%N) > f.gz; sync f.gz .; : > f"),
         }.items()
     ],
@@ -125,7 +129,7 @@ def test_a_rotation_that_keeps_only_the_header_passes_only_with_a_sync(save, ver
     ids=["backup", "cache", "beside-a-move", "beside-a-removal"],
 )
 def test_an_unsynced_extra_file_is_unknown_until_it_is_declared(script):
-    assert "--disposable" in doubt(result_of(script, None, SETUP))
+    assert "add --disposable extra" in doubt(result_of(script, None, SETUP))
     assert result_of(script, None, SETUP, disposable="extra").verdict == "pass"
 
 
@@ -151,6 +155,49 @@ def test_one_untried_operation_is_enough_for_unknown(monkeypatch):
     assert "before every disk operation was tested" in doubt(result)
 
 
+@pytest.mark.process
+@pytest.mark.long(3)
+@pytest.mark.parametrize(
+    ("fault", "save"),
+    [
+        pytest.param("powercut", "printf x > a; sync a .; date +%N >> a", id="lost-tail"),
+        pytest.param("powercut", "seq 9 > a; sync a .; date +%N 1<> a", id="lost-overwrite"),
+        pytest.param("powercut", "echo old > a; sync a .; echo new 1<> a", id="wrong-bytes"),
+        pytest.param("error", "printf x > a; date +%N >> a || true", id="failed-tail"),
+    ],
+)
+def test_a_few_lost_bytes_of_a_new_file_leave_a_doubt(fault, save):
+    assert "add --disposable a" in doubt(
+        result_of(f"set -e; {save}; {REPLACE}", None, faults=fault)
+    )
+
+
+@pytest.mark.process
+@pytest.mark.long(10)
+@pytest.mark.parametrize(
+    "save", ["date > a", "head -c $(($$ % 97 + 1)) /dev/urandom > a", "date > a$$"]
+)
+def test_a_synced_new_file_may_vary_between_runs(save):
+    script = f"set -e; {save}; sync a* .; {REPLACE}"
+    result = result_of(script, None, faults=["powercut", "full", "error"])
+    assert result.verdict == "pass", result
+
+
+@pytest.mark.process
+@pytest.mark.long(3)
+def test_a_pattern_that_exempts_all_changed_files_is_named_as_the_cause():
+    result = result_of("cp a.csv b.csv; : > a.csv", None, "seq 9 > a.csv", disposable="*.csv")
+    assert "--disposable exempts a.csv" in doubt(result)
+
+
+@pytest.mark.parametrize("path", ["a b", "[1]*.log", "/var/tmp/it's"])
+def test_the_advised_option_declares_the_file(path):
+    option, pattern = shlex.split(context.declaration(path))
+
+    assert option == "--disposable"
+    assert Plan(command=["true"], disposable=patterns_of(pattern)).is_disposable(path)
+
+
 def files(text):
     pairs = (word.split("=") for word in text.split())
     return {name: Content(len(content), content.encode()) for name, content in pairs}
@@ -162,6 +209,7 @@ def files(text):
         ("f=newer g=g sums=12", "f=newer g=g sums=1", True),
         ("f=newer g=g sums=12", "f=old g=g sums=1", False),
         ("f=newer g=g sums=12", "f=newer g=g", True),
+        ("f=newer g=g sums=12", "f=newer g=g sums=21", True),
         ("f=d g=g archive=ol", "f=d g=g", True),
         ("f=newer g=g copy=old", "f=newer g=g copy=o", True),
         ("f=newer g=g copy=old", "f=newer g=g other=old", False),
@@ -191,8 +239,8 @@ def test_no_name_excuses_an_incomplete_new_file_or_a_removed_one(name):
 
     assert not new.damage(files(f"f=newer {name}="))
     assert not removed.damage(files("f=old"))
-    assert name in new.doubt
-    assert name in removed.doubt
+    assert name == new.doubt.file
+    assert name == removed.doubt.file
 
 
 def test_a_pattern_names_whole_paths_and_all_below_a_directory():

@@ -11,6 +11,7 @@ from pathlib import Path
 
 import pytest
 
+from cluster.common.files.paths import run_root
 from cluster.emulator.spec import load_spec
 from cluster.services.backup.raft_files import RaftFiles
 from cluster.services.backup.survivors import LostCluster
@@ -73,6 +74,7 @@ def search(home, monkeypatch, request):
             [sys.executable, "-m", own_programs.__name__, *map(str, words)],
             check=check,
             setup=setup,
+            disposable=str(run_root()),  # a stopped cluster leaves its locks there
             time_limit_s=seconds,
             seed=int(os.environ.get("OWN_CUTS_SEED", "1")),
             out=os.environ.get("OWN_CUTS_OUT", home / "runs"),

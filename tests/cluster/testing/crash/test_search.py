@@ -138,7 +138,7 @@ def test_a_failure_stays_when_the_results_of_parallel_checks_are_discarded(monke
         return bool(searches)
 
     def goes_on(_, one, __):
-        return not searches or not one.has_lost_something
+        return not searches or not one.answers
 
     monkeypatch.setattr(search.Search, "_is_disturbed", is_disturbed)
     monkeypatch.setattr(cuts.PowerCuts, "_goes_on", goes_on)
@@ -170,6 +170,14 @@ def test_most_kinds_untried_is_unknown_and_names_a_sufficient_limit(fault, slow_
     enough = result_of(MANY, slow_check, faults=fault, time_limit_s=limit_s)
     assert enough.verdict == "pass"
     assert "kinds of step" not in text_of(enough)
+
+
+@pytest.mark.long(10)
+def test_no_search_ends_while_time_is_left(monkeypatch):
+    monkeypatch.setattr(context.Context, "share", 0.9)
+    script = f"echo > g || true; {SAFE}"
+    result = result_of(f"set -e; {script}", "test -s f", faults=["powercut", "error"])
+    assert result.verdict == "pass", result
 
 
 @pytest.mark.long(3)

@@ -68,7 +68,9 @@ def is_confirmed(reality, fault, cell):
 def test_a_program_that_rewrites_a_file_does_what_the_table_says(name, fault, tmp_path):
     rewriter, cell = REWRITERS[name], row_of(name)[fault]
     rewriter.set_up(tmp_path / "files")
-    options = ["--fault", fault, "--disposable", "/"]  # some tools have caches and logs in $HOME
+    options = ["--fault", fault]
+    for cache in rewriter.caches:
+        options += ["--disposable", cache]
     code, text = crash_test(rewriter.words, 'cp -R "$RAFTDECK_CWD/files/." .', *options)
     if cell == "passes":
         assert code == 0
