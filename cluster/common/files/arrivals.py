@@ -18,12 +18,17 @@ PAUSED_FILE: Final = "paused"
 OBSERVED_FILE: Final = "observed"
 """It exists while a test observes the requests of a user's program, and has the same effect."""
 SMALL_TALK: Final = 0
-"""In place of a node: any gateway got a request that idle clients send too, such as Kafka's Metadata."""
+"""In place of a node: any gateway got what idle clients send too: Kafka's Metadata, or the handshake of gRPC.
+
+The libraries that send it also reconnect by themselves.
+"""
 DIRECT: Final = NODES_MAX + 1
 """In place of a node: a request that passes no node's gateway, from raftdeck's own client, the registry or Flight."""
+QUEUED: Final = DIRECT + 1
+"""In place of a node: when a Kafka record was created that has waited in its producer until a gateway started."""
 THAW_S: Final = 1.0
 """The listeners of a frozen node see what has waited for them within this time after the pause."""
-_BYTES: Final = 8 * (DIRECT + 1)
+_BYTES: Final = 8 * (QUEUED + 1)
 
 
 def trap_file(run_dir: Path, port: int) -> Path:

@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.common.files.arrivals import SMALL_TALK, open_arrivals
+from cluster.common.files.arrivals import QUEUED, SMALL_TALK, open_arrivals
+from node.dlog.records import Record
+from wal.common.quantities import MS
 
 _RENEW_S: Final = 0.1
 _AHEAD_NS: Final = 300_000_000
@@ -23,6 +25,7 @@ class Activity:
         """Raises OSError."""
         self._arrivals, self._node = open_arrivals(run_dir), node
         self._open = 0
+        self._began_ns, self._began_unix_ns = time.monotonic_ns(), time.time_ns()
         self._is_renewing = False
 
     @contextlib.contextmanager
@@ -39,10 +42,26 @@ class Activity:
             if not self._open:
                 self._arrivals[self._node] = time.monotonic_ns()
 
-    def small_talk(self) -> contextlib.AbstractContextManager[None]:
-        """As `request`, for one that a client library also sends while its program is idle."""
+    def note_small_talk(self) -> None:
+        """Tell of something that a client library also sends while its program is idle."""
         self._arrivals[SMALL_TALK] = time.monotonic_ns()
+
+    def small_talk(self) -> contextlib.AbstractContextManager[None]:
+        """As `request`, for one that is small talk."""
+        self.note_small_talk()
         return contextlib.nullcontext()
+
+    def note_records(self, records: Sequence[Record]) -> None:
+        """Tell when a program created records that are older than this gateway. For any thread.
+
+        A dead gateway sees the same reconnects from a busy producer as from an idle one. Only the records tell.
+        """
+        if not records or records[0].time_ms * MS >= self._began_unix_ns:
+            return
+        ages_ns = [x for one in records if (x := self._began_unix_ns - one.time_ms * MS) > 0]
+        # The first record may be from just before the outage, and the last one from just after it.
+        created_ns = self._began_ns - ages_ns[len(ages_ns) // 2]
+        self._arrivals[QUEUED] = max(self._arrivals[QUEUED], created_ns)
 
     def _renew(self) -> None:
         self._is_renewing = bool(self._open)

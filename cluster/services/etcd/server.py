@@ -55,7 +55,8 @@ class EtcdServer:
         self._member = member
         self._services = Services(member, run_dir, strict=spec.strict)
         calls, own = self._services.calls, Loopback(self._services, member)
-        calls.count = Activity(run_dir, member.node).request
+        activity = Activity(run_dir, member.node)
+        calls.count = activity.request
         calls.add(HEALTH, GrpcHealth())
         add_auth(calls, member, run_dir, faults, down_since_ns=down_since_ns)
         contests = Contests(Loopback(self._services, member, calls.guard))
@@ -69,7 +70,7 @@ class EtcdServer:
         self._listener = Listener(
             faults,
             Guard(run_dir, spec.open_to),
-            lambda: Switch(self._grpc_path, site.protocol, self._ready),
+            lambda: Switch(self._grpc_path, site.protocol, self._ready, activity.note_small_talk),
         )
         record = RequestWriter(run_dir, member.node)
         apply_faults(self._listener, record, calls, self._services.watches, member)

@@ -29,13 +29,18 @@ class Switch(asyncio.Protocol):
     """Reads the first bytes of a connection, and then gives it to the protocol that they belong to."""
 
     def __init__(
-        self, grpc_path: str, http: Callable[[], asyncio.Protocol], ready: asyncio.Future[None]
+        self,
+        grpc_path: str,
+        http: Callable[[], asyncio.Protocol],
+        ready: asyncio.Future[None],
+        on_grpc: Callable[[], None],
     ) -> None:
         """`grpc_path` is the unix socket of the gRPC server. `http` makes a protocol for all that is not HTTP/2.
 
-        Neither gets the connection before `ready` is done.
+        Neither gets the connection before `ready` is done. `on_grpc` is called for each connection of HTTP/2.
         """
         self._grpc_path, self._http, self._ready = grpc_path, http, ready
+        self._on_grpc = on_grpc
         self._transport: Any = None
         self._first = b""
 
@@ -65,7 +70,9 @@ class Switch(asyncio.Protocol):
     def _decide(self) -> None:
         if PREFACE.startswith(self._first):
             return
-        protocol = _Front(self._grpc_path) if self._first.startswith(PREFACE) else self._http()
+        if is_grpc := self._first.startswith(PREFACE):
+            self._on_grpc()
+        protocol = _Front(self._grpc_path) if is_grpc else self._http()
         self._transport.set_protocol(protocol)
         protocol.connection_made(self._transport)
         protocol.data_received(self._first)

@@ -18,7 +18,7 @@ quorum: see `backlog`.
 from __future__ import annotations
 
 import time
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from concurrent.futures import Future
 from functools import partial
 from typing import Any, Final, NamedTuple
@@ -128,7 +128,15 @@ class _RecordsError(CodeError):
 class Records:
     """For one connection."""
 
-    def __init__(self, admin: Admin, topics: Topics, backlogs: Backlogs) -> None:
+    def __init__(
+        self,
+        admin: Admin,
+        topics: Topics,
+        backlogs: Backlogs,
+        on_records: Callable[[Sequence[Record]], None] = lambda _: None,
+    ) -> None:
+        """`on_records` gets the records of each batch, as the producer has sent them."""
+        self._on_records = on_records
         self._admin, self._topics, self._backlogs = admin, topics, backlogs
         self._leaders = Leaders(admin.session, topics)
         self._pipelines: dict[tuple[str, int], _Pipeline] = {}
@@ -147,6 +155,7 @@ class Records:
         successor = None
         try:
             header, records = decode_batch(part.records)
+            self._on_records(records)
             origin = header.origin()
             if origin.producer:
                 successor = replace(origin, sequence=(origin.sequence + len(records)) % SEQUENCES)

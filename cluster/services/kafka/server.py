@@ -243,7 +243,9 @@ class KafkaServer:
         return True
 
     async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        records = Records(self._broker.admin, self._broker.topics, self._backlogs)
+        records = Records(
+            self._broker.admin, self._broker.topics, self._backlogs, self._activity.note_records
+        )
         connection, produced = Connection(self._broker, self._backlogs), _Produced(records, writer)
         try:
             while True:

@@ -20,7 +20,10 @@ _ABSENT: Final = ("down", "starting")
 
 
 def has_met(evidence: Evidence, fault: FaultTruth) -> bool:
-    """Tell whether a request, an open stream or a refused connection met a fault. True if nobody observed them."""
+    """Tell whether a request, an open stream or a refused connection met a fault.
+
+    True for a test of the nodes themselves, and for a stored run of a release that observed no requests.
+    """
     scope = evidence.scope
     if scope is None or scope.observed_s is None:
         return True
@@ -28,13 +31,12 @@ def has_met(evidence: Evidence, fault: FaultTruth) -> bool:
         return True
     if any(step.fault == fault.number for step in evidence.played):
         end_s = min(_end_s(evidence, fault), scope.observed_s)
-        places = scope.arrivals.keys() - {SMALL_TALK}
     elif fault.action.startswith("client-"):  # it strikes only what belongs to a client
         return True
     else:
         end_s = scope.observed_s
-        places = set(scope.arrivals)
     begin_s = evidence.at(fault.began_unix_ms)
+    places = scope.arrivals.keys() - {SMALL_TALK}
     return any(begin_s <= at_s <= end_s for place in places for at_s in scope.arrivals[place])
 
 

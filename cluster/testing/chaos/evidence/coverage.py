@@ -47,16 +47,15 @@ MIX_VERBS_MAX: Final = 8
 _IDLE_S: Final = 0.5
 """A longer time without a new write is the clients' delay, and not that of the nodes."""
 _KINDS_SHOWN: Final = 5
-_UNSEEN_REFUSAL: Final = (
-    "raftdeck sees a refused connection only on Linux, and best if it has a timeout"
-)
 _KEEP_BUSY: Final = (
-    "keep the program sending requests until the faults are over; an idle connection does not count,"
-    f" and {_UNSEEN_REFUSAL}"
+    "keep the program sending requests until the faults are over; an idle connection does not count"
 )
 _ASK_AFTERWARDS: Final = (
-    "after the fault, let the program send a request to a running node, and check the answer;"
-    f" {_UNSEEN_REFUSAL}"
+    "after the fault, let the program send a request to a running node, and check the answer"
+)
+_NOTHING_SEEN: Final = (
+    "raftdeck saw no bytes of the program at all; send requests to the addresses that raftdeck gives it,"
+    " or use --network packets for UDP and for other ports"
 )
 _EARLIER: Final = "not recorded, because an earlier release made this run"
 
@@ -236,11 +235,18 @@ def unseen_kinds(evidence: Evidence, exposure: Exposure) -> list[str]:
     ]
 
 
+def _contact_advice(evidence: Evidence, usual: str) -> str:
+    """A program may reach a real server in a way that passes no listener."""
+    is_heard = evidence.scope is not None and any(evidence.scope.arrivals.values())
+    return _NOTHING_SEEN if evidence.scenario.cluster.server and not is_heard else usual
+
+
 def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:
     faults, nemesis = drawn(evidence, kind), evidence.scenario.nemesis
     advice = "raise --rate, --concurrency or --nemesis-interval, so that requests overlap with it"
     if evidence.client is not None and any(map(exposure.has_struck, faults)):
-        reason, advice = "met a request or an open stream of the command", _KEEP_BUSY
+        reason = "met a request or an open stream of the command"
+        advice = _contact_advice(evidence, _KEEP_BUSY)
     elif evidence.client is not None:
         reason = "took effect while the command ran"
         advice = "let the command work longer, or lower --nemesis-interval"
@@ -303,7 +309,8 @@ def _unmet(
         if fault.number not in evidence.optional and (label := label_of(fault)) not in met:
             met.add(label)
             line = without_duration(fault.text)
-            advice = _KEEP_BUSY if fault.number in played else _ASK_AFTERWARDS
+            usual = _KEEP_BUSY if fault.number in played else _ASK_AFTERWARDS
+            advice = _contact_advice(evidence, usual)
             yield Omission(label, f"no request or open stream of the program met `{line}`", advice)
 
 

@@ -20,7 +20,7 @@ import psutil
 
 from cluster.common.closing import Closing, close_before_exit
 from cluster.common.exits import CommandError
-from cluster.common.files.arrivals import DIRECT, OBSERVED_FILE, SMALL_TALK
+from cluster.common.files.arrivals import DIRECT, OBSERVED_FILE, QUEUED, SMALL_TALK
 from cluster.common.files.own_client import CLIENT_LOGS
 from cluster.common.files.requests import RequestRecord
 from cluster.common.names import NUMBERED
@@ -162,8 +162,7 @@ class Run(Closing):
         """Observe the requests of a user's program, so that the verdict demands that they meet the faults.
 
         That needs the API of etcd or Kafka, or a command beside a real server. Other tests of a server judge the server
-        itself, as does a recipe with parts or with a limit for split brains. Nobody sees a protocol that passes no
-        listener.
+        itself, as does a recipe with parts or with a limit for split brains.
         """
         cluster, spec, is_command = (
             self._cluster,
@@ -188,8 +187,7 @@ class Run(Closing):
             observe_clients(cluster, is_on=False)
             mark.unlink(missing_ok=True)
         self._note_requests(cluster, cluster.frame())
-        is_visible = spec.apis or not spec.server or any(self._scope.arrivals.values())
-        self._scope.observed_s = round(self.now() + 0.001, 3) if is_visible else None
+        self._scope.observed_s = round(self.now() + 0.001, 3)
 
     def calm(self) -> bool:
         """End all faults while the workload goes on. Tell whether the nodes have recovered."""
@@ -301,7 +299,8 @@ class Run(Closing):
 
     def _note_requests(self, cluster: LocalCluster, frame: ClusterFrame) -> None:
         self._inspector.note_waiting(cluster, frame)
-        self._inspector.note_arrivals([SMALL_TALK, DIRECT, *(part.node for part in frame.nodes)])
+        nodes = [part.node for part in frame.nodes]
+        self._inspector.note_arrivals([SMALL_TALK, DIRECT, QUEUED, *nodes])
 
     def _save(self, directory: Path) -> None:
         evidence = self._evidence

@@ -7,46 +7,46 @@ nothing is observed, so a run can become `unknown`, but never `pass`.
 from __future__ import annotations
 
 import contextlib
+import socket
 import threading
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterator
 from concurrent.futures import ThreadPoolExecutor
-from typing import Final, NamedTuple
+from typing import Final
 
 from cluster.common.exits import UsageError
-from cluster.common.files.arrivals import trap_file
+from cluster.common.files.arrivals import SMALL_TALK, open_arrivals, trap_file
 from cluster.common.files.endpoints import HOST, Published
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.states import ProcessState
 from node.config import EVERYBODY
-from node.system.connections import tcp_connections, unread_connections
+from node.system.connections import Connection, tcp_connections, unread_connections
 from node.system.refused import UNKNOWN_PORT, RefusedConnections
 
 LOOK_S: Final = 0.05
 """The precision of the times of a program's requests."""
 
 
-class _Port(NamedTuple):
-    node: int
-    api: str
-    """Empty for a server that has neither etcd's nor Kafka's."""
-
-
-def _client_ports(cluster: LocalCluster) -> dict[int, _Port]:
-    """Return the ports that only clients call. A real server's nodes call each other in a network of their own."""
+def _client_ports(cluster: LocalCluster) -> dict[int, int]:
+    """Return the ports that only clients call, with their nodes. A real server's nodes call each other in a network of their own."""
     spec = cluster.spec
     if spec.server and spec.open_to == EVERYBODY and not spec.kind.has_switch:
         return {}  # these nodes share the machine's loopback with their clients
     ports = {
-        number: _Port(node, api)
+        number: node
         for api in cluster.spec.apis
         for node, number in Published.read(cluster.run_dir, api).ports.items()
     }
     if not cluster.spec.apis:
         with contextlib.suppress(UsageError):  # its recipe names no port
             for node, address in cluster.server_endpoints().items():
-                ports[int(address.rpartition(":")[2])] = _Port(node, "")
+                ports[int(address.rpartition(":")[2])] = node
     return ports
+
+
+def _is_at(connection: Connection, ports: Collection[int]) -> bool:
+    """The kernel lists the sockets of the whole machine, and another address can have the same port."""
+    return connection.local_port in ports and connection.local_address == socket.inet_aton(HOST)
 
 
 def frozen_with_requests(cluster: LocalCluster, frame: ClusterFrame) -> set[int]:
@@ -54,9 +54,9 @@ def frozen_with_requests(cluster: LocalCluster, frame: ClusterFrame) -> set[int]
     frozen = {part.node for part in frame.nodes if part.process.state is ProcessState.FROZEN}
     if not frozen:
         return set()
-    ports = {number: x.node for number, x in _client_ports(cluster).items() if x.node in frozen}
+    ports = {number: node for number, node in _client_ports(cluster).items() if node in frozen}
     try:
-        return {ports[one.local_port] for one in unread_connections() if one.local_port in ports}
+        return {ports[one.local_port] for one in unread_connections() if _is_at(one, ports)}
     except OSError:
         return set()
 
@@ -89,31 +89,53 @@ class RefusalWatcher:
             while not self._stopping.wait(LOOK_S):
                 self._on_look(set())
             return
-        while not self._stopping.is_set():
-            self._on_look(self._nodes_of(refused.ports(LOOK_S)))
-        self._on_look(self._nodes_of(refused.remaining_ports()))
+        with open_arrivals(self._cluster.run_dir) as arrivals:
+            libraries = _Libraries(self._cluster, arrivals)
+            while not self._stopping.is_set():
+                libraries.look()
+                self._on_look(self._nodes_of(set(refused.ports(LOOK_S)), libraries))
+            self._on_look(self._nodes_of(set(refused.remaining_ports()), libraries))
 
-    def _nodes_of(self, refusing: Iterable[int]) -> set[int]:
-        if not (numbers := set(refusing)):
+    def _nodes_of(self, refusing: set[int], libraries: _Libraries) -> set[int]:
+        if not refusing or libraries.may_reconnect:
             return set()
         ports = _client_ports(self._cluster)
-        self._reported |= numbers & ports.keys()
-        if UNKNOWN_PORT in numbers and not self._cluster.spec.server:
+        self._reported |= refusing & ports.keys()
+        if UNKNOWN_PORT in refusing and not self._cluster.spec.server:
             self._ask_for_traps(ports)
-        return {ports[x].node for x in numbers & ports.keys() if self._is_request(ports[x], ports)}
+        return {ports[number] for number in refusing & ports.keys()}
 
-    def _ask_for_traps(self, ports: dict[int, _Port]) -> None:
+    def _ask_for_traps(self, ports: Collection[int]) -> None:
         """Any process of the machine may have been refused, at any port. So let the next call prove it."""
         listening = {one.local_port for one in tcp_connections("listening")}
-        for number in ports.keys() - listening - self._reported:
-            if self._is_request(ports[number], ports):
-                trap_file(self._cluster.run_dir, number).touch()
+        for number in set(ports) - listening - self._reported:
+            trap_file(self._cluster.run_dir, number).touch()
 
-    def _is_request(self, port: _Port, ports: dict[int, _Port]) -> bool:
-        """Tell whether a refused connection shows that the program needed this node."""
-        if port.api == "etcd":
-            # gRPC reconnects to a lost member while its program sleeps. A client with a connection to another
-            # member sends its requests there, where they are seen.
-            others = {x for x, one in ports.items() if one.api == "etcd" and one.node != port.node}
-            return others.isdisjoint(x.local_port for x in tcp_connections("established"))
-        return True
+
+class _Libraries:
+    """Tells whether the program has a client library that may reconnect while the program sleeps.
+
+    A gateway knows gRPC and Kafka's protocol, whose libraries do that. At a real server, any client may do it that
+    keeps its connection open.
+    """
+
+    def __init__(self, cluster: LocalCluster, arrivals: memoryview) -> None:
+        self._arrivals = arrivals
+        self._ports = _client_ports(cluster) if cluster.spec.server else {}
+        self._open: set[Connection] = set()
+        self._is_kept: dict[int, bool] = {}
+        """By port, whether one of the connections that were last seen there had lasted since the look before."""
+
+    @property
+    def may_reconnect(self) -> bool:
+        """If so, a refused connection proves no request."""
+        return bool(self._arrivals[SMALL_TALK]) or any(self._is_kept.values())
+
+    def look(self) -> None:
+        """See which connections to a real server are open. Call it every `LOOK_S`."""
+        if not self._ports:
+            return
+        now = {x for x in tcp_connections("established") if _is_at(x, self._ports)}
+        kept = {one.local_port for one in now & self._open}
+        self._is_kept |= {one.local_port: one.local_port in kept for one in now}
+        self._open = now

@@ -9,7 +9,7 @@ from kafka import KafkaConsumer, KafkaProducer
 from pyarrow import flight
 
 from cluster.client.dlog.admin import Admin
-from cluster.common.files.arrivals import DIRECT, SMALL_TALK, open_arrivals
+from cluster.common.files.arrivals import DIRECT, QUEUED, SMALL_TALK, open_arrivals
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.contact import has_met
 from cluster.testing.chaos.evidence.coverage import coverage_of
@@ -59,10 +59,11 @@ def run_with(
         pytest.param({1: [1]}, {"by": "program"}, False, id="ends after its own fault"),
         pytest.param({1: [1, 61]}, {"by": "program"}, False, id="another client comes later"),
         pytest.param({1: [40]}, {"by": "program"}, True, id="asks after its own fault"),
-        pytest.param({SMALL_TALK: [11]}, {"by": "program"}, True, id="finds no leader after its own fault"),
+        pytest.param({SMALL_TALK: [11]}, {"by": "program"}, False, id="only its library follows its own fault"),
         pytest.param({1: [1]}, {"by": "program", "ended_s": None, "refused": {1: [11]}}, True, id="expects a refusal"),
         pytest.param({1: [1]}, {"by": "program", "ended_s": None}, False, id="kills its only node, and ends"),
         pytest.param({2: [1]}, {"by": "program", "ended_s": None}, False, id="cannot have been refused"),
+        pytest.param({1: [1, 16], QUEUED: [11]}, {}, True, id="produces into its library's queue"),
         pytest.param({DIRECT: [11]}, {}, True, id="works with raftdeck's client"),
         pytest.param({DIRECT: [1]}, {"by": "program", "ended_s": None}, False, id="only seeds"),
     ],
