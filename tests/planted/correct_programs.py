@@ -46,6 +46,7 @@ DISPOSABLE = {
     "optional-backup": "f.bak",
     "backup-that-may-fail": "f.bak",
     "backup-in-a-folder": "old",
+    "linked-backup": "f.bak",
 }
 """These leave a file unsynced on purpose, so their users declare it."""
 CHECKED_SAVES = {

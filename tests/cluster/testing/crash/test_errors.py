@@ -283,7 +283,7 @@ def test_a_large_file_is_copied_again_only_after_a_run_has_changed_it(monkeypatc
     monkeypatch.setattr(tree, "copy_file", lambda *x: (copied.append(x[0].name), copy_file(*x)))
     setup = f"{OLD}; seq 300000 | tee large > changed"
 
-    result = result_of("set -e; seq 9 > t; mv t f; echo >> changed", "error", setup)
+    result = result_of("set -e; echo >> changed; seq 9 > t; mv t f", "error", setup)
 
     assert result.verdict == "pass"
     assert (copied.count("large"), copied.count("changed") > 1) == (1, True)
