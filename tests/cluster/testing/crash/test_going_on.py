@@ -114,7 +114,11 @@ def test_a_call_that_does_not_come_again_leaves_the_verdict_open(tmp_path):
     ("first", "verdict", "text"),
     [
         ("cp f b && mv b g", "unknown", "the old content of f is in no file"),
-        ("touch optional; ls > b && mv b g", "unknown", "may have skipped a step"),
+        (
+            "touch optional; printf 'old\\n%s' $(ls -d opt*) > b && mv b g",
+            "unknown",
+            "may have skipped a step",
+        ),
         ("(seq 4000; echo end) > b && mv b g", "fail", "g has "),
     ],
     ids=["backup", "listing", "hole"],
