@@ -217,6 +217,7 @@ def files(text):
         ("f=new g=g", "f=nld g=g journal=o", True),
         ("f=newer g=g sealed=xy", "g=g sealed=xy", True),
         ("f= g=old", "f=old", True),
+        ("f=new g=g", "g=g f~=old", True),
         ("g=g sealed=xy", "g=g sealed=x", True),
         ("f= g=g sealed=xy", "f= g=g sealed=x", True),
         ("f=oldg", "f=old", True),
