@@ -8,6 +8,7 @@ from pathlib import Path
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.supervisor.children.processes import NodeProgram
+from cluster.external.switch.support import refusal
 
 TOY = Path(__file__).with_name("toy_server.py")
 RECIPE = f"""
@@ -47,6 +48,8 @@ def toy_recipe(directory, old="", new="", more=""):
 @contextmanager
 def servers(home, server, *args, nodes=3, **settings):
     """Yield a cluster that is ready."""
+    if refusal():  # this machine has no namespaces
+        settings["open_to"] = "all"
     spec = ClusterSpec("real", home / "data", nodes, etcd_port=0, kafka_port=0, **settings)
     with LocalCluster.launch(spec, NodeProgram.of_server(server, args)) as cluster:
         cluster.wait_ready(90)

@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from cluster.common.exits import UsageError
+from cluster.common.names import NUMBERED
 from cluster.emulator.status.expectation import Expectation
 from cluster.emulator.status.frames import ClusterFrame
 
@@ -41,7 +42,7 @@ class ExpectedLogs(Expectation):
     wanted: tuple[tuple[int, tuple[str, ...]], ...]
 
     def __str__(self) -> str:
-        logs = (" ".join([f"n{node}:", *words]) for node, words in self.wanted)
+        logs = (" ".join([f"{NUMBERED(node)}:", *words]) for node, words in self.wanted)
         return f"logs {', '.join(logs)}"
 
     def differences(self, frame: ClusterFrame) -> list[str]:

@@ -166,9 +166,8 @@ def archive_all(cluster, admin):
     directory.mkdir(exist_ok=True)
     sync_path(directory.parent)
     archiver = Archiver(admin, directory)
-    for log, table in archiver.tables():
-        while archiver.step(log, table):
-            pass
+    while any(archiver.step(log, table) for log, table in archiver.tables()):
+        pass  # a step may change its table, so each round reads the tables again
 
 
 def add_archive(admin):

@@ -127,7 +127,9 @@ def test_when_space_returns_a_skipped_step_is_unknown_and_a_damaged_file_fails(
     first, verdict, text
 ):
     script = f"{first}; mkdir d && seq 9000 > t && mv t f"
-    result = result_of(script, None, "seq 99 > f; echo old > g", faults="full")
+    # A backup that replaces other content raises a doubt of its own, which would be named first.
+    old = "" if first.startswith("cp") else "echo old"
+    result = result_of(script, None, f"seq 99 > f; {old} > g", faults="full")
     assert result.verdict == verdict, result
     assert text in text_of(result)
 

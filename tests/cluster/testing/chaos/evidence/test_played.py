@@ -72,7 +72,7 @@ def test_the_strikes_at_one_recovery_are_one_step_that_waits_in_time():
 @pytest.mark.long(1)
 def test_a_file_without_defaults_is_the_same_scenario(tmp_path):
     for scenario in map(load, names()):
-        assert read_back(scenario, tmp_path) == scenario
+        assert read_back(scenario, tmp_path) == replace(scenario, is_built_in=False)
     assert "election_ms" not in as_short_toml(CALM)
 
 

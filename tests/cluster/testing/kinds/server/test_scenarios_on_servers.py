@@ -50,7 +50,7 @@ def test_every_scenario_fits_or_is_refused_and_a_fitted_one_can_be_run_again(tmp
     assert {name for name in fitting if not unsuited(load(name), "kafka")} == set(ON_ETCD)
     for name in fitting:
         (tmp_path / "again.toml").write_text(as_toml(first := fit(load(name))))
-        assert fit(load(tmp_path / "again.toml")) == first
+        assert fit(load(tmp_path / "again.toml")) == replace(first, is_built_in=False)
 
 
 @pytest.mark.long(1, core=True)
