@@ -21,7 +21,7 @@ from typing import Final
 from cluster.common.exits import UnfitEnvironmentError
 from cluster.external.switch.entry import LOOPBACK_FILES
 from cluster.external.switch.support import NOT_LINUX, Obstacle, crashed, obstacle_in
-from node.system.namespaces import move_to_private_loopback
+from node.system.namespaces import move_to_private_loopback, open_namespace, path_of_descriptor
 from wal.common.installation import IMPORT_ROOT, PREFIX
 
 _MAKER: Final = f"""
@@ -45,9 +45,9 @@ def held_loopback(run_dir: Path) -> Iterator[None]:
     with contextlib.ExitStack() as held:
         with _maker() as pid:
             for kind, name in LOOPBACK_FILES.items():
-                descriptor = os.open(f"/proc/{pid}/ns/{kind}", os.O_RDONLY)
+                descriptor = open_namespace(kind, pid)
                 held.callback(os.close, descriptor)
-                (run_dir / name).symlink_to(f"/proc/{os.getpid()}/fd/{descriptor}")
+                (run_dir / name).symlink_to(path_of_descriptor(descriptor))
         yield
 
 

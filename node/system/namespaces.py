@@ -52,9 +52,14 @@ def new_network() -> int:
     return open_namespace("net")
 
 
-def open_namespace(kind: Literal["net", "user"]) -> int:
-    """Return a descriptor of one of the main thread's namespaces. Raises OSError."""
-    return os.open(f"/proc/self/ns/{kind}", os.O_RDONLY)
+def open_namespace(kind: str, pid: int | Literal["self"] = "self") -> int:
+    """Return a descriptor of a namespace of a process's main thread, such as "net". Raises OSError."""
+    return os.open(f"/proc/{pid}/ns/{kind}", os.O_RDONLY)
+
+
+def path_of_descriptor(descriptor: int) -> str:
+    """Return a path by which the user's other processes can open what this process has open."""
+    return f"/proc/{os.getpid()}/fd/{descriptor}"
 
 
 def try_network_setting(name: str, value: str) -> None:
