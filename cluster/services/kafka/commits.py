@@ -86,7 +86,7 @@ class Commits:
             generation = caller.generation if is_member else None
             store(seat, Progress(request.group_id, generation, offsets))
 
-        later = errors.RequestTimedOutError
+        later = errors.CoordinatorNotAvailableError
         status = status_of(partial(self._prepare, request.group_id), later)
         topics = by_partition(
             request.topics, lambda name, part: status or status_of(partial(take, name, part))

@@ -174,15 +174,30 @@ class Leaders:
             raise CodeError(errors.RequestTimedOutError, "the leader's disk does not accept writes")
 
     async def replicated(self, log: LogSpec, partition: int, timeout: int) -> None:
-        """After a batch with acks=all: wait while a silent broker counts as in sync. Raises `CodeError`."""
+        """After a batch with acks=all: wait while a silent broker counts as in sync. Raises `CodeError`.
+
+        As in Kafka, a leader that is replaced meanwhile refuses the batch, although the log has it.
+        """
         topics = self._topics
 
         def is_complete() -> bool:
             roles = topics.roles(partition)
             return roles is None or (_has_enough(log, roles) and not self._lacks_replica(partition))
 
-        if not await self._session.router.loop.until(is_complete, topics.roles_changed, timeout):
+        def is_decided() -> bool:
+            return is_complete() or self.is_replaced(partition)
+
+        if is_complete():
+            return
+        if not await self._session.router.loop.until(is_decided, topics.roles_changed, timeout):
             raise CodeError(errors.RequestTimedOutError, "a replica has not confirmed the batch")
+        if self.is_replaced(partition):
+            raise CodeError(errors.NotLeaderForPartitionError, "the leader has changed")
+
+    def is_replaced(self, partition: int) -> bool:
+        """Tell whether this broker knows that it does not lead a partition."""
+        roles = self._topics.roles(partition)
+        return roles is not None and roles.leader != self._node
 
 
 def _has_enough(log: LogSpec, roles: Roles) -> bool:

@@ -121,7 +121,7 @@ def test_a_coordinator_delays_a_new_group_and_times_out_with_kafkas_codes(home):
         "REBALANCE_IN_PROGRESS",
         "COORDINATOR_LOAD_IN_PROGRESS",
         "COORDINATOR_NOT_AVAILABLE",
-        "REQUEST_TIMED_OUT",
+        "COORDINATOR_NOT_AVAILABLE",
     )
     assert codes == [0, *(KAFKA_ERRORS[x] for x in names)]
 
