@@ -30,16 +30,21 @@ LOST: Final = "reply lost"
 HELD: Final = "held, then no reply"
 """A later outcome replaces it."""
 RESET: Final = "connection reset"
+WITH_RECORDS: Final = f"{OK}, with records"
+WATCH_EVENT: Final = "WatchEvent"
+"""Stands for a method: a message with events that a watch gets."""
 _FILE: Final = "requests"
 
 Access = Literal["write", "early write", "read", "local"]
 """An early write is acknowledged before it is replicated. A local request needs no quorum."""
+Trait = Literal["several partitions", "leader epoch", "transactional id", "stable offsets"]
+"""What a request of Kafka has or asks for, as far as that decides which errors it can get."""
 KeyRange = tuple[bytes, bytes]
 """The first key and the bound. A topic is a range with one key."""
 
 
 class Request(msgspec.Struct, omit_defaults=True):
-    """One request of a client. On a stream of etcd, each renewal and each new watch is one."""
+    """One request of a client. On a stream of etcd, each renewal, new watch and `WATCH_EVENT` is one."""
 
     node: int
     connection: int
@@ -55,6 +60,9 @@ class Request(msgspec.Struct, omit_defaults=True):
     """`OK`, which a remark may follow, or else the error."""
     fault: int = 0
     """The number of the fault of clients that has hit it."""
+    version: int = 0
+    """Of a request of Kafka."""
+    traits: tuple[Trait, ...] = ()
 
     @property
     def is_ok(self) -> bool:
@@ -99,13 +107,23 @@ class RequestWriter:
         return self._limit[0] > 0
 
     def begin(
-        self, connection: int, method: str, ranges: Iterable[KeyRange], access: Access, deadline_s: float = 0
-    ) -> float:  # fmt: skip
+        self,
+        connection: int,
+        method: str,
+        ranges: Iterable[KeyRange],
+        access: Access,
+        deadline_s: float = 0,
+        *,
+        version: int = 0,
+        traits: tuple[Trait, ...] = (),
+    ) -> float:
         """Record a request, and return its time for `end`."""
         kept = [*dict.fromkeys(ranges)][:RANGES_MAX]
         short = tuple((key[:KEY_BYTES_MAX], bound[: KEY_BYTES_MAX + 1]) for key, bound in kept)
         now_s = monotonic_ns() / 1e9
-        self._add(Request(self._node, connection, method, now_s, short, access, deadline_s))
+        request = Request(self._node, connection, method, now_s, short, access, deadline_s)
+        request.version, request.traits = version, traits
+        self._add(request)
         return now_s
 
     def end(self, began_s: float, outcome: str, fault: int = 0) -> None:

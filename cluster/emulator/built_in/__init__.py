@@ -39,8 +39,9 @@ KIND: Final = NodeKind(
             " loss duplicate replay reorder corrupt hold release deliver drop copy step",
         clock="jump drift strobe",
         file="wipe rollback swap truncate hole misdirect flip snapshot",
-        client="cut reset hang delay bandwidth fail fail-after lose-reply before end-watch compact expire-lease"
-               " expire-token rebalance move-leader expire-transaction",
+        client="cut reset hang delay bandwidth fail fail-after fail-part apply-late lose-reply before pause"
+               " end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader"
+               " expire-transaction",
     ),
     knobs=OF_HARDWARE | frozenset({
         "load", "rate", "writers", "value_bytes", "sync", "batch", "wait_ms", "sync_ms", "compression", "nodes",

@@ -20,7 +20,7 @@ REQUESTS: Final[Mapping[str, tuple[str, ...]]] = {
         "MemberList", "MemberAdd", "MemberRemove", "Status", "Alarm", "Hash", "HashKV", "Snapshot", "MoveLeader",
         "Defragment", "AuthStatus", "Authenticate", "AuthEnable", "AuthDisable", "UserAdd", "UserGet", "UserList",
         "UserDelete", "UserChangePassword", "UserGrantRole", "UserRevokeRole", "RoleAdd", "RoleGet", "RoleList",
-        "RoleDelete", "RoleGrantPermission", "RoleRevokePermission",
+        "RoleDelete", "RoleGrantPermission", "RoleRevokePermission", "WatchEvent",
     ),
     "kafka": (
         "Produce", "Fetch", "ListOffsets", "Metadata", "ApiVersions", "FindCoordinator", "JoinGroup", "SyncGroup",
@@ -35,7 +35,7 @@ REQUESTS: Final[Mapping[str, tuple[str, ...]]] = {
 WITH_SUBJECT: Final[Mapping[str, tuple[str, ...]]] = {
     "key": (
         "Range", "Put", "DeleteRange", "Txn", "Watch", "Lock", "Unlock", "Campaign", "Proclaim", "Leader", "Observe",
-        "Resign",
+        "Resign", "WatchEvent",
     ),
     "topic": (
         "Produce", "Fetch", "ListOffsets", "Metadata", "OffsetCommit", "OffsetFetch", "AddPartitionsToTxn",
@@ -44,6 +44,26 @@ WITH_SUBJECT: Final[Mapping[str, tuple[str, ...]]] = {
     ),
 }  # fmt: skip
 """The requests that `--key` and `--topic` can select."""
+
+PROPOSALS: Final = (
+    "Put",
+    "DeleteRange",
+    "Txn",
+    "Compact",
+    "LeaseGrant",
+    "LeaseRevoke",
+    "Unlock",
+    "Proclaim",
+    "Resign",
+)
+"""The writes of etcd's data that are one entry of its log."""
+BY_PARTITION: Final = "Produce", "Fetch", "ListOffsets", "OffsetCommit"
+"""The requests of Kafka whose partitions can fail separately."""
+_REQUESTS_OF_VERB: Final[Mapping[str, tuple[str, ...]]] = {
+    "apply-late": PROPOSALS,
+    "fail-part": BY_PARTITION,
+    "pause": REQUESTS["etcd"],
+}
 
 _GRPC_CODES: Final = (
     "CANCELLED", "UNKNOWN", "INVALID_ARGUMENT", "DEADLINE_EXCEEDED", "NOT_FOUND", "PERMISSION_DENIED",
@@ -103,6 +123,17 @@ def apis_for(given: Mapping[str, object], of_verb: str) -> list[str]:
     """Return the APIs that a fault of clients can hit, by its options and its verb's `api`."""
     api = api_of(str(given["requests"])) if "requests" in given else given.get("api", of_verb)
     return [str(api)] if api else list(REQUESTS)
+
+
+def check_verb(word: str, requests: str) -> None:
+    """Raise `UsageError` if a verb of the group `client` cannot hit one of the requests."""
+    for kind in requests.split(","):
+        if kind == "WatchEvent" and word != "lose-reply":
+            raise UsageError(
+                "WatchEvent is no request, so it can only be lost; use: client lose-reply"
+            )
+        if kind not in (possible := _REQUESTS_OF_VERB.get(word, (kind,))):
+            raise UsageError(f"client {word} cannot hit {kind}; choose from: {', '.join(possible)}")
 
 
 def check_subjects(requests: str, given: Mapping[str, object]) -> None:

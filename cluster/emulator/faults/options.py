@@ -21,7 +21,18 @@ from wal.common.quantities import Unit, decimal_text, read_quantity, read_whole
 _MESSAGES: Final = tuple(kind.__name__ for kind in MESSAGE_TYPES.values())
 DIRECTIONS: Final = "requests", "replies"
 """The bytes that a client sends, and those that it receives."""
-EVENTS: Final = "kill", "isolate", "expire-lease", "expire-token", "compact", "rebalance", "expire-transaction"  # fmt: skip
+EVENTS: Final = (
+    "kill",
+    "isolate",
+    "expire-lease",
+    "expire-token",
+    "compact",
+    "rebalance",
+    "evict",
+    "move-leader",
+    "move-coordinator",
+    "expire-transaction",
+)
 """The verbs that `client before` can run."""
 _GUEST_TYPE: Final = re.compile(r"type:\S{1,64}")
 
@@ -110,7 +121,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "share": Option("--share", "N", "Percent of the time in which the process may run.", (1, 95), unit="%"),
     "count": Option("--count", "N", "Nodes that join and leave in each round.", (1, 7)),
     "on": Option("--on", "WORD", "The disk operation that it affects. [sync]", words=WORDS["on"]),
-    "times": Option("--times", "N", "How many operations or requests it affects at most; 0: no limit. [0; fail, fail-after, short, at, lose-reply: 1 without --for; for clients, also without --odds]", NUMBERS["times"]),
+    "times": Option("--times", "N", "How many operations or requests it affects at most; 0: no limit. [0; fail, fail-after, fail-part, short, at, lose-reply: 1 without --for; for clients, also without --odds]", NUMBERS["times"]),
     "quota": Option("--bytes", "N", "Bytes that can still be written before the disk is full. [0]", NUMBERS["quota"], unit="bytes"),
     "writes": Option("--writes", "WORD", "Which writes need space. With growing, a log first uses up its prepared segments; all is a copy-on-write file system. [growing]", words=WORDS["writes"]),
     "segment": Option("--segment", "N", "Number of the log segment. [the newest]", NUMBERS["segment"]),
@@ -126,6 +137,9 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "event": Option("EVENT", "WORD", "What happens while the request waits.", words=EVENTS),
     "nth": Option("--nth", "N", "Begin with this request among those that fit, and wait up to an hour for it. [1]", (1, 1_000_000)),
     "reset_ms": Option("--reset", "TIME", "Reset the connection so long after the reply was lost. [never]", (0, NUMBERS["for_ms"][1])),
+    "lease": Option("--lease", "N", "Let only one lease expire: 1 is the one that is due next. [all]", (1, 1_000_000)),
+    "quiet_ms": Option("--quiet", "TIME", "After leases have expired, go on when the other clients have been idle for this time. [1s]", (1, 60_000)),
+    "brief": Option("--brief", "FLAG", "Skip the wait for a new leader after kill or isolate."),
     "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: one that fits the request]", words=sum(ERRORS.values(), ())),
     "api": Option("--api", "WORD", "Only the endpoints of this API. [all]", words=tuple(REQUESTS)),
     "only": Option("--only", "WORD", "Only this direction of the connections. With it, cut resets a connection when bytes come in that direction. [both]", words=DIRECTIONS),

@@ -13,7 +13,7 @@ from typing import Any, Final, Literal
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import as_choice
-from cluster.emulator.faults.apis import api_of, check_error, check_subjects
+from cluster.emulator.faults.apis import api_of, check_error, check_subjects, check_verb
 from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.status.states import ProcessState
 from node.faults.fields import DELAY_MS, FIELDS, FOR_MS, FOR_MS_MAX
@@ -23,6 +23,7 @@ Group = Literal["node", "disk", "net", "clock", "file", "client"]
 
 DOWN_MS: Final = 100
 """A node that `client before` kills starts again after this time. The failover takes as long as ever."""
+QUIET_MS: Final = 1_000
 
 _RUNNING: Final = frozenset({ProcessState.RUNNING})
 _ALIVE: Final = frozenset({ProcessState.RUNNING, ProcessState.FROZEN})
@@ -119,6 +120,7 @@ class Action:
         if "requests" in given:
             requests = str(OPTIONS["requests"].read(given["requests"]))
             api_of(requests)
+            check_verb(self.word, requests)
             check_subjects(requests, given)
             if "error" in given:
                 error = as_choice(str(given["error"]), OPTIONS["error"].words)
@@ -127,9 +129,11 @@ class Action:
 
     def implied(self, given: Options) -> Options:
         """Return what follows from missing options: a fault of requests without any limit hits one request."""
-        is_single = "requests" in given and not given.keys() & {"times", "odds", "for_ms"}
-        found = {"times": 1} if is_single and "times" in self.options else {}
-        return found | ({"for_ms": FOR_MS_MAX} if "nth" in given and is_single else {})
+        if "requests" not in given or given.keys() & {"odds", "for_ms"}:
+            return {}
+        found = {"times": 1} if "times" in self.options and "times" not in given else {}
+        is_counted = given.get("times") != 0
+        return found | ({"for_ms": FOR_MS_MAX} if "nth" in given and is_counted else {})
 
     def words(self, selector: str, given: Options) -> list[str]:
         """Return the arguments of `raftdeck` for this verb."""
@@ -579,14 +583,19 @@ _CLIENTS: Final = (
     # Requests.
     _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
+    _client("fail-part all Produce --error KAFKA_STORAGE_ERROR", "Fail only the last partition of requests that have several, and apply the rest.", "requests failed in part", "kafka", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, topic=None, nth=None),
+    _client("apply-late all Put --for 3s", "Answer one write with a timeout. Apply it when the fault ends, or just before the next write at that node.", "writes delayed", "etcd", requests=None, for_ms=FOR_MS, key=None, nth=None),
     _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None, reset_ms=None),
-    _client("before all Txn expire-lease --nth 2", "Hold one request while another fault begins. The events kill and isolate hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
+    _client("before all Txn expire-lease --nth 2", "Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None, lease=None, quiet_ms=QUIET_MS, brief=None),
+    _client("pause all Range --key locks/", "Apply one request, and hold its reply until leases have expired and other clients have acted, as if the program had paused.", "replies held", "etcd", requests=None, for_ms=FOR_MS, key=None, nth=None, lease=None, quiet_ms=QUIET_MS),
     # Faults of one API. The supervisor applies them, or a gateway finds the verb in `PortFaults.verbs`.
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),
     replace(_client("compact all", "Compact the revisions that etcd's watches need next. With --for, they first get no events for that time.", "watches compacted", "etcd", for_ms=None), duration="delay"),
-    _client("expire-lease all --key locks/", "Let etcd's leases expire now, in the whole cluster. Their keys are deleted.", "leases expired", "etcd", key=None),
+    _client("expire-lease all --key locks/", "Let etcd's leases expire now, in the whole cluster. Their keys are deleted.", "leases expired", "etcd", key=None, lease=None),
     _client("expire-token all", "Let the tokens of etcd's users expire now, at these nodes. Open watches continue.", "tokens expired", "etcd"),
     _client("rebalance all --group billing", "Make the members of Kafka's consumer groups join again, in the whole cluster.", "rebalances begun", "kafka", group=None),
+    _client("evict all --group billing", "Remove the members of the consumer groups that these nodes coordinate, as if their sessions had expired.", "members evicted", "kafka", group=None),
+    _client("move-coordinator coordinator:billing", "Move Kafka's groups and transactional ids away from these nodes. They return when the fault ends.", "coordinators moved", "kafka", for_ms=FOR_MS),
     _client("move-leader all --topic orders", "Move the leaders of Kafka's partitions away from these nodes. They return when the fault ends.", "leaders moved", "kafka", for_ms=FOR_MS, topic=None, partition=None),
     _client("expire-transaction all --id copier", "Let Kafka's open transactions time out now, in the whole cluster. They are aborted.", "transactions expired", "kafka", id=None),
     _heal("client", "End the faults between clients and these nodes."),

@@ -852,6 +852,33 @@ class ClientVerbs(ConnectingVerbs["Client"]):
         ) -> ActionResult:
             """Apply requests, and then answer them with an error."""
 
+        def fail_part(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            *,
+            error: ErrorName = ...,
+            times: int | str = ...,
+            odds: int | str = ...,
+            seconds: Time = ...,
+            topic: str | bytes = ...,
+            nth: int | str = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Fail only the last partition of requests that have several, and apply the rest."""
+
+        def apply_late(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            *,
+            seconds: Time = ...,
+            key: str | bytes = ...,
+            nth: int | str = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Answer one write with a timeout. Apply it when the fault ends, or just before the next write at that node."""
+
         def lose_reply(
             self,
             selector: Selector,
@@ -879,6 +906,9 @@ class ClientVerbs(ConnectingVerbs["Client"]):
                 "expire-token",
                 "compact",
                 "rebalance",
+                "evict",
+                "move-leader",
+                "move-coordinator",
                 "expire-transaction",
             ],
             *,
@@ -886,9 +916,26 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             key: str | bytes = ...,
             topic: str | bytes = ...,
             nth: int | str = ...,
+            lease: int | str = ...,
+            quiet: Time = ...,
+            brief: bool = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Hold one request while another fault begins. The events kill and isolate hit the node that has the request; with etcd, it first becomes the leader."""
+            """Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader."""
+
+        def pause(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            *,
+            seconds: Time = ...,
+            key: str | bytes = ...,
+            nth: int | str = ...,
+            lease: int | str = ...,
+            quiet: Time = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Apply one request, and hold its reply until leases have expired and other clients have acted, as if the program had paused."""
 
         def end_watch(
             self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None
@@ -901,7 +948,12 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             """Compact the revisions that etcd's watches need next. With --for, they first get no events for that time."""
 
         def expire_lease(
-            self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None
+            self,
+            selector: Selector,
+            *,
+            key: str | bytes = ...,
+            lease: int | str = ...,
+            seed: int | None = None,
         ) -> ActionResult:
             """Let etcd's leases expire now, in the whole cluster. Their keys are deleted."""
 
@@ -912,6 +964,16 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             self, selector: Selector, *, group: str | bytes = ..., seed: int | None = None
         ) -> ActionResult:
             """Make the members of Kafka's consumer groups join again, in the whole cluster."""
+
+        def evict(
+            self, selector: Selector, *, group: str | bytes = ..., seed: int | None = None
+        ) -> ActionResult:
+            """Remove the members of the consumer groups that these nodes coordinate, as if their sessions had expired."""
+
+        def move_coordinator(
+            self, selector: Selector, *, seconds: Time = ..., seed: int | None = None
+        ) -> ActionResult:
+            """Move Kafka's groups and transactional ids away from these nodes. They return when the fault ends."""
 
         def move_leader(
             self,

@@ -47,6 +47,8 @@ class BrokerSessions:
     created: tuple[tuple[int, int], ...] | None = None
     """The id of each known partition, sorted, and its creation among the numbers of `Absence`. Any other partition
     is newer. None: all are older than the absences."""
+    relieved: tuple[int, ...] = ()
+    """The brokers that a fault keeps from coordinating, as long as another one can."""
 
     def seniors(self, nodes: Iterable[int]) -> list[int]:
         """Return those with the oldest session. So a broker that returns takes no role back."""
@@ -89,5 +91,6 @@ def coordinator(name: str, able: Sequence[int], sessions: BrokerSessions) -> int
     """Return the broker for a group or a transactional id. The loss of one moves only its own names."""
     from hashlib import sha256  # it loads OpenSSL, which `raftdeck status` does not need
 
+    able = [node for node in able if node not in sessions.relieved] or able
     key, nodes = name.encode(errors="replace"), sessions.seniors(able)
     return max(nodes or able, key=lambda node: sha256(b"%d/%b" % (node, key)).digest())

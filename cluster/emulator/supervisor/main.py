@@ -75,6 +75,7 @@ from cluster.emulator.supervisor.children.starter import Starter
 from cluster.emulator.supervisor.control import RESTARTED
 from cluster.emulator.supervisor.dispatch import Dispatcher
 from cluster.emulator.supervisor.events import EventLog, MessageEvents
+from cluster.emulator.supervisor.gateway_tasks import run_gateway_task
 from cluster.emulator.supervisor.hosts.connection import connect
 from cluster.emulator.supervisor.hosts.homes import Hosts
 from cluster.emulator.supervisor.inject.damage import put_back
@@ -518,6 +519,8 @@ class Supervisor:
                 return self._add({"logs": "protect", "learner": False, "region": "", **args})
             case "end_fault":
                 return self._end_fault(integer(args, "number", None))
+            case "gateways":
+                return run_gateway_task(self._operations, text(args, "task"))
             case "frame":
                 return self._encoded_frame()
             case "act":

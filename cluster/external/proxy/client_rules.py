@@ -18,6 +18,8 @@ import msgspec
 _RULES_FILE: Final = "client-rules.json"
 MARKER_KEY: Final = b"\0raftdeck/compact"
 """Written and deleted before a compaction, because a watch must miss a revision to be compacted."""
+OVERTAKEN: Final = 1
+"""In `Tally.of_others`: a request like the held one has succeeded."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -48,6 +50,8 @@ class ClientRule:
     """It affects only what concerns the keys with this prefix."""
     topic: str = ""
     """It affects only the requests that name this topic."""
+    group: str = ""
+    """It affects only this consumer group."""
     revision: int = 0
     """Where the history was compacted; 0: not yet."""
     seed: int = 0
@@ -83,6 +87,11 @@ class Tally:
         """Return the count of the requests before the rule's `nth`."""
         return cls(run_dir, rule.fault, rule.nth - 1, "skipped")
 
+    @classmethod
+    def of_others(cls, run_dir: Path, fault: int) -> Tally:
+        """Return the activity beside a held request: a mark for the beginning and the end of each other one."""
+        return cls(run_dir, fault, suffix="others")
+
     def create(self) -> None:
         """Begin at 0. Raises OSError."""
         self._path.write_bytes(b"")
@@ -104,9 +113,13 @@ class Tally:
         size = self._path.stat().st_size
         return min(size, self._limit or size)
 
+    def marks(self) -> bytes:
+        """Return all that `add` has got. Raises OSError."""
+        return self._path.read_bytes()
+
     def first_node(self) -> int:
         """Return the node of the first strike. Raises OSError."""
-        return self._path.read_bytes()[0]
+        return self.marks()[0]
 
     def is_used_up(self) -> bool:
         """Tell whether the limit is reached. Raises OSError."""

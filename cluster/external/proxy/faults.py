@@ -10,12 +10,17 @@ import asyncio
 import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
+from typing import Final
 
 from cluster.common.files.arrivals import open_arrivals
 from cluster.common.files.endpoints import FirstClient
 from cluster.common.files.nics import Way
-from cluster.external.proxy.client_rules import ClientRule, Tally
+from cluster.external.proxy.client_rules import OVERTAKEN, ClientRule, Tally
 from wal.faults.draws import Stream
+
+_EARLY: Final = "fail", "fail-part", "before", "apply-late"
+"""These effects strike when a request arrives. The others need its successful reply."""
+_HOLDING: Final = "before", "pause"
 
 
 class PortFaults:
@@ -75,10 +80,10 @@ class PortFaults:
     ) -> ClientRule | None:
         """Return the fault that hits this request. The oldest wins. `concerns` compares its key or topic.
 
-        "fail" and "before" are counted. For the others, the caller calls `strike` when it has a successful reply.
+        An `_EARLY` one is counted. For the others, the caller calls `strike` when it has a successful reply.
         """
         for rule in self.rules:
-            is_early = rule.effect in ("fail", "before")
+            is_early = rule.effect in _EARLY
             if kind not in rule.requests or not concerns(rule):
                 continue
             if rule.nth > 1 and Tally.of_skipped(self._run_dir, rule).add():
@@ -89,9 +94,16 @@ class PortFaults:
         return None
 
     async def hold(self, rule: ClientRule) -> None:
-        """Keep a request waiting until its fault is over, if that is a "before"."""
-        while rule.effect == "before" and rule in self.rules:
+        """Wait until a fault is over."""
+        while rule in self.rules:
             await self._changed.wait()
+
+    def note_activity(self, overtakes: Callable[[ClientRule], bool] = lambda _: False) -> None:
+        """Tell the faults that hold a request that another one has come or ended."""
+        for rule in self.rules:
+            if rule.effect in _HOLDING:
+                mark = OVERTAKEN if overtakes(rule) else 0
+                Tally.of_others(self._run_dir, rule.fault).add(mark)
 
     def _is_spent(self, rule: ClientRule) -> bool:
         try:

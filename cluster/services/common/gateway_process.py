@@ -41,6 +41,8 @@ TICK_S: Final = 0.5
 """Without news, a server gets its last frame again after this time, with the present `unix_ms`."""
 _KAFKA_TICK_S: Final = 5.0
 """A broker does not read that time. It only gives up what it began to coordinate while the coordinator changed."""
+_DRAIN_S: Final = 8.0
+"""Less than the supervisor waits for a receipt."""
 
 
 @dataclass(slots=True)
@@ -70,6 +72,9 @@ class Server(Protocol):
     async def start(self, port: int) -> None:
         """Listen. Raises OSError."""
 
+    async def drain(self) -> None:
+        """Wait for the work that no client waits for, such as requests without a reply, and events of watches."""
+
 
 def serve(api: Api, server_for: Callable[[GatewayProcess], Server]) -> NoReturn:
     """Run as a gateway."""
@@ -94,6 +99,7 @@ class _Link:
 
     def __init__(self, channel: socket.socket) -> None:
         self._channel, self._orders = channel, Lines(Order)
+        self._drains: set[asyncio.Task[None]] = set()
 
     async def run(
         self, api: Api, node: int, server_for: Callable[[GatewayProcess], Server]
@@ -145,7 +151,17 @@ class _Link:
     def _obey(self, orders: list[Order]) -> None:
         for order in orders:
             self._apply(order)
-            self._confirm()
+            if order.drains:
+                task = asyncio.create_task(self._drain())
+                self._drains.add(task)
+                task.add_done_callback(self._drains.discard)
+            else:
+                self._confirm()
+
+    async def _drain(self) -> None:
+        with contextlib.suppress(TimeoutError):  # a client never rests, or the node has no quorum
+            await asyncio.wait_for(self._server.drain(), _DRAIN_S)
+        self._confirm()
 
     def _apply(self, order: Order) -> None:
         if order.rules != self._port.faults.rules:

@@ -1,6 +1,6 @@
 """The faults and the record of etcd's requests and watches, for gRPC and the JSON gateway alike.
 
-On a stream, each renewal and each new watch is a request. TCP loses no single message, so a stream that has
+On a stream, each renewal, each new watch and each message with events is a request. TCP loses no single message, so a stream that has
 lost a reply stays silent. `lose-reply` and `fail-after` strike only when the reply exists, so their proof counts no
 request that failed or was never applied.
 """
@@ -20,12 +20,22 @@ from google.protobuf.message import Message
 from grpc import StatusCode
 
 from cluster.client.store import with_prefix
-from cluster.common.files.requests import CANCELLED, HELD, LOST, OK, RESET, Access, RequestWriter
+from cluster.common.files.requests import (
+    CANCELLED,
+    HELD,
+    LOST,
+    OK,
+    RESET,
+    WATCH_EVENT,
+    Access,
+    RequestWriter,
+)
 from cluster.emulator.faults.apis import ETCD_ERRORS, IN_THE_REPLY, WITH_SUBJECT
 from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.listener import Listener
 from cluster.services.etcd.calls import Answer, Call, Calls
+from cluster.services.etcd.late_writes import LateWrites
 from cluster.services.etcd.loopback import OWN_WATCH_ID
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CallError, is_read_only, is_serializable
@@ -46,26 +56,30 @@ _WRITES: Final = (
 )  # fmt: skip
 _READS: Final = ("Get", "List", "Status")
 """How the names of the methods that write begin, and how they do not end."""
+_RENEWAL: Final = "LeaseKeepAlive"
+"""Clients send it while they wait, so it is no sign that they act."""
 _WITHOUT_CODES: Final = (LOCK.full_name, ELECTION.full_name)
 """These services give every error of etcd as UNKNOWN."""
 
 
 def apply_faults(
     listener: Listener, record: RequestWriter, calls: Calls, watches: Watches, member: Member
-) -> None:
+) -> LateWrites:
     """Let the faults of a gateway hit its calls and its watches, and record the calls."""
-    faults = listener.faults
+    faults, late = listener.faults, LateWrites()
 
     def around(call: Call, answer: Answer) -> Awaitable[Any]:
         is_health = call.method.service == HEALTH.full_name  # it has a method Watch, too
         if is_health or not (faults.rules or call.method.takes_stream or record.is_on):
             return answer(call)
-        return _FaultyCall(listener, record, call, watches).run(answer)
+        return _FaultyCall(listener, record, call, watches, late).run(answer)
 
     calls.around = around
     of_watches = _WatchFaults(faults, watches, member)
     faults.verbs |= {"end-watch": of_watches.end, "compact": of_watches.compact}
     faults.listeners.append(of_watches.release)
+    faults.listeners.append(lambda: late.release({rule.fault for rule in faults.rules}))
+    return late
 
 
 @dataclass(slots=True)
@@ -83,10 +97,15 @@ class _Owed:
 
 class _FaultyCall:
     def __init__(
-        self, listener: Listener, record: RequestWriter, call: Call, watches: Watches
+        self,
+        listener: Listener,
+        record: RequestWriter,
+        call: Call,
+        watches: Watches,
+        late: LateWrites,
     ) -> None:
         self._listener, self._faults, self._record = listener, listener.faults, record
-        self._call, self._watches = call, watches
+        self._call, self._watches, self._late = call, watches, late
         self._kind = call.method.name
         self._is_silent = False
         self._owed: deque[_Owed] = deque()
@@ -98,9 +117,11 @@ class _FaultyCall:
             try:
                 is_stream = call.method.takes_stream
                 request = self._requests() if is_stream else await self._ask(call.request)
+                if not is_stream:
+                    await self._keep_order(request, answer)
                 response = await answer(replace(call, request=request))
                 if response is not None:
-                    self._hit(response)
+                    await self._hit(response)
                 if not self._is_silent:
                     return response
             except CallError as error:
@@ -114,6 +135,24 @@ class _FaultyCall:
             for owed in self._owed:
                 self._record.end(owed.began_s, outcome, owed.fault)
 
+    async def _keep_order(self, request: Any, answer: Answer) -> None:
+        """Apply the late writes before a new one. If a fault makes this one late, raise its timeout."""
+        if _access(self._kind, request) == "write":
+            await self._late.flush()
+        owed = self._owed[0]
+        if owed.rule is None or owed.rule.effect != "apply-late":
+            return
+        owed.fault = owed.rule.fault
+        error = self._error("ErrTimeout")
+
+        async def apply() -> None:
+            await answer(self._call)
+            self._record.end(owed.began_s, f"{error.details}; applied late", owed.fault)
+
+        self._late.add(owed.fault, apply)
+        self._late.release({rule.fault for rule in self._faults.rules})  # it may be over already
+        raise error
+
     async def _requests(self) -> AsyncIterator[Any]:
         async for request in self._call.request:
             is_request = self._kind != "Watch" or request.HasField("create_request")
@@ -125,6 +164,8 @@ class _FaultyCall:
         if self._is_silent:
             return request
         self._owed.append(owed := _Owed(request, began_s))
+        if self._kind != _RENEWAL:
+            self._faults.note_activity()
         rule = self._faults.request(self._kind, concerns=partial(_concerns, request))
         if rule is None or rule.effect not in ("fail", "before"):
             owed.rule = rule
@@ -136,7 +177,7 @@ class _FaultyCall:
             return request
         owed.rule = rule
         if rule.error not in IN_THE_REPLY.get(self._kind, ()):
-            raise self._error(rule)
+            raise self._error(rule.error)
         if rule.error != "ErrCompacted":
             return _SUBSTITUTES[self._kind]
         # Such a watch is created first. Until it is cancelled, it must get no event.
@@ -153,11 +194,13 @@ class _FaultyCall:
 
     async def _send(self, response: Any) -> None:
         if self._kind != "Watch" or response.created:
-            self._hit(response)
+            await self._hit(response)
+        elif response.events and not self._is_silent:
+            self._hit_events(response)
         if not self._is_silent and self._call.send is not None:
             await self._call.send(response)
 
-    def _hit(self, reply: Any) -> None:
+    async def _hit(self, reply: Any) -> None:
         """Apply the fault that has chosen the request of this reply. Raises `CallError`."""
         if not self._owed or self._is_silent:
             return
@@ -169,13 +212,39 @@ class _FaultyCall:
         elif rule is not None and self._faults.strike(rule):
             owed.fault = rule.fault
             if rule.effect == "fail-after":
-                raise self._error(rule)
-            self._is_silent, outcome = True, RESET if rule.reset_ms == 0 else LOST
-            if rule.reset_ms is not None:
-                self._reset = asyncio.get_running_loop().call_later(
-                    rule.reset_ms / 1000, self._listener.reset_caller, self._call.origin()[0]
-                )
+                raise self._error(rule.error)
+            if rule.effect == "pause":
+                self._record.end(owed.began_s, HELD, rule.fault)
+                await self._faults.hold(rule)
+            else:
+                outcome = self._fall_silent(rule)
+        elif self._kind != _RENEWAL:
+            self._faults.note_activity(partial(self._overtakes, owed.request, outcome))
         self._record.end(self._owed.popleft().began_s, outcome, owed.fault)
+
+    def _overtakes(self, request: Any, outcome: str, rule: ClientRule) -> bool:
+        return outcome == OK and self._kind in rule.requests and _concerns(request, rule)
+
+    def _hit_events(self, response: Any) -> None:
+        """Record a message with events, and lose it if a fault says so."""
+        began_s = 0.0
+        if self._record.is_on:
+            caller = self._call.origin()[0]
+            began_s = self._record.begin(caller, WATCH_EVENT, _ranges(response), "local")
+        rule = self._faults.request(WATCH_EVENT, concerns=partial(_concerns, response))
+        if rule is not None and self._faults.strike(rule):
+            self._record.end(began_s, self._fall_silent(rule), rule.fault)
+        else:
+            self._record.end(began_s, OK)
+
+    def _fall_silent(self, rule: ClientRule) -> str:
+        """Lose this reply and all later ones. Return the outcome for the record."""
+        self._is_silent = True
+        if rule.reset_ms is not None:
+            self._reset = asyncio.get_running_loop().call_later(
+                rule.reset_ms / 1000, self._listener.reset_caller, self._call.origin()[0]
+            )
+        return RESET if rule.reset_ms == 0 else LOST
 
     def _put_error(self, rule: ClientRule, request: Any, reply: Any) -> None:
         """Turn the reply to a substitute into the reply with the rule's error."""
@@ -186,11 +255,11 @@ class _FaultyCall:
                 if watch.request is request:
                     watch.stream.cancel(watch, 0, reply.header.revision)
         else:
-            reply.cancel_reason = self._error(rule).cancel_reason
+            reply.cancel_reason = self._error(rule.error).cancel_reason
 
-    def _error(self, rule: ClientRule) -> CallError:
-        status, text = ETCD_ERRORS[rule.error]
-        if self._call.method.service in _WITHOUT_CODES and status != rule.error:
+    def _error(self, name: str) -> CallError:
+        status, text = ETCD_ERRORS[name]
+        if self._call.method.service in _WITHOUT_CODES and status != name:
             status = "UNKNOWN"
         return CallError(StatusCode[status], text, prefix="")
 

@@ -82,15 +82,13 @@ class Member:
         else:
             self._leaderless.clear()
 
-    async def catch_up(self) -> None:
-        """Wait until the node has applied all that was acknowledged before this call, however long that takes."""
+    async def catch_up(self) -> int:
+        """Wait, however long, until the node has applied all that was acknowledged before. Return its revision."""
         while True:
             try:
-                await self.read(ReadSummary())
+                return (await self.read(ReadSummary())).revision
             except CallError, ClientError, TimeoutError:
                 await asyncio.sleep(_RETRY_S)
-            else:
-                return
 
     async def until_applied(self, index: int) -> None:
         """Wait until the node has applied the log up to an index, however long that takes."""

@@ -73,7 +73,7 @@ class EtcdServer:
             lambda: Switch(self._grpc_path, site.protocol, self._ready, activity.note_small_talk),
         )
         record = RequestWriter(run_dir, member.node)
-        apply_faults(self._listener, record, calls, self._services.watches, member)
+        self._late = apply_faults(self._listener, record, calls, self._services.watches, member)
         self._watching = asyncio.create_task(self._services.watches.run())
 
     def see(self, frame: ClusterFrame) -> None:
@@ -90,3 +90,8 @@ class EtcdServer:
         self._grpc.add_insecure_port(f"unix:{quote(os.fsencode(self._grpc_path))}")
         await self._grpc.start()
         await self._listener.open(port)
+
+    async def drain(self) -> None:
+        """Wait for the late writes that are due, and until the watches have got the events of all writes so far."""
+        await self._late.wait()
+        await self._services.watches.drain()

@@ -32,7 +32,7 @@ class Switch(asyncio.Protocol):
         self,
         grpc_path: str,
         http: Callable[[], asyncio.Protocol],
-        ready: asyncio.Future[None],
+        ready: asyncio.Future[int],
         on_grpc: Callable[[], None],
     ) -> None:
         """`grpc_path` is the unix socket of the gRPC server. `http` makes a protocol for all that is not HTTP/2.

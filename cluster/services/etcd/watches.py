@@ -59,6 +59,7 @@ EMPTY_WATCH: Final = rpc_pb2.WatchRequest(create_request={"key": b"b", "range_en
 """Stands in for a watch that must fail. The service refuses it, so the replies keep the order of the requests."""
 _WHOLE_STREAM: Final = -1
 _RETRY_S: Final = 0.05
+_DRAIN_LOOK_S: Final = 0.005
 
 
 @dataclass(slots=True, eq=False)
@@ -81,6 +82,9 @@ class _Watch:
     @property
     def takes_events(self) -> bool:
         return self.stream.has_room.is_set() and not self.held_by
+
+    def is_behind(self, revision: int) -> bool:
+        return self.revision <= revision or self.stream.has_unsent
 
     def revisions_in(self, events: Sequence[KeyEvent]) -> list[list[KeyEvent]]:
         """Return the new events of its range, by revision."""
@@ -107,6 +111,11 @@ class Stream:
         """etcd keeps the id of a compacted watch until the client cancels it."""
         self._progress_from = 0
         """The client has asked for the progress when the node had this revision; 0: it has not asked."""
+
+    @property
+    def has_unsent(self) -> bool:
+        """Whether a response waits for the client."""
+        return not self._queue.empty()
 
     async def next_response(self) -> Any:
         """Wait for the next WatchResponse."""
@@ -275,6 +284,15 @@ class Watches:
             self._recalls.add(task)
             task.add_done_callback(self._recalls.discard)
         self._hurried.set()
+
+    async def drain(self) -> None:
+        """Wait until the watches that take events have been sent those of all acknowledged writes."""
+        if not self.open():
+            return
+        revision = await self._member.catch_up()
+        while any(x.takes_events and x.is_behind(revision) for x in self.open()):
+            self.hurry()
+            await asyncio.sleep(_DRAIN_LOOK_S)
 
     async def _recall(self, parked: ReadEvents) -> None:
         """Make the node answer the parked read. Only that answer tells how far its watches have come."""

@@ -238,6 +238,16 @@ class Coordinator:
         with self._lock:
             self._forget(lambda name, _: everything or not self._brokers.coordinates(name))
 
+    def evict(self, name: str = "") -> int:
+        """End the sessions of the members of one group, or of all. Return their number."""
+        with self._lock:
+            groups = [seat.group for its, seat in self._seats.items() if name in ("", its)]
+        evicted = 0
+        for group in groups:
+            with group.changed:
+                evicted += group.evict()
+        return evicted
+
     def _forget(self, is_gone: Callable[[str, Seat], bool]) -> None:
         for name in [name for name, seat in self._seats.items() if is_gone(name, seat)]:
             seat = self._seats.pop(name)

@@ -7,6 +7,8 @@ from collections.abc import Callable, Iterator
 from typing import Any, Final
 
 from cluster.client.types import ClientError
+from cluster.common.files.requests import Trait
+from cluster.emulator.faults.apis import BY_PARTITION
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.services.kafka.config_requests import named
 from cluster.services.kafka.topics import Topics, doomed
@@ -51,6 +53,38 @@ def topics_in(request: Any, topics: Topics) -> Iterator[str]:
             with contextlib.suppress(ClientError):  # an unknown id
                 name = getattr(x, "name", None) or getattr(x, "topic", None)
                 yield name or topics.name_of(getattr(x, "topic_id", None))
+
+
+def traits_of(kind: str, request: Any) -> Iterator[Trait]:
+    """Yield what decides which errors a request can get."""
+    if kind == "Produce":
+        parts = [x for topic in request.topic_data for x in topic.partition_data]
+    elif kind in BY_PARTITION:
+        parts = [x for topic in request.topics for x in topic.partitions]
+    else:
+        parts = []
+    if len(parts) > 1:
+        yield "several partitions"
+    if parts and all(getattr(x, "current_leader_epoch", -1) >= 0 for x in parts):
+        yield "leader epoch"
+    if getattr(request, "transactional_id", None):
+        yield "transactional id"
+    if getattr(request, "require_stable", False):
+        yield "stable offsets"
+
+
+def failed_in_part(kind: str, request: Any, code: int, answer: Callable[[Any], Fields]) -> Fields:
+    """Apply a request without its last partition, which gets the error `code`. Not for Produce."""
+    field = "responses" if kind == "Fetch" else "topics"
+    last = max(place for place, topic in enumerate(request.topics) if topic.partitions)
+    refused = _of_partitions(kind, request, code)[field][last]["partitions"][-1]
+    request.topics[last].partitions.pop()
+    if kind == "Fetch":
+        request.max_wait_ms = 0  # a broker reports an error at once
+    fields = answer(request)
+    for topic in fields[field][last : last + 1]:  # an error of the whole request leaves none
+        topic["partitions"].append(refused)
+    return fields
 
 
 def failed(kind: str, request: Any, code: int, answer: Callable[[Any], Fields]) -> Fields:

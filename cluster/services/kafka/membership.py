@@ -257,6 +257,15 @@ class Group:
             self.changed.notify_all()  # the others stop waiting for static members
         return min([*ends, self._end_of_delay(now)])
 
+    def evict(self) -> int:
+        """End the sessions now, and return their number. A member that waits here cannot time out."""
+        gone = [name for name, x in self.members.items() if not x.waiting]
+        for name in gone:
+            del self.members[name]
+        if gone:
+            self.prepare()
+        return len(gone)
+
     def _end_of_delay(self, now: float) -> float:
         """As in Kafka, a new group repeats its initial delay if another member has come meanwhile."""
         if self._delayed_until is not None and now >= self._delayed_until:

@@ -142,12 +142,16 @@ class Records:
         self._pipelines: dict[tuple[str, int], _Pipeline] = {}
         """By topic and partition. They belong to the thread of the session."""
 
-    def begin(self, request: Any, error_code: int = 0) -> Future[Fields]:
-        """Decode a request, and store it after the earlier ones. With an `error_code`, fail it instead."""
+    def begin(self, request: Any, error_code: int = 0, *, in_part: bool = False) -> Future[Fields]:
+        """Decode a request, and store it after the earlier ones.
+
+        With an `error_code`, fail it instead: all its partitions, or `in_part` only the last one.
+        """
+        parts = [(topic.name, x) for topic in request.topic_data for x in topic.partition_data]
+        spared = len(parts) - 1 if in_part else 0
         batches = [
-            self._decode(request, topic.name, part, error_code)
-            for topic in request.topic_data
-            for part in topic.partition_data
+            self._decode(request, name, part, 0 if place < spared else error_code)
+            for place, (name, part) in enumerate(parts)
         ]
         return self._admin.session.submit(partial(self._store, request, batches))
 
@@ -329,8 +333,10 @@ class Records:
                 kind = _REFUSALS.get(reply.problem, _NOT_LEADER)
                 if is_gap and missing:
                     kind = errors.for_code(missing.code)
-                # Clients take most codes as proof that the batch is not in the log.
-                raise CodeError(errors.RequestTimedOutError if in_doubt else kind, str(reply))
+                if in_doubt:  # Kafka has only these two codes for a batch that may be in the log
+                    is_replaced = self._leaders.is_replaced(partition)
+                    kind = _NOT_LEADER if is_replaced else errors.RequestTimedOutError
+                raise CodeError(kind, str(reply))
             await loop.sleep(pause)
             pause = min(2 * pause, 100 * MS)
             await self._make_way(partition, deadline - loop.now)

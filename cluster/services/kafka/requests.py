@@ -31,14 +31,14 @@ from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
 
 from cluster.client.dlog.admin import Admin
-from cluster.common.files.requests import Access
+from cluster.common.files.requests import Access, Trait
 from cluster.emulator.spec import ClusterSpec
 from cluster.services.kafka.audit import check_answer
 from cluster.services.kafka.backlog import Backlogs
 from cluster.services.kafka.brokers import Brokers
 from cluster.services.kafka.commits import Commits
 from cluster.services.kafka.config_requests import ConfigRequests
-from cluster.services.kafka.faults import failed, kind_of, topics_in
+from cluster.services.kafka.faults import failed, failed_in_part, kind_of, topics_in, traits_of
 from cluster.services.kafka.fetch import Fetcher
 from cluster.services.kafka.groups import Groups
 from cluster.services.kafka.leaders import Leaders
@@ -64,6 +64,8 @@ class Description(NamedTuple):
     topics: tuple[str, ...] = ()
     access: Access = "read"
     has_reply: bool = True
+    version: int = 0
+    traits: tuple[Trait, ...] = ()
 
 
 class _Api(NamedTuple):
@@ -185,12 +187,17 @@ class Connection:
         kind, topics = kind_of(api.request), tuple(topics_in(request, self._topics))
         access: Access = "write" if getattr(request, "acks", -1) == -1 else "early write"
         has_reply = bool(request.expect_response())
-        return Description(kind, topics, access if kind in _WRITES else "read", has_reply)
+        if kind not in _WRITES:
+            access = "read"
+        traits = tuple(traits_of(kind, request))
+        return Description(kind, topics, access, has_reply, version, traits)
 
-    def answer(self, frame: bytes, error_code: int = 0) -> tuple[Fields, bytes]:
+    def answer(
+        self, frame: bytes, error_code: int = 0, *, in_part: bool = False
+    ) -> tuple[Fields, bytes]:
         """Return the response, and its frame (empty if the client wants none). Raises for a malformed request.
 
-        With an `error_code`, the request is not applied, and fails with that code.
+        With an `error_code`, the request is not applied, and fails with that code; `in_part`, only its last partition.
         """
         key, version, correlation_id = struct.unpack_from(">hhi", frame)
         api = self._apis.get(key)
@@ -198,7 +205,8 @@ class Connection:
             request = api.request.decode(frame, version=version, header=True)
             kind = response_of(api.request)
             if error_code:
-                fields = failed(kind_of(api.request), request, error_code, api.answer)
+                fail = failed_in_part if in_part else failed
+                fields = fail(kind_of(api.request), request, error_code, api.answer)
             else:
                 fields = api.answer(request)
                 check_answer(kind_of(api.request), fields)

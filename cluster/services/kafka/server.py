@@ -15,8 +15,9 @@ import time
 import traceback
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
+from dataclasses import dataclass
 from functools import lru_cache, partial
-from typing import Any, Final, cast
+from typing import Any, Final, Literal, cast
 
 from kafka.protocol import metadata as m
 from kafka.protocol import producer as p
@@ -25,7 +26,15 @@ from cluster.client.api import set_timeout
 from cluster.client.connections import hardware_margin_s
 from cluster.client.dlog.admin import Admin
 from cluster.common.files.early_acks import EarlyAcks
-from cluster.common.files.requests import HELD, LOST, OK, RESET, UNANSWERED, RequestWriter
+from cluster.common.files.requests import (
+    HELD,
+    LOST,
+    OK,
+    RESET,
+    UNANSWERED,
+    WITH_RECORDS,
+    RequestWriter,
+)
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.external.proxy.client_rules import ClientRule
@@ -37,7 +46,7 @@ from cluster.services.kafka.audit import check_answer, codes_in
 from cluster.services.kafka.backlog import Backlogs
 from cluster.services.kafka.leaders import Leaders
 from cluster.services.kafka.records import EARLY, NEWEST_VERSION, OLDEST_VERSION, Records
-from cluster.services.kafka.requests import Broker, Connection
+from cluster.services.kafka.requests import Broker, Connection, Description
 from cluster.services.kafka.wire import Fields, framed
 from node.console import say
 from node.limits import MIB
@@ -52,6 +61,7 @@ AHEAD_MAX: Final = 3
 TIMEOUT_S: Final = 3.0
 """For a request to the cluster. After that, the client gets an error, and tries again."""
 
+_DRAIN_LOOK_S: Final = 0.002
 _PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
 _SMALL_TALK: Final = tuple(
     struct.pack(">h", x.API_KEY) for x in (m.ApiVersionsRequest, m.MetadataRequest)
@@ -77,8 +87,16 @@ class _Reader(asyncio.StreamReader):
 
 
 def _outcome(fields: Fields, ok: str = OK) -> str:
-    code = next(codes_in(fields), 0)
-    return _ERROR_NAMES.get(code, f"error {code}") if code else ok
+    if code := next(codes_in(fields), 0):
+        return _ERROR_NAMES.get(code, f"error {code}")
+    fetched = (x for topic in fields.get("responses", ()) for x in topic.get("partitions", ()))
+    return WITH_RECORDS if any(x.get("records") for x in fetched) else ok
+
+
+def _concerns(request: Description, rule: ClientRule) -> bool:
+    if rule.effect == "fail-part" and "several partitions" not in request.traits:
+        return False
+    return not rule.topic or rule.topic in request.topics
 
 
 def _is_quiet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
@@ -89,6 +107,22 @@ def _is_quiet(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> boo
     return not any(fcntl.ioctl(writer.get_extra_info("socket"), termios.FIONREAD, bytes(4)))
 
 
+@dataclass(slots=True, eq=False)
+class _Intake:
+    """How far a connection has read what its client has sent."""
+
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+    state: Literal["listening", "reading", "blocked"] = "listening"
+    """A blocked one reads nothing before it has answered its present request, which may take long."""
+
+    @property
+    def is_behind(self) -> bool:
+        if self.state == "listening":
+            return not _is_quiet(self.reader, self.writer)
+        return self.state == "reading"
+
+
 class _Produced:
     """The Produce requests of one connection, and the responses that it still owes, in their order."""
 
@@ -96,12 +130,12 @@ class _Produced:
         self._records, self._writer = records, writer
         self._tasks: deque[asyncio.Task[None]] = deque()
 
-    def begin(self, frame: bytes, error_code: int) -> tuple[Any, Future[Fields]]:
+    def begin(self, frame: bytes, error_code: int, *, in_part: bool) -> tuple[Any, Future[Fields]]:
         """Decode a request and start its work. It may block, and raises for a malformed request."""
         if not OLDEST_VERSION <= (version := int.from_bytes(frame[2:4])) <= NEWEST_VERSION:
             raise ValueError(f"version {version} of Produce is not supported")
         request = p.ProduceRequest.decode(frame, version=version, header=True)
-        outcome = self._records.begin(request, error_code)
+        outcome = self._records.begin(request, error_code, in_part=in_part)
         if not error_code:
             outcome.add_done_callback(lambda done: check_answer("Produce", done.result()))
         return request, outcome
@@ -147,7 +181,7 @@ class KafkaServer:
         session, topics = self._broker.admin.session, self._broker.topics
         leaders, acks = Leaders(session, topics), EarlyAcks(port.run_dir, port.node)
         self._backlogs = Backlogs(session.router.loop, leaders, topics.brokers, acks)
-        self._connections = 0
+        self._connections: set[_Intake] = set()
         self._activity = Activity(port.run_dir, port.node)
         self._record = RequestWriter(port.run_dir, port.node)
         self._listener = Listener(
@@ -156,6 +190,7 @@ class KafkaServer:
             lambda: asyncio.StreamReaderProtocol(_Reader(MIB), self._serve),
         )
         self._running_since = port.frame.node(port.node).process.since_unix_ms
+        port.faults.verbs["evict"] = self._evict
 
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest frame."""
@@ -172,6 +207,15 @@ class KafkaServer:
         """Listen. Raises OSError."""
         await self._listener.open(port)
 
+    async def drain(self) -> None:
+        """Wait until the requests that have arrived are read. With acks=0, a producer does not wait for that."""
+        while any(one.is_behind for one in self._connections):
+            await asyncio.sleep(_DRAIN_LOOK_S)
+
+    def _evict(self, rule: ClientRule) -> None:
+        for _ in range(self._broker.groups.coordinator.evict(rule.group)):
+            self._port.faults.strike(rule)
+
     async def _begin(
         self, connection: Connection, frame: bytes, writer: asyncio.StreamWriter
     ) -> tuple[ClientRule | None, float]:
@@ -183,11 +227,15 @@ class KafkaServer:
         one = await loop.run_in_executor(self._threads, connection.describe, frame)
         if record.is_on and one.kind:
             ranges = ((x.encode(), x.encode() + b"\0") for x in one.topics)
-            began_s = record.begin(caller_of(writer), one.kind, ranges, one.access)
-        topics = {"", *one.topics}
-        rule = faults.request(
-            one.kind, has_reply=one.has_reply, concerns=lambda x: x.topic in topics
-        )
+            began_s = record.begin(
+                caller_of(writer),
+                one.kind,
+                ranges,
+                one.access,
+                version=one.version,
+                traits=one.traits,
+            )
+        rule = faults.request(one.kind, has_reply=one.has_reply, concerns=partial(_concerns, one))
         if rule is not None and rule.effect == "before":
             record.end(began_s, HELD, rule.fault)
             await faults.hold(rule)
@@ -197,7 +245,7 @@ class KafkaServer:
         self,
         connection: Connection,
         frame: bytes,
-        stream: tuple[asyncio.StreamReader, asyncio.StreamWriter],
+        intake: _Intake,
         produced: _Produced,
     ) -> bool:
         """Answer one request, unless a fault hits it. Return False if its response is lost.
@@ -206,8 +254,9 @@ class KafkaServer:
         """
         in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
         faults, end = self._port.faults, self._record.end
-        rule, began_s = await self._begin(connection, frame, stream[1])
-        code = KAFKA_ERRORS[rule.error] if rule and rule.effect == "fail" else 0
+        rule, began_s = await self._begin(connection, frame, intake.writer)
+        code = KAFKA_ERRORS[rule.error] if rule and rule.effect in ("fail", "fail-part") else 0
+        in_part = rule is not None and rule.effect == "fail-part"
         after = rule if rule and rule.effect in ("fail-after", "lose-reply") else None
         fault = rule.fault if rule and not after else 0
 
@@ -215,7 +264,9 @@ class KafkaServer:
             return after is not None and not any(codes_in(fields)) and faults.strike(after)
 
         if frame.startswith(_PRODUCE):
-            request, outcome = await in_thread(produced.begin, frame, code)
+            request, outcome = await in_thread(
+                partial(produced.begin, frame, code, in_part=in_part)
+            )
             if began_s:
                 ok = OK if request.expect_response() else UNANSWERED
                 outcome.add_done_callback(lambda x: end(began_s, _outcome(x.result(), ok), fault))
@@ -225,31 +276,36 @@ class KafkaServer:
             await produced.wait()
             response = b""  # the fault replaces it
         else:
-            fields, response = await in_thread(connection.answer, frame, code)
+            intake.state = "blocked"
+            answer = partial(connection.answer, frame, code, in_part=in_part)
+            fields, response = await in_thread(answer)
             end(began_s, _outcome(fields) if began_s else "", fault)
             was_hit = is_hit(fields)
         if after is not None and was_hit:
             end(began_s, after.error or (RESET if after.reset_ms == 0 else LOST), after.fault)
             if after.reset_ms is not None:
-                transport = cast("asyncio.Transport", stream[1].transport)
+                transport = cast("asyncio.Transport", intake.writer.transport)
                 asyncio.get_running_loop().call_later(after.reset_ms / 1000, reset, transport)
             if after.effect == "lose-reply":
                 return False
             _, response = await in_thread(connection.answer, frame, KAFKA_ERRORS[after.error])
         now = time.monotonic()
-        if _is_quiet(*stream):
+        if _is_quiet(intake.reader, intake.writer):
             connection.quiet_at = now
-        stream[1].write(response)
+        intake.writer.write(response)
         return True
 
-    async def _converse(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+    async def _converse(self, intake: _Intake) -> None:
+        reader, writer = intake.reader, intake.writer
         records = Records(
             self._broker.admin, self._broker.topics, self._backlogs, self._activity.note_records
         )
         connection, produced = Connection(self._broker, self._backlogs), _Produced(records, writer)
         try:
             while True:
+                intake.state = "listening"
                 size = int.from_bytes(await reader.readexactly(4))
+                intake.state = "reading"
                 if size > REQUEST_BYTES_MAX:
                     raise ValueError(
                         f"the request has {size:,} bytes; the limit is {REQUEST_BYTES_MAX:,}"
@@ -262,26 +318,27 @@ class KafkaServer:
                     return
                 is_talk = frame.startswith(_SMALL_TALK)
                 with self._activity.small_talk() if is_talk else self._activity.request():
-                    if not await self._answer(connection, frame, (reader, writer), produced):
+                    if not await self._answer(connection, frame, intake, produced):
                         break
                 await writer.drain()
+            intake.state = "blocked"
             while await reader.read(MIB):  # responses keep their order, so no later one can follow
                 pass
         finally:
             await produced.wait()
 
     async def _serve(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        self._connections += 1
+        self._connections.add(intake := _Intake(reader, writer))
         try:
-            if self._connections > CONNECTIONS_MAX:
+            if len(self._connections) > CONNECTIONS_MAX:
                 raise ValueError(f"the limit of {CONNECTIONS_MAX} connections is reached")
             with contextlib.suppress(asyncio.IncompleteReadError, ConnectionError):
-                await self._converse(reader, writer)
+                await self._converse(intake)
         except (
             Exception
         ) as error:  # the decoder raises errors of many kinds; one client must not end all
             place = traceback.extract_tb(error.__traceback__)[-1]
             _say_once(f"kafka gateway: a connection is closed: {error!r} in {place.name}")
         finally:
-            self._connections -= 1
+            self._connections.remove(intake)
             writer.close()

@@ -26,6 +26,8 @@ class Order(msgspec.Struct, frozen=True):
 
     view: View | None
     rules: tuple[ClientRule, ...]
+    drains: bool = False
+    """Whether the receipt must wait for `Server.drain`."""
 
 
 class Receipt(msgspec.Struct, frozen=True):

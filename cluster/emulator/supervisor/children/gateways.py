@@ -60,6 +60,8 @@ class _Process:
     def __init__(self, child: Child, channel: socket.socket, life: int) -> None:
         self.child, self.channel, self.life = child, channel, life
         self.listens = self.is_stopped = self.is_killed = False
+        self.is_replaced = False
+        """Whether it was killed only to make way for a new process."""
         self.view: View | None = None
         self.rules: tuple[ClientRule, ...] = ()
         self.open_orders = 0
@@ -89,11 +91,13 @@ class _Process:
             self.open_orders -= 1
             self.listens, self.problem = not receipt.problem, receipt.problem
 
-    def order(self, view: View | None, rules: tuple[ClientRule, ...]) -> None:
+    def order(
+        self, view: View | None, rules: tuple[ClientRule, ...], *, drains: bool = False
+    ) -> None:
         """Queue an `Order`."""
         self.view, self.rules = view or self.view, rules
         self.open_orders += 1
-        self.unsent += line_of(Order(view, rules))
+        self.unsent += line_of(Order(view, rules, drains))
 
     def flush(self) -> None:
         """Send what the socket takes."""
@@ -239,7 +243,7 @@ class _Gateway:
         if process.child.returncode is not None:
             process.kill()
             port.process, port.down_since_ns = None, process.ended_unix_ns
-            if is_wanted and not port.problem:
+            if is_wanted and not (port.problem or process.is_replaced):
                 text = f"{_name(self.api, port)} {process.child.describe_end()}"
                 port.failure = text if process.child.has_failed and not process.listens else ""
                 self._tell(port, f"{text}; restarting it")
@@ -405,6 +409,20 @@ class Gateways:
         standing = tuple(rules)
         for gateway in self._gateways:
             gateway.rules = standing
+
+    def drain(self) -> None:
+        """Let the running gateways finish what their clients no longer wait for. Then call `settle`."""
+        for gateway in self._gateways:
+            for process in (port.process for port in gateway.ports.values()):
+                if process and process.listens and not (process.is_killed or process.is_stopped):
+                    process.order(None, gateway.rules, drains=True)
+
+    def restart(self, api: Api) -> None:
+        """Replace the processes of an API's gateways, which forget all that they knew. Then call `settle`."""
+        for its_api, port in self._each():
+            if its_api == api and port.process is not None:
+                port.process.is_replaced, port.retry_at = True, 0.0
+                port.process.kill()
 
     def settle(self) -> Generator[None, None, list[str]]:
         """Wait until every gateway matches its node, and has its view and faults. Return those that do not."""

@@ -51,6 +51,8 @@ class Controller:
         """A session counts from the broker's last heartbeat. 0: the cluster has no brokers."""
         self.moved: dict[int, dict[int, int]] = {}
         """By the number of a fault: the leader that it gives each partition."""
+        self.relieved: dict[int, tuple[int, ...]] = {}
+        """By the number of a fault: the brokers that it keeps from coordinating."""
         self._session_s = session_ms / 1000
         self._brokers: dict[int, _Broker] = {}
         self._changes = 0
@@ -69,6 +71,16 @@ class Controller:
         else:
             broker.is_new, broker.is_dead = False, True
             broker.expires_at = broker.expires_at or self._end_of_session(now)
+
+    def expire_sessions(self, now: float) -> None:
+        """Cut a failover short: fence the brokers that are silent, with the next frame."""
+        for broker in self._brokers.values():
+            if broker.expires_at is not None:
+                broker.expires_at = now
+
+    def forget_absences(self) -> None:
+        """Give each broker its roles back, with the first frame in which all are well."""
+        self._rebalance_at = 0.0
 
     def marked(self, frame: ClusterFrame, now: float) -> ClusterFrame:
         """Renew and end sessions. Return the frame with them."""
@@ -98,6 +110,7 @@ class Controller:
             dead=tuple(node for node, x in brokers.items() if x.is_dead),
             absences=tuple(one for x in brokers.values() for one in x.absences),
             moved=tuple(x for moves in reversed(self.moved.values()) for x in moves.items()),
+            relieved=tuple(node for nodes in self.relieved.values() for node in nodes),
             stalled=tuple(node for x in frame.faults if _stalls_writes(x) for node in x.nodes),
             created=tuple(sorted(self._created.items())) if has_absences else None,
         )

@@ -1,0 +1,150 @@
+"""The faults that hold one request, or its reply, while something else happens: `client before` and `client pause`.
+
+The gateway lets the request go on when the fault's rule ends, which is when its procedure returns.
+"""
+
+from __future__ import annotations
+
+import time
+from collections.abc import Generator
+from typing import Final
+
+from cluster.emulator.faults.options import Options
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, DOWN_MS, Action
+from cluster.emulator.supervisor.arguments import ActionRequest
+from cluster.emulator.supervisor.inject.api_faults import compact_now, expire_leases
+from cluster.emulator.supervisor.inject.faults import Faults, Running
+from cluster.emulator.supervisor.operations import Operation
+from cluster.external.proxy.client_rules import OVERTAKEN, Tally
+from node.faults.fields import FOR_MS_MAX
+
+_LAG_MS: Final = 500
+"""In `client before KIND compact`, the watches get no events for this time, so that they miss the request."""
+_BRIEF_ISOLATION_MS: Final = 1_000
+"""Besides the time for an election."""
+_QUIET_SHARE_AFTER_OVERTAKING: Final = 0.25
+_QUIETS_MAX: Final = 3
+"""A client that never rests cannot prolong a hold beyond so many times `--quiet`."""
+
+
+def event_of(fault: Running) -> Action:
+    """Return the verb that `client before` runs."""
+    return next(x for x in ACTIONS if x.word == fault.given["event"])
+
+
+def before(faults: Faults, fault: Running) -> Operation:
+    """Wait until a gateway holds the request, and begin the other fault."""
+    node = yield from _await_hold(fault)
+    if node is None:
+        return
+    event, everyone = event_of(fault), tuple(faults.operations.processes)
+    match event.word:
+        case "kill":
+            yield from _kill(faults, fault, node)
+        case "isolate":
+            yield from _isolate(faults, fault, node)
+        case "compact" if "Watch" in str(fault.given["requests"]).split(","):
+            yield from compact_now(faults, fault)  # no watch need be open yet
+        case "compact":
+            yield from _run(faults, fault, event, everyone, {"for_ms": _LAG_MS})
+        case "expire-lease":
+            yield from _run(faults, fault, event, everyone, _passed_on(fault, "lease"))
+            yield from _let_others_act(faults, fault)
+        case "move-leader":
+            options = {"for_ms": FOR_MS_MAX, **_passed_on(fault, "topic")}
+            yield from _run(faults, fault, event, (node,), options)
+        case "move-coordinator":
+            yield from _run(faults, fault, event, (node,), {"for_ms": FOR_MS_MAX})
+        case _:
+            yield from _run(faults, fault, event, everyone, {})
+
+
+def pause(faults: Faults, fault: Running) -> Operation:
+    """Wait until a gateway holds the reply, let leases expire, and give the other clients their turn."""
+    if (yield from _await_hold(fault)) is None:
+        return
+    expired = yield from expire_leases(faults, fault, key=b"")
+    fault.notes.append(f"leases expired: {expired}")
+    yield from _let_others_act(faults, fault)
+
+
+def _await_hold(fault: Running) -> Generator[None, None, int | None]:
+    """Return the node whose gateway holds the request; None if the fault has ended first."""
+    tally = fault.tally
+    assert tally is not None
+    yield from fault.hold(tally.is_used_up)
+    return tally.first_node() if tally.is_used_up() else None
+
+
+def _passed_on(fault: Running, option: str) -> Options:
+    return {option: fault.given[option]} if option in fault.given else {}
+
+
+def _run(
+    faults: Faults, fault: Running, verb: Action, nodes: tuple[int, ...], options: Options
+) -> Operation:
+    request = ActionRequest(verb.name, "", fault.seed, fault.step, options)
+    return faults.carry_out(verb, nodes, request)
+
+
+def _is_of_etcd(fault: Running) -> bool:
+    return fault.client_rule is not None and fault.client_rule.api == "etcd"
+
+
+def _place_leader(faults: Faults, fault: Running, node: int) -> Operation:
+    """Make etcd's member the leader, so that its loss needs an election. With `--brief`, make it a follower."""
+    frame = yield from faults.operations.fresh_frame()
+    leader = frame.leader()
+    wanted = node
+    if fault.option("brief"):
+        others = [x for x in frame.following() if x != node and x not in frame.learners()]
+        wanted = leader if leader in others else min(others, default=node)
+    if wanted != leader:
+        yield from _run(faults, fault, ACTIONS_BY_NAME["lead"], (wanted,), {})
+
+
+def _kill(faults: Faults, fault: Running, node: int) -> Operation:
+    if _is_of_etcd(fault):
+        yield from _place_leader(faults, fault, node)
+    yield from _run(faults, fault, event_of(fault), (node,), {"for_ms": DOWN_MS})
+    if fault.option("brief"):
+        faults.operations.observer.controller.expire_sessions(time.monotonic())
+
+
+def _isolate(faults: Faults, fault: Running, node: int) -> Operation:
+    operations, spec = faults.operations, faults.operations.spec
+    if _is_of_etcd(fault):
+        yield from _place_leader(faults, fault, node)
+        failover_ms = 0
+    elif fault.option("brief"):
+        failover_ms = _BRIEF_ISOLATION_MS
+    else:
+        # If the node was the controller, its successor begins its session anew.
+        failover_ms = spec.broker_session_ms * 3 // 2
+    for_ms = failover_ms + 2 * spec.timers.election_ms_max
+    yield from _run(faults, fault, event_of(fault), (node,), {"for_ms": for_ms})
+    if fault.option("brief") and not _is_of_etcd(fault):
+        # The broker must know that it is cut off before it is fenced, or it would learn of its successor.
+        operations.ports.see((yield from operations.fresh_frame()))
+        yield from operations.ports.settle()
+        operations.observer.controller.expire_sessions(time.monotonic())
+
+
+def _let_others_act(faults: Faults, fault: Running) -> Operation:
+    """Wait until the other clients have done what the end of a lease lets them do.
+
+    A server cannot see a client that sleeps, so the wait ends when no request has come or ended for `--quiet`. Once
+    another client has succeeded with the very request that is held, it has taken over, and a part of that is enough.
+    """
+    others = Tally.of_others(faults.run_dir, fault.number)
+    quiet_s = fault.option("quiet_ms") / 1000
+    earlier = seen = len(others.marks())
+    began_at = changed_at = time.monotonic()
+    while not fault.is_over:
+        yield
+        marks, now = others.marks(), time.monotonic()
+        if len(marks) > seen:
+            seen, changed_at = len(marks), now
+        share = _QUIET_SHARE_AFTER_OVERTAKING if OVERTAKEN in marks[earlier:] else 1
+        if now > changed_at + share * quiet_s or now > began_at + _QUIETS_MAX * quiet_s:
+            return
