@@ -60,6 +60,7 @@ from cluster.common.late import LateModule
 from cluster.common.names import NUMBERED, NodeNames
 from cluster.common.release import VERSION
 from cluster.emulator import status
+from cluster.emulator.explored_block import BlockSettings, ExploredBlock, Explorer
 from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.typed_verbs import (
     ClientVerbs,
@@ -112,7 +113,9 @@ _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 """After these exit codes, another start would fail in the same way. None: no process could be started."""
 
 
-type Explorer = Callable[[Collection[str], float, str], contextlib.AbstractContextManager[None]]
+type GatewayTask = Literal["drain", "fence", "reset"]
+"""drain: wait for the work that no client waits for. fence: end the sessions of Kafka's silent brokers now. reset: let
+the brokers forget their groups, transactions and absences."""
 
 
 def find_run_dir(where: str | None) -> Path:
@@ -498,11 +501,16 @@ class LocalCluster:
         )
 
     def explore(
-        self, *, without: Collection[str] = (), time_limit_s: float = EXPLORE_S
-    ) -> contextlib.AbstractContextManager[None]:
-        """Mark the block of a pytest test in which raftdeck tries each fault at each request (docs/how-to/explore.md).
+        self,
+        *,
+        without: Collection[str] = (),
+        time_limit_s: float = EXPLORE_S,
+        keep_going: bool = False,
+    ) -> ExploredBlock:
+        """Mark the block of a pytest test in which raftdeck tries faults at each request (docs/how-to/explore.md).
 
-        The whole test is repeated for each fault, until `time_limit_s` is over. `without` names faults to leave out.
+        Use it with `with` or `async with`. The whole test is repeated for each fault, until `time_limit_s` is over.
+        `without` names faults to leave out. With `keep_going`, a failure does not end the exploration.
         """
         if self._explorer is None:
             raise UsageError(
@@ -510,7 +518,8 @@ class LocalCluster:
                 " for a command, use: raftdeck run --explore"
             )
         names = (name for name, value in sys._getframe(1).f_locals.items() if value is self)
-        return self._explorer(without, time_limit_s, next(names, "cluster"))
+        settings = BlockSettings(without, time_limit_s, keep_going, next(names, "cluster"))
+        return ExploredBlock(self._explorer(settings))
 
     def end_fault(self, number: int) -> str:
         """End only the fault with this `ActionResult.fault`, and return the evidence of its effect. Raises `CommandError`."""
@@ -761,6 +770,11 @@ def observe_clients(cluster: LocalCluster, *, is_on: bool) -> None:
 def set_explorer(cluster: LocalCluster, explorer: Explorer) -> None:
     """Let `LocalCluster.explore` pass its arguments, and its caller's name for the cluster, to this function."""
     cluster._explorer = explorer
+
+
+def run_gateway_task(cluster: LocalCluster, task: GatewayTask) -> None:
+    """Let the gateways do something for a test that is repeated. Raises `CommandError`."""
+    cluster._control.request("gateways", {"task": task}, ACT_TIMEOUT_S)
 
 
 def outline_of(cluster: LocalCluster) -> Outline:

@@ -424,9 +424,17 @@ def cluster_has_passed(result: RunResult) -> bool:
     return all(one.topic is Topic.TEST for one in result.problems)
 
 
-def _failure(error: BaseException, evidence: Evidence) -> Finding:
-    """Return the finding on a test's error, with its time and the last line of the user's code that it has passed."""
-    text = printable(_COLOUR.sub("", f"{type(error).__name__}: {error}"), keep="\n\t")
+def cause_of(error: BaseException) -> str:
+    """Return the first line of a test's error, after the place in the user's code."""
+    return ": ".join([*_place_of(error)[:1], _text_of(error).partition("\n")[0]])
+
+
+def _text_of(error: BaseException) -> str:
+    return printable(_COLOUR.sub("", f"{type(error).__name__}: {error}"), keep="\n\t")
+
+
+def _place_of(error: BaseException) -> list[str]:
+    """Return the file and the text of the last line of the user's code that an error has passed."""
     others = sysconfig.get_path("stdlib"), sysconfig.get_path("purelib"), "<", *_OWN_CODE
     own = [
         x for x in traceback.extract_tb(error.__traceback__) if not x.filename.startswith(others)
@@ -434,7 +442,12 @@ def _failure(error: BaseException, evidence: Evidence) -> Finding:
     lines = [
         y for x in own[-1:] for y in (f"{os.path.relpath(x.filename)}:{x.lineno}", x.line) if y
     ]
-    finding = Finding(_TEST, Verdict.FAIL, text, [*map(printable, lines)], topic=Topic.TEST)
+    return [*map(printable, lines)]
+
+
+def _failure(error: BaseException, evidence: Evidence) -> Finding:
+    """Return the finding on a test's error, with its time and place."""
+    finding = Finding(_TEST, Verdict.FAIL, _text_of(error), _place_of(error), topic=Topic.TEST)
     return finding.with_facts(at_s=evidence.at(cluster_time.unix_ms()))
 
 

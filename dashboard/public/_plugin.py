@@ -9,14 +9,15 @@ pytest loads this module in every run, so it imports nothing of raftdeck before 
 
 from __future__ import annotations
 
-import contextlib
 import inspect
 import os
 import random
 import shlex
 import sys
+import zlib
 from collections.abc import Generator, Iterator, Sequence
 from dataclasses import dataclass
+from functools import partial
 from importlib.machinery import ModuleSpec, PathFinder
 from pathlib import Path
 from types import CodeType, ModuleType
@@ -31,6 +32,10 @@ if TYPE_CHECKING:
 
 _DECKS: Final[dict[object, Deck]] = {}
 """The deck of each running test."""
+_LOGGED: Final[dict[str, list[pytest.TestReport]]] = {}
+"""By the id of each test that is being called: the reports that it logs meanwhile."""
+_SUSPECTS: Final = "raftdeck/suspects"
+"""In pytest's cache, by the id of a test: the fault that has failed it."""
 _TIMEOUT: Final = pytest.StashKey[object]()
 """The settings of pytest-timeout for a test."""
 _PROPERTY: Final = "raftdeck"
@@ -45,6 +50,8 @@ class _Test:
     seed: int
     exploration: Exploration
     is_repeated: bool = False
+    is_over: bool = False
+    """Whether its exploration has a verdict. A skip or an interrupt leaves it without one."""
 
 
 _TEST: Final = pytest.StashKey[_Test]()
@@ -80,6 +87,11 @@ def pytest_addoption(parser: pytest.Parser) -> None:
         "--raftdeck-fault", default="", metavar="LINE", help="let explore try only this fault"
     )
     group.addoption(
+        "--raftdeck-keep-going",
+        action="store_true",
+        help="let explore try all faults, and group the failures by their cause",
+    )
+    group.addoption(
         "--raftdeck-real",
         action="store_true",
         help="run the real etcd and Kafka, and skip the tests whose faults cannot work on them",
@@ -98,58 +110,93 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     __tracebackhide__ = True
     if _TEST in item.stash and item.stash[_TEST].is_repeated:
         return (yield)
-    with _explaining(item):
-        yield
-        test = item.stash.get(_TEST, None)  # the test itself may have asked for the fixture
-        if test is None or not (exploration := test.exploration).has_begun:
-            return None
-        from cluster.testing.check.finding import Verdict
-
-        from ._repeats import repeat
-
-        test.is_repeated = True
-        repeat(item, exploration, item.stash.get(_TIMEOUT, None))
-    if (finding := exploration.finish()).verdict is not Verdict.PASS:
-        lines = [f"raftdeck: the verdict of explore is unknown: {finding.reason}", *finding.lines]
-        pytest.fail("\n  ".join(lines), pytrace=False)
+    _LOGGED[item.nodeid] = []
+    try:
+        error = None
+        try:
+            yield
+        except BaseException as raised:
+            if not _is_explored(item):
+                raise
+            error = raised
+        if _is_explored(item):
+            _repeat(item, error)
+    finally:
+        del _LOGGED[item.nodeid]
     return None
+
+
+def pytest_runtest_logreport(report: pytest.TestReport) -> None:
+    """Collect the reports of subtests, whose failures raise no error."""
+    if report.nodeid in _LOGGED:
+        _LOGGED[report.nodeid].append(report)
+
+
+def _is_explored(item: pytest.Item) -> bool:
+    return _TEST in item.stash and item.stash[_TEST].exploration.has_begun
+
+
+def _repeat(item: pytest.Item, error: BaseException | None) -> None:
+    __tracebackhide__ = True
+    from ._repeats import Repeater
+
+    test = item.stash[_TEST]
+    test.is_repeated = True
+    repeater = Repeater(item, test.exploration, _LOGGED[item.nodeid], partial(_note_failure, item))
+    try:
+        repeater.explore(error, item.stash.get(_TIMEOUT, None))
+    finally:
+        test.is_over = repeater.has_verdict
 
 
 @pytest.hookimpl(wrapper=True, tryfirst=True)
 def pytest_runtest_teardown(item: pytest.Item, nextitem: object) -> Generator[None]:
     """After the last run of `explore`, write its report."""
     __tracebackhide__ = True
-    if (test := item.stash.get(_TEST, None)) is None or nextitem is item.parent:
+    if _TEST not in item.stash or nextitem is item.parent:
         return (yield)
+    test = item.stash[_TEST]
+    try:
+        return (yield)
+    except BaseException as error:
+        if test.is_over:
+            _fail_in_teardown(test.exploration, error)
+        raise
+    finally:
+        del item.stash[_TEST]
+        if test.exploration.has_begun:
+            _conclude(item, test)
+
+
+def _fail_in_teardown(exploration: Exploration, error: BaseException) -> None:
+    from cluster.testing.fixture import cause_of
+
+    from ._repeats import explanation_of, is_failure
+
+    if not is_failure(error):
+        exploration.doubt(cause_of(error))
+    elif not exploration.results().failures():
+        exploration.fail(cause_of(error))
+        error.add_note(explanation_of(exploration))
+
+
+def _conclude(item: pytest.Item, test: _Test) -> None:
     from cluster.testing.chaos.evidence.record import REPORT
     from cluster.testing.chaos.report.result import in_brief
 
-    try:
-        with _explaining(item):
-            return (yield)
-    finally:
-        del item.stash[_TEST]
-        if result := test.exploration.conclude():
-            text = f"{in_brief(result)}\n  report: {result.directory / REPORT}"
-            item.user_properties.append((_PROPERTY, text))
+    exploration = test.exploration
+    if not test.is_over:
+        exploration.doubt("the exploration did not end")
+    if exploration.suspect and (cache := getattr(item.config, "cache", None)):
+        cache.set(_suspect_key(item), exploration.suspect)
+    if result := exploration.conclude():
+        text = f"{in_brief(result)}\n  report: {result.directory / REPORT}"
+        item.user_properties.append((_PROPERTY, text))
 
 
-@contextlib.contextmanager
-def _explaining(item: pytest.Item) -> Iterator[None]:
-    __tracebackhide__ = True
-    try:
-        yield
-    except (Exception, pytest.fail.Exception) as error:
-        test = item.stash.get(_TEST, None)
-        is_unknown = getattr(getattr(error, "result", None), "verdict", "") == "unknown"
-        if (
-            test
-            and test.exploration.has_begun
-            and not is_unknown
-            and (text := test.exploration.fail())
-        ):
-            error.add_note(f"raftdeck: {text}")
-        raise
+def _suspect_key(item: pytest.Item) -> str:
+    """Each test has its own file in the cache, because the workers of xdist write at the same time."""
+    return f"{_SUSPECTS}/{zlib.crc32(item.nodeid.encode(errors='replace')):08x}"
 
 
 @pytest.hookimpl(hookwrapper=True)
@@ -178,10 +225,15 @@ def pytest_runtest_makereport(
 
 def pytest_exception_interact(node: object, call: pytest.CallInfo[object]) -> None:
     """Put the error of a test into the reports of its open clusters. pytest ends the fixtures after this."""
-    if node in _DECKS and call.excinfo is not None:
+    if call.excinfo is not None:
+        _note_failure(node, call.excinfo.value)
+
+
+def _note_failure(item: object, error: BaseException) -> None:
+    if item in _DECKS:
         from cluster.testing.fixture import note_failure
 
-        note_failure(_DECKS[node], call.excinfo.value)
+        note_failure(_DECKS[item], error)
 
 
 def pytest_terminal_summary(terminalreporter: Any) -> None:
@@ -227,7 +279,7 @@ def _names_disk(code: CodeType | None) -> bool:
 
 
 def _new_test(item: pytest.Item) -> _Test:
-    from cluster.testing.explore.exploration import Exploration
+    from cluster.testing.explore.exploration import Exploration, schedule_for
 
     def tell(text: str) -> None:
         """Only stderr reaches the terminal from a worker of xdist."""
@@ -236,7 +288,14 @@ def _new_test(item: pytest.Item) -> _Test:
 
     seed, only = (item.config.getoption(f"--raftdeck-{name}") for name in ("seed", "fault"))
     seed = random.SystemRandom().randrange(1_000_000) if seed is None else seed
-    return _Test(seed, Exploration(tell, "--raftdeck-fault", only))
+    cache = getattr(item.config, "cache", None)
+    schedule = schedule_for(
+        only,
+        keeps_going=item.config.getoption("--raftdeck-keep-going"),
+        suspect=str(cache.get(_suspect_key(item), "")) if cache else "",
+        stops_at_failure=item.config.getoption("usepdb", False),
+    )
+    return _Test(seed, Exploration(schedule, tell, "--raftdeck-fault"))
 
 
 @pytest.fixture

@@ -22,9 +22,9 @@ def cluster(raftdeck):
 
 
 def connect(cluster, **login):
-    """Return a client of one member."""
+    """Return a client of one member. `explore` waits for its timeout, so that is short."""
     host, port = cluster.etcd_endpoints()[1].split(":")
-    return aetcd.Client(host, int(port), timeout=30, **login)
+    return aetcd.Client(host, int(port), timeout=5, **login)
 
 
 def in_loop(test):

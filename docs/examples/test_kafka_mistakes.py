@@ -12,6 +12,8 @@ from confluent_kafka import Consumer, KafkaError, KafkaException, Producer, Topi
 
 pytestmark = pytest.mark.parametrize("mended", [False, True], ids=["careless", "mended"])
 WAIT_S = 60
+IMPATIENT = {"socket.timeout.ms": 5_000}
+"""`explore` waits until a client gives up on a lost reply. By default, that takes a minute."""
 
 
 @pytest.fixture
@@ -25,14 +27,14 @@ def cluster(raftdeck):
 def producer_of(cluster, config=None):
     """Return a producer that does not log each broken connection."""
     quiet = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 2}
-    return Producer(quiet | (config or {}))
+    return Producer(quiet | IMPATIENT | (config or {}))
 
 
 def consumer_of(cluster, config=None):
     """Return a consumer that commits only when it is told to."""
     servers = {"bootstrap.servers": cluster.kafka_bootstrap()}
     group = {"group.id": "kitchen", "auto.offset.reset": "earliest", "enable.auto.commit": False}
-    consumer = Consumer(servers | group | (config or {}))
+    consumer = Consumer(servers | group | IMPATIENT | (config or {}))
     consumer.list_topics(timeout=WAIT_S)  # librdkafka can lose a subscription while it connects
     return consumer
 

@@ -5,13 +5,14 @@ from __future__ import annotations
 import contextlib
 import os
 import tempfile
-from collections.abc import Collection, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
 from cluster.common.exits import UsageError
 from cluster.common.text.masking import masked
+from cluster.emulator.explored_block import BlockSettings
 from cluster.emulator.local import LocalCluster
 from cluster.testing.chaos.command import judges
 from cluster.testing.chaos.command.orders import Ending
@@ -40,7 +41,7 @@ class ExploredCommand:
     plan: Plan
     setup: str
     check: str
-    without: Collection[str]
+    settings: BlockSettings
 
     def explore(self, exploration: Exploration, seed: int, out: Path, repeat: str) -> RunResult:
         """Run until the exploration is over. Raises `CommandError`, and KeyboardInterrupt after a signal."""
@@ -49,7 +50,7 @@ class ExploredCommand:
             tempfile.TemporaryDirectory(prefix="cluster-", dir=out) as data,
             ClusterPool(Path(data)) as pool,
         ):
-            while not exploration.is_over:
+            while True:
                 spec, evidence = self.plan.spec(seed, directory), self.plan.evidence(seed)
                 evidence.client, evidence.repeat = CommandRecord(masked(self.plan.command)), repeat
                 with (
@@ -62,13 +63,12 @@ class ExploredCommand:
                 problems = exploration.problems_of(conclude(directory))
                 for one in (x for x in problems if x.verdict is Verdict.UNKNOWN):
                     exploration.doubt(f"{one.judge}: {one.reason}")
-                if any(one.verdict is Verdict.FAIL for one in problems):
-                    exploration.fail()
-                elif exploration.has_next():
-                    exploration.advance()
-                    directory = new_directory(out, self.plan.scenario.name, seed)
-                else:
-                    exploration.finish()
+                for one in (x for x in problems if x.verdict is Verdict.FAIL):
+                    exploration.fail(_cause(one))
+                if not exploration.has_next():
+                    break
+                exploration.advance()
+                directory = new_directory(out, self.plan.scenario.name, seed)
         result = exploration.conclude()
         assert result is not None
         return result
@@ -85,10 +85,10 @@ class ExploredCommand:
                 f"--setup {judges.describe(ending)}; it must succeed in every run{last}"
             )
         shell.printed.write_bytes(b"")
-        with exploration.block(cluster, run, self.without, self.plan.limit_s):
+        with exploration.block(cluster, run, self.settings):
             ending = shell.run(self.plan.command, limit_s)
         record.ended_s, record.exit_code = round(run.now(), 3), ending.code
-        record.connected_s = next((one.began_s for one in exploration.requests), None)
+        record.connected_s = exploration.first_request_s
         finding = judges.judge_ending(ending, record)
         may_give_up = exploration.has_fault and not ending.problem
         if self.check and (finding.verdict is Verdict.PASS or may_give_up):
@@ -104,6 +104,12 @@ class ExploredCommand:
         # The terminal has not shown the output.
         lines = (f"  {line}" for line in finding.lines[-_LAST_LINES:])
         return finding.changed(reason="\n".join([finding.reason, *lines]), lines=[])
+
+
+def _cause(finding: Finding) -> str:
+    """Return how a run has ended, with the last line of its output."""
+    first, *output = finding.reason.splitlines()
+    return ": ".join([finding.judge, first, *(line.strip() for line in output[-1:])])
 
 
 @dataclass(frozen=True, slots=True)

@@ -1,274 +1,238 @@
-"""Chooses the faults for the requests of a block. Pure.
+"""Chooses the faults for the requests of a block: each row of `outcomes` at each request that it fits. Pure.
 
-Theory of operation. Two runs without a fault show which requests recur. A request is recognised by its method, its
-*subject* and its count. The subject is its topic, or as much of its key as is the same in both runs. Requests with equal
-method, subject and access are of one *kind*. Each trial is a command of the fault table, so an ordinary test can
-inject it too.
+Only two things are *folded*, that is, left out and counted: polls, whose number depends on the timing, and the slow
+faults at the repetitions of a request.
 """
 
 from __future__ import annotations
 
-import re
-from collections import defaultdict
-from collections.abc import Iterator, Sequence
+import math
+from collections import Counter, defaultdict
+from collections.abc import Collection, Iterator, Sequence
+from dataclasses import dataclass, field
+from functools import reduce
+from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
 
-from cluster.client.store import with_prefix
-from cluster.common.files.requests import UNANSWERED, Request
+from cluster.common.files.requests import WATCH_EVENT, WITH_RECORDS, Request
 from cluster.emulator.faults.apis import REQUESTS, api_of
-from cluster.emulator.faults.kafka_codes import ERRORS_OF
-from cluster.emulator.faults.options import EVENTS, Options
-from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, DOWN_MS
+from cluster.emulator.faults.options import Options
+from cluster.emulator.faults.table import ACTIONS_BY_COMMAND, DOWN_MS, QUIET_MS
 from cluster.testing.chaos.scenario.commands import Fault
-from node.kv.model import upper_bound
+from cluster.testing.explore.outcomes import HOUSEKEEPING, OUTCOMES, Cost, Outcome, Situation
+from cluster.testing.explore.targets import Kind, Target, targets_of
+from cluster.testing.explore.usage import Usage
 
-FAULTS: Final = "fail", "fail-after", "reset", "lose-reply", *reversed(EVENTS)
-"""The names for `without`. The quick ones come first."""
-HOUSEKEEPING: Final = "ApiVersions", "Metadata", "LeaveGroup"
-"""A library sends them on its own, and its program never learns their outcome."""
-_KNOWN: Final = {*REQUESTS["etcd"], *REQUESTS["kafka"]} - {*HOUSEKEEPING}
 POLLS: Final = "LeaseKeepAlive", "Heartbeat", "Fetch"
-"""Their number depends on the timing."""
-OPENINGS: Final = "FindCoordinator", "InitProducerId", "JoinGroup", "SyncGroup", "OffsetFetch", "ListOffsets", "Watch"  # fmt: skip
-"""A client that was made before the block sends them in the background, before the block or in it."""
-SILENCE_MS: Final = 5_000
-"""So long after a lost reply, the connection is reset, unless the client has told a deadline."""
-DEADLINE_S_MAX: Final = 10
-"""No run waits for a later deadline."""
-LOOP_MAX: Final = 10
-SLOW_LOOP_MAX: Final = 3
-"""Of more requests of one kind, only the first ones and the last are tried. The lower limit is for slow faults."""
-_BEGINNINGS: Final = "LeaseGrant", "LeaseKeepAlive", "Watch", "Authenticate", "SyncGroup", "AddOffsetsToTxn"  # fmt: skip
-_SLOW: Final = "lose-reply", "kill", "isolate"
-_SIBLINGS_MAX: Final = 3
-"""More keys with the same parent are one subject."""
-_PLAIN: Final = re.compile(r"(?:(?![0-9]{5})[\w/.:@+-])*")
-"""The beginning of a key that needs no quotes, and is no time or id."""
-_REFUSALS: Final = (
-    "NOT_LEADER_OR_FOLLOWER", "COORDINATOR_LOAD_IN_PROGRESS", "COORDINATOR_NOT_AVAILABLE", "NOT_CONTROLLER",
-)  # fmt: skip
-"""Kafka has not applied a request with one of these errors, and a retry can succeed."""
+"""A Fetch that gets records is none."""
+TRIES: Final = 3
+"""So many runs wait for a request that both runs without a fault have made."""
+_KNOWN: Final = {*REQUESTS["etcd"], *REQUESTS["kafka"]} - {*HOUSEKEEPING}
+_FIRST_ONES: Final = 2
+"""Polls get faults at so many of their kind. Slow faults are also tried at the last repetition."""
+_QUIET_MS_MAX: Final = 10_000
 
 
-class Observed(NamedTuple):
-    """The requests of a run without a fault."""
+@dataclass(frozen=True, slots=True)
+class Observed:
+    """The requests of a run."""
 
-    earlier: Sequence[Request]
+    earlier: Sequence[Request] | None
+    """Those before the block; None if the record was full."""
     block: Sequence[Request]
+    block_s: tuple[float, float] = (0.0, 0.0)
+    nodes: int = 3
 
-    @classmethod
-    def after_a_gap(cls, block: Sequence[Request]) -> Observed:
-        """Return a run whose earlier requests are not known. The program may then use anything."""
-        apis = {api_of(one.method) for one in block if one.method in _KNOWN}
-        methods = (x for x in _BEGINNINGS if api_of(x) in apis)
-        return cls([Request(0, 0, method, 0) for method in methods], block)
+    def usages(self) -> list[Usage]:
+        """Return what the program has open before each request of the block, and at its end."""
+        if self.earlier is not None:
+            first = reduce(Usage.after, self.earlier, Usage())
+        else:
+            apis = (api_of(one.method) for one in self.block if one.method in _KNOWN)
+            first = Usage.unknown(next(apis, "etcd"))
+        return list(accumulate(self.block, Usage.after, initial=first))
 
 
-class Trial(NamedTuple):
-    """One fault, in one run. A command without a kind of request is run at the end of the block."""
+@dataclass(frozen=True, slots=True)
+class Trial:
+    """One fault. A command without a kind of request is run at the end of the block."""
 
     name: str
     command: Fault
-    is_needed: bool = False
-    """Whether the exploration cannot pass without it."""
+    is_needed: bool = True
+    """Whether the exploration cannot pass if the request does not come. Otherwise that depends on timing."""
+    tries: int = 1
 
 
-def trials_for(first: Observed, second: Observed) -> tuple[list[Trial], list[str]]:
-    """Return the trials, beginning with the first request of each kind, and notes on what they leave out."""
-    trials, notes = _trials_of(second, first)
-    methods = {trial.command.options.get("requests") for trial in trials}
-    others = _trials_of(first, second)[0]
-    return trials + [x for x in others if x.command.options.get("requests") not in methods], notes
+@dataclass(slots=True)
+class Plan:
+    """The trials in their order, and what they leave out."""
+
+    trials: list[Trial] = field(default_factory=list)
+    folded: Counter[str] = field(default_factory=Counter)
+    """How many faults are left out, by their kind of request."""
+    notes: list[str] = field(default_factory=list)
 
 
-def _trials_of(run: Observed, other: Observed) -> tuple[list[Trial], list[str]]:
-    """Return the trials for the requests of `run`."""
-    block = [one for one in run.block if one.method in _KNOWN]
-    subjects, kinds = _subjects(block, other.block), defaultdict(list)
-    for place, (one, subject) in enumerate(zip(block, subjects, strict=True)):
-        kinds[one.method, subject, one.access].append(place)
-    found: list[tuple[int, int, int, Trial]] = []
-    for (method, subject, _), places in kinds.items():
-        fitting = [x for x, one in enumerate(block) if _fits(one, method, subject)]
-        recurs = sum(_fits(one, method, subject) for one in other.block)
-        counts = defaultdict[str, int](int)
-        for place in _unfolded(method, places):
-            nth = fitting.index(place) + 1
-            aim: Options = {**_selecting(method, subject), "nth": nth}
-            for name, verb, options in _faults(block[place], [*run.earlier, *block[:place]]):
-                if name in _SLOW and counts[name] >= SLOW_LOOP_MAX - 1 and place != places[-1]:
-                    continue
-                given = {"requests": method, **options, **aim}
-                command = Fault(ACTIONS_BY_COMMAND[f"client {verb}"], "all", given)
-                is_needed = not counts[name] and nth <= recurs
-                trial = Trial(name, command, is_needed)
-                found.append((counts[name], FAULTS.index(name), place, trial))
-                counts[name] += 1
-    found += [(0, FAULTS.index(x.name), len(block), x) for x in _at_the_end(run, block, subjects)]
-    notes = [
-        f"folded: {len(places):,} times {f'{method} {subject}'.strip()}"
-        for (method, subject, _), places in kinds.items()
-        if len(places) > SLOW_LOOP_MAX
+class _Step(NamedTuple):
+    """A request of the block, among those that a row fits."""
+
+    place: int
+    situation: Situation
+    target: Target
+
+
+def plan_for(first: Observed, second: Observed, without: Collection[str] = ()) -> Plan:
+    """Return the plan for two runs without a fault. A method that only one of them has gets its faults too."""
+    plan = _plan_of(second, first, without)
+    planned = {trial.command.options.get("requests") for trial in plan.trials}
+    others = _plan_of(first, second, without).trials
+    plan.trials += [x for x in others if x.command.options.get("requests") not in planned]
+    return plan
+
+
+def _plan_of(run: Observed, other: Observed, without: Collection[str]) -> Plan:
+    plan, usages, quiet_ms = Plan(), run.usages(), _quiet_ms(run, other)
+    situations = [
+        Situation(one, usage, run.nodes)
+        for one, usage in zip(run.block, usages[:-1], strict=True)
+        if one.method in _KNOWN
     ]
-    if patient := {one.method: None for one in block if one.deadline_s > DEADLINE_S_MAX}:
-        notes.append(
-            f"no reply of {', '.join(patient)} was lost, because the client waits for more than {DEADLINE_S_MAX} s"
+    steps = _steps(situations, other.block)
+    ranked: list[tuple[tuple[int, ...], Trial]] = []
+    for number, row in enumerate(_rows(without)):
+        candidates = (
+            _with_several_partitions(situations, other) if row.verb == "fail-part" else steps
         )
+        for repetitions in _by_kind(row, candidates):
+            for count, step in enumerate(repetitions):
+                trials = list(_trials(row, step, count, quiet_ms))
+                if _is_folded(row, step, count, len(repetitions)):
+                    plan.folded[str(step.target.kind)] += len(trials)
+                else:
+                    # The quick faults of a long loop must not use up the time of the slow ones.
+                    is_late = row.cost is Cost.QUICK and count > _FIRST_ONES
+                    rank = is_late, row.cost, count, number, step.place
+                    ranked += ((rank, trial) for trial in trials)
+    at_the_end = (x for x in _at_the_end(steps, usages[-1]) if x.name not in without)
+    ranked += (((False, Cost.SLOW, 1), trial) for trial in at_the_end)
+    plan.trials = [trial for _, trial in sorted(ranked, key=lambda pair: pair[0])]
     if unknown := {one.method for one in run.block} - _KNOWN - {*HOUSEKEEPING}:
-        notes.append(f"no fault can name {', '.join(sorted(unknown))}")
-    return [trial for *_, trial in sorted(found, key=lambda x: x[:3])], notes
+        plan.notes.append(f"no fault can name {', '.join(sorted(unknown))}")
+    return plan
 
 
-def _unfolded(method: str, places: list[int]) -> list[int]:
-    if method in POLLS:
-        return places[:2]
-    return places if len(places) <= LOOP_MAX else [*places[: SLOW_LOOP_MAX - 1], places[-1]]
+def _rows(without: Collection[str]) -> Iterator[Outcome]:
+    rows = (row for table in OUTCOMES.values() for row in table)
+    return (row for row in rows if set(row.names).isdisjoint(without))
 
 
-# --- recognising a request --------------------------------------------------------------
+def _steps(situations: Sequence[Situation], other_run: Sequence[Request]) -> list[_Step]:
+    known = [one for one in other_run if one.method in _KNOWN]
+    targets = targets_of([one.request for one in situations], known)
+    return [_Step(place, situations[place], target) for place, target in enumerate(targets)]
 
 
-def _key(request: Request) -> str:
-    """Return the first key. No prefix can select an empty range."""
-    return next((key for key, end in request.ranges if key < end), b"").decode(errors="replace")
+def _with_several_partitions(situations: Sequence[Situation], other: Observed) -> list[_Step]:
+    """`client fail-part` counts only these requests."""
+    own = [one for one in situations if "several partitions" in one.request.traits]
+    return _steps(own, [one for one in other.block if "several partitions" in one.traits])
 
 
-def _parent(key: str) -> str:
-    """Return the key up to its last separator but a final one."""
-    return re.sub(r"[^/.:_-]*.\Z", "", key, flags=re.DOTALL)
+def _by_kind(row: Outcome, steps: Sequence[_Step]) -> list[list[_Step]]:
+    """Return the requests that a row fits, with the repetitions of each together."""
+    kinds: defaultdict[Kind, list[_Step]] = defaultdict(list)
+    for step in steps:
+        kind = step.target.kind
+        if row.cost is Cost.TIMEOUT and "write" not in kind.access:
+            kind = kind._replace(subject="")  # a read that times out leaves nothing in doubt
+        if row.fits(step.situation):
+            kinds[kind].append(step)
+    return list(kinds.values())
 
 
-def _subjects(block: Sequence[Request], other_run: Sequence[Request]) -> list[str]:
-    """Return the subject of each request."""
-    known = {(one.method, _key(one)) for one in other_run}
-    for method, key in list(known):
-        while key := _parent(key):
-            known.add((method, key))
-    subjects = []
-    for one in block:
-        key, is_topic = _key(one), api_of(one.method) == "kafka"
-        while key and ((one.method, key) not in known or not _PLAIN.fullmatch(key)):
-            key = "" if is_topic else _parent(key)
-        subjects.append(key)
-    while True:
-        families = defaultdict(set)
-        for one, key in zip(block, subjects, strict=True):
-            if key and api_of(one.method) == "etcd":
-                families[one.method, _parent(key)].add(key)
-        large = {family for family, keys in families.items() if len(keys) > _SIBLINGS_MAX}
-        if not large:
-            return subjects
-        subjects = [
-            _parent(key) if (one.method, _parent(key)) in large else key
-            for one, key in zip(block, subjects, strict=True)
-        ]
+def _is_poll(request: Request) -> bool:
+    return request.method in POLLS and request.outcome != WITH_RECORDS
 
 
-def _selecting(method: str, subject: str) -> Options:
-    return {"topic" if api_of(method) == "kafka" else "key": subject} if subject else {}
+def _is_folded(row: Outcome, step: _Step, count: int, repetitions: int) -> bool:
+    """`count` is the number of earlier requests of this kind."""
+    if row.cost is Cost.TIMEOUT:
+        return count > 0
+    if count < _FIRST_ONES:
+        return False
+    if _is_poll(step.situation.request):
+        return True
+    return row.cost is Cost.SLOW and count < repetitions - 1
 
 
-def _fits(request: Request, method: str, subject: str) -> bool:
-    """Tell whether a gateway counts a request for `--nth`."""
-    if request.method != method or not subject:
-        return request.method == method
-    begin = subject.encode()
-    bound = begin + b"\0" if api_of(method) == "kafka" else upper_bound(*with_prefix(begin))
-    return any(key < bound and begin < end for key, end in request.ranges)
+def _trials(row: Outcome, step: _Step, count: int, quiet_ms: int) -> Iterator[Trial]:
+    request, target = step.situation.request, step.target
+    options = {"requests": request.method, **row.options, **target.options}
+    if count and row.options.get("event") in ("kill", "isolate"):
+        options["brief"] = 1
+    if "expire-lease" in row.names and (wait_ms := _within_deadline(quiet_ms, request)) != QUIET_MS:
+        options["quiet_ms"] = wait_ms
+    is_expected = target.recurs and not _is_poll(request)
+    # How often a program reads, and how a library batches records or events, can differ from run to run.
+    is_timed = request.method in (*POLLS, WATCH_EVENT) or row.verb == "fail-part"
+    is_needed = is_expected and not is_timed and (count == 0 or "write" in request.access)
+    leases = _each_lease(step.situation.usage) if row.is_for_each_lease else []
+    for lease in leases or [{}]:
+        command = Fault(ACTIONS_BY_COMMAND[f"client {row.verb}"], "all", {**options, **lease})
+        yield Trial(row.names[0], command, is_needed, TRIES if is_expected else 1)
 
 
-# --- the faults that the real server can produce ----------------------------------------
-
-_Fault = tuple[str, str, Options]
-"""Its name, its verb of the group `client`, and its options."""
-
-
-def _faults(request: Request, history: Sequence[Request]) -> Iterator[_Fault]:
-    is_etcd = api_of(request.method) == "etcd"
-    faults: list[_Fault] = [
-        *(_of_etcd if is_etcd else _of_kafka)(request),
-        ("reset", "lose-reply", {"reset_ms": 0}),
-    ]
-    has_reply = (
-        request.is_ok and request.outcome != UNANSWERED
-    )  # the other verbs hit only such a reply
-    yield from (one for one in faults if has_reply or one[1] == "fail")
-    for event in _events(request, history):
-        yield event, "before", {"event": event}
+def _each_lease(usage: Usage) -> list[Options]:
+    """Return the options that select each single lease, if there are several."""
+    if usage.leases < 2:
+        return []
+    return [{"lease": place} for place in range(1, usage.leases + 1)]
 
 
-def _of_etcd(request: Request) -> Iterator[_Fault]:
-    if request.access == "write":
-        yield "fail", "fail", {"error": "ErrTimeout"}
-        yield "fail-after", "fail-after", {"error": "ErrTimeout"}
-    elif request.access == "read":
-        error = "ErrNoLeader" if request.method.startswith("Lease") else "ErrLeaderChanged"
-        yield "fail", "fail", {"error": error}
-    if request.method in ("Watch", "Observe", "LeaseKeepAlive"):
-        return  # a stream that stays silent until its reset is no other fault than the reset
-    if request.deadline_s <= DEADLINE_S_MAX:
-        silence_ms = max(SILENCE_MS, 1000 * (round(request.deadline_s) + 1))
-        yield "lose-reply", "lose-reply", {"reset_ms": silence_ms}
+def _quiet_ms(*runs: Observed) -> int:
+    """Return after which silence the other clients have surely acted.
+
+    That is twice the program's longest silence without a fault, so it grows with the load of the machine. A program
+    with several leases has rivals for its locks, which may first back off after an error.
+    """
+    longest_s, least_ms = 0.0, QUIET_MS
+    for run in runs:
+        times = sorted([*run.block_s, *(x.began_s for x in run.block if x.method not in POLLS)])
+        longest_s = max(longest_s, *(later - earlier for earlier, later in pairwise(times)))
+        if any(usage.leases > 1 for usage in run.usages()):
+            least_ms = 2 * QUIET_MS
+    return min(_QUIET_MS_MAX, max(least_ms, 1_000 * math.ceil(2 * longest_s)))
 
 
-def _of_kafka(request: Request) -> Iterator[_Fault]:
-    errors = ERRORS_OF[request.method]
-    if refusal := next((x for x in _REFUSALS if x in errors), None):
-        yield "fail", "fail", {"error": refusal}
-    if request.access != "read":
-        if request.access == "write" and "REQUEST_TIMED_OUT" in errors:  # it waits for replicas
-            yield "fail-after", "fail-after", {"error": "REQUEST_TIMED_OUT"}
-        yield "lose-reply", "lose-reply", {"reset_ms": SILENCE_MS}
+def _within_deadline(quiet_ms: int, request: Request) -> int:
+    """A client that has given up would not see the request that was held."""
+    if not request.deadline_s:
+        return quiet_ms
+    return min(quiet_ms, max(1, round(request.deadline_s * 1_000 / 2)))
 
 
-def _events(request: Request, history: Sequence[Request]) -> Iterator[str]:
-    """Yield what may happen just before a request, as far as it concerns what the program has used."""
-    method, used = request.method, _in_use(history)
-    if api_of(method) == "etcd":
-        yield "kill"
-        yield from (x for x in ("expire-lease", "expire-token") if x in used)
-        if method == "Watch" or ("compact" in used and request.access == "write"):
-            yield "compact"
-    elif request.access != "read" or method == "Fetch":
-        yield "kill"
-        yield from (x for x in ("rebalance", "expire-transaction") if x in used)
-        if request.access == "early write":
-            yield "isolate"
-
-
-def _in_use(history: Sequence[Request]) -> set[str]:
-    """Return the events that would hit something after these requests."""
-    counts = defaultdict[str, int](int)
-    for one in history:
-        counts[one.method] += 1
-        if one.method == "EndTxn":
-            counts["AddPartitionsToTxn"] = counts["AddOffsetsToTxn"] = 0
-        elif one.method == "LeaveGroup":
-            counts["SyncGroup"] = max(0, counts["SyncGroup"] - 1)
-    hit = {
-        "expire-lease": counts["LeaseGrant"] > counts["LeaseRevoke"],
-        "expire-token": counts["Authenticate"],
-        "compact": counts["Watch"],
-        "rebalance": counts["SyncGroup"],
-        "expire-transaction": counts["AddPartitionsToTxn"] + counts["AddOffsetsToTxn"],
-    }
-    return {event for event, is_hit in hit.items() if is_hit}
-
-
-def _at_the_end(
-    run: Observed, block: Sequence[Request], subjects: Sequence[str]
-) -> Iterator[Trial]:
+def _at_the_end(steps: Sequence[_Step], usage: Usage) -> Iterator[Trial]:
     """Yield the faults for what outlasts the block: streams, groups, transactions, and records that were sent."""
-    history = [*run.earlier, *run.block]
-    events, methods = _in_use(history) - {"expire-token"}, {one.method for one in history}
-    if "LeaseKeepAlive" not in methods:  # nobody could notice the expiry
-        events.discard("expire-lease")
-    for event in events if block else ():
-        yield Trial(event, Fault(ACTIONS_BY_COMMAND[f"client {event}"], "all", {}), True)
-    pairs = zip(block, subjects, strict=True)
-    topics = [topic for one, topic in pairs if one.method == "Produce"]
-    leaders = [f"leader:{topic}" if topic else "leaders" for topic in topics]
-    leaders += ["leader"] * bool(block and methods & {"Watch", "Observe", "LeaseKeepAlive"})
-    for leader in leaders[-1:]:
-        kill = Fault(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS})
-        yield Trial("kill", kill, True)
+    if not steps:
+        return
+    is_open = {
+        "expire-transaction": usage.is_in_transaction,
+        "rebalance": usage.group_members > 0,
+        "compact": usage.has_watch,
+    }
+    for event in (event for event, hits in is_open.items() if hits):
+        yield Trial(event, Fault(ACTIONS_BY_COMMAND[f"client {event}"], "all", {}))
+    if usage.leases and usage.renews_leases:  # otherwise nobody could notice the expiry
+        for options in ({}, *_each_lease(usage)):
+            yield Trial(
+                "expire-lease", Fault(ACTIONS_BY_COMMAND["client expire-lease"], "all", options)
+            )
+    topics = [step.target.subject for step in steps if step.target.kind.method == "Produce"]
+    if usage.has_stream:
+        leader = "leader"
+    elif topics:
+        leader = f"leader:{topics[-1]}" if topics[-1] else "leaders"
+    else:
+        return
+    yield Trial("kill", Fault(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS}))

@@ -3,15 +3,18 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.common.files.requests import Request
+from cluster.common.files.requests import WATCH_EVENT, Request
 from cluster.common.names import NUMBERED
-from cluster.emulator.faults.options import OPTIONS
+from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.faults.verbs import keywords
 from cluster.testing.chaos.scenario.commands import Fault
-from cluster.testing.explore.plan import HOUSEKEEPING
+from cluster.testing.explore.attempt import Attempt
+from cluster.testing.explore.outcomes import HOUSEKEEPING
+from cluster.testing.explore.plan import POLLS
 
 _ORDINALS: Final = "first", "second", "third", "fourth", "fifth", "sixth", "seventh", "eighth", "ninth", "tenth"  # fmt: skip
 _TIMEOUTS: Final = "ErrTimeout", "REQUEST_TIMED_OUT"
@@ -22,44 +25,106 @@ _EVENTS: Final = {
     "expire-token": "the auth token expires",
     "compact": "etcd compacts its history",
     "rebalance": "the group rebalances",
+    "evict": "the group evicts its members",
+    "move-leader": "the partition gets another leader",
+    "move-coordinator": "the coordinator moves",
     "expire-transaction": "the transaction expires",
 }
 _BEFORE: Final = 4
-_AFTER: Final = 7
+_AFTER: Final = 6
 """Requests that are shown around the one that a fault has hit."""
+_RETRIES_MAX: Final = 3
+"""Of its later repetitions that have succeeded, so many are shown too."""
+_TITLE_MAX: Final = 40
 
 
-def sentence(command: Fault) -> str:
-    """Return the fault as a clause: "the second Txn on `balance` is applied and then answered with a timeout"."""
-    verb, given = command.verb, command.options
+def sentence(command: Fault, *, is_prefix: bool = False) -> str:
+    """Return the fault as a clause: "the second Txn on `balance` is applied and then answered with a timeout".
+
+    `is_prefix` tells that its `--nth` has counted longer keys too.
+    """
+    verb, given = command.verb.word, command.options
     if "requests" not in given:
-        what = _EVENTS.get(verb.word, f"`{command}` strikes")
+        what = _event(verb, given) if verb in _EVENTS else f"`{command}` strikes"
         return f"{what} at the end of the block"
-    nth, subject = int(given.get("nth", 1)), given.get("key") or given.get("topic")
-    request = str(given["requests"]) + (f" on `{subject}`" if subject else "")
-    request = f"the {_ORDINALS[nth - 1]} {request}" if nth <= 10 else f"{request} number {nth:,}"
-    error = given.get("error", _TIMEOUTS[0])
-    answer = "a timeout" if error in _TIMEOUTS else error
+    request = _request(given, is_prefix=is_prefix)
     if given.get("event") == "compact" and given["requests"] != "Watch":
         return f"the watches lag behind {request}, and etcd compacts its history"
-    if verb.word == "before":
-        return f"{_EVENTS[str(given['event'])]} just before {request}"
-    if verb.word == "fail":
-        return f"{request} is not applied, and is answered with {answer}"
-    if verb.word == "fail-after":
-        return f"{request} is applied and then answered with {answer}"
+    if verb == "before":
+        return f"{_event(str(given['event']), given)} just before {request}"
+    if verb == "pause":
+        return (
+            f"the program pauses at the reply to {request}, until {_event('expire-lease', given)}"
+        )
+    again = ", and so is the next one" if given.get("times") == 2 else ""
+    return f"{request} {_fate(verb, given)}{again}"
+
+
+def _request(given: Options, *, is_prefix: bool) -> str:
+    name = "event of a watch" if given["requests"] == WATCH_EVENT else str(given["requests"])
+    if subject := given.get("key") or given.get("topic"):
+        name += f" on a key that begins with `{subject}`" if is_prefix else f" on `{subject}`"
+    nth = int(given.get("nth", 1))
+    return f"the {_ORDINALS[nth - 1]} {name}" if nth <= len(_ORDINALS) else f"{name} number {nth:,}"
+
+
+def _event(event: str, given: Options) -> str:
+    if "lease" in given:
+        return f"one lease (--lease {given['lease']}) expires"
+    if given.get("brief"):
+        return "its server dies briefly" if event == "kill" else "its server is cut off briefly"
+    return _EVENTS[event]
+
+
+def _fate(verb: str, given: Options) -> str:
+    error = given.get("error", _TIMEOUTS[0])
+    answer = "a timeout" if error in _TIMEOUTS else error
+    fates = {
+        "fail": f"is not applied, and is answered with {answer}",
+        "fail-after": f"is applied and then answered with {answer}",
+        "fail-part": f"with several partitions is answered with {answer} for only the last one",
+        "apply-late": "is answered with a timeout, and is applied later",
+    }
+    if verb in fates:
+        return fates[verb]
+    if given["requests"] == WATCH_EVENT:
+        return "is lost with its connection"
     if given.get("reset_ms") == 0:
-        return f"{request} is applied, and its connection breaks before the reply"
-    return f"{request} is applied, and its reply is lost"
+        return "is applied, and its connection breaks before the reply"
+    return "is applied, and its reply is lost"
 
 
-def as_it_struck(command: Fault, requests: Sequence[Request], fault: int) -> Fault:
-    """Return the command for a `sentence` on the key that was hit. `--nth` also counts longer keys with its prefix."""
-    hit = next((x for x, one in enumerate(requests) if one.fault == fault), None)
-    if hit is None or requests[hit].title != f"{requests[hit].method} {command.options.get('key')}":
-        return command
-    nth = sum(one.title == requests[hit].title for one in requests[: hit + 1])
-    return command.with_options(nth=nth)
+def failure(attempt: Attempt) -> str:
+    """Return the sentence on a run that has failed under its fault. It counts as the fault's `--nth` does."""
+    assert attempt.trial is not None
+    command, requests = attempt.trial.command, attempt.observed.block if attempt.observed else ()
+    key = str(command.options.get("key", "")).encode()
+    counted = [
+        first
+        for one in requests[: _place_of_hit(requests, attempt.fault) + 1]
+        for first, _ in one.ranges
+        if one.method == command.options.get("requests") and first.startswith(key)
+    ]
+    is_prefix = key in counted and len(set(counted)) > 1
+    return f"fails if {sentence(command, is_prefix=is_prefix)}"
+
+
+def explanation(attempt: Attempt) -> list[str]:
+    """Return the requests around a fault, and how an ordinary test injects it."""
+    assert attempt.trial is not None
+    command, variable = attempt.trial.command, attempt.variable
+    where = "before" if "requests" in command.options else "after"
+    if variable:
+        line = f"without explore(), {where} the block: {python_line(command, variable)}"
+        ending = f"{variable}.client.heal()"
+    else:
+        line = f"without --explore, {where} the command: raftdeck {command}"
+        ending = "raftdeck client heal all"
+    lines = around(attempt.observed.block if attempt.observed else (), attempt.fault)
+    lines.append(f"to inject it {line}")
+    if command.verb.word == "apply-late":
+        lines.append(f"and after it, to apply the write: {ending}")
+    return lines
 
 
 def python_line(command: Fault, variable: str = "cluster") -> str:
@@ -68,25 +133,61 @@ def python_line(command: Fault, variable: str = "cluster") -> str:
     words = [json.dumps(x) for x in (selector, *(given[name] for name in verb.arguments))]
     for keyword, name in keywords(verb).items():
         if name in given and name not in verb.arguments:
-            value = int(given[name]) / 1000 if OPTIONS[name].kind == "TIME" else given[name]
-            words.append(f"{keyword}={json.dumps(value, ensure_ascii=False).removesuffix('.0')}")
+            words.append(f"{keyword}={_python_value(name, given[name])}")
     return f"{variable}.{verb.group}.{verb.method}({', '.join(words)})"
 
 
+def _python_value(option: str, value: int | str) -> str:
+    if OPTIONS[option].kind == "TIME":
+        return f"{int(value) / 1000:g}"
+    if OPTIONS[option].kind == "FLAG":
+        return str(bool(value))
+    return json.dumps(value, ensure_ascii=False)
+
+
 def around(requests: Sequence[Request], fault: int) -> list[str]:
-    """Return a table of the requests near the one that a fault has hit, or else of the last ones."""
+    """Return a table of the requests near the one that a fault has hit, with its retries; or else of the last ones."""
+    rows = _without_noise(requests, fault)
+    hit = _place_of_hit(rows, fault)
+    later = range(hit + 1, len(rows))
+    retries = [x for x in later if rows[x].title == rows[hit].title and rows[x].is_ok]
+    near = range(max(0, hit - _BEFORE), min(len(rows), hit + 1 + _AFTER))
+    places = sorted({*near, *retries[:_RETRIES_MAX], *(x for x in later if rows[x].fault == fault)})
+    width = min(_TITLE_MAX, max((len(rows[x].title) for x in places), default=0))
+    lines = []
+    for number, place in enumerate(places):
+        if number and place > places[number - 1] + 1:
+            lines.append("  …")
+        one, mark = rows[place], ">" if rows[place].fault == fault else " "
+        title = f"{one.title[:width]:<{width}}"
+        lines.append(f"{mark} {one.began_s:7.3f} s  {NUMBERED(one.node)}  {title}  {one.outcome}")
+    return lines
+
+
+def _place_of_hit(requests: Sequence[Request], fault: int) -> int:
+    return next((x for x, one in enumerate(requests) if one.fault == fault), len(requests))
+
+
+def _without_noise(requests: Sequence[Request], fault: int) -> list[Request]:
+    """Leave out housekeeping, heartbeats that succeed, and polls that repeat the row before."""
     rows: list[Request] = []
     for one in requests:
-        is_repeated = rows and (rows[-1].title, rows[-1].outcome) == (one.title, one.outcome)
-        is_noise = one.method in (*HOUSEKEEPING, "Heartbeat") or (
-            is_repeated and one.method == "Fetch"
+        is_repeated = bool(rows) and (rows[-1].title, rows[-1].outcome) == (one.title, one.outcome)
+        is_noise = (
+            one.method in HOUSEKEEPING
+            or (one.method == "Heartbeat" and one.is_ok)
+            or (one.method in POLLS and is_repeated)
         )
         if one.fault == fault or not is_noise:
             rows.append(one)
-    place = next((x for x, one in enumerate(rows) if one.fault == fault), len(rows))
-    rows = rows[max(0, place - _BEFORE) : place + _AFTER]
-    width = min(40, max((len(one.title) for one in rows), default=0))
-    return [
-        f"{'>' if one.fault == fault else ' '} {one.began_s:7.3f} s  {NUMBERED(one.node)}  {one.title[:width]:<{width}}  {one.outcome}"
-        for one in rows
-    ]
+    return rows
+
+
+def runs(count: int) -> str:
+    """Return "1 run" or "3 runs"."""
+    return "1 run" if count == 1 else f"{count:,} runs"
+
+
+def without_ids(text: str) -> str:
+    """Replace the ids, ports and times in a failure's text, which differ between runs with the same cause."""
+    return re.sub(r"\b0x[0-9a-f]+|\b(?=[a-f]*\d)[0-9a-f]{8,}\b|\d{4,}|\d+\.\d{3,}", "…", text)

@@ -69,7 +69,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
     },
     "run": {
         COMMON: "--etcd --kafka --explore --nemesis --nodes --timeout --seed --repeat",
-        "With --explore": "--setup --check --without --fault",
+        "With --explore": "--setup --check --without --fault --keep-going",
         "Faults": f"{_FAULTS} --scenario --seconds",
         "The gateways": "--realistic --failover-ms --strict --registry --kafka-partitions --kafka-dead-brokers --engine --open-to",
         **_SERVER,

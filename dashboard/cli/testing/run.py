@@ -29,6 +29,7 @@ _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers", "open_to",
 )  # fmt: skip
 _OF_ONE_RUN: Final = "--seed", "--repeat", "--fault"
+_OF_EXPLORE: Final = "setup", "check", "without", "fault", "keep_going"
 _cluster_options: Final = all_of(
     click.option("--etcd", is_flag=True, help="Serve etcd's API, at $ETCD_ENDPOINTS."),
     click.option("--kafka", is_flag=True, help="Serve Kafka's API, at $KAFKA_BOOTSTRAP_SERVERS."),
@@ -52,7 +53,8 @@ _explore_options: Final = all_of(
     click.option("--setup", default="", metavar="LINE", help="A shell command that runs before the command, without faults."),
     click.option("--check", default="", metavar="LINE", help="A shell command that judges each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]"),
     click.option("--without", default="", metavar="FAULT,…", help="Leave out these faults, such as kill or expire-lease."),
-    click.option("--fault", default="", metavar="LINE", help="Run only once, with this fault of an earlier failure."),
+    click.option("--fault", default="", metavar="LINE", help="Try only this fault of an earlier failure, up to ten times."),
+    click.option("--keep-going", is_flag=True, help="Try all faults, and group the failures by their cause."),
 )  # fmt: skip
 _run_options: Final = all_of(
     click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), default=600, metavar="S", help="End the command and fail after this time, counted from its start. With --explore: begin no run after it. [600]"),
@@ -100,8 +102,8 @@ run.allow_interspersed_args = False  # the options after the command's name are 
 def _check_exploring(given: Mapping[str, Any]) -> None:
     """Raise `CommandError` for options that do not go with --explore, or that need it."""
     if not given["explore"]:
-        if own := [name for name in ("setup", "check", "without", "fault") if given[name]]:
-            raise UsageError(f"--{own[0]} needs --explore")
+        if own := [name for name in _OF_EXPLORE if given[name]]:
+            raise UsageError(f"--{own[0].replace('_', '-')} needs --explore")
         return
     from cluster.testing.explore.exploration import REAL_SERVER, checked_faults
 
@@ -168,11 +170,13 @@ def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, A
     def run_one(seed: int) -> RunResult:
         repeat = _repeating(plan, seed)
         if given["explore"]:
+            from cluster.emulator.explored_block import BlockSettings
             from cluster.testing.explore.command import ExploredCommand
-            from cluster.testing.explore.exploration import Exploration
+            from cluster.testing.explore.exploration import Exploration, schedule_for
 
-            command = ExploredCommand(plan, given["setup"], given["check"], _without(given))
-            exploration = Exploration(_tell, "--fault", given["fault"])
+            settings = BlockSettings(_without(given), plan.limit_s, given["keep_going"])
+            command = ExploredCommand(plan, given["setup"], given["check"], settings)
+            exploration = Exploration(schedule_for(given["fault"]), _tell, "--fault")
             try:
                 with file_errors(given["out"]):
                     return command.explore(exploration, seed, given["out"], repeat)

@@ -22,13 +22,24 @@ class ExplorationRecord:
     """The names of the faults that the user has excluded."""
     failure: str = ""
     """If the test has failed under this run's fault: "fails if ..."."""
+    folded: dict[str, int] = field(default_factory=dict)
+    """How many faults were left out at polls and repetitions, by their kind of request."""
+    causes: dict[str, list[str]] = field(default_factory=dict)
+    """The failures of all runs, by their cause."""
+    remarks: list[str] = field(default_factory=list)
 
     def headline(self) -> str:
         """Return what was tried, in one line."""
         text = f"tried {len(self.tried):,} of {len(self.tried) + len(self.untried):,} faults"
-        return f"{text}, without {', '.join(self.without)}" if self.without else text
+        if self.without:
+            text += f", without {', '.join(self.without)}"
+        parts = [text]
+        if self.folded:
+            parts.append(f"left out {sum(self.folded.values()):,} more at polls and repetitions")
+        return "; ".join([*parts, *self.remarks])
 
     def document(self) -> dict[str, Any]:
         """Return its part of results.json."""
         lists = {"tried": self.tried, "untried": self.untried, "without": self.without}
-        return {**lists, "failure": self.failure or None}
+        groups = {"folded": self.folded, "causes": self.causes}
+        return {**lists, **groups, "failure": self.failure or None}

@@ -23,7 +23,7 @@ from cluster.common.closing import Closing
 from cluster.common.exits import CommandError
 from cluster.emulator.built_in import KIND
 from cluster.emulator.faults.table import ACTIONS_BY_NAME
-from cluster.emulator.local import LocalCluster
+from cluster.emulator.local import LocalCluster, run_gateway_task
 from cluster.emulator.spec import ClusterSpec, load_spec
 from cluster.emulator.status.dlog import reports
 from cluster.emulator.status.events import Event
@@ -188,7 +188,7 @@ def _empty(cluster: LocalCluster) -> str:
         sessions = cluster.spec.kafka and cluster.wait_ready(RECOVERY_S).brokers
         was_away = sessions and sessions.absences
         if was_away or store.do(Select(*with_prefix(TENURES), count_only=True)).count:
-            cluster.node.restart("all")  # Kafka's coordinators also keep their groups in memory
+            run_gateway_task(cluster, "reset")  # coordinators also keep their groups in memory
             cluster.wait_ready(RECOVERY_S)
         if logs := admin.logs():
             for log in logs:

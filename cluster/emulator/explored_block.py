@@ -1,0 +1,57 @@
+"""What `LocalCluster.explore` takes and returns. `cluster.testing.explore` does the work."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from contextlib import AbstractContextManager
+from dataclasses import dataclass
+from types import TracebackType
+
+
+@dataclass(frozen=True, slots=True)
+class BlockSettings:
+    """The arguments of one block."""
+
+    without: Collection[str]
+    time_limit_s: float
+    keep_going: bool = False
+    variable: str = ""
+    """The cluster's name in a test of Python."""
+
+
+type Explorer = Callable[[BlockSettings], AbstractContextManager[None]]
+
+
+class ExploredBlock:
+    """The block of `explore`, for `with` or `async with`. The latter keeps the event loop running at both ends."""
+
+    def __init__(self, block: AbstractContextManager[None]) -> None:
+        self._block = block
+
+    def __enter__(self) -> None:
+        __tracebackhide__ = True
+        self._block.__enter__()
+
+    def __exit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        __tracebackhide__ = True
+        self._block.__exit__(kind, error, traceback)
+
+    async def __aenter__(self) -> None:
+        import asyncio  # short commands do not need it
+
+        await asyncio.to_thread(self.__enter__)
+
+    async def __aexit__(
+        self,
+        kind: type[BaseException] | None,
+        error: BaseException | None,
+        traceback: TracebackType | None,
+    ) -> None:
+        import asyncio
+
+        await asyncio.to_thread(self.__exit__, kind, error, traceback)

@@ -1,0 +1,54 @@
+"""One run of the test, as far as the exploration must remember it."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import Enum
+from pathlib import Path
+
+from cluster.testing.explore.plan import Observed, Trial
+
+
+class Effect(Enum):
+    """What has become of a run's fault. The values continue a sentence on it."""
+
+    NO_FAULT = "it had no fault"
+    STRUCK = "it has struck"
+    NOTHING_TO_HIT = "it found nothing to hit"
+    TOO_EARLY = "that request came before the block"
+    MISSED = "that request did not come, or did not succeed"
+
+
+@dataclass(slots=True)
+class Attempt:
+    """The block fills it in, and the test's runner adds the outcome."""
+
+    trial: Trial | None
+    directory: Path | None = None
+    """Of its report; None until the block begins."""
+    repeat: str = ""
+    """The command that repeats it."""
+    variable: str = ""
+    """The cluster's name in a test of Python."""
+    observed: Observed | None = None
+    """None until the block has ended."""
+    is_cut: bool = False
+    """Whether the block made more requests than the record holds."""
+    fault: int = -1
+    """The number that marks the requests which its fault has hit."""
+    effect: Effect = Effect.NO_FAULT
+    outlasts_silence: bool = False
+    """Whether the client waited for a lost reply until the connection was reset."""
+    failure: str | None = None
+    """The cause, if it has failed. Equal causes have equal texts."""
+    doubts: list[str] = field(default_factory=list)
+
+    @property
+    def fails_under_fault(self) -> bool:
+        """Whether it has failed after its fault struck."""
+        return self.failure is not None and self.effect is Effect.STRUCK
+
+    @property
+    def fails_by_itself(self) -> bool:
+        """Whether it has failed, although no fault of the exploration struck."""
+        return self.failure is not None and self.effect is not Effect.STRUCK
