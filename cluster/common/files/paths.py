@@ -43,6 +43,7 @@ The run directory holds:
     nI.sent  nI.received                       the two directions of a real server's emulated NIC
     fault-N.tally                              a byte for each time that a client fault takes effect
     fault-N.skipped                            a byte for each request that such a fault with --nth has counted
+    fault-N.others                             a byte for the beginning and the end of each request beside one that it holds
     requests  requests.limit                   the gateways' record of requests (`cluster.common.files.requests`)
     switch  switch.counts                      with --network packets: where processes get a namespace; the counts of packets
     switch.hosts                               with --network packets: the /etc/hosts of nodes and clients

@@ -51,7 +51,7 @@ _fault_options: Final = all_of(
 _explore_options: Final = all_of(
     click.option("--explore", is_flag=True, help="Repeat the command, once for each fault at each of its requests (docs/how-to/explore.md)."),
     click.option("--setup", default="", metavar="LINE", help="A shell command that runs before the command, without faults."),
-    click.option("--check", default="", metavar="LINE", help="A shell command that judges each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]"),
+    click.option("--check", default="", metavar="LINE", help="A shell command that checks each run. It gets the command's output on stdin, and $RAFTDECK_EXIT_CODE. [the command must exit with 0]"),
     click.option("--without", default="", metavar="FAULT,…", help="Leave out these faults, such as kill or expire-lease."),
     click.option("--fault", default="", metavar="LINE", help="Try only this fault of an earlier failure, up to ten times."),
     click.option("--keep-going", is_flag=True, help="Try all faults, and group the failures by their cause."),
