@@ -213,6 +213,11 @@ TOOLS: dict[str, Tool] = {
     "memcached": Tool((_debian("libevent-2.1-7 libsasl2-2"), _unpacked("memcached"))),
     "nats-2.14": Tool((_nats,), "nats-server --version | grep -F v2.14."),
     "nats-server": Tool((_unpacked("nats-server"),)),
+    "newest-pytest": Tool(  # the plugin for snapshots keeps our own tests on an older one
+        (lambda home: _pip("install", "--target", f"{home}/lib", "pytest", "pytest-check"),),
+        'test -d "$NEWEST_PYTEST"',
+        {"NEWEST_PYTEST": "lib"},
+    ),
     "newest-python": Tool(
         (_conda("python", ""),), 'test -x "$NEWEST"', {"NEWEST": "env/bin/python3"}
     ),

@@ -148,6 +148,53 @@ def test_a_lease_expires_while_the_chosen_request_is_held(cluster, channels, key
 
 
 @pytest.mark.long(1)
+def test_a_late_write_is_overtaken_by_reads_and_by_other_members(cluster, channels, key):
+    fault = cluster.client.apply_late("all", "Put", key=key, seconds=WAIT_S)
+    with pytest.raises(grpc.RpcError, match="request timed out"):
+        put(channels[1], key)
+    put(channels[2], key)
+    assert version(channels[1], key) == 1
+    cluster.end_fault(fault.fault)
+    assert (version(channels[2], key), proof(cluster, fault)) == (2, 1)
+
+
+@pytest.mark.long(1)
+def test_a_late_write_comes_before_the_next_write_of_its_member(cluster, channels, key):
+    cluster.client.apply_late("all", "Put", key=key, seconds=WAIT_S)
+    with pytest.raises(grpc.RpcError, match="request timed out"):
+        put(channels[1], key)
+    assert put(channels[1], key, prev_kv=True).prev_kv.version == 1
+
+
+@pytest.mark.long(3)
+def test_a_paused_reply_waits_for_a_slow_rival_and_only_one_lease_expires(cluster, channels, key):
+    store, leases = stubs.KVStub(channels[1]), stubs.LeaseStub(channels[1])
+    cluster.client.expire_lease("all")
+    first, second = (leases.LeaseGrant(pb.LeaseGrantRequest(TTL=x)).ID for x in (500, 600))
+    put(channels[1], key, lease=first)
+    cluster.client.pause("all", "Range", key=key, lease=1, quiet=4, seconds=WAIT_S)
+    paused = store.Range.future(pb.RangeRequest(key=key))
+    until(lambda: len(leases.LeaseLeases(pb.LeaseLeasesRequest()).leases) == 1)
+    with pytest.raises(grpc.FutureTimeoutError):
+        paused.result(1)
+    put(channels[2], key, lease=second)
+    assert not paused.done()
+    version(channels[2], key)
+    assert paused.result(WAIT_S).kvs[0].lease == first
+
+
+@pytest.mark.long(1)
+def test_a_watch_breaks_in_place_of_the_chosen_event(cluster, channels, key):
+    responses = watch(channels[1], key)
+    cluster.client.lose_reply("all", "WatchEvent", key=key, nth=2, reset=0)
+    put(channels[2], key)
+    assert next(responses).events
+    put(channels[2], key)
+    with pytest.raises(grpc.RpcError, match="UNAVAILABLE"):
+        next(responses)
+
+
+@pytest.mark.long(1)
 def test_etcd_reports_some_errors_of_watches_inside_the_stream(cluster, channels, key):
     put(channels[1], key)
     for prefix, error in ((key, "ErrCompacted"), (b"secret", "ErrInvalidAuthToken")):

@@ -10,7 +10,7 @@ import pytest
 from kafka import errors
 from kafka.protocol.consumer import FetchRequest
 from kafka.protocol.metadata import MetadataRequest
-from kafka.protocol.producer import InitProducerIdRequest
+from kafka.protocol.producer import InitProducerIdRequest, ProduceRequest
 
 from cluster.common.exits import UsageError
 from dashboard.cli.main import main
@@ -76,6 +76,54 @@ def test_a_rebalance_revokes_and_assigns_only_in_the_chosen_group(cluster, admin
         assert other.poll(0) is None
         assert proof(cluster, cluster.client.rebalance("all")) == 2
         assert values_of(other, 1) == [0]
+
+
+def test_an_evicted_member_cannot_commit_and_gets_its_record_again(cluster, admin, topic):
+    write(admin, numbered(0, 1), topic)
+    with consumer_of(cluster.kafka_bootstrap(), topic) as consumer:
+        consumer.subscribe([topic])
+        assert values_of(consumer, 1) == [0]
+        assert proof(cluster, cluster.client.evict("all", group="nobody")) == 0
+        cluster.client.before("all", "OffsetCommit", "evict")
+        with pytest.raises(confluent.KafkaException, match="UNKNOWN_MEMBER_ID"):
+            consumer.commit(asynchronous=False)
+        assert values_of(consumer, 1) == [0]
+
+
+def test_a_coordinator_stays_away_until_the_fault_ends(cluster):
+    def answer_of(node):
+        fields = {"transactional_id": "moving", "transaction_timeout_ms": 1_000}
+        return ask(cluster, node, InitProducerIdRequest, 0, **fields).error_code
+
+    first = coordinator_of(cluster, "moving", (1, 2, 3))
+    assert proof(cluster, cluster.client.move_coordinator(first, seconds=WAIT_S)) == 1
+    assert answer_of(first) == errors.NotCoordinatorError.errno
+    assert coordinator_of(cluster, "moving", (1, 2, 3)) != first
+    cluster.client.heal()
+    assert coordinator_of(cluster, "moving", (1, 2, 3)) == first
+
+
+def test_only_the_last_partition_of_a_request_fails(cluster, admin, topic):
+    write(admin, numbered(0, 1), topic)
+    leader, _ = settled_leaders(cluster, admin, topic)
+    fault = cluster.client.fail_part("all", "Fetch", error="KAFKA_STORAGE_ERROR", nth=1)
+    assert fetch_at(cluster, leader, topic) == 0
+    partitions = [{"partition": x, "partition_max_bytes": 1_024} for x in (0, 1)]
+    fields = {"replica_id": -1, "topics": [{"topic": topic, "partitions": partitions}]}
+    answers = ask(cluster, leader, FetchRequest, 6, **fields).responses[0].partitions
+    assert [(x.partition_index, x.error_code) for x in answers] == [(0, 0), (1, 56)]
+    assert proof(cluster, fault) == 1
+
+
+def test_a_batch_is_stored_although_another_partition_of_its_request_fails(cluster, admin, topic):
+    leader, _ = settled_leaders(cluster, admin, topic)
+    cluster.wait_for(lambda _: not produce_at(cluster, leader, topic, 0), WAIT_S)
+    cluster.client.fail_part("all", "Produce", error="KAFKA_STORAGE_ERROR")
+    batch = plain(b"1", [None], time_ms=time.time_ns() // 1_000_000)
+    data = [{"name": topic, "partition_data": [{"index": x, "records": batch} for x in (0, 1)]}]
+    answer = ask(cluster, leader, ProduceRequest, 7, acks=-1, timeout_ms=1_000, topic_data=data)
+    assert [x.error_code for x in answer.responses[0].partition_responses] == [0, 56]
+    assert read(admin, topic) == [0, 1]
 
 
 def test_an_expired_transaction_cannot_commit(cluster, admin, topic, capfd):

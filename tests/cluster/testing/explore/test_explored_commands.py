@@ -43,7 +43,15 @@ def explore(tmp_path):
 
     def run(*arguments, has_check=True, setup=""):
         setup = setup or f"{shlex.join(program)} 1"
-        options = ["--etcd", "-n1", "--explore", "--without", "kill,lose-reply", "--setup", setup]
+        options = [
+            "--etcd",
+            "-n1",
+            "--explore",
+            "--without",
+            "kill,lose-reply,twice",
+            "--setup",
+            setup,
+        ]
         options += ["--check", f"{shlex.join(program)} check -- 1"] * has_check
         done = run_raftdeck("run", *options, "--json", "--", *program, *arguments, cwd=tmp_path)
         print(done.stderr)
@@ -67,7 +75,7 @@ def test_a_blind_retry_fails_and_its_line_repeats_only_that_run(explore, tmp_pat
 @pytest.mark.long(10)
 def test_a_command_may_give_up_if_its_check_agrees(explore):
     done = explore("1")
-    assert (done.returncode, len(json.loads(done.stdout)["runs"][0]["explore"]["tried"])) == (0, 3)
+    assert (done.returncode, len(json.loads(done.stdout)["runs"][0]["explore"]["tried"])) == (0, 4)
 
 
 @pytest.mark.long(10)
@@ -98,6 +106,7 @@ def test_a_setup_that_fails_is_a_wrong_option(explore):
     ("options", "text"),
     [
         ("--etcd --check true", "--check needs --explore"),
+        ("--etcd --keep-going", "--keep-going needs --explore"),
         ("--etcd --explore --nemesis kill", "chooses the faults itself"),
         ("--etcd --explore --without kil", "there is no fault 'kil'"),
         ("--etcd --explore --fault client", "there is no command"),

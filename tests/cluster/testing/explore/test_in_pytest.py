@@ -1,6 +1,7 @@
 """`explore` in a user's pytest, on real processes."""
 
 import json
+import os
 import re
 import shlex
 import subprocess
@@ -21,7 +22,7 @@ import pytest
 
 def call(etcd, path, key, **fields):
     body = {name: base64.b64encode(x.encode()).decode() for name, x in {"key": key, **fields}.items()}
-    with urlopen(f"http://{etcd.etcd_endpoints()[1]}/v3/kv/{path}", json.dumps(body).encode(), timeout=60) as reply:
+    with urlopen(f"http://{etcd.etcd_endpoints()[1]}/v3/kv/{path}", json.dumps(body).encode(), timeout=5) as reply:
         return json.load(reply)
 
 def save(etcd):
@@ -45,7 +46,7 @@ def etcd(raftdeck):
         yield cluster
         note("teardown")
 
-QUICK = {"without": ["kill", "lose-reply"]}
+QUICK = {"without": ["kill", "lose-reply", "twice"]}
 """
 ONCE = """
 def test_it(etcd, tmp_path, caplog):
@@ -88,10 +89,13 @@ def test_a_failure_names_its_fault_and_both_ways_to_repeat_it(tmp_path):
     assert not any(b"a secret" in x.read_bytes() for x in tmp_path.glob("out/*/evidence.json"))
 
     (tmp_path / "notes").unlink()
-    assert SENTENCE in pytest_of(
-        tmp_path, "", *shlex.split(re.search("repeat: pytest (.*)", said)[1])
-    )
-    assert (tmp_path / "notes").read_text() == "setup teardown "
+    again = pytest_of(tmp_path, "", *shlex.split(re.search("repeat: pytest (.*)", said)[1]))
+    assert re.search(f"{SENTENCE}.*it failed in 3 of 3 runs", again, re.S)
+    assert (tmp_path / "notes").read_text() == "setup teardown " * 3
+
+    (tmp_path / "notes").unlink()
+    assert SENTENCE in pytest_of(tmp_path, "")
+    assert (tmp_path / "notes").read_text() == "setup teardown " * 3, "it is tried first"
 
     line = re.search("before the block: (.*)", said)[1]
     ordinary = ONCE.replace("with etcd.explore(**QUICK):\n    ", f"{line}\n")
@@ -108,8 +112,8 @@ def pytest_timeout_set_timer(item):
     (tmp_path / "conftest.py").write_text("from test_it import pytest_timeout_set_timer")
     said = pytest_of(tmp_path, source, "--timeout=200")
     assert "= 1 passed in " in said
-    assert "explored: tried 5 of 5 faults" in said
-    assert (tmp_path / "notes").read_text().count("timer") == 7
+    assert "explored: tried 8 of 8 faults" in said
+    assert (tmp_path / "notes").read_text().count("timer") == 10
     assert documents(tmp_path)[1] == 1
 
 
@@ -125,7 +129,7 @@ def test_a_failure_is_an_ordinary_one_for_pytest(tmp_path, options, text):
     assert text in said
 
 
-@pytest.mark.long(10)
+@pytest.mark.long(30)
 def test_a_repeated_kill_of_the_leader_passes_a_correct_program(tmp_path):
     option = "--raftdeck-fault=client before all Put kill --nth 1"
     assert "= 1 passed in " in pytest_of(tmp_path, ONCE, option)
@@ -144,13 +148,13 @@ def test_it(etcd):
             events.readline()
     runs.append(1)
     runs[2:] and watch()
-    with etcd.explore(without=["kill", "lose-reply", "compact"]):
+    with etcd.explore(without=["kill", "lose-reply", "compact", "twice"]):
         runs[2:] or watch()
         save(etcd)
 """
     said = pytest_of(tmp_path, source)
     assert "= 1 passed in " in said
-    assert "tried 3 of 4 faults" in said
+    assert "tried 4 of 5 faults" in said
 
 
 @pytest.mark.long(10)
@@ -184,11 +188,81 @@ def test_it(raftdeck):
 
     with raftdeck.kafka(1) as kafka:
         producer = Producer({"bootstrap.servers": kafka.kafka_bootstrap(), "acks": 0})
-        with kafka.explore(without=["kill", "isolate"]):
+        with kafka.explore(without=["kill", "isolate", "twice"]):
             producer.produce("orders", b"soup")
             producer.flush()
 """
-    assert "tried 1 of 1 faults" in pytest_of(tmp_path, source)
+    assert "tried 3 of 3 faults" in pytest_of(tmp_path, source)
+
+
+@pytest.mark.long(30)
+def test_an_exploration_that_keeps_going_has_a_report_for_each_cause(tmp_path):
+    source = """
+def test_it(etcd):
+    with etcd.explore(**QUICK, keep_going=True):
+        try:
+            call(etcd, "put", "order")
+        except ConnectionError:
+            save(etcd)
+        except OSError as error:
+            error.close()
+    assert "kvs" in call(etcd, "range", "order"), "dropped"
+    assert version(etcd) == 1, "doubled"
+"""
+    said = pytest_of(tmp_path, source)
+    assert "= 1 failed in " in said
+    assert re.search(
+        r"2 faults fail.*1\. \S+: AssertionError: dropped.*2\. \S+: AssertionError: doubled",
+        said,
+        re.S,
+    )
+    found, reports = documents(tmp_path)
+    assert ([x["verdict"] for x in found], reports) == (["fail", "fail"], 2)
+    assert {(len(x["explore"]["tried"]), len(x["explore"]["causes"])) for x in found} == {(4, 2)}
+
+
+@pytest.mark.long(10)
+def test_async_with_keeps_the_event_loop_running_while_the_cluster_recovers(tmp_path):
+    source = """
+import asyncio
+def test_it(etcd):
+    async def main():
+        turns = []
+        async with etcd.explore():
+            save(etcd)
+            asyncio.get_running_loop().call_soon(turns.append, 1)
+        assert turns
+        raise KeyError("the loop has run")
+    asyncio.run(main())
+"""
+    assert "KeyError: 'the loop has run'" in pytest_of(tmp_path, source)
+
+
+SOFT_FAILURES = {
+    "subtests": "def test_it(etcd, subtests):\n{block}    with subtests.test():\n        assert version(etcd) == 1",
+    "subTest": (
+        "import unittest\nclass TestIt(unittest.TestCase):\n    @pytest.fixture(autouse=True)\n"
+        "    def use(self, etcd):\n        self.etcd = etcd\n    def test_it(self):\n"
+        "        with self.etcd.explore(**QUICK):\n            save(self.etcd)\n"
+        "        with self.subTest():\n            self.assertEqual(version(self.etcd), 1)"
+    ),
+    "pytest-check": "def test_it(etcd, check):\n{block}    check.equal(version(etcd), 1)",
+}
+
+
+@pytest.mark.long(10, core=True)
+@pytest.mark.needs("newest-pytest")
+@pytest.mark.parametrize("case", SOFT_FAILURES)
+def test_a_failure_that_raises_no_error_counts_on_the_newest_pytest(tmp_path, monkeypatch, case):
+    monkeypatch.setenv("PYTHONPATH", os.environ["NEWEST_PYTEST"])
+    block = "    with etcd.explore(**QUICK):\n        save(etcd)\n"
+    said = pytest_of(
+        tmp_path, SOFT_FAILURES[case].format(block=block), "-pno:syrupy", "-pno:textual-snapshot"
+    )
+    assert f"pytest-{pytest.__version__}," not in said
+    assert SENTENCE in said
+    (document,), _ = documents(tmp_path)
+    assert document["verdict"] == "fail"
 
 
 CASES = {
@@ -198,7 +272,7 @@ CASES = {
     ),
     "no time": (
         "def test_it(etcd):\n    with etcd.explore(time_limit_s=0):\n        save(etcd)",
-        "unknown: the time limit of 0 s ended before 5 needed faults",
+        "unknown: the time limit of 0 s ended before 8 faults",
     ),
     "no fault": (
         "def test_it(etcd):\n    with etcd.explore():\n        assert not save(etcd)",
@@ -206,7 +280,11 @@ CASES = {
     ),
     "state": (
         "runs = []\ndef test_it(etcd):\n    with etcd.explore():\n        runs.append(save(etcd))\n    assert len(runs) == 1",
-        "fails when it is repeated on an emptied cluster, without a fault of explore",
+        "fails whenever it is repeated on an emptied cluster, without a fault of explore",
+    ),
+    "a race": (
+        "runs = []\ndef test_it(etcd):\n    with etcd.explore():\n        runs.append(save(etcd))\n    assert len(runs) != 2",
+        "fails in 1 of 3 runs without a fault of explore, so it depends on timing",
     ),
     "a request that stays away": (
         "runs = []\ndef test_it(etcd):\n    runs.append(1)\n    runs[2:] and save(etcd)\n    with etcd.explore(**QUICK):\n        runs[2:] or save(etcd)",

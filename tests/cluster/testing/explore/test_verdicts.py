@@ -1,0 +1,98 @@
+"""Which runs an exploration makes, and which verdict they earn. A function stands in for the test."""
+
+import pytest
+
+from cluster.common.files.requests import Request
+from cluster.testing.chaos.scenario.commands import parse_fault
+from cluster.testing.explore.attempt import Attempt, Effect
+from cluster.testing.explore.plan import Observed, Plan, Trial
+from cluster.testing.explore.schedule import Replay, Search
+from cluster.testing.explore.verdict import Results
+
+PUT = Request(1, 50_000, "Put", 0.0, ((b"a", b"a\0"),), "write", outcome="ok")
+GIVEN = Trial("", parse_fault("client fail all Put --nth 1"))
+
+
+def explore(schedule, failure=lambda *_: None, effect=lambda _: Effect.STRUCK, runs_max=1_000):
+    """`failure` gets the number of the run, and the name of its fault."""
+    attempts, upcoming = [], [GIVEN if isinstance(schedule, Replay) else None]
+    while upcoming and len(attempts) < runs_max:
+        trial = upcoming[0]
+        attempt = Attempt(trial, observed=Observed([], [PUT, PUT]), repeat=f"run {len(attempts)}")
+        attempt.effect = effect(trial) if trial else Effect.NO_FAULT
+        attempt.failure = failure(len(attempts), trial and trial.name)
+        attempts.append(attempt)
+        upcoming = schedule.upcoming(attempts, 0.0)
+    return Results(attempts, schedule.plan or Plan(), [], 600, isinstance(schedule, Replay))
+
+
+def test_a_pass_says_what_it_has_left_out():
+    finding = explore(Search()).finding()
+    assert finding.verdict == "pass"
+    assert finding.reason.endswith("15 of 15 faults; left out 1 more at polls and repetitions")
+
+
+def test_one_fault_that_the_time_did_not_allow_makes_the_verdict_unknown():
+    finding = explore(Search(), runs_max=2 + 14).finding()
+    assert finding.verdict == "unknown"
+    assert "600 s ended before 1 " in finding.reason
+
+
+def test_a_repeated_write_that_never_comes_is_awaited_three_times_and_then_missed():
+    def effect(trial):
+        is_missed = (trial.name, trial.command.options["nth"]) == ("reset", 2)
+        return Effect.MISSED if is_missed else Effect.STRUCK
+
+    results = explore(Search(), effect=effect)
+    assert len(results.attempts) == 2 + 14 + 3
+    assert results.finding().verdict == "unknown"
+    assert "not tried: the second Put on `a`" in results.finding().reason
+
+
+@pytest.mark.parametrize(
+    ("failing_runs", "words"),
+    [
+        ({1, 2}, "fails in 2 of 4 runs without a fault of explore, so it depends on timing"),
+        ({1, 2, 3, 4}, "does it keep state between runs?"),
+        ({0}, "fails without a fault of explore"),
+    ],
+)
+def test_a_race_is_told_from_state_between_runs(failing_runs, words):
+    results = explore(Search(), lambda run, _: "wrong" if run in failing_runs else None)
+    assert words in results.finding().reason
+
+
+def test_the_first_failure_ends_the_search():
+    results = explore(Search(), lambda _, name: "twice" if name == "fail-after" else None)
+    assert len(results.attempts) == 4
+    assert results.record().untried[0].endswith("another run failed first")
+
+
+def test_a_search_that_keeps_going_groups_the_failures_by_cause():
+    causes = {"fail-after": "booked twice", "reset": "booked twice", "kill": "gave up"}
+    results = explore(Search(keeps_going=True), lambda _, name: causes.get(name))
+    record = results.record()
+    assert (len(record.tried), record.untried) == (15, [])
+    assert {x: len(y) for x, y in record.causes.items()} == {"booked twice": 4, "gave up": 2}
+    assert [x.failure for x in results.failures()] == ["booked twice", "gave up"]
+    assert "6 faults fail the test, by cause:" in results.finding().lines
+
+
+def test_the_fault_that_failed_last_time_comes_first():
+    suspect = "the leader dies just before the first Put on `a`"
+    assert explore(Search(suspect=suspect)).attempts[2].trial.name == "kill"
+
+
+@pytest.mark.parametrize(
+    ("failing_runs", "words"),
+    [({7}, "1 of 10 runs"), ({0, 1, 2}, "3 of 3 runs"), ({1, 3, 5, 7}, "3 of 6 runs")],
+)
+def test_a_replay_says_how_often_it_has_failed(failing_runs, words):
+    finding = explore(
+        Replay(GIVEN), lambda run, _: "race" if run in failing_runs else None
+    ).finding()
+    assert (finding.verdict, finding.lines[-1]) == ("fail", f"it failed in {words}")
+
+
+def test_a_replay_whose_fault_never_strikes_is_unknown():
+    assert explore(Replay(GIVEN), effect=lambda _: Effect.MISSED).finding().verdict == "unknown"
