@@ -9,6 +9,7 @@ pytest loads this module in every run, so it imports nothing of raftdeck before 
 
 from __future__ import annotations
 
+import contextlib
 import inspect
 import os
 import random
@@ -114,7 +115,8 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None]:
     try:
         error = None
         try:
-            yield
+            with _guarding_replay(item):
+                yield
         except BaseException as raised:
             if not _is_explored(item):
                 raise
@@ -130,6 +132,15 @@ def pytest_runtest_logreport(report: pytest.TestReport) -> None:
     """Collect the reports of subtests, whose failures raise no error."""
     if report.nodeid in _LOGGED:
         _LOGGED[report.nodeid].append(report)
+
+
+def _guarding_replay(item: pytest.Item) -> contextlib.AbstractContextManager[None]:
+    """With --raftdeck-fault, already the first run has a fault, which can make it hang."""
+    if _TEST not in item.stash or not item.stash[_TEST].exploration.has_fault:
+        return contextlib.nullcontext()
+    from ._repeats import failing_if_hung
+
+    return failing_if_hung(item.stash[_TEST].exploration)
 
 
 def _is_explored(item: pytest.Item) -> bool:

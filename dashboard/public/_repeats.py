@@ -98,7 +98,7 @@ class Repeater:
         if failure := self._failures.get(self._run):
             self._note_failure(failure.error)
         try:
-            with _failing_after(self._exploration.hang_s):
+            with failing_if_hung(self._exploration):
                 item.ihook.pytest_runtest_teardown(item=item, nextitem=item.parent)
         except BaseException as error:
             item.stash._storage.update(stashed)  # plugins need it for pytest's own teardown
@@ -117,7 +117,7 @@ class Repeater:
     def _call(self) -> BaseException | None:
         __tracebackhide__ = True
         try:
-            with _failing_after(self._exploration.hang_s):
+            with failing_if_hung(self._exploration):
                 _set_up(self._item)
                 self._item.ihook.pytest_runtest_call(item=self._item)
         except BaseException as error:
@@ -197,8 +197,9 @@ def _set_up(item: Any) -> None:
 
 
 @contextlib.contextmanager
-def _failing_after(seconds: float | None) -> Iterator[None]:
+def failing_if_hung(exploration: Exploration) -> Iterator[None]:
     """Interrupt a run that hangs, again and again. SIGALRM belongs to pytest-timeout."""
+    seconds = exploration.hang_s
     if seconds is None or threading.current_thread() is not threading.main_thread():
         yield
         return
@@ -206,7 +207,7 @@ def _failing_after(seconds: float | None) -> Iterator[None]:
 
     def fail(*_: object) -> None:
         __tracebackhide__ = True
-        if not is_over.is_set():
+        if exploration.has_begun and not is_over.is_set():
             pytest.fail(f"the test hangs: it has not ended within {seconds:.0f} s")
 
     def watch() -> None:

@@ -57,6 +57,11 @@ PROPOSALS: Final = (
     "Resign",
 )
 """The writes of etcd's data that are one entry of its log."""
+KAFKA_WRITES: Final = (
+    "Produce", "OffsetCommit", "TxnOffsetCommit", "EndTxn", "CreateTopics", "DeleteTopics", "CreatePartitions",
+    "DeleteRecords", "DeleteGroups", "OffsetDelete", "AlterConfigs", "IncrementalAlterConfigs",
+)  # fmt: skip
+"""The requests that change what a program has stored."""
 BY_PARTITION: Final = "Produce", "Fetch", "ListOffsets", "OffsetCommit"
 """The requests of Kafka whose partitions can fail separately."""
 _REQUESTS_OF_VERB: Final[Mapping[str, tuple[str, ...]]] = {

@@ -137,7 +137,7 @@ OPTIONS: Final[Mapping[str, Option]] = {
     "event": Option("EVENT", "WORD", "What happens while the request waits.", words=EVENTS),
     "nth": Option("--nth", "N", "Begin with this request among those that fit, and wait up to an hour for it. [1]", (1, 1_000_000)),
     "reset_ms": Option("--reset", "TIME", "Reset the connection so long after the reply was lost. [never]", (0, NUMBERS["for_ms"][1])),
-    "lease": Option("--lease", "N", "Let only one lease expire: 1 is the one that is due next. [all]", (1, 1_000_000)),
+    "lease": Option("--lease", "N", "Let only one lease expire: 1 is the one with the oldest key. [all]", (1, 1_000_000)),
     "quiet_ms": Option("--quiet", "TIME", "After leases have expired, go on when the other clients have been idle for this time. [1s]", (1, 60_000)),
     "brief": Option("--brief", "FLAG", "Skip the wait for a new leader after kill or isolate."),
     "error": Option("--error", "WORD", f"The error that the client gets. [{ERRORS['etcd'][0]}; Kafka: one that fits the request]", words=sum(ERRORS.values(), ())),

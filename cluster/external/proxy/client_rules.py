@@ -19,7 +19,8 @@ _RULES_FILE: Final = "client-rules.json"
 MARKER_KEY: Final = b"\0raftdeck/compact"
 """Written and deleted before a compaction, because a watch must miss a revision to be compacted."""
 OVERTAKEN: Final = 1
-"""In `Tally.of_others`: a request like the held one has succeeded."""
+HELD_ONE_ENDED: Final = 2
+"""Marks of `Tally.of_others`: a write like the held one has succeeded, and the held request itself has ended."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

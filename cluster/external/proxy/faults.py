@@ -15,7 +15,7 @@ from typing import Final
 from cluster.common.files.arrivals import open_arrivals
 from cluster.common.files.endpoints import FirstClient
 from cluster.common.files.nics import Way
-from cluster.external.proxy.client_rules import OVERTAKEN, ClientRule, Tally
+from cluster.external.proxy.client_rules import HELD_ONE_ENDED, OVERTAKEN, ClientRule, Tally
 from wal.faults.draws import Stream
 
 _EARLY: Final = "fail", "fail-part", "before", "apply-late"
@@ -104,6 +104,10 @@ class PortFaults:
             if rule.effect in _HOLDING:
                 mark = OVERTAKEN if overtakes(rule) else 0
                 Tally.of_others(self._run_dir, rule.fault).add(mark)
+
+    def note_end_of_held(self, fault: int) -> None:
+        """Tell a fault that the request which it has held has ended."""
+        Tally.of_others(self._run_dir, fault).add(HELD_ONE_ENDED)
 
     def _is_spent(self, rule: ClientRule) -> bool:
         try:

@@ -93,6 +93,7 @@ class _Owed:
     """The fault that has chosen it."""
     fault: int = 0
     """The number of that fault, once it has struck."""
+    was_held: bool = False
 
 
 class _FaultyCall:
@@ -133,7 +134,12 @@ class _FaultyCall:
             if self._reset is not None:
                 self._reset.cancel()
             for owed in self._owed:
-                self._record.end(owed.began_s, outcome, owed.fault)
+                self._end(owed, outcome)
+
+    def _end(self, owed: _Owed, outcome: str) -> None:
+        self._record.end(owed.began_s, outcome, owed.fault)
+        if owed.was_held:
+            self._faults.note_end_of_held(owed.fault)
 
     async def _keep_order(self, request: Any, answer: Answer) -> None:
         """Apply the late writes before a new one. If a fault makes this one late, raise its timeout."""
@@ -172,6 +178,7 @@ class _FaultyCall:
             return request
         owed.fault = rule.fault
         if rule.effect == "before":
+            owed.was_held = True
             self._record.end(began_s, HELD, rule.fault)
             await self._faults.hold(rule)
             return request
@@ -220,10 +227,11 @@ class _FaultyCall:
                 outcome = self._fall_silent(rule)
         elif self._kind != _RENEWAL:
             self._faults.note_activity(partial(self._overtakes, owed.request, outcome))
-        self._record.end(self._owed.popleft().began_s, outcome, owed.fault)
+        self._end(self._owed.popleft(), outcome)
 
     def _overtakes(self, request: Any, outcome: str, rule: ClientRule) -> bool:
-        return outcome == OK and self._kind in rule.requests and _concerns(request, rule)
+        is_written = outcome == OK and _access(self._kind, request) == "write"
+        return is_written and self._kind in rule.requests and _concerns(request, rule)
 
     def _hit_events(self, response: Any) -> None:
         """Record a message with events, and lose it if a fault says so."""

@@ -22,7 +22,7 @@ from __future__ import annotations
 import struct
 import sys
 from collections.abc import Callable
-from typing import Any, Final, NamedTuple
+from typing import Any, NamedTuple
 
 from kafka import errors
 from kafka.protocol import admin as a
@@ -32,6 +32,7 @@ from kafka.protocol import producer as p
 
 from cluster.client.dlog.admin import Admin
 from cluster.common.files.requests import Access, Trait
+from cluster.emulator.faults.apis import KAFKA_WRITES
 from cluster.emulator.spec import ClusterSpec
 from cluster.services.kafka.audit import check_answer
 from cluster.services.kafka.backlog import Backlogs
@@ -49,12 +50,6 @@ from cluster.services.kafka.records import NEWEST_VERSION
 from cluster.services.kafka.topics import Topics
 from cluster.services.kafka.transactions import Transactions
 from cluster.services.kafka.wire import Fields, framed
-
-_WRITES: Final = (
-    "Produce", "OffsetCommit", "TxnOffsetCommit", "EndTxn", "CreateTopics", "DeleteTopics", "CreatePartitions",
-    "DeleteRecords", "DeleteGroups", "OffsetDelete", "AlterConfigs", "IncrementalAlterConfigs",
-)  # fmt: skip
-"""The requests that change what a program has stored."""
 
 
 class Description(NamedTuple):
@@ -187,7 +182,7 @@ class Connection:
         kind, topics = kind_of(api.request), tuple(topics_in(request, self._topics))
         access: Access = "write" if getattr(request, "acks", -1) == -1 else "early write"
         has_reply = bool(request.expect_response())
-        if kind not in _WRITES:
+        if kind not in KAFKA_WRITES:
             access = "read"
         traits = tuple(traits_of(kind, request))
         return Description(kind, topics, access, has_reply, version, traits)

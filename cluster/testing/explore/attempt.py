@@ -5,8 +5,12 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
+from typing import Final
 
 from cluster.testing.explore.plan import Observed, Trial
+
+NO_FAULT: Final = -1
+"""Marks no request. One that no fault has hit has the number 0."""
 
 
 class Effect(Enum):
@@ -17,6 +21,7 @@ class Effect(Enum):
     NOTHING_TO_HIT = "it found nothing to hit"
     TOO_EARLY = "that request came before the block"
     MISSED = "that request did not come, or did not succeed"
+    NOT_INJECTED = "raftdeck could not inject it"
 
 
 @dataclass(slots=True)
@@ -34,7 +39,7 @@ class Attempt:
     """None until the block has ended."""
     is_cut: bool = False
     """Whether the block made more requests than the record holds."""
-    fault: int = -1
+    fault: int = NO_FAULT
     """The number that marks the requests which its fault has hit."""
     effect: Effect = Effect.NO_FAULT
     outlasts_silence: bool = False
@@ -44,11 +49,19 @@ class Attempt:
     doubts: list[str] = field(default_factory=list)
 
     @property
+    def is_disturbed(self) -> bool:
+        """Whether its fault has struck, or has at least held a request."""
+        is_hit = self.observed is not None and any(
+            x.fault == self.fault for x in self.observed.block
+        )
+        return self.effect is Effect.STRUCK or is_hit
+
+    @property
     def fails_under_fault(self) -> bool:
-        """Whether it has failed after its fault struck."""
-        return self.failure is not None and self.effect is Effect.STRUCK
+        """Whether it has failed after its fault disturbed it."""
+        return self.failure is not None and self.is_disturbed
 
     @property
     def fails_by_itself(self) -> bool:
-        """Whether it has failed, although no fault of the exploration struck."""
-        return self.failure is not None and self.effect is not Effect.STRUCK
+        """Whether it has failed, although the exploration did not disturb it."""
+        return self.failure is not None and not self.is_disturbed

@@ -3,23 +3,32 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from typing import Final
 
 from cluster.common.exits import CommandError
 from cluster.common.files.requests import LOST, Request, RequestRecord
+from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.local import LocalCluster, run_gateway_task
 from cluster.emulator.status.faults import FaultTruth
 from cluster.testing.chaos.evidence.exploration import ExplorationRecord
 from cluster.testing.chaos.play.inspector import RECOVERY_S
 from cluster.testing.chaos.play.run import Run
 from cluster.testing.chaos.scenario.commands import Fault
-from cluster.testing.explore.attempt import Attempt, Effect
+from cluster.testing.explore.attempt import NO_FAULT, Attempt, Effect
 from cluster.testing.explore.outcomes import SILENCE_MS
-from cluster.testing.explore.plan import Observed
+from cluster.testing.explore.plan import Observed, Trial
 
-_OPENINGS: Final = "FindCoordinator", "InitProducerId", "JoinGroup", "SyncGroup", "OffsetFetch", "ListOffsets", "Watch"  # fmt: skip
-"""A client that was made before the block sends them in the background, before the block or in it."""
+_IN_THE_BACKGROUND: Final = (
+    "FindCoordinator",
+    "InitProducerId",
+    "JoinGroup",
+    "SyncGroup",
+    "OffsetFetch",
+    "ListOffsets",
+    "Fetch",
+    "Watch",
+)
 _MOVES: Final = "client-move-leader", "client-move-coordinator"
 """They last until the run ends, because the return would be a second fault, outside the block."""
 
@@ -30,58 +39,98 @@ def explored_block(
 ) -> Iterator[None]:
     """Run the block. `is_given` tells that the user has named the fault, and must see why it cannot be injected."""
     __tracebackhide__ = True
-    record, command = run.record, attempt.trial.command if attempt.trial else None
+    record, trial = run.record, attempt.trial
     assert record is not None
     record.extend()
-    number = 0
-    if command is not None and "requests" in command.options:
-        number = _inject(cluster, command)
+    fault = None if trial is None else _Injection(cluster, trial, is_given=is_given)
+    if fault is not None and fault.is_of_requests:
+        fault.inject()
     began_s = run.now()
     try:
         yield
-        run_gateway_task(cluster, "drain")
-        if command is not None and not number:
-            number = _inject_at_the_end(cluster, command, is_given=is_given)
+        try:
+            run_gateway_task(cluster, "drain")
+        except CommandError as error:
+            attempt.doubts.append(f"the block's last requests may be missing: {error}")
+        if fault is not None and not fault.is_of_requests:
+            fault.inject()
     finally:
         block_s = began_s, run.now()
         run.evidence.exploration = ExplorationRecord(block_s)
-        faults: list[FaultTruth] = []
-        if command is not None and number:
-            with contextlib.suppress(CommandError):  # the cluster is gone
-                faults = _settle(cluster, command, number)
-        attempt.fault = number or -1
+        if fault is not None:
+            fault.settle()
         attempt.observed = _observed(record, block_s, cluster.spec.nodes)
         attempt.is_cut = any(began_s < at_s < block_s[1] for at_s in record.cuts)
-        if command is not None:
-            attempt.effect = _effect(command, faults, attempt.observed)
-            attempt.outlasts_silence = _outlasts_silence(attempt.observed, number)
+        if fault is not None:
+            attempt.fault, attempt.effect = fault.number, fault.effect(attempt.observed)
+            attempt.outlasts_silence = _outlasts_silence(attempt.observed, fault.number)
 
 
-def _inject(cluster: LocalCluster, command: Fault) -> int:
-    return cluster.act(command.verb.name, command.selector, seed=None, **command.options).fault
+class _Injection:
+    """The fault of one run, and the event that it begins while it holds a request."""
+
+    def __init__(self, cluster: LocalCluster, trial: Trial, *, is_given: bool) -> None:
+        self._cluster, self._trial, self._is_given = cluster, trial, is_given
+        self.is_of_requests = "requests" in trial.command.options
+        self.number = NO_FAULT
+        self._own: FaultTruth | None = None
+        self._event: FaultTruth | None = None
+
+    def inject(self) -> None:
+        """Begin the fault. An error is raftdeck's, and must not fail the user's test."""
+        command = self._trial.command
+        try:
+            result = self._cluster.act(
+                command.verb.name, command.selector, seed=None, **command.options
+            )
+        except CommandError:
+            if self._is_given:
+                raise
+        else:
+            self.number = result.fault
+
+    def settle(self) -> None:
+        """End a fault of requests, and let its event run its course."""
+        if self.number == NO_FAULT:
+            return
+        if self.is_of_requests:
+            with contextlib.suppress(CommandError):  # it has ended by itself
+                self._cluster.end_fault(self.number)
+        with contextlib.suppress(CommandError):  # the run's own checks report a broken cluster
+            self._look()
+            if last := self._event or self._own:
+                _await_recovery(self._cluster, last)
+            self._look()
+
+    def _look(self) -> None:
+        faults = [one for one in self._cluster.faults() if one.number >= self.number]
+        action = _event_action(self._trial.command)
+        self._own = next((one for one in faults if one.number == self.number), None)
+        self._event = next((one for one in faults if one.action == action), None)
+
+    def effect(self, observed: Observed) -> Effect:
+        """Tell what has become of it, after `settle`."""
+        if self._own is None:
+            return Effect.NOT_INJECTED
+        if self.is_of_requests and not self._own.strikes:
+            return Effect.TOO_EARLY if self._came_early(observed) else Effect.MISSED
+        if self._event is None and _event_action(self._trial.command):
+            return Effect.NOT_INJECTED
+        return Effect.STRUCK if (self._event or self._own).strikes else Effect.NOTHING_TO_HIT
+
+    def _came_early(self, observed: Observed) -> bool:
+        """A client that was made before the block sends some requests in the background, before the block or in it."""
+        method = self._trial.command.options["requests"]
+        count = sum(one.method == method for one in observed.earlier or ())
+        return method in _IN_THE_BACKGROUND and count > self._trial.earlier
 
 
-def _inject_at_the_end(cluster: LocalCluster, command: Fault, *, is_given: bool) -> int:
-    try:
-        return _inject(cluster, command)
-    except CommandError:
-        if is_given:
-            raise
-        return 0  # what it aims at is gone, such as a topic
-
-
-def _settle(cluster: LocalCluster, command: Fault, number: int) -> list[FaultTruth]:
-    """End a fault of requests, and let its event run its course. Return both, if the event has begun."""
-    if "requests" in command.options:
-        with contextlib.suppress(CommandError):  # it has ended by itself
-            cluster.end_fault(number)
-    own, *later = (one for one in cluster.faults() if one.number >= number)
-    event = str(command.options.get("event", ""))
-    events = [one for one in later if event and one.action.endswith(event)][:1]
-    last = events[0] if events else own
-    with contextlib.suppress(CommandError):  # the run's own checks report that
-        _await_recovery(cluster, last)
-    return [one for one in cluster.faults() if one.number in (number, last.number)]
+def _event_action(command: Fault) -> str:
+    """Return the name of the further fault that a command begins; empty if none."""
+    event = "expire-lease" if command.verb.word == "pause" else command.options.get("event")
+    if event == "compact" and "Watch" in str(command.options["requests"]).split(","):
+        return ""  # the fault itself compacts
+    return next((x.name for x in ACTIONS if x.word == event), "")
 
 
 def _await_recovery(cluster: LocalCluster, fault: FaultTruth) -> None:
@@ -101,18 +150,6 @@ def _observed(record: RequestRecord, block_s: tuple[float, float], nodes: int) -
     block = [x for x in requests if x.began_s <= ended_s and (x.began_s >= began_s or x.fault)]
     has_gap = any(at_s <= began_s for at_s in record.cuts)
     return Observed(None if has_gap else earlier, block, block_s, nodes)
-
-
-def _effect(command: Fault, faults: Sequence[FaultTruth], observed: Observed) -> Effect:
-    method = command.options.get("requests")
-    if method and not (faults and faults[0].strikes):
-        has_come = any(one.method == method for one in observed.earlier or ())
-        return Effect.TOO_EARLY if has_come and method in _OPENINGS else Effect.MISSED
-    # `client before Watch compact` needs no further fault.
-    lacks_event = "event" in command.options and len(faults) < 2
-    if lacks_event and "compacted at" not in faults[0].proof:
-        return Effect.MISSED
-    return Effect.STRUCK if faults and faults[-1].strikes else Effect.NOTHING_TO_HIT
 
 
 def _outlasts_silence(observed: Observed, fault: int) -> bool:

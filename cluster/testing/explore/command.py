@@ -90,7 +90,7 @@ class ExploredCommand:
         record.ended_s, record.exit_code = round(run.now(), 3), ending.code
         record.connected_s = exploration.first_request_s
         finding = judges.judge_ending(ending, record)
-        may_give_up = exploration.has_fault and not ending.problem
+        may_give_up = exploration.is_disturbed and not ending.problem
         if self.check and (finding.verdict is Verdict.PASS or may_give_up):
             variables = {"RAFTDECK_EXIT_CODE": str(ending.code)}
             # A copy, because the check's own output is appended to the original.

@@ -87,8 +87,15 @@ class Exploration:
 
     @property
     def hang_s(self) -> float | None:
-        """How long the present run may take; None for the first one."""
-        return HANG_S + 5 * self._usual_s if self._usual_s else None
+        """How long the present run may take; None for a first one without a fault."""
+        if self._usual_s:
+            return HANG_S + 5 * self._usual_s
+        return 2 * HANG_S if self.has_fault else None
+
+    @property
+    def is_disturbed(self) -> bool:
+        """Whether the fault of the present run has disturbed its block."""
+        return self._attempts[-1].is_disturbed
 
     @property
     def first_request_s(self) -> float | None:

@@ -15,7 +15,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from cluster.common.files.requests import UNANSWERED, WATCH_EVENT, Request
-from cluster.emulator.faults.apis import PROPOSALS, REQUESTS
+from cluster.emulator.faults.apis import KAFKA_WRITES, PROPOSALS, REQUESTS
 from cluster.emulator.faults.options import Options
 from cluster.testing.explore.usage import Usage
 
@@ -78,7 +78,8 @@ def _is_answered(x: Situation) -> bool:
     return x.request.is_ok and x.request.outcome != UNANSWERED
 
 
-def _waits_for_replicas(x: Situation) -> bool:
+def _is_replicated_write(x: Situation) -> bool:
+    """Every write of etcd is one. A Produce is one with `acks=all`."""
     return x.request.access == "write"
 
 
@@ -142,7 +143,7 @@ _STREAMS: Final = "Watch", "Observe", "LeaseKeepAlive"
 _CALLS: Final = tuple(x for x in _OF_ETCD if x not in _STREAMS)
 _ASKING_THE_LEADER: Final = "LeaseKeepAlive", "LeaseTimeToLive"
 _READS: Final = "Range", "Txn", "Leader"
-_CONFIRMATIONS: Final = (
+_OF_LOCK_HOLDERS: Final = (
     "Range", "Put", "DeleteRange", "Txn", "Lock", "Campaign", "Proclaim", "Leader", *_ASKING_THE_LEADER,
 )  # fmt: skip
 """Their replies can tell a program that it holds a lock or leads."""
@@ -151,24 +152,24 @@ _TCP: Final = "any connection can break"
 _LESSOR: Final = "lease.Lessor: runLoop revokes each lease when it is due"
 
 ETCD: Final = (
-    Outcome(("fail",), _CALLS, "fail", {"error": "ErrTimeout"}, when=(_waits_for_replicas,),
+    Outcome(("fail",), _CALLS, "fail", {"error": "ErrTimeout"}, when=(_is_replicated_write,),
             source=f"{_PROPOSAL}: the proposal is dropped"),
     Outcome(("fail",), _READS, "fail", {"error": "ErrLeaderChanged"}, when=(_is_linearizable_read,),
             source="etcdserver.requestCurrentIndex"),
     Outcome(("fail",), _ASKING_THE_LEADER, "fail", {"error": "ErrNoLeader"},
             source="etcdserver.waitLeader"),
-    Outcome(("fail-after",), _CALLS, "fail-after", {"error": "ErrTimeout"}, when=(_waits_for_replicas, _is_answered),
+    Outcome(("fail-after",), _CALLS, "fail-after", {"error": "ErrTimeout"}, when=(_is_replicated_write, _is_answered),
             source=f"{_PROPOSAL}: the leader commits it, and this member lags"),
     Outcome(("reset",), _OF_ETCD, "lose-reply", {"reset_ms": 0}, when=(_is_answered,),
             source=_TCP),
     Outcome(("lose-event", "reset"), (WATCH_EVENT,), "lose-reply", {"reset_ms": 0},
             source=_TCP),
-    Outcome(("apply-late", "fail-after"), PROPOSALS, "apply-late", {}, when=(_waits_for_replicas, _is_answered),
+    Outcome(("apply-late", "fail-after"), PROPOSALS, "apply-late", {}, when=(_is_replicated_write, _is_answered),
             source=f"{_PROPOSAL}: a timeout does not take the proposal back"),
     Outcome(("twice", "fail-after"), _CALLS, "fail-after", {"error": "ErrTimeout", "times": 2},
-            when=(_waits_for_replicas, _is_answered),
+            when=(_is_replicated_write, _is_answered),
             source=f"{_PROPOSAL}: the member still lags"),
-    Outcome(("twice", "fail"), _CALLS, "fail", {"error": "ErrTimeout", "times": 2}, when=(_waits_for_replicas,),
+    Outcome(("twice", "fail"), _CALLS, "fail", {"error": "ErrTimeout", "times": 2}, when=(_is_replicated_write,),
             source=f"{_PROPOSAL}: the leader is still unreachable"),
     Outcome(("twice", "fail"), _READS, "fail", {"error": "ErrLeaderChanged", "times": 2}, when=(_is_linearizable_read,),
             source="etcdserver.requestCurrentIndex: a second election"),
@@ -176,14 +177,14 @@ ETCD: Final = (
             source="auth.simpleTokenTTLKeeper"),
     Outcome(("compact",), ("Watch",), "before", {"event": "compact"},
             source="mvcc.watcherGroup.chooseAll cancels a watch that is behind a compaction"),
-    Outcome(("compact",), _CALLS, "before", {"event": "compact"}, when=(_has_watch, _waits_for_replicas),
+    Outcome(("compact",), _CALLS, "before", {"event": "compact"}, when=(_has_watch, _is_replicated_write),
             source="mvcc.watcherGroup.chooseAll cancels a watch that is behind a compaction"),
     Outcome(("expire-lease",), _OF_ETCD, "before", {"event": "expire-lease"}, when=(_has_lease,), cost=Cost.SLOW,
             source=_LESSOR),
     Outcome(("expire-lease",), _OF_ETCD, "before", {"event": "expire-lease"}, when=(_has_several_leases,),
             cost=Cost.SLOW, is_for_each_lease=True,
             source=_LESSOR),
-    Outcome(("pause", "expire-lease"), _CONFIRMATIONS, "pause", {}, when=(_has_lease, _is_answered),
+    Outcome(("pause", "expire-lease"), _OF_LOCK_HOLDERS, "pause", {}, when=(_has_lease, _is_answered),
             cost=Cost.SLOW, is_for_each_lease=True,
             source=f"{_LESSOR}, also while its holder stands still"),
     Outcome(("kill",), _OF_ETCD, "before", {"event": "kill"}, cost=Cost.SLOW,
@@ -199,13 +200,11 @@ _TO_LEADER: Final = "Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "
 _COMMITS: Final = "OffsetCommit", "TxnOffsetCommit"
 _OF_TRANSACTION: Final = "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn"
 _COORDINATOR_WRITES: Final = *_COMMITS, *_OF_TRANSACTION, "OffsetDelete", "DeleteGroups"
-_LOADED: Final = *_COORDINATOR_WRITES, "JoinGroup", "OffsetFetch", "DescribeGroups", "DescribeTransactions"  # fmt: skip
-_TO_COORDINATOR: Final = *_LOADED, "SyncGroup", "Heartbeat"
+_NEED_LOADED_STATE: Final = *_COORDINATOR_WRITES, "JoinGroup", "OffsetFetch", "DescribeGroups", "DescribeTransactions"  # fmt: skip
+_TO_COORDINATOR: Final = *_NEED_LOADED_STATE, "SyncGroup", "Heartbeat"
 _TO_EVERY_BROKER: Final = "ListGroups", "ListTransactions"
 _TO_CONTROLLER: Final = "CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"  # fmt: skip
-_WRITES: Final = "Produce", "DeleteRecords", *_COMMITS, "EndTxn", "OffsetDelete", "DeleteGroups", *_TO_CONTROLLER  # fmt: skip
-_WORK: Final = *_WRITES, "Fetch"
-"""The requests with which a program takes its work, or stores its results."""
+_WRITES_AND_FETCH: Final = *KAFKA_WRITES, "Fetch"
 _NOT_LEADER: Final = "NOT_LEADER_OR_FOLLOWER"
 _UNAVAILABLE: Final = "COORDINATOR_NOT_AVAILABLE"
 _TIMED_OUT: Final = "REQUEST_TIMED_OUT"
@@ -218,7 +217,7 @@ _IS_TRANSACTIONAL: Final = _has("transactional id")
 KAFKA: Final = (
     Outcome(("fail",), _TO_LEADER, "fail", {"error": _NOT_LEADER},
             source=f"{_PARTITION}: the broker does not know yet that it leads"),
-    Outcome(("fail",), (*_LOADED, *_TO_EVERY_BROKER, "InitProducerId"), "fail", {"error": "COORDINATOR_LOAD_IN_PROGRESS"},
+    Outcome(("fail",), (*_NEED_LOADED_STATE, *_TO_EVERY_BROKER, "InitProducerId"), "fail", {"error": "COORDINATOR_LOAD_IN_PROGRESS"},
             source="CoordinatorRuntime.withActiveContextOrThrow, TransactionStateManager and RPCProducerIdManager"),
     Outcome(("fail",), (*_TO_COORDINATOR, "FindCoordinator"), "fail", {"error": _UNAVAILABLE},
             source="KafkaApis.getCoordinator, and a coordinator that is not active"),
@@ -227,12 +226,12 @@ KAFKA: Final = (
     Outcome(("fail",), _TO_CONTROLLER, "fail", {"error": _TIMED_OUT},
             source=f"{_FORWARDING}: no controller answers"),
     Outcome(("fail-after",), ("Produce", "DeleteRecords"), "fail-after", {"error": _TIMED_OUT},
-            when=(_waits_for_replicas, _is_answered),
+            when=(_is_replicated_write, _is_answered),
             source="DelayedProduce and DelayedDeleteRecords expire"),
-    Outcome(("fail-after",), ("Produce",), "fail-after", {"error": _NOT_LEADER}, when=(_waits_for_replicas, _is_answered),
+    Outcome(("fail-after",), ("Produce",), "fail-after", {"error": _NOT_LEADER}, when=(_is_replicated_write, _is_answered),
             source=f"{_REPLICAS}: the leader changes while the batch waits for a replica"),
     Outcome(("fail-after",), ("Produce",), "fail-after", {"error": "NOT_ENOUGH_REPLICAS_AFTER_APPEND"},
-            when=(_waits_for_replicas, _is_answered),
+            when=(_is_replicated_write, _is_answered),
             source=f"{_REPLICAS}: a replica falls out of sync meanwhile"),
     Outcome(("fail-after",), _COORDINATOR_WRITES, "fail-after", {"error": _UNAVAILABLE}, when=(_is_answered,),
             source=f"{_APPEND} translate a timeout after the append"),
@@ -242,7 +241,7 @@ KAFKA: Final = (
             source=f"{_FORWARDING}: the controller's answer is lost"),
     Outcome(("reset",), _OF_KAFKA, "lose-reply", {"reset_ms": 0}, when=(_is_answered,),
             source=_TCP),
-    Outcome(("fail",), ("Produce",), "fail", {"error": "NOT_ENOUGH_REPLICAS"}, when=(_waits_for_replicas,),
+    Outcome(("fail",), ("Produce",), "fail", {"error": "NOT_ENOUGH_REPLICAS"}, when=(_is_replicated_write,),
             source="Partition.appendRecordsToLeader"),
     Outcome(("fail",), ("Produce",), "fail", {"error": "KAFKA_STORAGE_ERROR"}, when=(_since(4),),
             source=f"{_PARTITION}: a log directory is offline"),
@@ -279,24 +278,24 @@ KAFKA: Final = (
             when=(_has_peers, _IS_TRANSACTIONAL),
             source="the same, for __transaction_state"),
     Outcome(("twice", "fail-after"), ("Produce", *_TO_CONTROLLER), "fail-after", {"error": _TIMED_OUT, "times": 2},
-            when=(_waits_for_replicas, _is_answered),
+            when=(_is_replicated_write, _is_answered),
             source="the replica or the controller is still slow"),
     Outcome(("twice", "fail-after"), (*_COMMITS, "EndTxn"), "fail-after", {"error": _UNAVAILABLE, "times": 2},
             when=(_is_answered,),
             source="the coordinator's replica is still slow"),
     Outcome(("twice", "fail"), _TO_LEADER, "fail", {"error": _NOT_LEADER, "times": 2},
             source="the client's metadata is still out of date"),
-    Outcome(("expire-transaction",), _WORK, "before", {"event": "expire-transaction"}, when=(_is_in_transaction,),
+    Outcome(("expire-transaction",), _WRITES_AND_FETCH, "before", {"event": "expire-transaction"}, when=(_is_in_transaction,),
             source="TransactionCoordinator.abortTimedOutTransactions"),
-    Outcome(("rebalance",), _WORK, "before", {"event": "rebalance"}, when=(_is_in_group,), cost=Cost.SLOW,
+    Outcome(("rebalance",), _WRITES_AND_FETCH, "before", {"event": "rebalance"}, when=(_is_in_group,), cost=Cost.SLOW,
             source="GroupMetadataManager.prepareRebalance: another member joins"),
-    Outcome(("evict", "rebalance"), _WORK, "before", {"event": "evict"}, when=(_is_in_group,), cost=Cost.SLOW,
+    Outcome(("evict", "rebalance"), _WRITES_AND_FETCH, "before", {"event": "evict"}, when=(_is_in_group,), cost=Cost.SLOW,
             source="GroupMetadataManager.expireClassicGroupMemberHeartbeat"),
-    Outcome(("kill",), _WORK, "before", {"event": "kill"}, cost=Cost.SLOW,
+    Outcome(("kill",), _WRITES_AND_FETCH, "before", {"event": "kill"}, cost=Cost.SLOW,
             source="any process can die"),
     Outcome(("isolate",), ("Produce",), "before", {"event": "isolate"}, when=(_is_acknowledged_early,), cost=Cost.SLOW,
             source="a leader serves acks=0 and acks=1 until it learns that it is fenced"),
-    Outcome(("lose-reply",), _WRITES, "lose-reply", {"reset_ms": SILENCE_MS}, when=(_is_answered,), cost=Cost.TIMEOUT,
+    Outcome(("lose-reply",), KAFKA_WRITES, "lose-reply", {"reset_ms": SILENCE_MS}, when=(_is_answered,), cost=Cost.TIMEOUT,
             source="any connection can fall silent"),
 )  # fmt: skip
 

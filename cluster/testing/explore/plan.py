@@ -9,7 +9,7 @@ from __future__ import annotations
 import math
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import reduce
 from itertools import accumulate, pairwise
 from typing import Final, NamedTuple
@@ -30,6 +30,10 @@ TRIES: Final = 3
 _KNOWN: Final = {*REQUESTS["etcd"], *REQUESTS["kafka"]} - {*HOUSEKEEPING}
 _FIRST_ONES: Final = 2
 """Polls get faults at so many of their kind. Slow faults are also tried at the last repetition."""
+_LOOP_MIN: Final = 3
+"""After so many repetitions, a request is part of a loop."""
+_DEADLINE_SHARE: Final = 0.4
+"""A request is held for up to twice `--quiet`, and its client must not give up meanwhile."""
 _QUIET_MS_MAX: Final = 10_000
 
 
@@ -62,6 +66,9 @@ class Trial:
     is_needed: bool = True
     """Whether the exploration cannot pass if the request does not come. Otherwise that depends on timing."""
     tries: int = 1
+    """How many runs may wait for the request."""
+    earlier: int = 0
+    """How many requests with its method the run without a fault has made before the block."""
 
 
 @dataclass(slots=True)
@@ -82,44 +89,62 @@ class _Step(NamedTuple):
     target: Target
 
 
+class _Rank(NamedTuple):
+    """The order of the trials."""
+
+    is_late: bool
+    """The quick faults of a long loop come last, so that they do not use up the time of the slow ones."""
+    cost: Cost
+    repetition: int
+    row: int = 0
+    place: int = 0
+
+
+_AT_THE_END: Final = _Rank(is_late=False, cost=Cost.SLOW, repetition=1)
+
+
 def plan_for(first: Observed, second: Observed, without: Collection[str] = ()) -> Plan:
-    """Return the plan for two runs without a fault. A method that only one of them has gets its faults too."""
-    plan = _plan_of(second, first, without)
-    planned = {trial.command.options.get("requests") for trial in plan.trials}
-    others = _plan_of(first, second, without).trials
-    plan.trials += [x for x in others if x.command.options.get("requests") not in planned]
+    """Return the plan for two runs without a fault. A request that only one of them has gets its faults too."""
+    plan, other = _plan_of(second, first, without), _plan_of(first, second, without)
+    planned = {_aim(trial) for trial in plan.trials}
+    plan.trials += [trial for trial in other.trials if _aim(trial) not in planned]
+    plan.folded |= other.folded
+    plan.notes = list(dict.fromkeys([*plan.notes, *other.notes]))
     return plan
 
 
+def _aim(trial: Trial) -> str:
+    """Return a trial's command without the options that only set its pace."""
+    options = {x: y for x, y in trial.command.options.items() if x not in ("quiet_ms", "brief")}
+    return str(replace(trial.command, options=options))
+
+
 def _plan_of(run: Observed, other: Observed, without: Collection[str]) -> Plan:
-    plan, usages, quiet_ms = Plan(), run.usages(), _quiet_ms(run, other)
+    usages, quiet_ms = run.usages(), _quiet_ms(run, other)
     situations = [
         Situation(one, usage, run.nodes)
         for one, usage in zip(run.block, usages[:-1], strict=True)
         if one.method in _KNOWN
     ]
-    steps = _steps(situations, other.block)
-    ranked: list[tuple[tuple[int, ...], Trial]] = []
+    steps, batches = _steps(situations, other.block), _batches(situations, other.block)
+    earlier = Counter(one.method for one in run.earlier or ())
+    plan = Plan(notes=list(_notes(run)))
+    ranked = [(_AT_THE_END, x) for x in _at_the_end(steps, usages[-1]) if x.name not in without]
     for number, row in enumerate(_rows(without)):
-        candidates = (
-            _with_several_partitions(situations, other) if row.verb == "fail-part" else steps
-        )
-        for repetitions in _by_kind(row, candidates):
-            for count, step in enumerate(repetitions):
-                trials = list(_trials(row, step, count, quiet_ms))
-                if _is_folded(row, step, count, len(repetitions)):
-                    plan.folded[str(step.target.kind)] += len(trials)
-                else:
-                    # The quick faults of a long loop must not use up the time of the slow ones.
-                    is_late = row.cost is Cost.QUICK and count > _FIRST_ONES
-                    rank = is_late, row.cost, count, number, step.place
-                    ranked += ((rank, trial) for trial in trials)
-    at_the_end = (x for x in _at_the_end(steps, usages[-1]) if x.name not in without)
-    ranked += (((False, Cost.SLOW, 1), trial) for trial in at_the_end)
+        for step, count, total in _repetitions(row, batches if row.verb == "fail-part" else steps):
+            trials = list(_trials(row, step, count, quiet_ms, earlier[step.target.kind.method]))
+            if _is_folded(row, step, count, total):
+                plan.folded[str(step.target.kind)] += len(trials)
+                continue
+            is_late = row.cost is Cost.QUICK and count >= _LOOP_MIN
+            ranked += ((_Rank(is_late, row.cost, count, number, step.place), x) for x in trials)
     plan.trials = [trial for _, trial in sorted(ranked, key=lambda pair: pair[0])]
-    if unknown := {one.method for one in run.block} - _KNOWN - {*HOUSEKEEPING}:
-        plan.notes.append(f"no fault can name {', '.join(sorted(unknown))}")
     return plan
+
+
+def _notes(run: Observed) -> Iterator[str]:
+    if unknown := {one.method for one in run.block} - _KNOWN - {*HOUSEKEEPING}:
+        yield f"no fault can name {', '.join(sorted(unknown))}"
 
 
 def _rows(without: Collection[str]) -> Iterator[Outcome]:
@@ -133,22 +158,23 @@ def _steps(situations: Sequence[Situation], other_run: Sequence[Request]) -> lis
     return [_Step(place, situations[place], target) for place, target in enumerate(targets)]
 
 
-def _with_several_partitions(situations: Sequence[Situation], other: Observed) -> list[_Step]:
-    """`client fail-part` counts only these requests."""
+def _batches(situations: Sequence[Situation], other_run: Sequence[Request]) -> list[_Step]:
+    """Return the requests with several partitions. `client fail-part` counts only these."""
     own = [one for one in situations if "several partitions" in one.request.traits]
-    return _steps(own, [one for one in other.block if "several partitions" in one.traits])
+    return _steps(own, [one for one in other_run if "several partitions" in one.traits])
 
 
-def _by_kind(row: Outcome, steps: Sequence[_Step]) -> list[list[_Step]]:
-    """Return the requests that a row fits, with the repetitions of each together."""
+def _repetitions(row: Outcome, steps: Sequence[_Step]) -> Iterator[tuple[_Step, int, int]]:
+    """Yield each request that a row fits, with the number of earlier ones of its kind, and of all."""
     kinds: defaultdict[Kind, list[_Step]] = defaultdict(list)
     for step in steps:
         kind = step.target.kind
         if row.cost is Cost.TIMEOUT and "write" not in kind.access:
-            kind = kind._replace(subject="")  # a read that times out leaves nothing in doubt
+            kind = kind._replace(pattern="")  # a read that times out leaves nothing in doubt
         if row.fits(step.situation):
             kinds[kind].append(step)
-    return list(kinds.values())
+    for same in kinds.values():
+        yield from ((step, count, len(same)) for count, step in enumerate(same))
 
 
 def _is_poll(request: Request) -> bool:
@@ -166,21 +192,31 @@ def _is_folded(row: Outcome, step: _Step, count: int, repetitions: int) -> bool:
     return row.cost is Cost.SLOW and count < repetitions - 1
 
 
-def _trials(row: Outcome, step: _Step, count: int, quiet_ms: int) -> Iterator[Trial]:
+def _trials(row: Outcome, step: _Step, count: int, quiet_ms: int, earlier: int) -> Iterator[Trial]:
     request, target = step.situation.request, step.target
     options = {"requests": request.method, **row.options, **target.options}
     if count and row.options.get("event") in ("kill", "isolate"):
         options["brief"] = 1
     if "expire-lease" in row.names and (wait_ms := _within_deadline(quiet_ms, request)) != QUIET_MS:
         options["quiet_ms"] = wait_ms
-    is_expected = target.recurs and not _is_poll(request)
-    # How often a program reads, and how a library batches records or events, can differ from run to run.
-    is_timed = request.method in (*POLLS, WATCH_EVENT) or row.verb == "fail-part"
-    is_needed = is_expected and not is_timed and (count == 0 or "write" in request.access)
+    tries = TRIES if target.recurs and not _is_poll(request) else 1
+    is_needed = not _depends_on_timing(row, step, count)
     leases = _each_lease(step.situation.usage) if row.is_for_each_lease else []
     for lease in leases or [{}]:
         command = Fault(ACTIONS_BY_COMMAND[f"client {row.verb}"], "all", {**options, **lease})
-        yield Trial(row.names[0], command, is_needed, TRIES if is_expected else 1)
+        yield Trial(row.names[0], command, is_needed, tries, earlier)
+
+
+def _depends_on_timing(row: Outcome, step: _Step, count: int) -> bool:
+    """Tell whether a correct program may well not make this request in another run."""
+    request, target = step.situation.request, step.target
+    if not target.recurs or _is_poll(request):
+        return True
+    if request.method == WATCH_EVENT or row.verb == "fail-part":
+        return True  # a server batches events, and a library batches records
+    if request.method == "Fetch":
+        return target.nth > 1  # its count includes the polls
+    return count > 0 and "write" not in request.access  # a program reads until it sees a change
 
 
 def _each_lease(usage: Usage) -> list[Options]:
@@ -206,10 +242,9 @@ def _quiet_ms(*runs: Observed) -> int:
 
 
 def _within_deadline(quiet_ms: int, request: Request) -> int:
-    """A client that has given up would not see the request that was held."""
     if not request.deadline_s:
         return quiet_ms
-    return min(quiet_ms, max(1, round(request.deadline_s * 1_000 / 2)))
+    return min(quiet_ms, max(1, round(request.deadline_s * 1_000 * _DEADLINE_SHARE)))
 
 
 def _at_the_end(steps: Sequence[_Step], usage: Usage) -> Iterator[Trial]:
@@ -228,11 +263,13 @@ def _at_the_end(steps: Sequence[_Step], usage: Usage) -> Iterator[Trial]:
             yield Trial(
                 "expire-lease", Fault(ACTIONS_BY_COMMAND["client expire-lease"], "all", options)
             )
-    topics = [step.target.subject for step in steps if step.target.kind.method == "Produce"]
+    subjects = {
+        method: [step.target.subject for step in steps if step.target.kind.method == method]
+        for method in ("Produce", "DeleteTopics")
+    }
+    topics = (x for x in dict.fromkeys(subjects["Produce"]) if x not in subjects["DeleteTopics"])
+    leaders = [f"leader:{topic}/0" if topic else "leaders" for topic in topics]
     if usage.has_stream:
-        leader = "leader"
-    elif topics:
-        leader = f"leader:{topics[-1]}" if topics[-1] else "leaders"
-    else:
-        return
-    yield Trial("kill", Fault(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS}))
+        leaders.append("leader")
+    for leader in leaders:
+        yield Trial("kill", Fault(ACTIONS_BY_COMMAND["node kill"], leader, {"for_ms": DOWN_MS}))

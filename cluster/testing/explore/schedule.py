@@ -9,14 +9,15 @@ from typing import Final
 
 from cluster.testing.explore import wording
 from cluster.testing.explore.attempt import Attempt, Effect
-from cluster.testing.explore.plan import Plan, Trial, plan_for
+from cluster.testing.explore.plan import TRIES, Plan, Trial, plan_for
 
-_CONFIRMATIONS_MAX: Final = 3
+_CONFIRMATIONS_MAX: Final = 5
 """If a repetition fails by itself, so many more tell a race from state that the test keeps."""
 _REPLAYS_MAX: Final = 10
-_REPLAYS_MIN: Final = 3
-"""A replay ends early after so many failures, or after so many runs if they are slow."""
-_REPLAY_S: Final = 60.0
+_REPLAY_FAILURES_MAX: Final = 3
+_SLOW_REPLAYS_MAX: Final = 3
+_SLOW_S: Final = 60.0
+"""Replays are slow once they have taken so long together."""
 
 type Upcoming = list[Trial | None]
 """The faults of the runs that are still due. None is a run without one."""
@@ -33,7 +34,10 @@ def attempts_by_trial(attempts: Sequence[Attempt]) -> dict[Trial, list[Attempt]]
 
 def is_settled(trial: Trial, attempts: Sequence[Attempt]) -> bool:
     """Tell whether a fault needs no further run. `attempts` are its own."""
-    return any(one.effect is not Effect.MISSED for one in attempts) or len(attempts) >= trial.tries
+    effects = {one.effect for one in attempts}
+    if not effects <= {Effect.MISSED, Effect.NOT_INJECTED}:
+        return True
+    return len(attempts) >= (TRIES if Effect.NOT_INJECTED in effects else trial.tries)
 
 
 @dataclass(slots=True)
@@ -87,6 +91,6 @@ class Replay:
     def upcoming(self, attempts: Sequence[Attempt], elapsed_s: float) -> Upcoming:
         """Return what is due after these runs."""
         failures = sum(one.failure is not None for one in attempts)
-        is_clear = failures >= (1 if self.stops_at_failure else _REPLAYS_MIN)
-        is_enough = len(attempts) >= (_REPLAYS_MIN if elapsed_s > _REPLAY_S else _REPLAYS_MAX)
+        is_clear = failures >= (1 if self.stops_at_failure else _REPLAY_FAILURES_MAX)
+        is_enough = len(attempts) >= (_SLOW_REPLAYS_MAX if elapsed_s > _SLOW_S else _REPLAYS_MAX)
         return [] if is_clear or is_enough or attempts[0].observed is None else [self.trial]

@@ -1,8 +1,10 @@
 """Recognises the requests of one run in another. Pure.
 
 Two runs without a fault show what recurs. A fault selects a request by its method, its *subject* and its count. The
-subject is its topic, or as much of its first key as is the same in both runs. Requests with the same method, subject
-and access are of one *kind*, and so are those whose subjects differ only in a number, if they are many.
+subject is its topic, or as much of the beginning of its first key as is the same in both runs.
+
+Requests are of one *kind* if they have the same method, access and *pattern*. That is the key or topic with a `*` for
+each part that differs between the runs. Many patterns that differ only in a number are one, too.
 """
 
 from __future__ import annotations
@@ -13,15 +15,17 @@ from collections.abc import Iterator, Sequence
 from typing import Final, NamedTuple
 
 from cluster.client.store import with_prefix
-from cluster.common.files.requests import Access, Request
+from cluster.common.files.requests import WITH_RECORDS, Access, Request
 from cluster.emulator.faults.apis import api_of
 from cluster.emulator.faults.options import Options
 from node.kv.model import upper_bound
 
 _NUMBERED_MAX: Final = 3
-"""More subjects that differ only in a number are a loop."""
+"""More patterns that differ only in a number are a loop."""
 _PLAIN: Final = re.compile(r"(?:(?![0-9]{5})[\w/.:@+-])*")
 """The beginning of a key that needs no quotes, and is no time or id."""
+_PART: Final = re.compile(r"[^/.:_-]+")
+_NUMBER: Final = re.compile(r"[0-9]+")
 
 type _Selector = tuple[str, str]
 """A method and a subject."""
@@ -31,12 +35,14 @@ class Kind(NamedTuple):
     """Requests that repeat one another."""
 
     method: str
-    subject: str
+    pattern: str
     access: Access
+    has_records: bool = False
+    """Of a Fetch."""
 
     def __str__(self) -> str:
         """Return it as in "Put orders/"."""
-        return f"{self.method} {self.subject}".strip()
+        return f"{self.method} {self.pattern}".strip()
 
 
 class Target(NamedTuple):
@@ -64,12 +70,11 @@ def targets_of(block: Sequence[Request], other_run: Sequence[Request]) -> list[T
     for method, subject in selectors:
         by_method[method].add(subject)
     in_other_run = Counter(x for one in other_run for x in _selecting(one, by_method[one.method]))
-    loops, counts, targets = _loops(selectors), Counter[_Selector](), []
-    for one, selector in zip(block, selectors, strict=True):
+    counts, targets = Counter[_Selector](), []
+    for one, selector, kind in zip(block, selectors, _kinds(block, other_run), strict=True):
         counts.update(_selecting(one, by_method[one.method]))
-        subject, nth = selector[1], counts[selector]
-        kind = Kind(one.method, loops.get(selector, subject), one.access)
-        targets.append(Target(kind, subject, nth, recurs=nth <= in_other_run[selector]))
+        nth = counts[selector]
+        targets.append(Target(kind, selector[1], nth, recurs=nth <= in_other_run[selector]))
     return targets
 
 
@@ -97,17 +102,19 @@ def _subjects(block: Sequence[Request], other_run: Sequence[Request]) -> list[st
     return subjects
 
 
-def _loops(selectors: Sequence[_Selector]) -> dict[_Selector, str]:
-    """Return a pattern such as "users/N" for each subject that belongs to a loop over numbers."""
+def _kinds(block: Sequence[Request], other_run: Sequence[Request]) -> list[Kind]:
+    constant = {part for one in other_run for part in _PART.findall(_key(one))}
+    patterns = [_PART.sub(lambda x: x[0] if x[0] in constant else "*", _key(one)) for one in block]
     alike = defaultdict(set)
-    for method, subject in selectors:
-        alike[method, re.sub("[0-9]+", "N", subject)].add(subject)
-    return {
-        (method, subject): pattern
-        for (method, pattern), subjects in alike.items()
-        if len(subjects) > _NUMBERED_MAX
-        for subject in subjects
-    }
+    for one, pattern in zip(block, patterns, strict=True):
+        alike[one.method, _NUMBER.sub("N", pattern)].add(pattern)
+    kinds = []
+    for one, pattern in zip(block, patterns, strict=True):
+        loop = _NUMBER.sub("N", pattern)
+        is_loop = len(alike[one.method, loop]) > _NUMBERED_MAX
+        has_records = one.outcome == WITH_RECORDS
+        kinds.append(Kind(one.method, loop if is_loop else pattern, one.access, has_records))
+    return kinds
 
 
 def _selecting(request: Request, subjects: set[str]) -> Iterator[_Selector]:

@@ -41,12 +41,14 @@ class Results:
         """Return the verdict."""
         if failures := self.failures():
             return self.finding_on(failures[0])
-        verdict, (reason, *lines) = Verdict.UNKNOWN, [*self._gaps()] or [""]
-        if not reason:
-            verdict, reason = Verdict.PASS, f"no run failed; {self.record().headline()}"
+        gaps, notes = list(self._gaps()), self.plan.notes
+        if not gaps:
+            reason = f"no run failed; {self.record().headline()}"
+            return Finding(EXPLORE, Verdict.PASS, reason, notes=notes, topic=Topic.TEST)
+        reason, *lines = gaps
         if more := len(lines[_LINES_MAX:]):
             lines[_LINES_MAX:] = [f"and {more} more"]
-        return Finding(EXPLORE, verdict, reason, lines, notes=self.plan.notes, topic=Topic.TEST)
+        return Finding(EXPLORE, Verdict.UNKNOWN, reason, lines, notes=notes, topic=Topic.TEST)
 
     def finding_on(self, failed: Attempt) -> Finding:
         """Return the explanation of a failure."""
@@ -59,6 +61,12 @@ class Results:
             lines.append(f"it failed in {count} of {wording.runs(len(self.attempts))}")
         elif sum(map(len, self._causes().values())) > 1:
             lines += self._summary_of_causes()
+        if failed.fails_under_fault and not self.is_replay:
+            others = (one for one in self.attempts if one.fails_by_itself)
+            if other := next(others, None):
+                lines.append(
+                    f"the exploration ended early: the test also {self._without_fault(other)}"
+                )
         return Finding(EXPLORE, Verdict.FAIL, reason, lines, topic=Topic.TEST)
 
     def record(self, failed: Attempt | None = None) -> ExplorationRecord:
@@ -104,17 +112,17 @@ class Results:
             return "fails although its fault did not strike"
         if not place:
             return "fails without a fault of explore"
-        if all(one.failure is not None for one in self.attempts[place:]):
+        if all(one.failure is not None for one in self.attempts[1:]):
             return (
                 "fails whenever it is repeated on an emptied cluster, without a fault of explore;"
                 " does it keep state between runs?"
             )
         calm = [one for one in self.attempts if one.effect is not Effect.STRUCK]
         count = sum(one.failure is not None for one in calm)
-        return (
-            f"fails in {count} of {wording.runs(len(calm))} without a fault of explore,"
-            " so it depends on timing, as a race does"
-        )
+        how_often = f"fails in {count} of {wording.runs(len(calm))} without a fault of explore"
+        if all(one.failure is not None for one in self.attempts[place:]):
+            return f"{how_often}, and in all since the first of them"
+        return f"{how_often}, so it depends on timing, as a race does"
 
     def _why_untried(self, trial: Trial, attempts: Sequence[Attempt]) -> str:
         if is_settled(trial, attempts):
@@ -155,4 +163,6 @@ class Results:
         effects = {one.effect for one in attempts}
         if self.is_replay:
             return Effect.STRUCK not in effects
-        return trial.is_needed and effects == {Effect.MISSED} and is_settled(trial, attempts)
+        if not (effects <= {Effect.MISSED, Effect.NOT_INJECTED} and is_settled(trial, attempts)):
+            return False
+        return trial.is_needed or Effect.NOT_INJECTED in effects

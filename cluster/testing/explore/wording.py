@@ -9,10 +9,11 @@ from typing import Final
 
 from cluster.common.files.requests import WATCH_EVENT, Request
 from cluster.common.names import NUMBERED
+from cluster.emulator.faults.apis import KAFKA_WRITES
 from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.faults.verbs import keywords
 from cluster.testing.chaos.scenario.commands import Fault
-from cluster.testing.explore.attempt import Attempt
+from cluster.testing.explore.attempt import Attempt, Effect
 from cluster.testing.explore.outcomes import HOUSEKEEPING
 from cluster.testing.explore.plan import POLLS
 
@@ -30,6 +31,8 @@ _EVENTS: Final = {
     "move-coordinator": "the coordinator moves",
     "expire-transaction": "the transaction expires",
 }
+_TO_OTHER_BROKERS: Final = {*KAFKA_WRITES} - {"Produce", "DeleteRecords"}
+"""They do not go to the leader of a partition."""
 _BEFORE: Final = 4
 _AFTER: Final = 6
 """Requests that are shown around the one that a fault has hit."""
@@ -46,6 +49,8 @@ def sentence(command: Fault, *, is_prefix: bool = False) -> str:
     verb, given = command.verb.word, command.options
     if "requests" not in given:
         what = _event(verb, given) if verb in _EVENTS else f"`{command}` strikes"
+        if topic := command.selector.partition("leader:")[2]:
+            what = what.replace("the leader", f"the leader of `{topic}`")
         return f"{what} at the end of the block"
     request = _request(given, is_prefix=is_prefix)
     if given.get("event") == "compact" and given["requests"] != "Watch":
@@ -71,6 +76,8 @@ def _request(given: Options, *, is_prefix: bool) -> str:
 def _event(event: str, given: Options) -> str:
     if "lease" in given:
         return f"one lease (--lease {given['lease']}) expires"
+    if event == "kill" and given.get("requests") in _TO_OTHER_BROKERS and not given.get("brief"):
+        return "its broker dies"
     if given.get("brief"):
         return "its server dies briefly" if event == "kill" else "its server is cut off briefly"
     return _EVENTS[event]
@@ -106,6 +113,10 @@ def failure(attempt: Attempt) -> str:
         if one.method == command.options.get("requests") and first.startswith(key)
     ]
     is_prefix = key in counted and len(set(counted)) > 1
+    if attempt.effect is not Effect.STRUCK:
+        return f"fails if {_request(command.options, is_prefix=is_prefix)} is only delayed"
+    if sum(one.fault == attempt.fault for one in requests) == 1:
+        command = command.with_options(times=1)
     return f"fails if {sentence(command, is_prefix=is_prefix)}"
 
 

@@ -172,7 +172,7 @@ def test_a_paused_reply_waits_for_a_slow_rival_and_only_one_lease_expires(cluste
     cluster.client.expire_lease("all")
     first, second = (leases.LeaseGrant(pb.LeaseGrantRequest(TTL=x)).ID for x in (500, 600))
     put(channels[1], key, lease=first)
-    cluster.client.pause("all", "Range", key=key, lease=1, quiet=4, seconds=WAIT_S)
+    cluster.client.pause("all", "Range", key=key, lease=1, quiet=3, seconds=WAIT_S)
     paused = store.Range.future(pb.RangeRequest(key=key))
     until(lambda: len(leases.LeaseLeases(pb.LeaseLeasesRequest()).leases) == 1)
     with pytest.raises(grpc.FutureTimeoutError):

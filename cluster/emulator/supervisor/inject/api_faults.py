@@ -57,27 +57,17 @@ def compact_now(faults: Faults, fault: Running) -> Operation:
     return revision
 
 
-def expire_chosen_leases(faults: Faults, fault: Running) -> Operation:
-    """Run `client expire-lease`."""
-    key = str(fault.given.get("key", "")).encode()
-    fault.struck((yield from expire_leases(faults, fault, key)))
-
-
-def expire_leases(faults: Faults, fault: Running, key: bytes) -> Operation:
-    """Revoke the leases of the keys with a prefix, as etcd's leader does when they expire. Return their number."""
-    place = fault.option("lease")
+def expire_leases(faults: Faults, fault: Running) -> Operation:
+    """Revoke leases, which is what etcd's leader does when they expire."""
+    key, place = str(fault.given.get("key", "")).encode(), fault.option("lease")
 
     def expire(store: Store) -> int:
-        from cluster.client.store import with_prefix
         from node.kv import model, reserved
 
-        listed = store.do(model.ReadSummary(leases=True, by_expiry=True)).leases
-        if key:
-            found = store.do(model.Select(*with_prefix(key), keys_only=True))
-            attached = {item.lease for item in found.items}
-            leases = [lease for lease in listed if lease in attached]
-        else:
-            leases = [lease for lease in listed if lease not in reserved.LEASE_IDS]
+        leases = _leases_of_keys(store, key) if key or place else []
+        if not key:
+            listed = store.do(model.ReadSummary(leases=True, by_expiry=True)).leases
+            leases = [x for x in dict.fromkeys([*leases, *listed]) if x not in reserved.LEASE_IDS]
         if place:
             leases = leases[place - 1 : place]
         expired = 0
@@ -90,7 +80,17 @@ def expire_leases(faults: Faults, fault: Running, key: bytes) -> Operation:
                     raise
         return expired
 
-    return _as_client(faults, fault, expire)
+    fault.struck((yield from _as_client(faults, fault, expire)))
+
+
+def _leases_of_keys(store: Store, prefix: bytes) -> list[int]:
+    """Return them by the age of their keys. Unlike their ids and deadlines, that order is the same in each run."""
+    from cluster.client.store import with_prefix
+    from node.kv import model
+
+    items = store.do(model.Select(*with_prefix(prefix), keys_only=True)).items
+    oldest_first = sorted(items, key=lambda item: item.create_revision)
+    return list(dict.fromkeys(item.lease for item in oldest_first if item.lease))
 
 
 def rebalance(faults: Faults, fault: Running) -> Operation:

@@ -103,7 +103,7 @@ _STEPS: Final[dict[str, Procedure]] = {
     "apply-late": lambda _, fault: fault.hold(),
     "before": held_requests.before,
     "compact": api_faults.compact,
-    "expire-lease": api_faults.expire_chosen_leases,
+    "expire-lease": api_faults.expire_leases,
     "expire-transaction": api_faults.expire_transactions,
     "move-coordinator": api_faults.move_coordinators,
     "move-leader": api_faults.move_leaders,

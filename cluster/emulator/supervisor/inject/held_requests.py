@@ -5,25 +5,25 @@ The gateway lets the request go on when the fault's rule ends, which is when its
 
 from __future__ import annotations
 
+import contextlib
 import time
 from collections.abc import Generator
 from typing import Final
 
+from cluster.common.exits import OperationFailedError
 from cluster.emulator.faults.options import Options
 from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, DOWN_MS, Action
 from cluster.emulator.supervisor.arguments import ActionRequest
-from cluster.emulator.supervisor.inject.api_faults import compact_now, expire_leases
+from cluster.emulator.supervisor.inject.api_faults import compact_now
 from cluster.emulator.supervisor.inject.faults import Faults, Running
 from cluster.emulator.supervisor.operations import Operation
-from cluster.external.proxy.client_rules import OVERTAKEN, Tally
+from cluster.external.proxy.client_rules import HELD_ONE_ENDED, OVERTAKEN, Tally
 from node.faults.fields import FOR_MS_MAX
 
-_LAG_MS: Final = 500
-"""In `client before KIND compact`, the watches get no events for this time, so that they miss the request."""
 _BRIEF_ISOLATION_MS: Final = 1_000
 """Besides the time for an election."""
 _QUIET_SHARE_AFTER_OVERTAKING: Final = 0.25
-_QUIETS_MAX: Final = 3
+_QUIETS_MAX: Final = 2
 """A client that never rests cannot prolong a hold beyond so many times `--quiet`."""
 
 
@@ -46,10 +46,9 @@ def before(faults: Faults, fault: Running) -> Operation:
         case "compact" if "Watch" in str(fault.given["requests"]).split(","):
             yield from compact_now(faults, fault)  # no watch need be open yet
         case "compact":
-            yield from _run(faults, fault, event, everyone, {"for_ms": _LAG_MS})
+            yield from _compact_behind(faults, fault)
         case "expire-lease":
-            yield from _run(faults, fault, event, everyone, _passed_on(fault, "lease"))
-            yield from _let_others_act(faults, fault)
+            yield from _expire_leases(faults, fault)
         case "move-leader":
             options = {"for_ms": FOR_MS_MAX, **_passed_on(fault, "topic")}
             yield from _run(faults, fault, event, (node,), options)
@@ -61,11 +60,8 @@ def before(faults: Faults, fault: Running) -> Operation:
 
 def pause(faults: Faults, fault: Running) -> Operation:
     """Wait until a gateway holds the reply, let leases expire, and give the other clients their turn."""
-    if (yield from _await_hold(fault)) is None:
-        return
-    expired = yield from expire_leases(faults, fault, key=b"")
-    fault.notes.append(f"leases expired: {expired}")
-    yield from _let_others_act(faults, fault)
+    if (yield from _await_hold(fault)) is not None:
+        yield from _expire_leases(faults, fault)
 
 
 def _await_hold(fault: Running) -> Generator[None, None, int | None]:
@@ -130,11 +126,32 @@ def _isolate(faults: Faults, fault: Running, node: int) -> Operation:
         operations.observer.controller.expire_sessions(time.monotonic())
 
 
+def _compact_behind(faults: Faults, fault: Running) -> Operation:
+    """Hold the watches back, let the request go on, and compact when it has ended. So the watches miss it."""
+    everyone, others = (
+        tuple(faults.operations.processes),
+        Tally.of_others(faults.run_dir, fault.number),
+    )
+    _, number = yield from _run(faults, fault, event_of(fault), everyone, {"for_ms": FOR_MS_MAX})
+    fault.client_rule = None
+    yield from faults.publish_client_rules()
+    while not fault.is_over and HELD_ONE_ENDED not in others.marks():
+        yield
+    with contextlib.suppress(OperationFailedError):  # a heal has ended both
+        yield from faults.end(number)
+
+
+def _expire_leases(faults: Faults, fault: Running) -> Operation:
+    verb, everyone = ACTIONS_BY_NAME["client-expire-lease"], tuple(faults.operations.processes)
+    yield from _run(faults, fault, verb, everyone, _passed_on(fault, "lease"))
+    yield from _let_others_act(faults, fault)
+
+
 def _let_others_act(faults: Faults, fault: Running) -> Operation:
     """Wait until the other clients have done what the end of a lease lets them do.
 
     A server cannot see a client that sleeps, so the wait ends when no request has come or ended for `--quiet`. Once
-    another client has succeeded with the very request that is held, it has taken over, and a part of that is enough.
+    another client has succeeded with the very write that is held, it has taken over, and a part of that is enough.
     """
     others = Tally.of_others(faults.run_dir, fault.number)
     quiet_s = fault.option("quiet_ms") / 1000

@@ -9,7 +9,7 @@ from cluster.common.exits import UsageError
 from cluster.common.files.requests import UNANSWERED, WITH_RECORDS, Request
 from cluster.emulator.faults.apis import REQUESTS, fitting_error
 from cluster.testing.chaos.scenario.commands import parse_fault
-from cluster.testing.explore.attempt import Attempt
+from cluster.testing.explore.attempt import Attempt, Effect
 from cluster.testing.explore.outcomes import FAULTS, OUTCOMES
 from cluster.testing.explore.plan import Observed, Trial, plan_for
 from cluster.testing.explore.wording import around, failure, python_line, sentence
@@ -220,6 +220,19 @@ def test_a_loop_over_numbered_keys_gets_all_quick_faults_and_counts_the_slow_one
     assert "kill" in [x.name for x in found.trials[:30]]
 
 
+@pytest.mark.parametrize("other", ["18273645", "99273645"])
+def test_keys_that_share_only_an_id_are_different_kinds(other):
+    def block(tenant):
+        return [f"Put tenant-{tenant}/{name}" for name in ("stock", "order", "pay", "mail")]
+
+    found = plan(*block("18273645"), first=block(other))
+    assert (len(aims(found.trials, "lose-reply")), found.folded) == (4, {})
+
+
+def test_a_write_of_only_the_first_run_gets_its_faults_too():
+    assert len(aims(trials("Put a", first=["Put a", "Put b"]), "fail")) == 2
+
+
 def test_a_failover_has_its_real_length_only_at_the_first_repetition():
     kills = [x.command.options for x in trials(*["Put a"] * 5) if x.name == "kill"]
     assert [(x["nth"], "brief" in x) for x in kills] == [(1, False), (2, True), (5, True)]
@@ -227,7 +240,8 @@ def test_a_failover_has_its_real_length_only_at_the_first_repetition():
 
 def test_polls_are_folded_unless_they_get_records():
     found = plan(*["Fetch t"] * 4, request("Fetch t", outcome=WITH_RECORDS), "Fetch t")
-    assert [nth for *_, nth in aims(found.trials, "reset")] == [1, 2, 5]
+    for name in ("reset", "kill"):
+        assert [nth for *_, nth in aims(found.trials, name)] == [1, 5, 2]
     assert list(found.folded) == ["Fetch t"]
 
 
@@ -282,7 +296,7 @@ def test_after_a_gap_in_the_record_every_event_of_the_api_is_tried():
 def test_the_sentence_counts_as_the_command_does_and_says_so():
     trial = Trial("", parse_fault("client fail all Put --key item1 --nth 2"))
     observed = Observed([], [request("Put item10"), request("Put item1", fault=3)])
-    text = failure(Attempt(trial, observed=observed, fault=3))
+    text = failure(Attempt(trial, observed=observed, fault=3, effect=Effect.STRUCK))
     assert text.startswith("fails if the second Put on a key that begins with `item1` is")
 
 

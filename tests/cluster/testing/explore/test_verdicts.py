@@ -53,13 +53,24 @@ def test_a_repeated_write_that_never_comes_is_awaited_three_times_and_then_misse
     ("failing_runs", "words"),
     [
         ({1, 2}, "fails in 2 of 4 runs without a fault of explore, so it depends on timing"),
-        ({1, 2, 3, 4}, "does it keep state between runs?"),
+        (range(1, 99), "does it keep state between runs?"),
+        (range(5, 99), "in all since the first of them"),
         ({0}, "fails without a fault of explore"),
     ],
 )
 def test_a_race_is_told_from_state_between_runs(failing_runs, words):
-    results = explore(Search(), lambda run, _: "wrong" if run in failing_runs else None)
+    results = explore(
+        Search(), lambda run, _: "wrong" if run in failing_runs else None, lambda _: Effect.MISSED
+    )
     assert words in results.finding().reason
+
+
+def test_a_fault_that_raftdeck_cannot_inject_leaves_no_pass():
+    results = explore(
+        Search(), effect=lambda x: Effect.NOT_INJECTED if x.name == "kill" else Effect.STRUCK
+    )
+    assert results.finding().verdict == "unknown"
+    assert results.finding().reason.endswith("raftdeck could not inject it")
 
 
 def test_the_first_failure_ends_the_search():
