@@ -156,6 +156,9 @@ def _repeat(item: pytest.Item, error: BaseException | None) -> None:
     repeater = Repeater(item, test.exploration, _LOGGED[item.nodeid], partial(_note_failure, item))
     try:
         repeater.explore(error, item.stash.get(_TIMEOUT, None))
+    except KeyboardInterrupt:
+        test.exploration.tell_interruption()
+        raise
     finally:
         test.is_over = repeater.has_verdict
 

@@ -20,6 +20,7 @@ from typing import Final
 
 from cluster.common.arguments import check_seconds
 from cluster.common.exits import UnsupportedFaultError, UsageError
+from cluster.common.text.masking import masked_line
 from cluster.common.text.suggestions import choices
 from cluster.emulator.explored_block import BlockSettings
 from cluster.emulator.local import LocalCluster
@@ -214,6 +215,16 @@ class Exploration:
         self._told = monotonic()
 
     # --- the end ------------------------------------------------------------------------
+
+    def tell_interruption(self) -> None:
+        """Say which fault was running, because people interrupt a run that hangs."""
+        present = self._attempts[-1]
+        text = "interrupted, so the exploration has no verdict"
+        if present.trial is not None:
+            text += f"\n  the fault of this run: {wording.sentence(present.trial.command)}"
+        if present.trial is not None and present.repeat:
+            text += f"\n  repeat: {masked_line(present.repeat)}"
+        self._tell(text)
 
     def results(self) -> Results:
         """Return the runs so far, with their verdict."""

@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import Final
 
+from cluster.common.text.masking import masked_line
 from cluster.testing.chaos.evidence.exploration import EXPLORE, ExplorationRecord
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.explore import wording
@@ -104,7 +105,7 @@ class Results:
             yield from (f"   {wording.failure(one)}" for one in same[:_FAULTS_PER_CAUSE_MAX])
             if more := len(same[_FAULTS_PER_CAUSE_MAX:]):
                 yield f"   and under {more} more"
-            yield f"   repeat: {same[0].repeat}"
+            yield f"   repeat: {masked_line(same[0].repeat)}"
 
     def _without_fault(self, failed: Attempt) -> str:
         place = next(x for x, one in enumerate(self.attempts) if one is failed)

@@ -181,7 +181,7 @@ def _run_all(plan: Plan, given: dict[str, Any], stdout: int) -> list[dict[str, A
                 with file_errors(given["out"]):
                     return command.explore(exploration, seed, given["out"], repeat)
             except KeyboardInterrupt:
-                _tell("interrupted, so the exploration has no verdict")
+                exploration.tell_interruption()
                 raise
         directory = new_directory(given["out"], plan.scenario.name, seed)
         with file_errors(directory):

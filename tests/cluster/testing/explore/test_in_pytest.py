@@ -168,6 +168,17 @@ def test_an_exploration_that_does_not_end_leaves_no_pass(tmp_path):
 
 
 @pytest.mark.long(10)
+def test_an_interruption_names_the_fault_of_its_run(tmp_path, capsys):
+    source = "def test_it(etcd):\n    with etcd.explore():\n        try:\n            call(etcd, 'put', 'order')\n"
+    pytest_of(
+        tmp_path, source + "        except OSError:\n            raise KeyboardInterrupt from None"
+    )
+    assert re.search(
+        "the fault of this run: the first Put.*\n  repeat: pytest", capsys.readouterr().out
+    )
+
+
+@pytest.mark.long(10)
 def test_pytest_may_remove_the_directory_of_a_run(tmp_path):
     (tmp_path / "test_it.py").write_text(PROGRAM + ONCE.replace("== 1", ">= 1"))
     command = [

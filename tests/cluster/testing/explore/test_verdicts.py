@@ -18,7 +18,7 @@ def explore(schedule, failure=lambda *_: None, effect=lambda _: Effect.STRUCK, r
     attempts, upcoming = [], [GIVEN if isinstance(schedule, Replay) else None]
     while upcoming and len(attempts) < runs_max:
         trial = upcoming[0]
-        attempt = Attempt(trial, observed=Observed([], [PUT, PUT]), repeat=f"run {len(attempts)}")
+        attempt = Attempt(trial, observed=Observed([], [PUT, PUT]), repeat="run --password hunter2")
         attempt.effect = effect(trial) if trial else Effect.NO_FAULT
         attempt.failure = failure(len(attempts), trial and trial.name)
         attempts.append(attempt)
@@ -87,6 +87,7 @@ def test_a_search_that_keeps_going_groups_the_failures_by_cause():
     assert {x: len(y) for x, y in record.causes.items()} == {"booked twice": 4, "gave up": 2}
     assert [x.failure for x in results.failures()] == ["booked twice", "gave up"]
     assert "6 faults fail the test, by cause:" in results.finding().lines
+    assert "hunter2" not in str(results.finding().lines)
 
 
 def test_the_fault_that_failed_last_time_comes_first():
