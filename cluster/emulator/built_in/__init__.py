@@ -40,7 +40,7 @@ KIND: Final = NodeKind(
         clock="jump drift strobe",
         file="wipe rollback swap truncate hole misdirect flip snapshot",
         client="cut reset hang delay bandwidth fail fail-after fail-part apply-late lose-reply before pause"
-               " end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader"
+               " stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader"
                " expire-transaction",
     ),
     knobs=OF_HARDWARE | frozenset({

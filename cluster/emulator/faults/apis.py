@@ -68,6 +68,7 @@ _REQUESTS_OF_VERB: Final[Mapping[str, tuple[str, ...]]] = {
     "apply-late": PROPOSALS,
     "fail-part": BY_PARTITION,
     "pause": REQUESTS["etcd"],
+    "stale-read": ("Range",),
 }
 
 _GRPC_CODES: Final = (

@@ -879,6 +879,18 @@ class ClientVerbs(ConnectingVerbs["Client"]):
         ) -> ActionResult:
             """Answer one write with a timeout. Apply it when the fault ends, or just before the next write at that node."""
 
+        def stale_read(
+            self,
+            selector: Selector,
+            kind: Collection[str],
+            *,
+            seconds: Time = ...,
+            key: str | bytes = ...,
+            nth: int | str = ...,
+            seed: int | None = None,
+        ) -> ActionResult:
+            """Answer one serializable read with the oldest state that its node may have: the newest that it has shown any client."""
+
         def lose_reply(
             self,
             selector: Selector,

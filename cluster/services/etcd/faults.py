@@ -13,13 +13,14 @@ from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
 from aetcd.rpc import rpc_pb2 as pb
 from google.protobuf.message import Message
 from grpc import StatusCode
 
 from cluster.client.store import with_prefix
+from cluster.client.types import LOCAL
 from cluster.common.files.requests import (
     CANCELLED,
     HELD,
@@ -41,7 +42,7 @@ from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CallError, is_read_only, is_serializable
 from cluster.services.etcd.protos import ELECTION, HEALTH, LOCK
 from cluster.services.etcd.watches import EMPTY_WATCH, Watches
-from node.kv.model import upper_bound
+from node.kv.model import ReadSummary, upper_bound
 
 CANCEL_REASON: Final = "raftdeck: ended by client end-watch"
 _SUBSTITUTES: Final = {
@@ -67,12 +68,13 @@ def apply_faults(
 ) -> LateWrites:
     """Let the faults of a gateway hit its calls and its watches, and record the calls."""
     faults, late = listener.faults, LateWrites()
+    gateway = _Gateway(listener, record, watches, member, late)
 
     def around(call: Call, answer: Answer) -> Awaitable[Any]:
         is_health = call.method.service == HEALTH.full_name  # it has a method Watch, too
         if is_health or not (faults.rules or call.method.takes_stream or record.is_on):
             return answer(call)
-        return _FaultyCall(listener, record, call, watches, late).run(answer)
+        return _FaultyCall(gateway, call).run(answer)
 
     calls.around = around
     of_watches = _WatchFaults(faults, watches, member)
@@ -96,17 +98,20 @@ class _Owed:
     was_held: bool = False
 
 
+class _Gateway(NamedTuple):
+    """What all calls share."""
+
+    listener: Listener
+    record: RequestWriter
+    watches: Watches
+    member: Member
+    late: LateWrites
+
+
 class _FaultyCall:
-    def __init__(
-        self,
-        listener: Listener,
-        record: RequestWriter,
-        call: Call,
-        watches: Watches,
-        late: LateWrites,
-    ) -> None:
-        self._listener, self._faults, self._record = listener, listener.faults, record
-        self._call, self._watches, self._late = call, watches, late
+    def __init__(self, gateway: _Gateway, call: Call) -> None:
+        self._listener, self._record, self._watches, self._member, self._late = gateway
+        self._faults, self._call = gateway.listener.faults, call
         self._kind = call.method.name
         self._is_silent = False
         self._owed: deque[_Owed] = deque()
@@ -173,6 +178,8 @@ class _FaultyCall:
         if self._kind != _RENEWAL:
             self._faults.note_activity()
         rule = self._faults.request(self._kind, concerns=partial(_concerns, request))
+        if rule is not None and rule.effect == "stale-read":
+            return await self._made_stale(owed, rule)
         if rule is None or rule.effect not in ("fail", "before"):
             owed.rule = rule
             return request
@@ -192,6 +199,16 @@ class _FaultyCall:
         quiet.create_request.start_revision = 1 << 62
         owed.request = quiet.create_request
         return quiet
+
+    async def _made_stale(self, owed: _Owed, rule: ClientRule) -> Any:
+        """Return a serializable Range as a member would see it that has applied only what it has told its clients."""
+        if not owed.request.serializable or owed.request.revision or not self._faults.strike(rule):
+            return owed.request
+        owed.rule, owed.fault, told = rule, rule.fault, self._member.revision
+        owed.request = copy.deepcopy(owed.request)
+        oldest = (await self._member.read(ReadSummary(), LOCAL)).oldest
+        owed.request.revision = max(1, told, oldest)
+        return owed.request
 
     def _begin(self, request: Any) -> float:
         caller, deadline_s = self._call.origin()
@@ -216,6 +233,8 @@ class _FaultyCall:
         if rule is not None and rule.effect == "fail":
             self._put_error(rule, owed.request, reply)
             outcome = ETCD_ERRORS[rule.error][1]
+        elif rule is not None and rule.effect == "stale-read":
+            reply.header.revision, outcome = owed.request.revision, f"{OK}, stale"
         elif rule is not None and self._faults.strike(rule):
             owed.fault = rule.fault
             if rule.effect == "fail-after":

@@ -91,6 +91,10 @@ def _is_linearizable_read(x: Situation) -> bool:
     return x.request.access == "read"
 
 
+def _is_serializable_read(x: Situation) -> bool:
+    return x.request.access == "local"
+
+
 def _has_peers(x: Situation) -> bool:
     return x.nodes > 1
 
@@ -166,6 +170,8 @@ ETCD: Final = (
             source=_TCP),
     Outcome(("apply-late", "fail-after"), PROPOSALS, "apply-late", {}, when=(_is_replicated_write, _is_answered),
             source=f"{_PROPOSAL}: a timeout does not take the proposal back"),
+    Outcome(("stale-read",), ("Range",), "stale-read", {}, when=(_is_serializable_read, _has_peers),
+            source="etcdserver.Range serves it from the member's own state, however far that lags"),
     Outcome(("twice", "fail-after"), _CALLS, "fail-after", {"error": "ErrTimeout", "times": 2},
             when=(_is_replicated_write, _is_answered),
             source=f"{_PROPOSAL}: the member still lags"),

@@ -91,6 +91,7 @@ def _fate(verb: str, given: Options) -> str:
         "fail-after": f"is applied and then answered with {answer}",
         "fail-part": f"with several partitions is answered with {answer} for only the last one",
         "apply-late": "is answered with a timeout, and is applied later",
+        "stale-read": "is answered by a member that lags",
     }
     if verb in fates:
         return fates[verb]

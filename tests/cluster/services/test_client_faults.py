@@ -166,6 +166,17 @@ def test_a_late_write_comes_before_the_next_write_of_its_member(cluster, channel
     assert put(channels[1], key, prev_kv=True).prev_kv.version == 1
 
 
+@pytest.mark.long(1)
+def test_a_stale_read_lacks_only_what_its_member_has_not_shown(cluster, channels, key):
+    shown = put(channels[1], key).header.revision
+    put(channels[2], key)
+    until(lambda: version(channels[3], key) == 2)
+    fault = cluster.client.stale_read("all", "Range", key=key)
+    assert version(channels[2], key) == 2, "a linearizable read is never stale"
+    stale = stubs.KVStub(channels[1]).Range(pb.RangeRequest(key=key, serializable=True), WAIT_S)
+    assert (stale.kvs[0].version, stale.header.revision, proof(cluster, fault)) == (1, shown, 1)
+
+
 @pytest.mark.long(3)
 def test_a_paused_reply_waits_for_a_slow_rival_and_only_one_lease_expires(cluster, channels, key):
     store, leases = stubs.KVStub(channels[1]), stubs.LeaseStub(channels[1])

@@ -91,7 +91,7 @@ _ALONE: Final = NodeKind(
         **dict.fromkeys(verbs_of(net="hold release deliver drop copy step"), _ONLY_STREAMS),
         **dict.fromkeys(OF_PACKETS, f"{_ONLY_STREAMS}; use --network packets"),
         **dict.fromkeys(
-            verbs_of(client="fail fail-after fail-part apply-late lose-reply before pause end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader expire-transaction"),
+            verbs_of(client="fail fail-after fail-part apply-late lose-reply before pause stale-read end-watch compact expire-lease expire-token rebalance evict move-coordinator move-leader expire-transaction"),
             "raftdeck sees connections, not single requests",
         ),
     },

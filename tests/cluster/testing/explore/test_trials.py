@@ -177,7 +177,9 @@ def test_the_leaders_of_a_generated_topic_die_at_the_end():
 
 
 def test_a_request_that_needs_no_quorum_gets_no_error():
-    assert not lines(trials(request("Range a", access="local")), "fail")
+    found = trials(request("Range a", access="local"))
+    assert not lines(found, "fail")
+    assert lines(found, "stale-read")
 
 
 def test_every_kind_meets_a_fault_before_its_repetitions_do():
