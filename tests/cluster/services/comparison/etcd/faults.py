@@ -3,8 +3,10 @@
 import threading
 from concurrent.futures import ThreadPoolExecutor, wait
 
+from cluster.emulator.faults.apis import ETCD_ERRORS
 from tests.cluster.services.comparison.etcd.client import received
 from tests.cluster.services.comparison.etcd.stage import DATA, NEEDS_LEADER, STALE, staged
+from tests.cluster.services.comparison.rows import assert_explored
 from tests.support.waiting import until, wait_until
 
 SILENCE_S = 3
@@ -190,6 +192,39 @@ def failover(stage):
         yield "a leader that was just cut off renews", stage.ask(stage.leader, "renew")
         yield "a lease expires under the next leader", [received(responses), received(responses)]
     yield "an expired lease", member.ask("LeaseKeepAlive", ID=2)
+
+
+@staged
+def late(stage):
+    """Writes time out at a jammed follower, and reach the leader afterwards. Meanwhile one of two leases expires."""
+    member, leader = stage.members[stage.follower], stage.members[stage.leader]
+    leader.must("LeaseGrant", ID=2, TTL=3)
+    leader.must("Put", key=b"b/short", lease=2)
+    member.must("Put", key=b"b/deleted")  # a gateway never sends its first write into a jam
+    keys = {"key": b"b/", "range_end": b"b0"}
+    writes = {
+        "Put": {"key": b"b/put"},
+        "Txn": {"success": [{"request_put": {"key": b"b/txn"}}]},
+        "DeleteRange": {"key": b"b/deleted"},
+    }
+
+    def stored():
+        return [x.key for x in leader.must("Range", **keys).kvs]
+
+    stage.cut("jam", stage.follower)
+    with ThreadPoolExecutor(len(writes)) as pool:
+        calls = {x: pool.submit(member.ask, x, **fields) for x, fields in writes.items()}
+    for method, call in calls.items():
+        yield f"jammed: {method}", call.result()
+        assert call.result() == ": ".join(ETCD_ERRORS["ErrTimeout"])
+        assert_explored("etcd", method, "apply-late")
+    until(lambda: b"b/short" not in stored())
+    yield "one lease has expired", leader.ask("LeaseLeases")
+    yield "after the timeouts", leader.ask("Range", **keys)
+    assert stored() == [b"b/deleted"]
+    stage.heal()
+    until(lambda: stored() == [b"b/put", b"b/txn"])
+    yield "after the jam", member.ask("Range", **keys)
 
 
 def add_when_healthy(member, fields):

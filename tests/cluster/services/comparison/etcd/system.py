@@ -22,6 +22,7 @@ EPISODES = {
     "lagging": Episode(faults.lagging),
     "pending": Episode(faults.pending),
     "failover": Episode(faults.failover),
+    "late": Episode(faults.late),
     "members": Episode(faults.members, 5),
     "learners": Episode(learners.learners),
 }
