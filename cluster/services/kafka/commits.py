@@ -153,7 +153,8 @@ class Commits:
 
     def delete(self, request: Any, arrived_after: float) -> Fields:
         """Answer OffsetDelete."""
-        return {"topics": []} | status_of(partial(self._delete, request, arrived_after))
+        later = errors.CoordinatorNotAvailableError
+        return {"topics": []} | status_of(partial(self._delete, request, arrived_after), later)
 
     def _delete(self, request: Any, arrived_after: float) -> Fields:
         self._prepare(name := request.group_id)
