@@ -136,7 +136,7 @@ def check_verb(word: str, requests: str) -> None:
     for kind in requests.split(","):
         if kind == "WatchEvent" and word != "lose-reply":
             raise UsageError(
-                "WatchEvent is no request, so it can only be lost; use: client lose-reply"
+                "WatchEvent is not a request, so it can only be lost; use: client lose-reply"
             )
         if kind not in (possible := _REQUESTS_OF_VERB.get(word, (kind,))):
             raise UsageError(f"client {word} cannot hit {kind}; choose from: {', '.join(possible)}")

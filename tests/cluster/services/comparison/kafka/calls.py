@@ -128,6 +128,12 @@ def grow(name, count, *replicas):
     return call("CreatePartitions", 0, 3, topics=[topic], timeout_ms=WAIT_MS)
 
 
+def reassign(name, numbers, replicas):
+    parts = [{"partition_index": x, "replicas": replicas} for x in numbers]
+    topics = [{"name": name, "partitions": parts}]
+    return call("AlterPartitionReassignments", 0, 0, topics=topics, timeout_ms=WAIT_MS)
+
+
 def delete_topics(*names):
     return call("DeleteTopics", 1, 5, topic_names=list(names), timeout_ms=WAIT_MS)
 

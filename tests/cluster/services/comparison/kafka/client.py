@@ -59,7 +59,7 @@ class Client:
         while self._links:
             self._links.popitem()[1].close()
 
-    def begin(self, node, call):
+    def begin(self, node, call, timeout_s=WAIT_S):
         """Send the newest version of a call. Return a function that waits for the answer."""
         request = built(_REQUESTS[f"{call.kind}Request"], call.fields)
         request.API_VERSION = call.versions[-1]
@@ -67,6 +67,7 @@ class Client:
         link = self._links.pop(node, None) or socket.create_connection(
             self._addresses[node].split(":"), WAIT_S
         )
+        link.settimeout(timeout_s)
         link.sendall(request.encode(header=True, framed=True))
 
         def finish():
@@ -141,8 +142,8 @@ class Client:
             )
         return name
 
-    def producer(self, name=None, node=1):
-        answer = self.wait(node, c.init(c.Producer(name)))
+    def producer(self, name=None, node=1, **fields):
+        answer = self.wait(node, c.init(c.Producer(name)).but(**fields))
         return c.Producer(name, answer["producer_id"], answer["producer_epoch"])
 
     def join(self, label, member, topic, node=1):

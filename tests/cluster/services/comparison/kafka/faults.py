@@ -14,12 +14,12 @@ from tests.cluster.services.comparison.kafka.client import (
 from tests.cluster.services.comparison.kafka.coordinators import visible
 
 
-def _written(k, name, replicas, configs=None):
+def written(k, name, replicas, configs=None):
     k.wait(replicas[0], c.produce(k.topic(name, replicas, configs), b"before"))
     return name
 
 
-def _await_in_sync(k, topic, nodes):
+def await_in_sync(k, topic, nodes):
     for node in nodes:
         k.wait(node, c.metadata(topic), lambda x: set(field(x, "isr_nodes") or ()) == set(nodes))
 
@@ -32,7 +32,7 @@ def _probe(k, label, topic, node=1, timeout_ms=c.WAIT_MS):
 
 def slow(k):
     """Replication takes longer than a client needs for its next request."""
-    topic, holder = _written(k, "slow", NODES), k.producer(k.name_at("slow", TRANSACTION))
+    topic, holder = written(k, "slow", NODES), k.producer(k.name_at("slow", TRANSACTION))
     k.compare_all("open", c.add_partitions(holder, topic), c.produce(topic, by=holder, sequence=0))
     k.cluster.net.delay("all", by="100ms", seconds=600)
     k.compare_all("commit", c.end(holder), c.list_offsets(topic).but(isolation_level=1))
@@ -49,9 +49,9 @@ def slow(k):
 
 def offline(k):
     """A leader and coordinator is killed during a transaction, and restarts."""
-    alone, led = _written(k, "alone", [3]), _written(k, "led", [3, 1, 2])
-    pair = _written(k, "pair", [1, 3])
-    demanding = _written(k, "demanding", NODES, {"min.insync.replicas": "3"})
+    alone, led = written(k, "alone", [3]), written(k, "led", [3, 1, 2])
+    pair = written(k, "pair", [1, 3])
+    demanding = written(k, "demanding", NODES, {"min.insync.replicas": "3"})
     group, name = k.name_at("offline", GROUP, 3), k.name_at("offline", TRANSACTION, 3)
     member, holder = k.join("before", c.Member(group), led, 3), k.producer(name, 3)
     write = c.produce(led, by=holder, sequence=0)
@@ -69,7 +69,7 @@ def offline(k):
     k.compare_all(
         "pending", c.metadata(alone), c.produce(led).at(9), c.heartbeat(member), c.end(holder)
     )
-    _await_in_sync(k, led, (1, 2))
+    await_in_sync(k, led, (1, 2))
     k.wait(1, c.list_offsets(led))
     _probe(k, "no replica", alone)
     _probe(k, "too few in sync", demanding)
@@ -101,7 +101,7 @@ def offline(k):
     k.compare("committed", c.committed(group), of_group)
     k.cluster.node.start(3)
     for topic in led, demanding:
-        _await_in_sync(k, topic, NODES)
+        await_in_sync(k, topic, NODES)
     for topic, node in (alone, 3), (led, 1), (demanding, 1):
         k.wait(node, c.list_offsets(topic))
         _probe(k, f"restarted, {topic}", topic, node)
@@ -112,22 +112,22 @@ def offline(k):
 
 def lagging(k):
     """A follower is frozen: first while it counts as in sync, and then beyond its session."""
-    topic, group = _written(k, "lagging", NODES), k.name_at("lagging", GROUP)
+    topic, group = written(k, "lagging", NODES), k.name_at("lagging", GROUP)
     k.cluster.node.pause(3, seconds=600)
     k.compare("at once", c.produce(topic).but(timeout_ms=1_500))
     _probe(k, "pending", topic, timeout_ms=1_000)
     k.compare("beyond the end", c.fetch(topic, 5))
-    _await_in_sync(k, topic, (1, 2))
+    await_in_sync(k, topic, (1, 2))
     _probe(k, "fenced", topic)
     k.compare("fenced", c.commit(c.Member(group), topic, 1), until=succeeds)
     k.cluster.node.resume(3)
-    _await_in_sync(k, topic, NODES)
+    await_in_sync(k, topic, NODES)
     _probe(k, "back", topic)
 
 
 def short_cut(k):
     """Two producers write to a leader that is cut off, and that returns within its session."""
-    topic, second = _written(k, "short", [3, 1, 2]), k.producer()
+    topic, second = written(k, "short", [3, 1, 2]), k.producer()
     k.cluster.net.isolate(3, seconds=600)
     acknowledged = set()
     for step in range(2):
@@ -149,22 +149,22 @@ def short_cut(k):
 
 def long_cut(k):
     """A leader is cut off beyond its session, and loses what it has acknowledged."""
-    topic = _written(k, "long", [3, 1, 2])
+    topic = written(k, "long", [3, 1, 2])
     k.cluster.net.isolate(3, seconds=600)
     _probe(k, "pending", topic, 3, 1_000)
-    _await_in_sync(k, topic, (1, 2))
+    await_in_sync(k, topic, (1, 2))
     k.wait(1, c.list_offsets(topic))
     _probe(k, "deposed", topic, 3, 1_000)
     _probe(k, "successor", topic)
     k.cluster.net.heal("all")
-    _await_in_sync(k, topic, NODES)
+    await_in_sync(k, topic, NODES)
     _probe(k, "former leader", topic, 3)
     _probe(k, "healed", topic)
 
 
 def power_cut(k):
     """The only replica of a partition loses its power just after it has acknowledged a record."""
-    topic = _written(k, "unsynced", [3])
+    topic = written(k, "unsynced", [3])
     k.compare("before", c.list_offsets(topic), 3)
     k.cluster.disk.powercut(3, seconds=1)
     k.compare("restarted", c.list_offsets(topic), 3, succeeds)

@@ -6,7 +6,7 @@ from cluster.emulator.faults.kafka_codes import ERRORS_OF, KAFKA_ERRORS
 from cluster.services.kafka.audit import codes_in
 from scripts._servers import KAFKA_VERSION
 from tests.cluster.services.comparison.frame import Episode, Known, System
-from tests.cluster.services.comparison.kafka import coordinators, faults, records
+from tests.cluster.services.comparison.kafka import coordinators, faults, outcomes, records
 from tests.cluster.services.comparison.kafka.answers import reduced
 from tests.cluster.services.comparison.kafka.client import Client, field
 from tests.support.pinned import kafka_home
@@ -29,6 +29,8 @@ def _episode(*stories, **settings):
 
 
 _FREQUENT_CHECKS = {"log.initial.task.delay.ms": 0, "log.retention.check.interval.ms": 500}
+_SEQUENCER_AT_1 = {"preferred_leader": 1}
+"""Otherwise the sequencer may run on the frozen node, and then a batch that times out is absent."""
 EPISODES = {
     "healthy": _episode(
         records.topics,
@@ -49,6 +51,10 @@ EPISODES = {
     "lagging": _episode(faults.slow, faults.lagging),
     "short-cut": _episode(faults.short_cut),
     "long-cut": _episode(faults.long_cut),
+    "explored": _episode(
+        outcomes.evicted, outcomes.shrinking, outcomes.replaced, port_settings=_SEQUENCER_AT_1
+    ),
+    "no-quorum": _episode(outcomes.no_quorum, port_settings=_SEQUENCER_AT_1),
     "power-cut": _episode(faults.power_cut, settings={"power_loss": True}),
 }
 
@@ -82,6 +88,20 @@ KNOWN = [
         r"(short_cut: (acks=1|retry|healed)|long_cut: deposed|lagging: (pending|fenced|back))[^:]*: (Produce|Fetch|ListOffsets)",
         r"offset': \d",
         r"offset': \d",
+    ),
+    Known(
+        "A group can commit or delete offsets while one follower is frozen. Kafka waits for that follower, and can"
+        " answer COORDINATOR_NOT_AVAILABLE or NOT_COORDINATOR although the change is stored. raftdeck's coordinator"
+        " needs only a majority. To test your program's reaction, inject these errors with `client fail-after`.",
+        "(shrinking|replaced): waiting: (OffsetCommit|OffsetDelete)",
+        "COORDINATOR",
+        _OK,
+    ),
+    _other(
+        "A DeleteGroups that times out",
+        "no_quorum: frozen: DeleteGroups",
+        "COORDINATOR_NOT_AVAILABLE",
+        "COORDINATOR_LOAD_IN_PROGRESS",
     ),
     _other(
         "needs a majority of its replicas",
