@@ -30,6 +30,8 @@ LOST: Final = "reply lost"
 HELD: Final = "held, then no reply"
 """A later outcome replaces it."""
 RESET: Final = "connection reset"
+APPLIED_LATE: Final = "applied late"
+"""It is added to the outcome that the client has got."""
 WITH_RECORDS: Final = f"{OK}, with records"
 WATCH_EVENT: Final = "WatchEvent"
 """Stands for a method: a message with events that a watch gets."""
@@ -177,9 +179,15 @@ class RequestRecord:
                         found[one.node, one.began_s] = one
                         one.began_s = self._at(one.began_s)
                     elif request := found.get((one.node, one.began_s)):
-                        request.ended_s = self._at(one.ended_s)
-                        request.outcome, request.fault = one.outcome, one.fault
+                        self._complete(request, one)
         return list(found.values())
+
+    def _complete(self, request: Request, end: _End) -> None:
+        if end.outcome == APPLIED_LATE:
+            request.outcome += f"; {APPLIED_LATE}, at {self._at(end.ended_s):.3f} s"
+        else:
+            request.ended_s = self._at(end.ended_s)
+            request.outcome, request.fault = end.outcome, end.fault
 
     def _at(self, clock_s: float) -> float:
         return round(clock_s - self._origin_s, 6)

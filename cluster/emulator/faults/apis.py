@@ -62,13 +62,20 @@ KAFKA_WRITES: Final = (
     "DeleteRecords", "DeleteGroups", "OffsetDelete", "AlterConfigs", "IncrementalAlterConfigs",
 )  # fmt: skip
 """The requests that change what a program has stored."""
+LATE_ERRORS: Final = {"Produce": "REQUEST_TIMED_OUT", "OffsetCommit": "COORDINATOR_NOT_AVAILABLE"}
+"""How Kafka answers a write that still waits for a replica, and that readers cannot see yet."""
 BY_PARTITION: Final = "Produce", "Fetch", "ListOffsets", "OffsetCommit"
 """The requests of Kafka whose partitions can fail separately."""
 _REQUESTS_OF_VERB: Final[Mapping[str, tuple[str, ...]]] = {
-    "apply-late": PROPOSALS,
+    "apply-late": (*PROPOSALS, *LATE_ERRORS),
     "fail-part": BY_PARTITION,
     "pause": REQUESTS["etcd"],
     "stale-read": ("Range",),
+}
+_OF_EVENTS: Final = {
+    "lease": ("--lease", ("expire-lease",)),
+    "quiet_ms": ("--quiet", ("expire-lease",)),
+    "brief": ("--brief", ("kill", "isolate")),
 }
 
 _GRPC_CODES: Final = (
@@ -140,6 +147,13 @@ def check_verb(word: str, requests: str) -> None:
             )
         if kind not in (possible := _REQUESTS_OF_VERB.get(word, (kind,))):
             raise UsageError(f"client {word} cannot hit {kind}; choose from: {', '.join(possible)}")
+
+
+def check_event(given: Mapping[str, object]) -> None:
+    """Raise `UsageError` for an option of `client before` that its event would ignore."""
+    for name, (flag, events) in _OF_EVENTS.items():
+        if name in given and given["event"] not in events:
+            raise UsageError(f"{flag} is only for {' and '.join(events)}; leave it out")
 
 
 def check_subjects(requests: str, given: Mapping[str, object]) -> None:

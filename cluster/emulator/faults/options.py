@@ -24,6 +24,7 @@ DIRECTIONS: Final = "requests", "replies"
 EVENTS: Final = (
     "kill",
     "isolate",
+    "reset",
     "expire-lease",
     "expire-token",
     "compact",

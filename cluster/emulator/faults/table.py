@@ -13,7 +13,13 @@ from typing import Any, Final, Literal
 
 from cluster.common.exits import UsageError
 from cluster.common.text.suggestions import as_choice
-from cluster.emulator.faults.apis import api_of, check_error, check_subjects, check_verb
+from cluster.emulator.faults.apis import (
+    api_of,
+    check_error,
+    check_event,
+    check_subjects,
+    check_verb,
+)
 from cluster.emulator.faults.options import OPTIONS, Options
 from cluster.emulator.status.states import ProcessState
 from node.faults.fields import DELAY_MS, FIELDS, FOR_MS, FOR_MS_MAX
@@ -125,7 +131,10 @@ class Action:
             if "error" in given:
                 error = as_choice(str(given["error"]), OPTIONS["error"].words)
                 check_error(requests, error, is_applied=self.word == "fail-after")
-        return {name: OPTIONS[name].read(value) for name, value in given.items()}
+        values = {name: OPTIONS[name].read(value) for name, value in given.items()}
+        if "event" in values:
+            check_event(values)
+        return values
 
     def implied(self, given: Options) -> Options:
         """Return what follows from missing options: a fault of requests without any limit hits one request."""
@@ -584,10 +593,10 @@ _CLIENTS: Final = (
     _client("fail all Put --error ErrNoLeader", "Answer requests with an error, and do not apply them. Only NOT_ENOUGH_REPLICAS_AFTER_APPEND applies them.", "requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     _client("fail-after all Put --key orders/", "Apply requests, and then answer them with an error.", "applied requests failed", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     _client("fail-part all Produce --error KAFKA_STORAGE_ERROR", "Fail only the last partition of requests that have several, and apply the rest.", "requests failed in part", "kafka", requests=None, error=None, times=None, odds=None, for_ms=FOR_MS, topic=None, nth=None),
-    _client("apply-late all Put --for 3s", "Answer one write with a timeout. Apply it when the fault ends, or just before the next write at that node.", "writes delayed", "etcd", requests=None, for_ms=FOR_MS, key=None, nth=None),
+    _client("apply-late all Put --for 3s", "Answer one write with a timeout. Apply it when the fault ends, or just before the next write at that node.", "writes delayed", requests=None, for_ms=FOR_MS, key=None, topic=None, nth=None),
     _client("stale-read all Range", "Answer one serializable read with the oldest state that its node may have: the newest that it has shown any client.", "stale reads", "etcd", requests=None, for_ms=FOR_MS, key=None, nth=None),
     _client("lose-reply all Put,Txn --times 2", "Apply requests, and never answer them.", "replies lost", requests=None, times=None, odds=None, for_ms=FOR_MS, key=None, topic=None, nth=None, reset_ms=None),
-    _client("before all Txn expire-lease --nth 2", "Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None, lease=None, quiet_ms=QUIET_MS, brief=None),
+    _client("before all Txn expire-lease --nth 2", "Hold one request while another fault begins. The events kill, isolate and move hit the node that has the request; with etcd, it first becomes the leader.", "requests held", requests=None, event=None, for_ms=FOR_MS, key=None, topic=None, nth=None, lease=None, quiet_ms=None, brief=None),
     _client("pause all Range --key locks/", "Apply one request, and hold its reply until leases have expired and other clients have acted, as if the program had paused.", "replies held", "etcd", requests=None, for_ms=FOR_MS, key=None, nth=None, lease=None, quiet_ms=QUIET_MS),
     # Faults of one API. The supervisor applies them, or a gateway finds the verb in `PortFaults.verbs`.
     _client("end-watch all --key jobs/", "Cancel the open watches of etcd's clients.", "watches ended", "etcd", key=None),

@@ -874,6 +874,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             *,
             seconds: Time = ...,
             key: str | bytes = ...,
+            topic: str | bytes = ...,
             nth: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
@@ -914,6 +915,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             event: Literal[
                 "kill",
                 "isolate",
+                "reset",
                 "expire-lease",
                 "expire-token",
                 "compact",

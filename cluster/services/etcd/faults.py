@@ -8,6 +8,7 @@ request that failed or was never applied.
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import copy
 from collections import deque
 from collections.abc import AsyncIterator, Awaitable, Iterator
@@ -22,6 +23,7 @@ from grpc import StatusCode
 from cluster.client.store import with_prefix
 from cluster.client.types import LOCAL
 from cluster.common.files.requests import (
+    APPLIED_LATE,
     CANCELLED,
     HELD,
     LOST,
@@ -35,8 +37,8 @@ from cluster.emulator.faults.apis import ETCD_ERRORS, IN_THE_REPLY, WITH_SUBJECT
 from cluster.external.proxy.client_rules import ClientRule
 from cluster.external.proxy.faults import PortFaults
 from cluster.external.proxy.listener import Listener
+from cluster.services.common.late_writes import LateWrites
 from cluster.services.etcd.calls import Answer, Call, Calls
-from cluster.services.etcd.late_writes import LateWrites
 from cluster.services.etcd.loopback import OWN_WATCH_ID
 from cluster.services.etcd.member import Member
 from cluster.services.etcd.messages import CallError, is_read_only, is_serializable
@@ -67,7 +69,7 @@ def apply_faults(
     listener: Listener, record: RequestWriter, calls: Calls, watches: Watches, member: Member
 ) -> LateWrites:
     """Let the faults of a gateway hit its calls and its watches, and record the calls."""
-    faults, late = listener.faults, LateWrites()
+    faults, late = listener.faults, LateWrites(listener.faults)
     gateway = _Gateway(listener, record, watches, member, late)
 
     def around(call: Call, answer: Answer) -> Awaitable[Any]:
@@ -80,7 +82,6 @@ def apply_faults(
     of_watches = _WatchFaults(faults, watches, member)
     faults.verbs |= {"end-watch": of_watches.end, "compact": of_watches.compact}
     faults.listeners.append(of_watches.release)
-    faults.listeners.append(lambda: late.release({rule.fault for rule in faults.rules}))
     return late
 
 
@@ -154,15 +155,14 @@ class _FaultyCall:
         if owed.rule is None or owed.rule.effect != "apply-late":
             return
         owed.fault = owed.rule.fault
-        error = self._error("ErrTimeout")
 
         async def apply() -> None:
-            await answer(self._call)
-            self._record.end(owed.began_s, f"{error.details}; applied late", owed.fault)
+            with contextlib.suppress(CallError):  # no client waits for the outcome
+                await answer(self._call)
+                self._record.end(owed.began_s, APPLIED_LATE, owed.fault)
 
         self._late.add(owed.fault, apply)
-        self._late.release({rule.fault for rule in self._faults.rules})  # it may be over already
-        raise error
+        raise self._error("ErrTimeout")
 
     async def _requests(self) -> AsyncIterator[Any]:
         async for request in self._call.request:

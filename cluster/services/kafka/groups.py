@@ -219,7 +219,10 @@ class Groups:
                 self._run(stored.forget, name)
                 seat.group.protocol_type = ""
 
-        results = [{"group_id": x} | status_of(partial(delete, x)) for x in request.groups_names]
+        later = errors.CoordinatorNotAvailableError
+        results = [
+            {"group_id": x} | status_of(partial(delete, x), later) for x in request.groups_names
+        ]
         return {"results": results}
 
 

@@ -15,7 +15,7 @@ import time
 import traceback
 from collections import deque
 from concurrent.futures import Future, ThreadPoolExecutor
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import lru_cache, partial
 from typing import Any, Final, Literal, cast
 
@@ -27,6 +27,7 @@ from cluster.client.connections import hardware_margin_s
 from cluster.client.dlog.admin import Admin
 from cluster.common.files.early_acks import EarlyAcks
 from cluster.common.files.requests import (
+    APPLIED_LATE,
     HELD,
     LOST,
     OK,
@@ -35,6 +36,7 @@ from cluster.common.files.requests import (
     WITH_RECORDS,
     RequestWriter,
 )
+from cluster.emulator.faults.apis import KAFKA_WRITES, LATE_ERRORS
 from cluster.emulator.faults.kafka_codes import KAFKA_ERRORS
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.external.proxy.client_rules import ClientRule
@@ -42,6 +44,7 @@ from cluster.external.proxy.guard import Guard
 from cluster.external.proxy.listener import Listener, caller_of, has_hung_up, reset
 from cluster.services.common.activity import Activity
 from cluster.services.common.gateway_process import GatewayProcess
+from cluster.services.common.late_writes import LateWrites
 from cluster.services.kafka.audit import check_answer, codes_in
 from cluster.services.kafka.backlog import Backlogs
 from cluster.services.kafka.leaders import Leaders
@@ -61,6 +64,8 @@ AHEAD_MAX: Final = 3
 TIMEOUT_S: Final = 3.0
 """For a request to the cluster. After that, the client gets an error, and tries again."""
 
+_REFUSING: Final = "fail", "fail-part", "apply-late"
+"""The effects that answer with an error, instead of applying the request now."""
 _DRAIN_LOOK_S: Final = 0.002
 _PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
 _SMALL_TALK: Final = tuple(
@@ -96,6 +101,8 @@ def _outcome(fields: Fields, ok: str = OK) -> str:
 def _concerns(request: Description, rule: ClientRule) -> bool:
     if rule.effect == "fail-part" and "several partitions" not in request.traits:
         return False
+    if rule.effect == "apply-late" and request.access != "write":
+        return False  # with acks=0 or 1, a broker waits for nothing
     return not rule.topic or rule.topic in request.topics
 
 
@@ -191,6 +198,7 @@ class KafkaServer:
         )
         self._running_since = port.frame.node(port.node).process.since_unix_ms
         port.faults.verbs["evict"] = self._evict
+        self._late = LateWrites(port.faults)
 
     def see(self, frame: ClusterFrame) -> None:
         """Take the newest frame."""
@@ -209,6 +217,7 @@ class KafkaServer:
 
     async def drain(self) -> None:
         """Wait until the requests that have arrived are read. With acks=0, a producer does not wait for that."""
+        await self._late.wait()
         while any(one.is_behind for one in self._connections):
             await asyncio.sleep(_DRAIN_LOOK_S)
 
@@ -239,7 +248,28 @@ class KafkaServer:
         if rule is not None and rule.effect == "before":
             record.end(began_s, HELD, rule.fault)
             await faults.hold(rule)
+        if one.kind in KAFKA_WRITES:
+            await self._late.flush()
+        if rule is not None and rule.effect == "apply-late":
+            rule = replace(rule, error=LATE_ERRORS[one.kind])
         return rule, began_s
+
+    def _put_off(
+        self, connection: Connection, frame: bytes, produced: _Produced, fault: int, began_s: float
+    ) -> None:
+        """Keep a write for later. Its client gets an error meanwhile."""
+        in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
+
+        async def apply() -> None:
+            if frame.startswith(_PRODUCE):
+                _, outcome = await in_thread(partial(produced.begin, frame, 0, in_part=False))
+                fields = await asyncio.wrap_future(outcome)
+            else:
+                fields, _ = await in_thread(connection.answer, frame)
+            if not any(codes_in(fields)):
+                self._record.end(began_s, APPLIED_LATE, fault)
+
+        self._late.add(fault, apply)
 
     async def _answer(
         self,
@@ -255,7 +285,11 @@ class KafkaServer:
         in_thread = partial(asyncio.get_running_loop().run_in_executor, self._threads)
         faults, end = self._port.faults, self._record.end
         rule, began_s = await self._begin(connection, frame, intake.writer)
-        code = KAFKA_ERRORS[rule.error] if rule and rule.effect in ("fail", "fail-part") else 0
+        if rule is not None and rule.effect == "before" and intake.writer.is_closing():
+            return False  # the event has broken its connection
+        if rule is not None and rule.effect == "apply-late":
+            self._put_off(connection, frame, produced, rule.fault, began_s)
+        code = KAFKA_ERRORS[rule.error] if rule and rule.effect in _REFUSING else 0
         in_part = rule is not None and rule.effect == "fail-part"
         after = rule if rule and rule.effect in ("fail-after", "lose-reply") else None
         fault = rule.fault if rule and not after else 0

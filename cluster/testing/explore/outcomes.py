@@ -15,7 +15,7 @@ from enum import IntEnum
 from typing import Final, NamedTuple
 
 from cluster.common.files.requests import UNANSWERED, WATCH_EVENT, Request
-from cluster.emulator.faults.apis import KAFKA_WRITES, PROPOSALS, REQUESTS
+from cluster.emulator.faults.apis import KAFKA_WRITES, LATE_ERRORS, PROPOSALS, REQUESTS
 from cluster.emulator.faults.options import Options
 from cluster.testing.explore.usage import Usage
 
@@ -153,6 +153,7 @@ _OF_LOCK_HOLDERS: Final = (
 """Their replies can tell a program that it holds a lock or leads."""
 _PROPOSAL: Final = "etcdserver.processInternalRaftRequestOnce"
 _TCP: Final = "any connection can break"
+_IDLE: Final = "a proxy or a load balancer restarts, and breaks the idle connections too"
 _LESSOR: Final = "lease.Lessor: runLoop revokes each lease when it is due"
 
 ETCD: Final = (
@@ -162,10 +163,14 @@ ETCD: Final = (
             source="etcdserver.requestCurrentIndex"),
     Outcome(("fail",), _ASKING_THE_LEADER, "fail", {"error": "ErrNoLeader"},
             source="etcdserver.waitLeader"),
+    Outcome(("fail",), ("LeaseKeepAlive",), "fail", {"error": "ErrTimeout"},
+            source="etcdserver.LeaseRenew: the leader is silent"),
     Outcome(("fail-after",), _CALLS, "fail-after", {"error": "ErrTimeout"}, when=(_is_replicated_write, _is_answered),
             source=f"{_PROPOSAL}: the leader commits it, and this member lags"),
     Outcome(("reset",), _OF_ETCD, "lose-reply", {"reset_ms": 0}, when=(_is_answered,),
             source=_TCP),
+    Outcome(("disconnect", "reset"), _OF_ETCD, "before", {"event": "reset"},
+            source=_IDLE),
     Outcome(("lose-event", "reset"), (WATCH_EVENT,), "lose-reply", {"reset_ms": 0},
             source=_TCP),
     Outcome(("apply-late", "fail-after"), PROPOSALS, "apply-late", {}, when=(_is_replicated_write, _is_answered),
@@ -202,7 +207,7 @@ ETCD: Final = (
 # --- Kafka ------------------------------------------------------------------------------
 
 _OF_KAFKA: Final = tuple(x for x in REQUESTS["kafka"] if x not in HOUSEKEEPING)
-_TO_LEADER: Final = "Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "DeleteRecords", "DescribeProducers"  # fmt: skip
+_TO_LEADER: Final = "Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "DeleteRecords"
 _COMMITS: Final = "OffsetCommit", "TxnOffsetCommit"
 _OF_TRANSACTION: Final = "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn"
 _COORDINATOR_WRITES: Final = *_COMMITS, *_OF_TRANSACTION, "OffsetDelete", "DeleteGroups"
@@ -221,8 +226,8 @@ _FORWARDING: Final = "ForwardingManager"
 _IS_TRANSACTIONAL: Final = _has("transactional id")
 
 KAFKA: Final = (
-    Outcome(("fail",), _TO_LEADER, "fail", {"error": _NOT_LEADER},
-            source=f"{_PARTITION}: the broker does not know yet that it leads"),
+    Outcome(("fail",), (*_TO_LEADER, "DescribeProducers"), "fail", {"error": _NOT_LEADER},
+            source=f"{_PARTITION}: the broker does not know yet that it has the partition"),
     Outcome(("fail",), (*_NEED_LOADED_STATE, *_TO_EVERY_BROKER, "InitProducerId"), "fail", {"error": "COORDINATOR_LOAD_IN_PROGRESS"},
             source="CoordinatorRuntime.withActiveContextOrThrow, TransactionStateManager and RPCProducerIdManager"),
     Outcome(("fail",), (*_TO_COORDINATOR, "FindCoordinator"), "fail", {"error": _UNAVAILABLE},
@@ -238,7 +243,7 @@ KAFKA: Final = (
             source=f"{_REPLICAS}: the leader changes while the batch waits for a replica"),
     Outcome(("fail-after",), ("Produce",), "fail-after", {"error": "NOT_ENOUGH_REPLICAS_AFTER_APPEND"},
             when=(_is_replicated_write, _is_answered),
-            source=f"{_REPLICAS}: a replica falls out of sync meanwhile"),
+            source=f"{_REPLICAS}: a replica falls out of sync just after the high watermark has passed the batch"),
     Outcome(("fail-after",), _COORDINATOR_WRITES, "fail-after", {"error": _UNAVAILABLE}, when=(_is_answered,),
             source=f"{_APPEND} translate a timeout after the append"),
     Outcome(("fail-after",), (*_COMMITS, "EndTxn"), "fail-after", {"error": "NOT_COORDINATOR"}, when=(_is_answered,),
@@ -247,6 +252,10 @@ KAFKA: Final = (
             source=f"{_FORWARDING}: the controller's answer is lost"),
     Outcome(("reset",), _OF_KAFKA, "lose-reply", {"reset_ms": 0}, when=(_is_answered,),
             source=_TCP),
+    Outcome(("disconnect", "reset"), _WRITES_AND_FETCH, "before", {"event": "reset"},
+            source=_IDLE),
+    Outcome(("apply-late", "fail-after"), (*LATE_ERRORS,), "apply-late", {}, when=(_is_replicated_write, _is_answered),
+            source="DelayedProduce expires, and the high watermark passes the write when a slow replica is fenced"),
     Outcome(("fail",), ("Produce",), "fail", {"error": "NOT_ENOUGH_REPLICAS"}, when=(_is_replicated_write,),
             source="Partition.appendRecordsToLeader"),
     Outcome(("fail",), ("Produce",), "fail", {"error": "KAFKA_STORAGE_ERROR"}, when=(_since(4),),

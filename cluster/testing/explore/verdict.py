@@ -78,7 +78,9 @@ class Results:
         done = attempts_by_trial(self.attempts)
         for trial in self.plan.trials:
             text, own = wording.sentence(trial.command), done.get(trial, [])
-            if any(one.effect is Effect.STRUCK for one in own):
+            if any(one.fails_under_fault for one in own):
+                record.tried.append(f"{text}: the test fails")
+            elif any(one.effect is Effect.STRUCK for one in own):
                 record.tried.append(text)
             else:
                 record.untried.append(f"{text}: {self._why_untried(trial, own)}")

@@ -22,6 +22,7 @@ _TIMEOUTS: Final = "ErrTimeout", "REQUEST_TIMED_OUT"
 _EVENTS: Final = {
     "kill": "the leader dies",
     "isolate": "the leader is cut off",
+    "reset": "all connections break",
     "expire-lease": "the leases expire",
     "expire-token": "the auth token expires",
     "compact": "etcd compacts its history",

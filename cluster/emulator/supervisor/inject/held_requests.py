@@ -12,7 +12,7 @@ from typing import Final
 
 from cluster.common.exits import OperationFailedError
 from cluster.emulator.faults.options import Options
-from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, DOWN_MS, Action
+from cluster.emulator.faults.table import ACTIONS, ACTIONS_BY_NAME, DOWN_MS, QUIET_MS, Action
 from cluster.emulator.supervisor.arguments import ActionRequest
 from cluster.emulator.supervisor.inject.api_faults import compact_now
 from cluster.emulator.supervisor.inject.faults import Faults, Running
@@ -154,7 +154,7 @@ def _let_others_act(faults: Faults, fault: Running) -> Operation:
     another client has succeeded with the very write that is held, it has taken over, and a part of that is enough.
     """
     others = Tally.of_others(faults.run_dir, fault.number)
-    quiet_s = fault.option("quiet_ms") / 1000
+    quiet_s = (fault.option("quiet_ms") or QUIET_MS) / 1000
     earlier = seen = len(others.marks())
     began_at = changed_at = time.monotonic()
     while not fault.is_over:

@@ -66,6 +66,7 @@ ASKED = {
         ("fail-after all LeaseKeepAlive --error ErrLeaseNotFound", "use: client fail"),
         ("apply-late all Lock", "cannot hit Lock.*Put"),
         ("fail-part all JoinGroup", "cannot hit JoinGroup.*Produce"),
+        ("before all Put kill --lease 2", "--lease is only for expire-lease"),
         ("fail all WatchEvent", "can only be lost"),
         ("end-watch all --key", "needs a value"),
         ("end-watch all --key ''", "not a string of 1 to"),

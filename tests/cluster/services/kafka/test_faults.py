@@ -126,6 +126,16 @@ def test_a_batch_is_stored_although_another_partition_of_its_request_fails(clust
     assert read(admin, topic) == [0, 1]
 
 
+def test_a_batch_that_has_timed_out_appears_before_the_next_one(cluster, admin, topic):
+    leader, _ = settled_leaders(cluster, admin, topic)
+    cluster.wait_for(lambda _: not produce_at(cluster, leader, topic, 0), WAIT_S)
+    cluster.client.apply_late("all", "Produce", seconds=WAIT_S)
+    assert produce_at(cluster, leader, topic, 1) == errors.RequestTimedOutError.errno
+    assert read(admin, topic) == [0]
+    assert produce_at(cluster, leader, topic, 2) == 0
+    assert read(admin, topic) == [0, 1, 2]
+
+
 def test_an_expired_transaction_cannot_commit(cluster, admin, topic, capfd):
     settings = {"bootstrap.servers": cluster.kafka_bootstrap(), "log_level": 0}
     chosen, other = (confluent.Producer(settings | {"transactional.id": x}) for x in "ab")

@@ -48,7 +48,7 @@ def explore(tmp_path):
             "-n1",
             "--explore",
             "--without",
-            "kill,lose-reply,twice",
+            "kill,lose-reply,twice,disconnect",
             "--setup",
             setup,
         ]

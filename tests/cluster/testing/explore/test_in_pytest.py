@@ -46,7 +46,7 @@ def etcd(raftdeck):
         yield cluster
         note("teardown")
 
-QUICK = {"without": ["kill", "lose-reply", "twice"]}
+QUICK = {"without": ["kill", "lose-reply", "twice", "disconnect"]}
 """
 ONCE = """
 def test_it(etcd, tmp_path, caplog):
@@ -112,8 +112,8 @@ def pytest_timeout_set_timer(item):
     (tmp_path / "conftest.py").write_text("from test_it import pytest_timeout_set_timer")
     said = pytest_of(tmp_path, source, "--timeout=200")
     assert "= 1 passed in " in said
-    assert "explored: tried 8 of 8 faults" in said
-    assert (tmp_path / "notes").read_text().count("timer") == 10
+    assert "explored: tried 9 of 9 faults" in said
+    assert (tmp_path / "notes").read_text().count("timer") == 11
     assert documents(tmp_path)[1] == 1
 
 
@@ -148,7 +148,7 @@ def test_it(etcd):
             events.readline()
     runs.append(1)
     runs[2:] and watch()
-    with etcd.explore(without=["kill", "lose-reply", "compact", "twice"]):
+    with etcd.explore(without=["kill", "lose-reply", "compact", "twice", "disconnect"]):
         runs[2:] or watch()
         save(etcd)
 """
@@ -199,7 +199,7 @@ def test_it(raftdeck):
 
     with raftdeck.kafka(1) as kafka:
         producer = Producer({"bootstrap.servers": kafka.kafka_bootstrap(), "acks": 0})
-        with kafka.explore(without=["kill", "isolate", "twice"]):
+        with kafka.explore(without=["kill", "isolate", "twice", "disconnect"]):
             producer.produce("orders", b"soup")
             producer.flush()
 """
@@ -283,7 +283,7 @@ CASES = {
     ),
     "no time": (
         "def test_it(etcd):\n    with etcd.explore(time_limit_s=0):\n        save(etcd)",
-        "unknown: the time limit of 0 s ended before 8 faults",
+        "unknown: the time limit of 0 s ended before 9 faults",
     ),
     "no fault": (
         "def test_it(etcd):\n    with etcd.explore():\n        assert not save(etcd)",

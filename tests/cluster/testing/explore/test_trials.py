@@ -62,11 +62,12 @@ def test_a_write_gets_every_fault_and_a_read_is_never_applied_and_failed():
         x: [y.name for y in found if y.command.options["requests"] == x] for x in ("Range", "Txn")
     }
     assert of == {
-        "Range": ["fail", "reset", "twice", "kill", "lose-reply"],
+        "Range": ["fail", "reset", "disconnect", "twice", "kill", "lose-reply"],
         "Txn": [
             "fail",
             "fail-after",
             "reset",
+            "disconnect",
             "apply-late",
             "twice",
             "twice",
@@ -156,7 +157,7 @@ def test_the_wait_for_other_clients_grows_with_the_silences_of_the_program(silen
 
 def test_a_name_in_without_also_leaves_out_the_faults_that_are_part_of_it():
     found = trials("Put a", earlier=["LeaseGrant"], without=["fail-after", "expire-lease"])
-    assert [x.name for x in found] == ["fail", "reset", "twice", "kill", "lose-reply"]
+    assert [x.name for x in found] == ["fail", "reset", "disconnect", "twice", "kill", "lose-reply"]
 
 
 def test_the_manual_has_every_fault_and_error_of_the_tables():
@@ -280,7 +281,7 @@ def test_a_request_without_a_successful_reply_cannot_lose_it(outcome):
 )
 def test_only_the_events_that_concern_the_program_are_tried(earlier, block, events):
     found = {x.command.options.get("event") for x in trials(block, earlier=earlier, nodes=1)}
-    assert found - {None} == {"kill", *events}
+    assert found - {None} == {"kill", "reset", *events}
 
 
 def test_a_lease_expires_at_the_end_only_if_the_program_keeps_it_alive():
@@ -292,7 +293,7 @@ def test_a_lease_expires_at_the_end_only_if_the_program_keeps_it_alive():
 def test_after_a_gap_in_the_record_every_event_of_the_api_is_tried():
     run = Observed(None, [request("Put a")])
     found = {x.command.options.get("event") for x in plan_for(run, run).trials}
-    assert found == {None, "kill", "expire-lease", "expire-token", "compact"}
+    assert found == {None, "kill", "reset", "expire-lease", "expire-token", "compact"}
 
 
 def test_the_sentence_counts_as_the_command_does_and_says_so():

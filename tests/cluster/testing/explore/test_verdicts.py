@@ -29,11 +29,11 @@ def explore(schedule, failure=lambda *_: None, effect=lambda _: Effect.STRUCK, r
 def test_a_pass_says_what_it_has_left_out():
     finding = explore(Search()).finding()
     assert finding.verdict == "pass"
-    assert finding.reason.endswith("15 of 15 faults; left out 1 more at polls and repetitions")
+    assert finding.reason.endswith("17 of 17 faults; left out 1 more at polls and repetitions")
 
 
 def test_one_fault_that_the_time_did_not_allow_makes_the_verdict_unknown():
-    finding = explore(Search(), runs_max=2 + 14).finding()
+    finding = explore(Search(), runs_max=2 + 16).finding()
     assert finding.verdict == "unknown"
     assert "600 s ended before 1 " in finding.reason
 
@@ -44,7 +44,7 @@ def test_a_repeated_write_that_never_comes_is_awaited_three_times_and_then_misse
         return Effect.MISSED if is_missed else Effect.STRUCK
 
     results = explore(Search(), effect=effect)
-    assert len(results.attempts) == 2 + 14 + 3
+    assert len(results.attempts) == 2 + 16 + 3
     assert results.finding().verdict == "unknown"
     assert "not tried: the second Put on `a`" in results.finding().reason
 
@@ -83,7 +83,7 @@ def test_a_search_that_keeps_going_groups_the_failures_by_cause():
     causes = {"fail-after": "booked twice", "reset": "booked twice", "kill": "gave up"}
     results = explore(Search(keeps_going=True), lambda _, name: causes.get(name))
     record = results.record()
-    assert (len(record.tried), record.untried) == (15, [])
+    assert (len(record.tried), record.untried) == (17, [])
     assert {x: len(y) for x, y in record.causes.items()} == {"booked twice": 4, "gave up": 2}
     assert [x.failure for x in results.failures()] == ["booked twice", "gave up"]
     assert "6 faults fail the test, by cause:" in results.finding().lines

@@ -98,12 +98,6 @@ KNOWN = [
         _OK,
     ),
     _other(
-        "A DeleteGroups that times out",
-        "no_quorum: frozen: DeleteGroups",
-        "COORDINATOR_NOT_AVAILABLE",
-        "COORDINATOR_LOAD_IN_PROGRESS",
-    ),
-    _other(
         "needs a majority of its replicas",
         "one of two replicas",
         _OK,
