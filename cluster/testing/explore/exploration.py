@@ -203,16 +203,18 @@ class Exploration:
 
     def _show_progress(self, upcoming: Upcoming) -> None:
         plan = self._schedule.plan
-        if isinstance(self._schedule, Replay) or plan is None or upcoming[0] is None:
+        if plan is None or upcoming[0] is None:
             return
-        total = len(plan.trials)
-        if len(self._attempts) == 2:
-            self._tell(f"{total} faults to try")
-        elif monotonic() > self._told + _PROGRESS_S:
-            self._tell(f"{total - len(upcoming)} of {total} faults tried")
-        else:
+        total, is_first = len(plan.trials), not any(one.trial for one in self._attempts)
+        if not is_first and monotonic() < self._told + _PROGRESS_S:
             return
         self._told = monotonic()
+        if is_first:
+            self._tell(f"{total} faults to try")
+        elif isinstance(self._schedule, Replay):
+            self._tell(f"the fault was tried in {wording.runs(len(self._attempts))}")
+        else:
+            self._tell(f"{total - len(upcoming)} of {total} faults tried")
 
     # --- the end ------------------------------------------------------------------------
 

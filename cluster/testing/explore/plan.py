@@ -197,7 +197,7 @@ def _trials(row: Outcome, step: _Step, count: int, quiet_ms: int, earlier: int) 
     options = {"requests": request.method, **row.options, **target.options}
     if count and row.options.get("event") in ("kill", "isolate"):
         options["brief"] = 1
-    if "expire-lease" in row.names and (wait_ms := _within_deadline(quiet_ms, request)) != QUIET_MS:
+    if "expire-lease" in row.names and (wait_ms := _quiet_at(request, quiet_ms)) != QUIET_MS:
         options["quiet_ms"] = wait_ms
     tries = TRIES if target.recurs and not _is_poll(request) else 1
     is_needed = not _depends_on_timing(row, step, count)
@@ -241,7 +241,9 @@ def _quiet_ms(*runs: Observed) -> int:
     return min(_QUIET_MS_MAX, max(least_ms, 1_000 * math.ceil(2 * longest_s)))
 
 
-def _within_deadline(quiet_ms: int, request: Request) -> int:
+def _quiet_at(request: Request, quiet_ms: int) -> int:
+    if request.method in ("LeaseGrant", "LeaseRevoke"):
+        return 1  # their outcome is the same, whatever others do meanwhile
     if not request.deadline_s:
         return quiet_ms
     return min(quiet_ms, max(1, round(request.deadline_s * 1_000 * _DEADLINE_SHARE)))

@@ -136,7 +136,7 @@ def explanation(attempt: Attempt) -> list[str]:
     lines = around(attempt.observed.block if attempt.observed else (), attempt.fault)
     lines.append(f"to inject it {line}")
     if command.verb.word == "apply-late":
-        lines.append(f"and after it, to apply the write: {ending}")
+        lines.append(f"and to apply the write afterwards: {ending}")
     return lines
 
 

@@ -30,7 +30,8 @@ class ExplorationRecord:
 
     def headline(self) -> str:
         """Return what was tried, in one line."""
-        text = f"tried {len(self.tried):,} of {len(self.tried) + len(self.untried):,} faults"
+        total = len(self.tried) + len(self.untried)
+        text = f"tried {len(self.tried):,} of {total:,} faults" if total else "no list of faults"
         if self.without:
             text += f", without {', '.join(self.without)}"
         parts = [text]
