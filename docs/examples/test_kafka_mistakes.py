@@ -115,6 +115,9 @@ def test_work_after_a_rebalance(cluster, mended):
         consumer.subscribe(["orders"], on_revoke=on_revoke)
         with cluster.explore():
             while (order := consumer.poll(1)) or not to_cook:  # until no order comes for a second
-                if order and not order.error():
+                if order and order.error():  # librdkafka does not repeat a failed OffsetFetch
+                    consumer.unsubscribe()
+                    consumer.subscribe(["orders"], on_revoke=on_revoke)
+                elif order:
                     to_cook.append(order.value())
         assert to_cook == [b"pizza"], "an order is cooked twice"

@@ -312,7 +312,12 @@ class _Backlog:
             self._forget(len(self._numbered))
 
     async def _ask(self, request: m.Request) -> m.Reply:
-        reply = await self._port.leaders.ask(request, SECOND)
+        reply: m.Reply
+        if self._port.brokers.is_fenced_unawares:
+            # When its links return, it must not store its batches in the moment before it hears of its successor.
+            reply = m.Failed(Problem.NOT_READY, "the broker is fenced")
+        else:
+            reply = await self._port.leaders.ask(request, SECOND)
         if isinstance(reply, m.Failed):
             self._has_sequencer = False
             if reply.problem in _FINAL:

@@ -38,6 +38,8 @@ class Brokers:
         self.able = [node]
         """See `ClusterFrame.able_brokers`. It is never empty."""
         self.sessions = BrokerSessions((node,))
+        self.is_fenced_unawares = False
+        """Whether this broker is cut off and fenced. It acts in its old roles, but no other broker would follow it."""
         self.watermarks: dict[int, int] = {}
         """By partition: the high watermark at which a silent replica has stopped it."""
         self.on_change: Callable[[BrokerSessions, BrokerSessions], object] = lambda _old, _new: None
@@ -48,7 +50,9 @@ class Brokers:
         before = self.sessions
         is_running = frame.node(self.node).process.state is ProcessState.RUNNING
         was_cut_off = self.node in before.silent and self.node not in before.dead
-        if was_cut_off and is_running and self.node not in frame.brokers.registered:
+        is_fenced = self.node not in frame.brokers.registered
+        self.is_fenced_unawares = was_cut_off and is_running and is_fenced
+        if self.is_fenced_unawares:
             return
         parts = [part for part in frame.nodes if part.node in numbers]
         self.members = {part.node: numbers[part.node] for part in parts}

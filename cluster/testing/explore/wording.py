@@ -114,7 +114,7 @@ def failure(attempt: Attempt) -> str:
         for first, _ in one.ranges
         if one.method == command.options.get("requests") and first.startswith(key)
     ]
-    is_prefix = key in counted and len(set(counted)) > 1
+    is_prefix = key in counted and len(set(counted)) > 1 and not key.endswith(b"/")
     if attempt.effect is not Effect.STRUCK:
         return f"fails if {_request(command.options, is_prefix=is_prefix)} is only delayed"
     if sum(one.fault == attempt.fault for one in requests) == 1:

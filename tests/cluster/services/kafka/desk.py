@@ -60,6 +60,7 @@ class Desk:
         self.partitions = {0: self.known}
         self.refusal, self.answers, self.leads, self.has_catalog = None, True, True, True
         self.brokers, self.spec = self, SimpleNamespace(strict=True)
+        self.is_fenced_unawares = False
         self.refusals, self.stored, self.start = [], [], 0
         """`refusals` are for the next appends, one each."""
         self.sequencer = Sequencer(self, self.known, 1)

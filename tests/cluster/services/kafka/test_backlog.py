@@ -53,6 +53,18 @@ def test_a_broker_that_stays_the_leader_stores_each_record_once_at_its_offset(de
     assert healed_log(desk) == list(range(30))
 
 
+def test_a_fenced_broker_stores_nothing_before_it_hears_of_its_successor(desk):
+    assert offset_of(desk, 0, acks=-1) == 0
+    desk.refusal = Problem.NOT_READY
+    assert offset_of(desk, 1) == 1
+    desk.is_fenced_unawares, desk.refusal = True, None
+    healed_at = desk.loop.now
+    desk.run_until(lambda: desk.loop.now > healed_at + 500_000_000)
+    desk.is_fenced_unawares, desk.refusal = False, Problem.NOT_SEQUENCER
+    desk.run_until(lambda: not desk.backlogs.size)
+    assert healed_log(desk) == [0]
+
+
 def test_acks_all_does_not_take_an_offset_that_was_promised(desk):
     assert offset_of(desk, 0, acks=-1) == 0
     desk.refusal = Problem.NOT_READY
