@@ -13,14 +13,24 @@ from tests.support.pinned import GO_CLIENTS, offline_go
 
 pytestmark = [pytest.mark.process, pytest.mark.long(100)]
 
-FAULTS = {"fail", "fail-after", "reset", "lose-reply", "kill", "expire-lease", "compact"}
+FAULTS = {
+    "fail",
+    "fail-after",
+    "apply-late",
+    "reset",
+    "lose-reply",
+    "kill",
+    "expire-lease",
+    "compact",
+}
+# What apply-late does to the mutex depends on the members that the client picks, so no case has both.
 # The mutex is split to keep each case short. A recipe that fails gets only the fault that exposes it.
 CASES = [
     ("mutex", "fail,fail-after", None, None),
     ("mutex", "reset,expire-lease,compact", None, None),
     ("mutex", "lose-reply", None, None),
     ("mutex", "kill", None, None),
-    ("stm", "fail,fail-after,reset,lose-reply,kill", None, None),
+    ("stm", "fail,fail-after,apply-late,reset,lose-reply,kill", None, None),
     (
         "election",
         "expire-lease",
