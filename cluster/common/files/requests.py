@@ -39,8 +39,10 @@ _FILE: Final = "requests"
 
 Access = Literal["write", "early write", "read", "local"]
 """An early write is acknowledged before it is replicated. A local request needs no quorum."""
-Trait = Literal["several partitions", "leader epoch", "transactional id", "stable offsets"]
-"""What a request of Kafka has or asks for, as far as that decides which errors it can get."""
+Trait = Literal[
+    "several partitions", "leader epoch", "transactional id", "stable offsets", "revision"
+]
+"""What a request has or asks for, as far as that decides which faults it can get."""
 KeyRange = tuple[bytes, bytes]
 """The first key and the bound. A topic is a range with one key."""
 

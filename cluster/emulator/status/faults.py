@@ -8,6 +8,8 @@ from typing import Final
 
 HOLD: Final = "net-hold"
 """The verb that holds messages and timers."""
+COMPACTED_AT: Final = "compacted at revision"
+"""In the proof of a fault that has compacted etcd's history."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)

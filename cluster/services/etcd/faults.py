@@ -32,6 +32,7 @@ from cluster.common.files.requests import (
     WATCH_EVENT,
     Access,
     RequestWriter,
+    Trait,
 )
 from cluster.emulator.faults.apis import ETCD_ERRORS, IN_THE_REPLY, WITH_SUBJECT
 from cluster.external.proxy.client_rules import ClientRule
@@ -214,7 +215,12 @@ class _FaultyCall:
         caller, deadline_s = self._call.origin()
         ranges = _ranges(request) if self._kind in WITH_SUBJECT["key"] else ()
         access = _access(self._kind, request)
-        return self._record.begin(caller, self._kind, ranges, access, round(deadline_s, 1))
+        traits: tuple[Trait, ...] = (
+            ("revision",) if self._kind == "Range" and request.revision else ()
+        )
+        return self._record.begin(
+            caller, self._kind, ranges, access, round(deadline_s, 1), traits=traits
+        )
 
     async def _send(self, response: Any) -> None:
         if self._kind != "Watch" or response.created:

@@ -66,6 +66,8 @@ TIMEOUT_S: Final = 3.0
 
 _REFUSING: Final = "fail", "fail-part", "apply-late"
 """The effects that answer with an error, instead of applying the request now."""
+_AFTER_LATE_WRITES: Final = *KAFKA_WRITES, "JoinGroup", "LeaveGroup"
+"""A coordinator has accepted a late commit already, so a later change of the group must not refuse it."""
 _DRAIN_LOOK_S: Final = 0.002
 _PRODUCE: Final = struct.pack(">h", p.ProduceRequest.API_KEY)
 _SMALL_TALK: Final = tuple(
@@ -248,7 +250,7 @@ class KafkaServer:
         if rule is not None and rule.effect == "before":
             record.end(began_s, HELD, rule.fault)
             await faults.hold(rule)
-        if one.kind in KAFKA_WRITES:
+        if one.kind in _AFTER_LATE_WRITES:
             await self._late.flush()
         if rule is not None and rule.effect == "apply-late":
             rule = replace(rule, error=LATE_ERRORS[one.kind])

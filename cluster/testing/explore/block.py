@@ -10,7 +10,7 @@ from cluster.common.exits import CommandError
 from cluster.common.files.requests import LOST, Request, RequestRecord
 from cluster.emulator.faults.table import ACTIONS
 from cluster.emulator.local import LocalCluster, run_gateway_task
-from cluster.emulator.status.faults import FaultTruth
+from cluster.emulator.status.faults import COMPACTED_AT, FaultTruth
 from cluster.testing.chaos.evidence.exploration import ExplorationRecord
 from cluster.testing.chaos.play.inspector import RECOVERY_S
 from cluster.testing.chaos.play.run import Run
@@ -116,7 +116,11 @@ class _Injection:
             return Effect.TOO_EARLY if self._came_early(observed) else Effect.MISSED
         if self._event is None and _event_action(self._trial.command):
             return Effect.NOT_INJECTED
-        return Effect.STRUCK if (self._event or self._own).strikes else Effect.NOTHING_TO_HIT
+        last, command = self._event or self._own, self._trial.command
+        is_compaction = "compact" in (command.verb.word, command.options.get("event"))
+        if is_compaction and COMPACTED_AT not in last.proof:
+            return Effect.NOT_INJECTED
+        return Effect.STRUCK if last.strikes else Effect.NOTHING_TO_HIT
 
     def _came_early(self, observed: Observed) -> bool:
         """A client that was made before the block sends some requests in the background, before the block or in it."""

@@ -77,7 +77,9 @@ class ExploredCommand:
         self, shell: _Shell, exploration: Exploration, cluster: LocalCluster, run: Run
     ) -> Finding:
         """Run the three commands. Under a fault, the check decides whether the command may give up."""
-        record, limit_s = run.evidence.client, exploration.hang_s or self.plan.limit_s
+        record, limit_s = run.evidence.client, self.plan.limit_s
+        if exploration.is_repeating:
+            limit_s = exploration.hang_s or limit_s
         assert record is not None
         if self.setup and (ending := shell.run(["sh", "-c", self.setup], limit_s)).code != 0:
             last = "".join(f"\n{line}" for _, line in record.output[-_LAST_LINES:])

@@ -69,7 +69,7 @@ class Exploration:
         self._settings: BlockSettings | None = None
         self._began = self._told = monotonic()
         self._usual_s = 0.0
-        """How long the first run took."""
+        """How long the first run took; 0 if it has failed, perhaps by hanging."""
 
     @property
     def has_begun(self) -> bool:
@@ -177,7 +177,8 @@ class Exploration:
 
     def has_next(self) -> bool:
         """Tell whether another run follows the present one."""
-        self._usual_s = self._usual_s or monotonic() - self._began
+        if not self.is_repeating and self._attempts[0].failure is None:
+            self._usual_s = self._usual_s or monotonic() - self._began
         return bool(self._upcoming())
 
     def _upcoming(self) -> Upcoming:

@@ -92,7 +92,8 @@ def _is_linearizable_read(x: Situation) -> bool:
 
 
 def _is_serializable_read(x: Situation) -> bool:
-    return x.request.access == "local"
+    """One that names a revision has the same result at every member."""
+    return x.request.access == "local" and "revision" not in x.request.traits
 
 
 def _has_peers(x: Situation) -> bool:
@@ -188,7 +189,7 @@ ETCD: Final = (
             source="auth.simpleTokenTTLKeeper"),
     Outcome(("compact",), ("Watch",), "before", {"event": "compact"},
             source="mvcc.watcherGroup.chooseAll cancels a watch that is behind a compaction"),
-    Outcome(("compact",), _CALLS, "before", {"event": "compact"}, when=(_has_watch, _is_replicated_write),
+    Outcome(("compact",), PROPOSALS, "before", {"event": "compact"}, when=(_has_watch, _is_replicated_write),
             source="mvcc.watcherGroup.chooseAll cancels a watch that is behind a compaction"),
     Outcome(("expire-lease",), _OF_ETCD, "before", {"event": "expire-lease"}, when=(_has_lease,), cost=Cost.SLOW,
             source=_LESSOR),

@@ -265,11 +265,10 @@ def _at_the_end(steps: Sequence[_Step], usage: Usage) -> Iterator[Trial]:
             yield Trial(
                 "expire-lease", Fault(ACTIONS_BY_COMMAND["client expire-lease"], "all", options)
             )
-    subjects = {
-        method: [step.target.subject for step in steps if step.target.kind.method == method]
-        for method in ("Produce", "DeleteTopics")
-    }
-    topics = (x for x in dict.fromkeys(subjects["Produce"]) if x not in subjects["DeleteTopics"])
+    requests = (step.situation.request for step in steps)
+    deleted = {name for x in requests if x.method == "DeleteTopics" for name, _ in x.ranges}
+    written = (step.target.subject for step in steps if step.target.kind.method == "Produce")
+    topics = (x for x in dict.fromkeys(written) if x.encode() not in deleted)
     leaders = [f"leader:{topic}/0" if topic else "leaders" for topic in topics]
     if usage.has_stream:
         leaders.append("leader")

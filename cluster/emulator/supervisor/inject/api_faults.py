@@ -14,6 +14,7 @@ from dataclasses import replace
 from typing import TYPE_CHECKING, Final
 
 from cluster.common.exits import OperationFailedError, UsageError
+from cluster.emulator.status.faults import COMPACTED_AT
 from cluster.emulator.supervisor.inject.faults import Faults, Running
 from cluster.emulator.supervisor.operations import Operation, Operations
 from cluster.external.proxy.client_rules import MARKER_KEY
@@ -53,7 +54,7 @@ def compact_now(faults: Faults, fault: Running) -> Operation:
         return revision
 
     revision = yield from _as_client(faults, fault, write_and_compact)
-    fault.notes.append(f"compacted at revision {revision}")
+    fault.notes.append(f"{COMPACTED_AT} {revision}")
     return revision
 
 

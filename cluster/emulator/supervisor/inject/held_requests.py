@@ -20,6 +20,8 @@ from cluster.emulator.supervisor.operations import Operation
 from cluster.external.proxy.client_rules import HELD_ONE_ENDED, OVERTAKEN, Tally
 from node.faults.fields import FOR_MS_MAX
 
+_LAG_S_MAX: Final = 10.0
+"""A request such as Lock may itself wait for a client whose watch is held back."""
 _BRIEF_ISOLATION_MS: Final = 1_000
 """Besides the time for an election."""
 _QUIET_SHARE_AFTER_OVERTAKING: Final = 0.25
@@ -135,7 +137,8 @@ def _compact_behind(faults: Faults, fault: Running) -> Operation:
     _, number = yield from _run(faults, fault, event_of(fault), everyone, {"for_ms": FOR_MS_MAX})
     fault.client_rule = None
     yield from faults.publish_client_rules()
-    while not fault.is_over and HELD_ONE_ENDED not in others.marks():
+    deadline = time.monotonic() + _LAG_S_MAX
+    while not (fault.is_over or HELD_ONE_ENDED in others.marks() or time.monotonic() > deadline):
         yield
     with contextlib.suppress(OperationFailedError):  # a heal has ended both
         yield from faults.end(number)

@@ -181,6 +181,16 @@ def test_a_request_that_needs_no_quorum_gets_no_error():
     found = trials(request("Range a", access="local"))
     assert not lines(found, "fail")
     assert lines(found, "stale-read")
+    assert not lines(trials(request("Range a", access="local", traits=("revision",))), "stale-read")
+
+
+def test_no_watch_is_held_back_behind_a_request_that_may_wait_for_it():
+    assert not aims(trials(request("Lock a", access="write"), earlier=["Watch b"]), "compact")
+
+
+def test_the_leader_of_a_deleted_topic_is_not_killed_at_the_end():
+    deletion = request("DeleteTopics", ranges=((b"a", b"a\0"), (b"b", b"b\0")))
+    assert not [x for x in trials("Produce b", deletion) if x.command.verb.name == "kill"]
 
 
 def test_every_kind_meets_a_fault_before_its_repetitions_do():
