@@ -102,7 +102,7 @@ ACT_TIMEOUT_S: Final = 210.0
 """Longer than the timeout of any operation, because the supervisor's own error is better."""
 _CALLED: Final = "its program called down()"
 DOWN_TIMEOUT_S: Final = 90.0
-EXPLORE_S: Final = 600.0
+EXPLORE_S: Final = 1800.0
 LOOK_S: Final = 0.05
 """Longest pause between two frames of a wait. Each frame costs every node a reply of about 0.2 ms."""
 LOOK_S_PER_ROW: Final = 0.0003

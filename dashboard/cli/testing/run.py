@@ -28,6 +28,7 @@ if TYPE_CHECKING:
 _SETTINGS: Final = (
     "realistic", "failover_ms", "strict", "engine", "kafka_partitions", "kafka_dead_brokers", "open_to",
 )  # fmt: skip
+_LIMIT_S: Final = 600.0
 _OF_ONE_RUN: Final = "--seed", "--repeat", "--fault"
 _OF_EXPLORE: Final = "setup", "check", "without", "fault", "keep_going"
 _cluster_options: Final = all_of(
@@ -57,7 +58,7 @@ _explore_options: Final = all_of(
     click.option("--keep-going", is_flag=True, help="Try all faults, and group the failures by their cause."),
 )  # fmt: skip
 _run_options: Final = all_of(
-    click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), default=600, metavar="S", help="End the command and fail after this time, counted from its start. With --explore: begin no run after it. [600]"),
+    click.option("--time-limit", "--timeout", "limit_s", type=click.FloatRange(0.1, SECONDS_MAX), metavar="S", help="End the command and fail after this time, counted from its start. With --explore: begin no run after it. [600; with --explore, 1800]"),
     results.seed_option,
     click.option("--repeat", type=click.IntRange(1), default=1, metavar="N", help="Run with N seeds in a row, each on a new cluster. [1]"),
     results.out_option,
@@ -131,6 +132,7 @@ def _repeating(plan: Plan, seed: int) -> str:
 
 def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
     """Check the options, and warn of those without an effect. Raises `CommandError`."""
+    from cluster.emulator.local import EXPLORE_S
     from cluster.testing.chaos.plan.command import check_command
     from cluster.testing.chaos.plan.planning import plan_test
     from cluster.testing.kinds.server.settings import take_server
@@ -151,7 +153,7 @@ def _plan(command: tuple[str, ...], given: Mapping[str, Any]) -> Plan:
         raise UsageError("--server-arg is for a real server; name it with --server")
     request = TestRequest(
         scenario=given["scenario"], overrides=overrides, program=server, settings=settings, command=command,
-        limit_s=given["limit_s"],
+        limit_s=given["limit_s"] or (EXPLORE_S if given["explore"] else _LIMIT_S),
     )  # fmt: skip
     plan = plan_test(request, note)
     if overrides.interval_s and not plan.scenario.nemesis.faults:
