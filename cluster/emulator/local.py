@@ -113,9 +113,9 @@ _DAMAGED: Final = (NodeExit.CORRUPT_LOG, NodeExit.DATA_DIR_UNUSABLE, None)
 """After these exit codes, another start would fail in the same way. None: no process could be started."""
 
 
-type GatewayTask = Literal["drain", "fence", "reset"]
-"""drain: wait for the work that no client waits for. fence: end the sessions of Kafka's silent brokers now. reset: let
-the brokers forget their groups, transactions and absences."""
+type GatewayTask = Literal["drain", "fence", "update", "reset"]
+"""drain: wait for the work that no client waits for. fence: end the sessions of Kafka's silent brokers now. update: learn
+of the newest leader. reset: let the brokers forget their groups, transactions and absences."""
 
 
 def find_run_dir(where: str | None) -> Path:

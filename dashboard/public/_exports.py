@@ -30,6 +30,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
     ],
     "testing": [
         ("cluster.testing.fixture", "Deck"),
+        ("cluster.emulator.explored_block", "ExploredBlock"),
         ("cluster.testing.kinds.server.clients.program", "ClientProgram"),
         ("cluster.testing.fixture", "crash_test"),
         (

@@ -75,7 +75,7 @@ class Repeater:
             raise UsageError("the block of explore must end within the test, not in a fixture")
         self._take(error)
         try:
-            while not exploration.is_open and exploration.has_next():
+            while exploration.has_next():
                 self._restart_timer(timeout)
                 if not self._tear_down():
                     break
@@ -155,6 +155,7 @@ class Repeater:
         if not is_failure(error):
             raise error
         self._failures.setdefault(self._run, _Failure(error, list(self._item._report_sections)))
+        self._exploration.abandon_block(error)
         self._exploration.fail(cause_of(error))
 
     def _raise_verdict(self) -> None:

@@ -76,6 +76,7 @@ from cluster.common.exits import UnfitEnvironmentError
 from cluster.common.exits import UnsupportedFaultError
 from cluster.common.exits import UsageError
 from cluster.common.exits import WaitTimeoutError
+from cluster.emulator.explored_block import ExploredBlock
 from cluster.emulator.faults.result import ActionResult
 from cluster.emulator.faults.typed_verbs import ClientVerbs
 from cluster.emulator.faults.typed_verbs import ClockVerbs
@@ -329,6 +330,7 @@ __all__ = [
     "ErrorName",
     "Event",
     "Exit",
+    "ExploredBlock",
     "FOLLOWER",
     "FaultBoard",
     "FaultFilesystem",

@@ -11,7 +11,7 @@ BUILT_NAME = re.compile(r"""(?<![\w\\/])n(\{|%[ds]|["'] \+)""")
 OWN_NODES_ONLY = {
     "cluster": "bench/ client/dlog/ services/ external/maelstrom/ external/tracer/",
     "cluster/testing": "sim/ kinds/built_in/demo/ kinds/built_in/hosted_logs.py kinds/server/host/",
-    "cluster/emulator/supervisor": "hosts/ inject/client_faults.py members.py children/gateways.py",
+    "cluster/emulator/supervisor": "hosts/ inject/api_faults.py members.py children/gateways.py",
     "cluster/emulator/status": "ballots.py elections.py raft_messages.py",
     "dashboard": "course/",
     "dashboard/presenter/pages": "dlog/page.py map.py messages/followed_write.py",

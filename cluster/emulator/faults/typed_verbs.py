@@ -890,7 +890,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             nth: int | str = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Answer one serializable read with the oldest state that its node may have: the newest that it has shown any client."""
+            """Answer one serializable read as a member that lags. It has only the state that it has already shown to a client."""
 
         def lose_reply(
             self,
@@ -949,7 +949,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
             quiet: Time = ...,
             seed: int | None = None,
         ) -> ActionResult:
-            """Apply one request, and hold its reply until leases have expired and other clients have acted, as if the program had paused."""
+            """Hold the reply to one request, as if the program had paused. Meanwhile leases expire, and other clients act."""
 
         def end_watch(
             self, selector: Selector, *, key: str | bytes = ..., seed: int | None = None
@@ -982,7 +982,7 @@ class ClientVerbs(ConnectingVerbs["Client"]):
         def evict(
             self, selector: Selector, *, group: str | bytes = ..., seed: int | None = None
         ) -> ActionResult:
-            """Remove the members of the consumer groups that these nodes coordinate, as if their sessions had expired."""
+            """Let the sessions of the members of Kafka's consumer groups expire now. It affects the groups that these nodes coordinate."""
 
         def move_coordinator(
             self, selector: Selector, *, seconds: Time = ..., seed: int | None = None

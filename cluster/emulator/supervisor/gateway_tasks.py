@@ -15,6 +15,8 @@ def run_gateway_task(operations: Operations, task: str) -> Operation:
             operations.ports.drain()
         case "fence":
             operations.observer.controller.expire_sessions(time.monotonic())
+        case "update":
+            operations.ports.see((yield from operations.fresh_frame()))
         case "reset":
             operations.observer.controller.forget_absences()
             operations.ports.see((yield from operations.fresh_frame()))

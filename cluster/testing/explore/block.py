@@ -146,6 +146,7 @@ def _await_recovery(cluster: LocalCluster, fault: FaultTruth) -> None:
         cluster.wait_for(lambda x: all(y.number != fault.number for y in x.faults), RECOVERY_S)
     if not fault.action.startswith("client-"):
         cluster.wait_ready(RECOVERY_S)
+        run_gateway_task(cluster, "update")  # or the next read fails with "leader changed"
 
 
 def _observed(record: RequestRecord, block_s: tuple[float, float], nodes: int) -> Observed:

@@ -64,6 +64,7 @@ class Exploration:
         """`tell` shows the progress. `option` is how the user names a fault for a replay."""
         self.is_open = False
         """Whether the block is running."""
+        self._open_block = contextlib.ExitStack()
         self._schedule, self._tell, self._option = schedule, tell, option
         self._attempts = [Attempt(schedule.trial if isinstance(schedule, Replay) else None)]
         self._settings: BlockSettings | None = None
@@ -120,16 +121,19 @@ class Exploration:
         self._take(settings, cluster, run)
         attempt.directory, attempt.variable = run.directory, settings.variable
         attempt.repeat = run.evidence.repeat = self._with_fault(run.evidence.repeat, attempt.trial)
-        is_given, self.is_open = isinstance(self._schedule, Replay), True
-        try:
+        with contextlib.ExitStack() as stack:
+            self._open_block = stack
+            stack.callback(setattr, self, "is_open", False)
+            self.is_open = True
             # With `async with`, another thread enters and leaves the block, so it needs its own connection.
-            with (
-                LocalCluster(cluster.run_dir) as own,
-                explored_block(own, run, attempt, is_given=is_given),
-            ):
-                yield
-        finally:
-            self.is_open = False
+            own = stack.enter_context(LocalCluster(cluster.run_dir))
+            is_given = isinstance(self._schedule, Replay)
+            stack.enter_context(explored_block(own, run, attempt, is_given=is_given))
+            yield
+
+    def abandon_block(self, error: BaseException) -> None:
+        """End a block that the error has not passed through, as when an event loop is interrupted while its task waits."""
+        self._open_block.__exit__(type(error), error, None)
 
     def _take(self, settings: BlockSettings, cluster: LocalCluster, run: Run) -> None:
         without = checked_faults(settings.without)

@@ -316,6 +316,15 @@ CASES = {
         ),
         "the test hangs.*\n.*fails if the first Put on `order` is not applied",
     ),
+    "a hang in an event loop": (
+        (
+            "import asyncio\nfrom cluster.testing.explore import exploration\nexploration.HANG_S = 3\n"
+            "async def main(etcd):\n    with etcd.explore():\n        try:\n            call(etcd, 'put', 'order')\n"
+            "        except OSError:\n            await asyncio.sleep(600)\n"
+            "def test_it(etcd):\n    asyncio.new_event_loop().run_until_complete(main(etcd))"
+        ),
+        "the test hangs.*\n.*fails if the first Put on `order` is not applied",
+    ),
     "a late fixture": (
         (
             "def test_it(request):\n    etcd = request.getfixturevalue('etcd')\n"
