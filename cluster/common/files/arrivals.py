@@ -25,7 +25,7 @@ The libraries that send it also reconnect by themselves.
 DIRECT: Final = NODES_MAX + 1
 """In place of a node: a request that passes no node's gateway, from raftdeck's own client, the registry or Flight."""
 QUEUED: Final = DIRECT + 1
-"""In place of a node: when a Kafka record was created that has waited in its producer until a gateway started."""
+"""In place of a node: when a Kafka record was created that has waited in its producer for a broker."""
 THAW_S: Final = 1.0
 """The listeners of a frozen node see what has waited for them within this time after the pause."""
 _BYTES: Final = 8 * (QUEUED + 1)

@@ -16,6 +16,8 @@ from wal.common.quantities import MS
 _RENEW_S: Final = 0.1
 _AHEAD_NS: Final = 300_000_000
 """An open request is announced for so long, because a gateway that is killed or frozen cannot tell that it had one."""
+_WAITED_NS: Final = 1_000_000_000
+"""A record that is older than this, or than its gateway, has waited in its producer."""
 
 
 class Activity:
@@ -25,7 +27,7 @@ class Activity:
         """Raises OSError."""
         self._arrivals, self._node = open_arrivals(run_dir), node
         self._open = 0
-        self._began_ns, self._began_unix_ns = time.monotonic_ns(), time.time_ns()
+        self._began_unix_ns = time.time_ns()
         self._is_renewing = False
 
     @contextlib.contextmanager
@@ -52,15 +54,18 @@ class Activity:
         return contextlib.nullcontext()
 
     def note_records(self, records: Sequence[Record]) -> None:
-        """Tell when a program created records that are older than this gateway. For any thread.
+        """Tell when a program created records that have waited in its producer. For any thread.
 
-        A dead gateway sees the same reconnects from a busy producer as from an idle one. Only the records tell.
+        A dead gateway sees the same reconnects from a busy producer as from an idle one. Only the records tell, when
+        they arrive at the restarted gateway, or at the partition's next leader.
         """
-        if not records or records[0].time_ms * MS >= self._began_unix_ns:
+        now_ns, now_unix_ns = time.monotonic_ns(), time.time_ns()
+        fresh_since_ns = max(self._began_unix_ns, now_unix_ns - _WAITED_NS)
+        if not records or records[0].time_ms * MS >= fresh_since_ns:
             return
-        ages_ns = [x for one in records if (x := self._began_unix_ns - one.time_ms * MS) > 0]
+        old_ns = [one.time_ms * MS for one in records if one.time_ms * MS < fresh_since_ns]
         # The first record may be from just before the outage, and the last one from just after it.
-        created_ns = self._began_ns - ages_ns[len(ages_ns) // 2]
+        created_ns = now_ns - (now_unix_ns - old_ns[len(old_ns) // 2])
         self._arrivals[QUEUED] = max(self._arrivals[QUEUED], created_ns)
 
     def _renew(self) -> None:

@@ -135,8 +135,8 @@ class _Intake:
 class _Produced:
     """The Produce requests of one connection, and the responses that it still owes, in their order."""
 
-    def __init__(self, records: Records, writer: asyncio.StreamWriter) -> None:
-        self._records, self._writer = records, writer
+    def __init__(self, records: Records, writer: asyncio.StreamWriter, activity: Activity) -> None:
+        self._records, self._writer, self._activity = records, writer, activity
         self._tasks: deque[asyncio.Task[None]] = deque()
 
     def begin(self, frame: bytes, error_code: int, *, in_part: bool) -> tuple[Any, Future[Fields]]:
@@ -162,7 +162,8 @@ class _Produced:
         self, request: Any, outcome: Future[Fields], earlier: list[asyncio.Task[None]]
     ) -> None:
         try:
-            fields = await asyncio.wrap_future(outcome)
+            with self._activity.request():  # it may wait for a dead replica during a whole fault
+                fields = await asyncio.wrap_future(outcome)
             for task in earlier:
                 await task
             for taken in fields.pop(EARLY):
@@ -336,7 +337,8 @@ class KafkaServer:
         records = Records(
             self._broker.admin, self._broker.topics, self._backlogs, self._activity.note_records
         )
-        connection, produced = Connection(self._broker, self._backlogs), _Produced(records, writer)
+        connection = Connection(self._broker, self._backlogs)
+        produced = _Produced(records, writer, self._activity)
         try:
             while True:
                 intake.state = "listening"
