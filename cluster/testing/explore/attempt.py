@@ -17,7 +17,7 @@ class Effect(Enum):
     """What has become of a run's fault. The values continue a sentence on it."""
 
     NO_FAULT = "it had no fault"
-    STRUCK = "it has struck"
+    STRUCK = "it has taken effect"
     NOTHING_TO_HIT = "it found nothing to hit"
     TOO_EARLY = "that request came before the block"
     MISSED = "that request did not come, or did not succeed"

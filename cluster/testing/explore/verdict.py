@@ -112,7 +112,7 @@ class Results:
     def _without_fault(self, failed: Attempt) -> str:
         place = next(x for x, one in enumerate(self.attempts) if one is failed)
         if self.is_replay:
-            return "fails although its fault did not strike"
+            return "fails although its fault did not take effect"
         if not place:
             return "fails without a fault of explore"
         if all(one.failure is not None for one in self.attempts[1:]):
@@ -135,7 +135,7 @@ class Results:
     def _remarks(self) -> Iterator[str]:
         if self.is_replay:
             struck = sum(one.effect is Effect.STRUCK for one in self.attempts)
-            yield f"the fault struck in {wording.runs(struck)}"
+            yield f"the fault took effect in {wording.runs(struck)}"
         if count := sum(one.outlasts_silence for one in self.attempts):
             seconds = SILENCE_MS // 1000
             yield f"in {wording.runs(count)}, the client still waited for a lost reply after {seconds} s"

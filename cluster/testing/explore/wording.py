@@ -49,7 +49,7 @@ def sentence(command: Fault, *, is_prefix: bool = False) -> str:
     """
     verb, given = command.verb.word, command.options
     if "requests" not in given:
-        what = _event(verb, given) if verb in _EVENTS else f"`{command}` strikes"
+        what = _event(verb, given) if verb in _EVENTS else f"`{command}` is injected"
         if topic := command.selector.partition("leader:")[2]:
             what = what.replace("the leader", f"the leader of `{topic}`")
         return f"{what} at the end of the block"
