@@ -112,8 +112,13 @@ class _Gateway(NamedTuple):
 
 class _FaultyCall:
     def __init__(self, gateway: _Gateway, call: Call) -> None:
-        self._listener, self._record, self._watches, self._member, self._late = gateway
-        self._faults, self._call = gateway.listener.faults, call
+        self._listener = gateway.listener
+        self._record = gateway.record
+        self._watches = gateway.watches
+        self._member = gateway.member
+        self._late = gateway.late
+        self._faults = gateway.listener.faults
+        self._call = call
         self._kind = call.method.name
         self._is_silent = False
         self._owed: deque[_Owed] = deque()

@@ -136,7 +136,9 @@ class _Produced:
     """The Produce requests of one connection, and the responses that it still owes, in their order."""
 
     def __init__(self, records: Records, writer: asyncio.StreamWriter, activity: Activity) -> None:
-        self._records, self._writer, self._activity = records, writer, activity
+        self._records = records
+        self._writer = writer
+        self._activity = activity
         self._tasks: deque[asyncio.Task[None]] = deque()
 
     def begin(self, frame: bytes, error_code: int, *, in_part: bool) -> tuple[Any, Future[Fields]]:

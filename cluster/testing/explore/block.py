@@ -70,7 +70,9 @@ class _Injection:
     """The fault of one run, and the event that it begins while it holds a request."""
 
     def __init__(self, cluster: LocalCluster, trial: Trial, *, is_given: bool) -> None:
-        self._cluster, self._trial, self._is_given = cluster, trial, is_given
+        self._cluster = cluster
+        self._trial = trial
+        self._is_given = is_given
         self.is_of_requests = "requests" in trial.command.options
         self.number = NO_FAULT
         self._own: FaultTruth | None = None

@@ -65,7 +65,9 @@ class Exploration:
         self.is_open = False
         """Whether the block is running."""
         self._open_block = contextlib.ExitStack()
-        self._schedule, self._tell, self._option = schedule, tell, option
+        self._schedule = schedule
+        self._tell = tell
+        self._option = option
         self._attempts = [Attempt(schedule.trial if isinstance(schedule, Replay) else None)]
         self._settings: BlockSettings | None = None
         self._began = self._told = monotonic()

@@ -212,7 +212,13 @@ _TO_LEADER: Final = "Produce", "Fetch", "ListOffsets", "OffsetForLeaderEpoch", "
 _COMMITS: Final = "OffsetCommit", "TxnOffsetCommit"
 _OF_TRANSACTION: Final = "AddPartitionsToTxn", "AddOffsetsToTxn", "EndTxn"
 _COORDINATOR_WRITES: Final = *_COMMITS, *_OF_TRANSACTION, "OffsetDelete", "DeleteGroups"
-_NEED_LOADED_STATE: Final = *_COORDINATOR_WRITES, "JoinGroup", "OffsetFetch", "DescribeGroups", "DescribeTransactions"  # fmt: skip
+_NEED_LOADED_STATE: Final = (
+    *_COORDINATOR_WRITES,
+    "JoinGroup",
+    "OffsetFetch",
+    "DescribeGroups",
+    "DescribeTransactions",
+)
 _TO_COORDINATOR: Final = *_NEED_LOADED_STATE, "SyncGroup", "Heartbeat"
 _TO_EVERY_BROKER: Final = "ListGroups", "ListTransactions"
 _TO_CONTROLLER: Final = "CreateTopics", "DeleteTopics", "CreatePartitions", "AlterConfigs", "IncrementalAlterConfigs"  # fmt: skip
