@@ -11,10 +11,14 @@ from pathlib import Path
 import raftdeck
 from raftdeck import Client, ClientError
 
+from cluster.testing.explore.exploration import Exploration, schedule_for
+from cluster.testing.fixture import serve_pytest
+
 HOW, HOME, *NAMES = sys.argv[1:]
 CLUSTER = raftdeck.LocalCluster.attach(Path(HOME, "data"))
 ENDPOINTS = CLUSTER.endpoints()
 LOOP = asyncio.new_event_loop()
+EXPLORED = contextlib.ExitStack()
 
 
 @contextlib.contextmanager
@@ -40,6 +44,14 @@ def store(enter):
 def stage(enter):
     sys.argv[1:] = ["--auto", "--cluster", str(Path(HOME, "stage", "data"))]
     enter(raftdeck.Stage.open("story"))
+
+
+def explored_block(enter):
+    """Only the pytest plugin gives a deck an exploration, so this stands in for it."""
+    deck = raftdeck.Deck(Path(HOME), f"{HOW}-explored")
+    serve_pytest(deck, Path(HOME), "pytest", Exploration(schedule_for(""), print, "--fault"))
+    cluster = EXPLORED.enter_context(deck.etcd(1))
+    enter(cluster.explore())
 
 
 def last_words(enter):
@@ -79,6 +91,7 @@ OPENERS = {
     ),
     "Deck": lambda enter: enter(raftdeck.Deck(Path(HOME), HOW).cluster(1, workload="register")),
     "Stage": stage,
+    "ExploredBlock": explored_block,
     "last words": last_words,
 }
 

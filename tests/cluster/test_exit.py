@@ -17,8 +17,11 @@ PROGRAM = Path(__file__).with_name("exiting_program.py")
 NAMES = (
     "Stage", "Deck", "LocalCluster", "FrameStream", "GuestClient", "Warehouse", "Client", "AsyncClient",
     "Store.lease", "Store.lock", "Store.watch", "Percolator", "Admin", "Consumer", "GroupConsumer",
-    "TransactionalProducer", "AsyncAdmin", "AsyncProducer", "AsyncConsumer", "Producer", "last words",
+    "TransactionalProducer", "AsyncAdmin", "AsyncProducer", "AsyncConsumer", "Producer", "ExploredBlock",
+    "last words",
 )  # fmt: skip
+OF_RUNS = {"Deck", "ExploredBlock", "Stage"}
+"""They evaluate a run when they end, which needs imports."""
 
 
 @pytest.fixture(scope="module")
@@ -40,7 +43,7 @@ def test_a_program_exits_while_its_objects_are_open(place, how):
     outcomes = dict(line.split("\t") for line in done.stdout.splitlines() if "\t" in line)
     assert outcomes.keys() == (set() if how == "never" else set(NAMES)), done.stderr
     failed = {name: text for name, text in outcomes.items() if text != "closed"}
-    assert failed.keys() <= {"Deck", "Stage"}, "only these cannot finish their work so late"
+    assert failed.keys() <= OF_RUNS, "only these cannot finish their work so late"
     until(lambda: sum(run.alive for run in list_runs()) == 2)
 
 
