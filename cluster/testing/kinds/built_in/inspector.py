@@ -30,6 +30,8 @@ from node.kv.model import ReadProof
 
 SLOW_FACTOR: Final = 8
 """Clients of a slow cluster wait so many times as long. A read takes up to 2 s there, and a first write 5 s."""
+_COMPARISONS_MAX: Final = 3
+"""A write spoils a comparison. The cluster writes by itself when a lease, a group's member or a transaction expires."""
 
 
 def await_all(cluster: LocalCluster, timeout_s: float = RECOVERY_S) -> None:
@@ -134,13 +136,13 @@ class BuiltInInspector(Inspector):
         """Compare all keys. If another program still writes, compare those of the workload."""
         try:
             with Client(self.cluster.endpoints(), RECOVERY_S) as client:
-                revision = sum(client.range(Range(limit=1)).revisions)
-                finding = self._compare(client, b"", revision)
-                is_quiet = revision == sum(client.range(Range(limit=1)).revisions)
-                if finding.verdict is Verdict.PASS or is_quiet:
-                    return finding
+                for _ in range(_COMPARISONS_MAX):
+                    revision = _revision(client)
+                    finding = self._compare(client, b"", revision)
+                    if finding.verdict is Verdict.PASS or revision == _revision(client):
+                        return finding
                 if self.clients is not None:
-                    return self._compare(client, self.clients.prefix, revision)
+                    return self._compare(client, self.clients.prefix, _revision(client))
                 problem = "a client is still writing; stop it before the end"
         except ClientError as error:
             problem = str(error)
@@ -173,3 +175,7 @@ class BuiltInInspector(Inspector):
             items: dict[Hashable, Hashable] = dict(read_replica(client, node, prefix, FOLLOWER))
             replicas.append(Replica(self.evidence.names(node), revision, items))
         return check_replicas(replicas)
+
+
+def _revision(client: Client) -> int:
+    return sum(client.range(Range(limit=1)).revisions)
