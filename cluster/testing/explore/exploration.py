@@ -41,6 +41,8 @@ from wal.common.system.clock import monotonic
 
 HANG_S: Final = 90.0
 """A run hangs after this time plus five times its usual one. A lost reply may keep a client waiting for 65 s."""
+_METADATA_AGE_S: Final = 300.0
+"""By default, Kafka's clients refresh their metadata this often. Some learn only then that a leader has moved."""
 _PROGRESS_S: Final = 10.0
 REAL_SERVER: Final = (
     "explore cannot run on a real server, because raftdeck sees only its connections, not single requests;"
@@ -92,9 +94,12 @@ class Exploration:
     @property
     def hang_s(self) -> float | None:
         """How long the present run may take; None for a first one without a fault."""
-        if self._usual_s:
-            return HANG_S + 5 * self._usual_s
-        return 2 * HANG_S if self.has_fault else None
+        trial = self._attempts[-1].trial
+        if trial is None and not self._usual_s:
+            return None
+        seconds = HANG_S + (5 * self._usual_s or HANG_S)
+        is_move = trial is not None and trial.command.options.get("event") == "move-leader"
+        return seconds + _METADATA_AGE_S if is_move else seconds
 
     @property
     def is_disturbed(self) -> bool:

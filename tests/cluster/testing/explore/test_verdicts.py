@@ -5,6 +5,7 @@ import pytest
 from cluster.common.files.requests import Request
 from cluster.testing.chaos.scenario.commands import parse_fault
 from cluster.testing.explore.attempt import Attempt, Effect
+from cluster.testing.explore.exploration import Exploration, schedule_for
 from cluster.testing.explore.plan import Observed, Plan, Trial
 from cluster.testing.explore.schedule import Replay, Search
 from cluster.testing.explore.verdict import Results
@@ -108,3 +109,9 @@ def test_a_replay_says_how_often_it_has_failed(failing_runs, words):
 
 def test_a_replay_whose_fault_never_strikes_is_unknown():
     assert explore(Replay(GIVEN), effect=lambda _: Effect.MISSED).finding().verdict == "unknown"
+
+
+@pytest.mark.parametrize(("event", "seconds"), [("kill", 180), ("move-leader", 480)])
+def test_a_client_may_wait_for_its_next_metadata_after_a_leader_has_moved(event, seconds):
+    replay = schedule_for(f"client before all ListOffsets {event} --nth 1")
+    assert Exploration(replay, print, "--fault").hang_s == seconds
