@@ -26,9 +26,11 @@ DIRECT: Final = NODES_MAX + 1
 """In place of a node: a request that passes no node's gateway, from raftdeck's own client, the registry or Flight."""
 QUEUED: Final = DIRECT + 1
 """In place of a node: when a Kafka record was created that has waited in its producer for a broker."""
+FRESH_RECORDS: Final = QUEUED + 1
+"""In place of a node, a count: how many Kafka records have come with the present time as their timestamp."""
 THAW_S: Final = 1.0
 """The listeners of a frozen node see what has waited for them within this time after the pause."""
-_BYTES: Final = 8 * (QUEUED + 1)
+_BYTES: Final = 8 * (FRESH_RECORDS + 1)
 
 
 def trap_file(run_dir: Path, port: int) -> Path:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
-from cluster.common.files.arrivals import QUEUED, SMALL_TALK, open_arrivals
+from cluster.common.files.arrivals import FRESH_RECORDS, QUEUED, SMALL_TALK, open_arrivals
 from node.dlog.records import Record
 from wal.common.quantities import MS
 
@@ -18,6 +18,8 @@ _AHEAD_NS: Final = 300_000_000
 """An open request is announced for so long, because a gateway that is killed or frozen cannot tell that it had one."""
 _WAITED_NS: Final = 1_000_000_000
 """A record that is older than this, or than its gateway, has waited in its producer."""
+_FRESH_RECORDS_MIN: Final = 5
+"""A program may stamp its records with the times of earlier events. So many must first show that it does not."""
 
 
 class Activity:
@@ -62,6 +64,9 @@ class Activity:
         now_ns, now_unix_ns = time.monotonic_ns(), time.time_ns()
         fresh_since_ns = max(self._began_unix_ns, now_unix_ns - _WAITED_NS)
         if not records or records[0].time_ms * MS >= fresh_since_ns:
+            self._arrivals[FRESH_RECORDS] += len(records)
+            return
+        if self._arrivals[FRESH_RECORDS] < _FRESH_RECORDS_MIN:
             return
         old_ns = [one.time_ms * MS for one in records if one.time_ms * MS < fresh_since_ns]
         # The first record may be from just before the outage, and the last one from just after it.

@@ -18,6 +18,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Final, NamedTuple
 
+from cluster.common.files.arrivals import SMALL_TALK
 from cluster.emulator.faults.table import Action
 from cluster.emulator.status.faults import FaultTruth, without_duration
 from cluster.testing.chaos.evidence.attempts import Attempt
@@ -50,6 +51,7 @@ _KINDS_SHOWN: Final = 5
 _KEEP_BUSY: Final = (
     "keep the program sending requests until the faults are over; an idle connection does not count"
 )
+_ALL_ADDRESSES: Final = ", nor does a reconnect to a dead node, so let it call other nodes too"
 _ASK_AFTERWARDS: Final = (
     "after the fault, let the program send a request to a running node, and check the answer"
 )
@@ -238,7 +240,10 @@ def unseen_kinds(evidence: Evidence, exposure: Exposure) -> list[str]:
 def _contact_advice(evidence: Evidence, usual: str) -> str:
     """A program may reach a real server in a way that passes no listener."""
     is_heard = evidence.scope is not None and any(evidence.scope.arrivals.values())
-    return _NOTHING_SEEN if evidence.scenario.cluster.server and not is_heard else usual
+    if evidence.scenario.cluster.server and not is_heard:
+        return _NOTHING_SEEN
+    has_library = evidence.scope is not None and bool(evidence.scope.arrivals.get(SMALL_TALK))
+    return usual + _ALL_ADDRESSES if has_library and usual == _KEEP_BUSY else usual
 
 
 def _unseen_kind(evidence: Evidence, exposure: Exposure, kind: str) -> Omission:

@@ -20,7 +20,14 @@ import psutil
 
 from cluster.common.closing import Closing, close_before_exit
 from cluster.common.exits import CommandError
-from cluster.common.files.arrivals import DIRECT, OBSERVED_FILE, QUEUED, SMALL_TALK
+from cluster.common.files.arrivals import (
+    DIRECT,
+    FRESH_RECORDS,
+    OBSERVED_FILE,
+    QUEUED,
+    SMALL_TALK,
+    open_arrivals,
+)
 from cluster.common.files.own_client import CLIENT_LOGS
 from cluster.common.files.requests import RequestRecord
 from cluster.common.names import NUMBERED
@@ -177,6 +184,9 @@ class Run(Closing):
             yield
             return
         (mark := cluster.run_dir / OBSERVED_FILE).touch()
+        open_arrivals(cluster.run_dir)[FRESH_RECORDS] = (
+            0  # a shared cluster has had another program
+        )
         observe_clients(cluster, is_on=not is_command)
         self._is_observing = True
         try:
