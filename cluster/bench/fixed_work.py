@@ -87,7 +87,7 @@ def take_turn(
     host_s = max(_runnable_s(pid) - old for pid, old in runnable_s.items())
     idle_frames()  # its status of a sender can be older than the last copy
     uses = list(zip(_devices(before), _devices(idle_frames()), strict=True))
-    busy_ns = max(new.busy_ns - old.busy_ns for old, new in uses)
+    busy_ns = max(new.moving_ns - old.moving_ns for old, new in uses)
     late_ns = max((new.late_ns - old.late_ns) / max(1, new.waits - old.waits) for old, new in uses)
     return Turn(size, seconds, busy_ns / SECOND, host_s / in_flight + late_ns / SECOND)
 

@@ -15,8 +15,9 @@ def emulated(seconds=({},) * 5, *, nodes=5, dead=(), busy_disk=3, time=None, **k
     watch, frames = DeviceWatch(), []
     knobs = Knobs(**{"load": True, "disk": "10MB/s,2ms", "nic": "2MB/s"} | knobs)
     for at, second in enumerate(seconds, 1):
-        sent, disk, late_ms = (
-            sum(x.get(name, 0) for x in seconds[:at]) for name in ("sent", "disk", "late_ms")
+        sent, disk, syncing, late_ms = (
+            sum(x.get(name, 0) for x in seconds[:at])
+            for name in ("sent", "disk", "syncing", "late_ms")
         )
         parts = []
         for node in range(1, nodes + 1):
@@ -30,10 +31,14 @@ def emulated(seconds=({},) * 5, *, nodes=5, dead=(), busy_disk=3, time=None, **k
                     at,
                     0,
                     late_ms * 10**6,
+                    int(syncing * 1e9) * (node == busy_disk),
                 ),
                 DeviceUse(at, int(sent * 1e9) * (node == 1)),
             )
             snapshot = part.snapshot and replace(part.snapshot, uptime_ns=at * 10**9, hardware=use)
+            if "fsync_ms" in second:
+                wal = replace(snapshot.wal, fsync_p50_ns=second["fsync_ms"] * 10**6)
+                snapshot = replace(snapshot, wal=wal)
             if "wal_bytes" in second:
                 part = replace(part, rates=replace(part.rates, wal_bytes_per_s=second["wal_bytes"]))
             parts.append(replace(part, snapshot=snapshot))

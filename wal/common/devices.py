@@ -2,7 +2,8 @@
 
 Theory of operation. A `Device` serves one request at a time, in order. It keeps its own clock of when it is free,
 so a caller that wakes late delays only its own request, and errors do not add up. Distance and the time of a sync
-are latencies: they are added to the result, and do not occupy the device.
+are latencies: they are added to the result, and delay no other request. A disk still counts as busy during a sync, as in
+`iostat`.
 
 Nodes, the simulator, the packet switch, the proxy and the tracer all wait for the times computed here.
 Connections share a NIC in two ways. One process divides it among whole messages (`node.hardware.wires`). A real server's
@@ -63,34 +64,60 @@ class Card:
 
 @dataclass(frozen=True, slots=True)
 class DeviceUse:
-    """The counters of a `Device`. None of them falls while its process lives."""
+    """The counters of a `Device`, since the start of its process."""
 
     bytes: int = 0
     busy_ns: int = 0
+    """The time in which at least one request was under way."""
     waits: int = 0
     """Requests that were delivered after an emulated wait."""
     waited_ns: int = 0
     """How long the model made them wait, together."""
     late_ns: int = 0
     """How much later than that this computer delivered them, together."""
+    syncing_ns: int = 0
+    """The part of `busy_ns` in which a disk moved no data, and only waited for a sync."""
+
+    @property
+    def moving_ns(self) -> int:
+        """The time in which it moved data."""
+        return self.busy_ns - self.syncing_ns
 
 
 class Device:
     """A disk, or one direction of a NIC or a link. The caller provides any lock."""
 
-    __slots__ = ("_busy_ns", "_bytes", "_late_ns", "_waited_ns", "_waits", "free_ns")
+    __slots__ = (
+        "_busy_ns",
+        "_busy_until_ns",
+        "_bytes",
+        "_late_ns",
+        "_moving_ns",
+        "_waited_ns",
+        "_waits",
+        "free_ns",
+    )
 
     def __init__(self) -> None:
         self.free_ns = 0
-        """When all requests so far are complete."""
-        self._bytes = self._busy_ns = self._waits = self._waited_ns = self._late_ns = 0
+        """When the data of all requests so far has been moved."""
+        self._busy_until_ns = self._busy_ns = self._moving_ns = 0
+        self._bytes = self._waits = self._waited_ns = self._late_ns = 0
 
     def occupy(self, now: int, size: int, duration_ns: int) -> int:
         """Queue a request of `size` bytes. Return when it is complete."""
-        self.free_ns = max(now, self.free_ns) + duration_ns
+        self.free_ns = self.keep_busy(max(now, self.free_ns), duration_ns)
         self._bytes += size
-        self._busy_ns += duration_ns
+        self._moving_ns += duration_ns
         return self.free_ns
+
+    def keep_busy(self, begin_ns: int, duration_ns: int) -> int:
+        """Count a time as busy, without delaying other requests. Return its end."""
+        end_ns = begin_ns + duration_ns
+        if end_ns > self._busy_until_ns:
+            self._busy_ns += end_ns - max(begin_ns, self._busy_until_ns)
+            self._busy_until_ns = end_ns
+        return end_ns
 
     def carry(self, now: int, size: int, rate: int) -> int:
         """Queue bytes on a wire. Return when the last one has left."""
@@ -104,5 +131,8 @@ class Device:
 
     def use(self, now: int) -> DeviceUse:
         """Return the counters. Time that is still queued does not count as busy yet."""
-        busy_ns = self._busy_ns - max(0, self.free_ns - now)
-        return DeviceUse(self._bytes, busy_ns, self._waits, self._waited_ns, self._late_ns)
+        moving_ns = self._moving_ns - max(0, self.free_ns - now)
+        busy_ns = max(moving_ns, self._busy_ns - max(0, self._busy_until_ns - now))
+        return DeviceUse(
+            self._bytes, busy_ns, self._waits, self._waited_ns, self._late_ns, busy_ns - moving_ns
+        )

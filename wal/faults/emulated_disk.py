@@ -108,8 +108,10 @@ class EmulatedDisk:
             self._wait(asked_ns, [work])
 
     def delay(self, delay_ns: int) -> None:
-        """Wait for a time that adds to the host's, and leaves the disk free."""
+        """Wait for a time that adds to the host's, and delays no other request."""
         asked_ns = self.clock()
+        with self._lock:
+            self._model.device.keep_busy(asked_ns, delay_ns)
         self._sleep(delay_ns / 1e9)
         with self._lock:
             self._model.device.delivered(asked_ns, asked_ns + delay_ns, self.clock())
@@ -124,7 +126,8 @@ class EmulatedDisk:
                 if work := next(filter(None, works), None):
                     due_ns = self._model.serve(due_ns, work)
                 if is_last := not any(works):
-                    due_ns = max(due_ns, *(each.served_ns for each in works)) + latency_ns
+                    served_ns = max(due_ns, *(each.served_ns for each in works))
+                    due_ns = self._model.device.keep_busy(served_ns, latency_ns)
                 if due_ns > asked_ns:
                     self.worked_until_ns = max(self.worked_until_ns, due_ns)
         if store is not None:

@@ -230,7 +230,7 @@ PACKETS_OUT: Final = Column("out/s", "packets that it sent in the last second", 
 PACKETS_IN: Final = Column("in/s", "packets that it received in the last second", _of_packets(lambda x: x.received_per_s))
 DROPPED: Final = Column("dropped/s", "packets that it sent, and that did not arrive", _of_packets(lambda x: x.dropped_per_s))
 REGION: Final = Column("region", "where its emulated machine is", header="REGION")
-DISK_USE: Final = Column("disk %", "how much of the time its emulated disk is busy", _busy_percent("disk"), "DISK%")
+DISK_USE: Final = Column("disk %", "how much of the time its emulated disk works or syncs", _busy_percent("disk"), "DISK%")
 CARD_USE: Final = Column("NIC %", "how busy its NIC is, in the busier direction", _busy_percent("sent", "received"), "NIC%")
 OF_TRAFFIC: Final = OPERATIONS, ERRORS, LATENCY, WAITING, PACKETS_OUT, PACKETS_IN, DROPPED
 

@@ -45,7 +45,7 @@ UNEXPLAINED_SHARE: Final = 0.25
 BUSY_PERCENT: Final = 80
 """A node has one main thread, so it is short of CPU even beside idle cores."""
 _CPU_BOUND: Final = "its CPU is the limit"
-_counters: Final = attrgetter("bytes", "busy_ns", "waits", "waited_ns", "late_ns")
+_counters: Final = attrgetter("bytes", "busy_ns", "waits", "waited_ns", "late_ns", "syncing_ns")
 
 
 class _Reading(NamedTuple):
@@ -109,12 +109,12 @@ class DeviceWatch:
             )  # a trace cannot tell an emulated wire from a busy reader
         elif time is not None and full is not None:
             time = replace(time, bottleneck="fsync" if full.device == "disk" else "network")
-        disks = {x.node: x for x in devices if x.device == "disk" and x.busy >= FULL}
+        disks = {x.node: x for x in devices if x.device == "disk" and x.moving >= FULL}
         nodes = tuple(_at_disk_rate(frame, part, disks.get(part.node)) for part in frame.nodes)
         return replace(frame, nodes=nodes, emulation=found, machine=machine, write_time=time)
 
     def _measure(self, frame: ClusterFrame) -> tuple[list[DeviceLoad], float]:
-        """Return the devices that have a limit, and the mean lateness of a sync and a round trip together."""
+        """Return the emulated devices, and the mean lateness of a sync and a round trip together."""
         self._remember(frame)
         hardware, devices, late_ns = frame.hardware, [], 0.0
         for device in get_args(DeviceName):
@@ -123,10 +123,9 @@ class DeviceWatch:
                 if (grown := _growth(old.use, new.use, device)) is None:
                     continue
                 waits, overrun_ns = waits + grown.waits, overrun_ns + grown.late_ns
-                if capacity(hardware, node, device) < inf:
-                    ns = new.uptime_ns - old.uptime_ns
-                    busy = round(min(1, max(0, grown.busy_ns / ns)), 2)
-                    devices.append(DeviceLoad(node, device, busy, grown.bytes * SECOND // ns))
+                has_sync_time = device == "disk" and hardware.disk(node).sync_ns > 0
+                if has_sync_time or capacity(hardware, node, device) < inf:
+                    devices.append(_load(node, device, grown, new.uptime_ns - old.uptime_ns))
             late_ns += overrun_ns / max(1, waits) * (1 if device == "disk" else 2)
         return devices, late_ns / MS
 
@@ -147,11 +146,11 @@ class DeviceWatch:
 
     def _full(self, devices: Sequence[DeviceLoad]) -> DeviceLoad | None:
         """Of equally full devices, keep naming the same one."""
-        last, busiest = self._last.full, next(iter(devices), None)
-        if busiest is None or busiest.busy < (STILL_FULL if last else FULL):
+        last, busiest = self._last.full, max(devices, key=attrgetter("moving"), default=None)
+        if busiest is None or busiest.moving < (STILL_FULL if last else FULL):
             return None
         same = (x for x in devices if last and (x.node, x.device) == (last.node, last.device))
-        return next((x for x in same if x.busy >= FULL * busiest.busy), busiest)
+        return next((x for x in same if x.moving >= FULL * busiest.moving), busiest)
 
     def _steady(self, problem: str, now_s: float) -> str:
         last = self._last.host_problem
@@ -165,6 +164,16 @@ class DeviceWatch:
         return last
 
 
+def _load(node: int, device: str, grown: DeviceUse, window_ns: int) -> DeviceLoad:
+    def share(time_ns: int) -> float:
+        return round(min(1, max(0, time_ns / window_ns)), 2)
+
+    moving = share(grown.moving_ns)
+    busy = max(moving, share(grown.busy_ns))
+    rate = grown.bytes * SECOND // window_ns
+    return DeviceLoad(node, device, busy, rate, round(busy - moving, 2))
+
+
 def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None:
     before, after = getattr(old, device), getattr(new, device)
     if before is None or after is None or after.bytes < before.bytes:
@@ -175,7 +184,7 @@ def _growth(old: HardwareUse, new: HardwareUse, device: str) -> DeviceUse | None
 def disk_rate(frame: ClusterFrame, use: DeviceLoad) -> float:
     """Return the bytes per second of a busy disk. It counts a request at its start, which may precede the window."""
     most = capacity(frame.hardware, use.node, "disk")
-    return min(most, use.bytes_per_s or most * use.busy)
+    return min(most, use.bytes_per_s or most * use.moving)
 
 
 def _at_disk_rate(frame: ClusterFrame, part: NodeFrame, saturated: DeviceLoad | None) -> NodeFrame:
@@ -184,7 +193,7 @@ def _at_disk_rate(frame: ClusterFrame, part: NodeFrame, saturated: DeviceLoad | 
     if saturated is None or rates is None or snapshot is None:
         return part
     rate = disk_rate(frame, saturated)
-    if rates.shown_bytes_per_s and not exceeds(rates.shown_bytes_per_s, rate / saturated.busy):
+    if rates.shown_bytes_per_s and not exceeds(rates.shown_bytes_per_s, rate / saturated.moving):
         return part
     if rates.disk is not None:
         rates = replace(rates, disk=replace(rates.disk, bytes_per_s=rate), file_bytes_per_s=rate)
@@ -248,7 +257,8 @@ def _with_spared_disk(
     is_ahead = exceeds(figures.user_bytes_per_s, own_rate) or exceeds(
         sync_ns / MS, figures.p50_ms or inf
     )
-    if is_ahead and own_rate < limit.bytes_per_s:
+    syncs_slower = frame.hardware.disk(allowed.leader).sync_ns / MS > allowed.commit_ms
+    if is_ahead and (own_rate < limit.bytes_per_s or syncs_slower):
         return allowed._replace(limit=max(limit, allowed.limit), spares_own_disk=True)
     return allowed
 
@@ -257,7 +267,7 @@ def _awaited(
     frame: ClusterFrame, devices: Sequence[DeviceLoad], allowed: _Allowed | None
 ) -> list[DeviceLoad]:
     """Return the devices for which writes wait, the busiest first. A quorum can spare the slowest followers."""
-    ordered = sorted(devices, key=attrgetter("busy"), reverse=True)
+    ordered = sorted(devices, key=lambda x: (x.moving >= STILL_FULL, x.busy), reverse=True)
     if allowed is not None and (leader := allowed.leader) is not None:
         present = frame.present()
         spare = len(present) - frame.quorum()
@@ -288,8 +298,9 @@ def _host_problem(
     if latency_ms and allowed and not (is_judged or knobs.slow or is_hindered):
         if not (awaited or _usual_ms(knobs, allowed)):
             return "no emulated device is a limit"
-        # At worst, the three kinds of devices take turns.
-        busy = sum({x.device: x.busy for x in reversed(awaited)}.values())
+        # At worst, the three kinds of devices take turns. `_usual_ms` has the time of the syncs.
+        by_share = sorted(awaited, key=attrgetter("moving"))
+        busy = sum({x.device: x.moving for x in by_share}.values())
         if (
             knobs.is_poisson
             and (load := frame.load)

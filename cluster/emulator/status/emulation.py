@@ -13,8 +13,15 @@ class DeviceLoad:
     device: str
     """"disk", or a direction of the NIC: "sent" or "received"."""
     busy: float
-    """The share of the time, from 0 to 1."""
+    """The share of the time in which a request was under way, from 0 to 1. It is `%util` of `iostat`."""
     bytes_per_s: float
+    syncing: float = 0
+    """The part of `busy` in which a disk only waited for a sync."""
+
+    @property
+    def moving(self) -> float:
+        """The share of the time in which it moved data. At 1, it has reached its rate or its operations per second."""
+        return round(self.busy - self.syncing, 2)
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -25,7 +32,7 @@ class Emulation:
     busiest: DeviceLoad | None = None
     """The busiest of the devices for which writes wait."""
     full: DeviceLoad | None = None
-    """The same, if it is full."""
+    """The one of them that has reached its rate or its operations per second."""
     copies: int | None = None
     """How often each write passes that device."""
     allowed_bytes_per_s: float | None = None

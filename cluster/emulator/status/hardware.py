@@ -5,11 +5,12 @@ from __future__ import annotations
 import re
 from dataclasses import asdict
 from itertools import combinations, pairwise
+from math import inf
 from typing import Any, Final, cast
 
 from cluster.common.names import NUMBERED, NodeNames
 from cluster.common.text.plurals import counted
-from cluster.emulator.status.device_watch import disk_rate, reaches_rate
+from cluster.emulator.status.device_watch import FULL, disk_rate, reaches_rate
 from cluster.emulator.status.emulation import DeviceLoad, Emulation
 from cluster.emulator.status.figures import Figures, figures_of, rate_text
 from cluster.emulator.status.frames import ClusterFrame
@@ -68,7 +69,7 @@ def limit_phrases(frame: ClusterFrame, measured: Figures | None = None) -> list[
 
 def _is_busy(found: Emulation) -> bool:
     """Tell whether rates matter more than distances. If devices take turns on one batch, none gets full."""
-    return found.busiest is not None and found.busiest.busy >= _BUSY
+    return found.busiest is not None and found.busiest.moving >= _BUSY
 
 
 def _cause(frame: ClusterFrame, found: Emulation) -> str:
@@ -80,12 +81,13 @@ def _cause(frame: ClusterFrame, found: Emulation) -> str:
     load = frame.load if knobs and knobs.load else None
     if reaches_rate(frame):
         return "the load's rate is the limit"
+    busiest = found.busiest
+    if busiest and busiest.busy >= FULL and busiest.syncing > busiest.moving:
+        return f"{_name(frame, busiest)} syncs without a pause"
     if frame.machine and frame.machine.warning:
         return frame.machine.warning
-    if found.busiest and _is_busy(found):
-        return (
-            f"{_name(frame, found.busiest)} is the busiest device: {100 * found.busiest.busy:.0f} %"
-        )
+    if busiest and busiest.busy >= _BUSY:
+        return f"{_name(frame, busiest)} is the busiest device: {100 * busiest.busy:.0f} %"
     if load and load.is_overloaded:
         return "the writes arrive faster than they are answered"
     if load and load.writes_per_s:
@@ -101,12 +103,13 @@ def _name(frame: ClusterFrame, use: DeviceLoad) -> str:
 
 def _work(frame: ClusterFrame, use: DeviceLoad, copies: int) -> str:
     """Say what fills a device."""
-    most = capacity(frame.hardware, use.node, cast("DeviceName", use.device))
     if use.device != "disk":
+        most = capacity(frame.hardware, use.node, cast("DeviceName", use.device))
         each = rate_text(most * use.busy / copies)
         return f"{copies} copies of {each}" if copies > 1 else f"{each} {use.device}"
-    if (iops := frame.hardware.disk(use.node).iops) and use.bytes_per_s < most / 2:
-        return f"{iops:,} operations/s"
+    disk = frame.hardware.disk(use.node)
+    if disk.iops and use.bytes_per_s < FULL * use.moving * (disk.bytes_per_s or inf):
+        return f"{disk.iops:,} operations/s"
     return rate_text(disk_rate(frame, use))
 
 

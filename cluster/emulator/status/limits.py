@@ -38,11 +38,6 @@ def capacity(hardware: Hardware, node: int, device: DeviceName) -> float:
     return rate * SEGMENT_BYTES / with_headers(SEGMENT_BYTES) or inf
 
 
-def has_disk_limits(hardware: Hardware) -> bool:
-    """Tell whether any disk can be full. One with only a sync time cannot."""
-    return any(disk.is_limited for disk in hardware.disks.values())
-
-
 def group_limit(hardware: Hardware, nodes: Collection[int], leader: int, quorum: int) -> Limit:
     """Return the limit of one Raft group on its running `nodes`: min(D, C / (n - 1)) if they are equal.
 

@@ -14,7 +14,6 @@ from cluster.emulator.status.columns import Column, Reading, role_notes, votes_n
 from cluster.emulator.status.dlog import partitions
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.knobs import Knobs, LoadFigures, RegionLoad
-from cluster.emulator.status.limits import has_disk_limits
 from cluster.emulator.status.node_list import listed
 from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.obstacles import Obstacle
@@ -235,7 +234,7 @@ def _absent(frame: ClusterFrame) -> set[Column]:
     is_there = {
         declared.PART: has_parts(frame),
         declared.REGION: bool(hardware.regions),
-        declared.DISK_USE: has_disk_limits(hardware),
+        declared.DISK_USE: any(hardware.disks.values()),
         declared.CARD_USE: any(hardware.cards.values()),
     }
     if frame.kind.is_polled:

@@ -7,7 +7,7 @@ import pytest
 
 from wal import OsFilesystem, SegmentIO, SyncPolicy, recover
 from wal.common.cached_disk import BACKLOG_NS_MAX, DIRTY_NS_MAX, TURN_NS, CachedDisk, Work
-from wal.common.devices import Disk
+from wal.common.devices import Device, Disk
 from wal.common.quantities import MS, SECOND
 from wal.driver import JobRunner
 from wal.faults.emulated_disk import EmulatedDisk
@@ -169,3 +169,20 @@ def test_a_log_finds_out_that_zeros_are_slow_and_not_only_syncs(
     assert rig.disk.use().bytes // step == steps_with_zeros
     with closing(rig.fs.open_read(f"{tmp_path}/f")) as file:
         assert file.pread(5 * step, 0) == b"x".ljust(step, b"\0") * 4
+
+
+def test_a_disk_is_busy_for_the_time_of_its_writes_and_of_its_syncs(tmp_path):
+    rig = Rig()
+    *_, took_ms = rig.times_ms(tmp_path, [write(0, 10 * PAGE), Sync("f")])
+    rig.sleep(1)
+    use = rig.disk.use()
+    assert (took_ms, use.busy_ns / MS, use.syncing_ns / MS) == (15, 15, 5)
+
+
+def test_requests_that_overlap_count_once():
+    device = Device()
+    device.keep_busy(0, 100)
+    device.occupy(20, 1, 30)
+    device.keep_busy(50, 100)
+    assert (device.use(60).busy_ns, device.use(500).busy_ns) == (60, 150)
+    assert device.use(500).moving_ns == 30

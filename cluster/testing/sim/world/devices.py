@@ -59,7 +59,8 @@ class HeapDisk:
             due_ns = self.model.serve(self._heap.now, work)
             self._heap.at(due_ns, self._serve, work, latency_ns, then)
         else:
-            self._heap.at(due_ns := self._heap.now + latency_ns, then)
+            due_ns = self.model.device.keep_busy(self._heap.now, latency_ns)
+            self._heap.at(due_ns, then)
         self.worked_until_ns = max(self.worked_until_ns, due_ns)
 
 

@@ -15,7 +15,6 @@ from cluster.emulator.status.catch_up import CatchUp, progress_text
 from cluster.emulator.status.columns import Column
 from cluster.emulator.status.figures import with_awaited
 from cluster.emulator.status.frames import ClusterFrame
-from cluster.emulator.status.limits import has_disk_limits
 from cluster.emulator.status.servers import has_packets, has_traffic, reports_wal
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import PROCESSES, ending, has_roles
@@ -100,7 +99,7 @@ def _figures(frame: ClusterFrame, group: int) -> dict[Column, int]:
     elif is_plain or reports_wal(frame):
         shown |= _OF_LOGS
     if frame.emulation is not None:
-        limits = has_disk_limits(frame.hardware), any(frame.hardware.cards.values())
+        limits = any(frame.hardware.disks.values()), any(frame.hardware.cards.values())
         shown |= dict(compress(_OF_DEVICES.items(), limits))
     return shown
 

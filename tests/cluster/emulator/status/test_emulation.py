@@ -93,9 +93,33 @@ def test_a_saturated_host_keeps_its_warning_where_its_cpu_is_not_judged():
     assert "machine saturated" in limit_phrases(emulated(slow=True)[-1])[0]
 
 
-def test_the_leaders_disk_is_a_limit_and_a_sync_time_is_none():
+def test_the_leaders_disk_is_a_limit():
     assert emulated(nic="", disk="10MB/s;n1=1MB/s")[-1].emulation.allowed_bytes_per_s == 10**6
-    assert "DISK%" not in status_table(emulated(disk="5ms")[-1])
+
+
+@pytest.mark.parametrize(
+    ("disk", "second", "cause"),
+    [
+        ("100ms", {"disk": 1, "syncing": 1}, "n1's disk syncs without a pause"),
+        ("10MB/s,100ms", {"disk": 1, "syncing": 0.99}, "n1's disk syncs without a pause"),
+        ("1MB/s,5ms", {"disk": 1, "syncing": 0.05, "disk_bytes": 950_000}, "n1's disk is saturated: 0.95 MB/s"),
+        ("1MB/s,100iops", {"disk": 1, "disk_bytes": 800_000}, "n1's disk is saturated: 100 operations/s"),
+        ("1MB/s,100iops", {"disk": 1, "disk_bytes": 1_000_000}, "n1's disk is saturated: 1.0 MB/s"),
+    ],
+)  # fmt: skip
+def test_a_disk_is_busy_while_it_syncs_and_its_true_limit_is_named(disk, second, cause):
+    frame = emulated([second | {"p50_ms": 140}] * 5, nodes=1, busy_disk=1, disk=disk, nic="")[-1]
+    assert limit_phrases(frame)[0] == cause
+    titles, row, *_ = status_table(frame).splitlines()
+    assert row[: titles.index("DISK%") + len("DISK%")].endswith(" 100")
+
+
+@pytest.mark.parametrize("node", [1, 3])
+def test_slow_syncs_that_the_quorum_can_spare_are_not_the_limit(node):
+    second = {"disk": 1, "syncing": 1, "fsync_ms": 100}
+    frame = emulated([second] * 5, nodes=3, busy_disk=node, disk=f"1ms;n{node}=100ms", nic="")[-1]
+    assert frame.emulation.busy(node, "disk") == 1
+    assert f"n{node}" not in limit_phrases(frame)[0]
 
 
 def test_a_verdict_names_moved_nodes_and_then_only_what_changes():
