@@ -1,5 +1,6 @@
 """The log map: one line per node, with the last digit of the term for each part of the log.
 
+A cell shows the first of its entries, so a column is the same index in every line, and Raft's rules hold for what is drawn.
 ┃ is the commit index; entries to the right of it are not committed. What the leader knows about a follower: •
 is its match index, if that is behind the log shown, and ▸ its next index. ░ is a part that is only in the
 snapshot. · marks entries whose term the node did not report. Once a log has been cut, each line ends with its first index.
@@ -8,6 +9,7 @@ snapshot. · marks entries whose term the node did not report. Once a log has be
 from __future__ import annotations
 
 from bisect import bisect_right
+from collections.abc import Sequence
 from typing import Final, NamedTuple
 
 from cluster.emulator.status.columns import commit_index, is_outdated, proven_state
@@ -24,6 +26,7 @@ CELLS_MIN: Final = 8
 BEGINNINGS_FROM: Final = 34
 """A narrower map has no room to say where each log begins."""
 TERM_STYLES: Final = 6
+_TITLE_CELLS: Final = len("╭─ Logs ╮")
 SPAN_MS: Final = 20_000
 """The map covers at least the entries of this time, so that its scale does not follow every batch."""
 
@@ -38,6 +41,10 @@ class _Scale(NamedTuple):
     def cell(self, index: int) -> int:
         """Return the cell of an index. It is below 0 or above `cells` if the index is outside."""
         return (index - self.first) // self.step
+
+    def first_of(self, cell: int) -> int:
+        """Return the index that a cell shows."""
+        return self.first + cell * self.step
 
     def last_of(self, cell: int) -> int:
         """Return the last index of a cell."""
@@ -61,10 +68,7 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
     wide = inner - NAME_CELLS - max(map(len, begins.values()), default=1)
     scale = _scale(picture, frame, view.group, max(CELLS_MIN, wide - 1))
     nodes = nodes_shown(frame, view, room)
-    legend = " digit = term," if frame.kind.reports_log else ""
-    if len(nodes) < len(frame.nodes):
-        legend = f" {frame.names(nodes[0].node)}-{frame.names(nodes[-1].node)} shown ·"
-    title.append((f" {legend} ┃ = commit", "dim"))
+    title.append((_legend(frame, nodes, scale, size.width - _TITLE_CELLS), "dim"))
     rows = [_ruler(scale, inner)] if room > len(nodes) else []
     leader, standing = frame.leader(view.group), standings(frame, view.group)
     leading = None if leader is None else frame.node(leader).group(view.group)
@@ -74,8 +78,23 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
         log = fit(_log(part, state, leading, scale), wide + (not begins))
         rows.append((*name, *log, (begins.get(part.node, ""), "dim")))
-    note = f"{scaled(scale.step, 6)} entries per cell" if scale.step > 1 else ""
-    return box(title, rows, size.width, size.height, note)
+    return box(title, rows, size.width, size.height)
+
+
+def _legend(frame: ClusterFrame, nodes: Sequence[NodeFrame], scale: _Scale, room: int) -> str:
+    """Return the longest legend that fits. The scale is never left out."""
+    signs = ["digit = term, ┃ = commit"] if frame.kind.reports_log else []
+    signs.append("┃ = commit")
+    if len(nodes) < len(frame.nodes):
+        shown = f"{frame.names(nodes[0].node)}-{frame.names(nodes[-1].node)} shown"
+        signs = [f"{shown} · ┃ = commit", shown]
+    if scale.step == 1:
+        return f"  {signs[0]}"
+    step = scaled(scale.step, 6)
+    texts = [f"  {step}{unit} per cell · {x}" for x in signs for unit in (" entries", "")]
+    return next(
+        (text for text in texts if len(text) <= room), f"  {scaled(scale.step, 4)} per cell"
+    )
 
 
 def _beginnings(frame: ClusterFrame, group: int) -> dict[int, str]:
@@ -150,8 +169,8 @@ def _cells(state: GroupSnapshot, peer: PeerSnapshot | None, scale: _Scale) -> li
     committed = scale.cell(state.commit)
     found: list[Span] = []
     for cell in range(scale.cells):
-        index = min(scale.last_of(cell), state.last)
-        if scale.first + cell * scale.step > state.last:
+        index = scale.first_of(cell)
+        if index > state.last:
             found.append((" ", "text"))
         elif index <= state.start:
             found.append(("░", "dim"))

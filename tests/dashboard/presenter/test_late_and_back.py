@@ -262,3 +262,12 @@ def test_status_tells_a_finished_wait_for_a_leader_as_past():
 def test_a_long_first_index_does_not_cut_the_map_of_the_logs(width):
     rows = log_rows(picture_of([cluster(start=15_447)]), View(), Size(width, 5))
     assert "…" not in screen_text(rows[1:-1])
+
+
+@pytest.mark.parametrize("size", [Size(24, 5), Size(40, 5), Size(40, 7), Size(80, 12)])
+def test_a_map_with_many_entries_in_a_cell_always_has_its_scale(size):
+    frame = cluster()
+    behind = frame.node(3)
+    groups = (replace(behind.group(0), commit=100_000, last=100_000),)
+    frame = with_third(frame, snapshot=replace(behind.snapshot, groups=groups))
+    assert "per cell" in screen_text(log_rows(picture_of([frame]), View(), size)[:1])
