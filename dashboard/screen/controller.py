@@ -141,7 +141,7 @@ class Controller:
         events, later = time.events_around
         epoch = min([span[0], *(event.unix_ms for event in events[:1])])
         return Picture(
-            time.frame,
+            self.messages.stage_frame or time.frame,
             time.history,
             events,
             later=later,

@@ -10,7 +10,9 @@ from typing import Final
 from msgspec import structs
 
 from cluster.emulator.status.faults import HOLD
+from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.messages import MessageRecord, as_of, merged, named
+from cluster.emulator.status.symbols import standings
 from dashboard.presenter.pages.messages.followed_write import Write, carriers, progress, with_write
 from dashboard.presenter.pages.messages.page import (
     Traffic,
@@ -35,7 +37,7 @@ from dashboard.sources.messages import newest
 RECORDS_LATE_MS: Final = 300
 """A record reaches the screen after one status of its node and one poll of the source."""
 LOGS_EVERY_MS: Final = 500
-"""At full speed, the stage's logs change only so often. To paint them ten times a second costs too much CPU."""
+"""At full speed, the stage's figures and logs change only so often. To paint them ten times a second costs too much CPU."""
 
 
 class Messages:
@@ -66,19 +68,28 @@ class Messages:
         elif self._known_at != (now_ms, view.group):
             past = as_of(self._deck.time.messages(view.group), now_ms)
             self._known, self._known_at = newest(past, view.group), (now_ms, view.group)
-        write = self._followed
+        write = self.followed
         events, _ = self._deck.time.events_around
         origin = self._known, write, events[-1:], view.group, view.messages[1:], view.page
-        is_behind = view.page == "ring" and view.mode == "live" and wants_traffic(frame)
-        earlier = self._deck.source.at(now_ms - RECORDS_LATE_MS) if is_behind else None
         if self._shown is None or self._shown[0] != (origin, write and now_ms):
             self._shown = (origin, write and now_ms), self._make_traffic()
-        is_fast = view.page == "ring" and view.mode == "live" and not is_behind
-        steady = self._deck.source.at(now_ms - now_ms % LOGS_EVERY_MS) if is_fast else None
-        return self._shown[1]._replace(frame=earlier, logs_frame=steady)
+        earlier = self.stage_frame if wants_traffic(frame) else None
+        return self._shown[1]._replace(until_ms=earlier.unix_ms if earlier else None)
 
     @property
-    def _followed(self) -> Write | None:
+    def stage_frame(self) -> ClusterFrame | None:
+        """An earlier frame that the whole screen shows while the ring is open; None for the present one."""
+        frame, view, now_ms = self._deck.frame, self._deck.view, self._deck.time.now_ms
+        if frame is None or view.page != "ring" or view.mode != "live":
+            return None
+        if wants_traffic(frame):
+            return self._deck.source.at(now_ms - RECORDS_LATE_MS)
+        steady = self._deck.source.at(now_ms - now_ms % LOGS_EVERY_MS)
+        is_same = steady is not None and _roles(steady, view.group) == _roles(frame, view.group)
+        return steady if is_same else None
+
+    @property
+    def followed(self) -> Write | None:
         """The user's last write to the shown cluster."""
         if self._runner is None or self._deck.time.is_of_earlier_run:
             return None
@@ -95,7 +106,7 @@ class Messages:
         assert frame is not None
         marked: frozenset[int] = frozenset()
         words = ""
-        if (write := self._followed) is not None:
+        if (write := self.followed) is not None:
             records = self._with_carriers(records, write)
             words = progress(records, write, frame)
             records, marked = with_write(records, write, self._deck.time.now_ms)
@@ -257,6 +268,12 @@ class Messages:
             return
         self._deck.part(TimeTravel).to_present()
         self._runner.writer.put(key.strip(), value.strip())
+
+
+def _roles(frame: ClusterFrame, group: int) -> object:
+    """Return what the stage shows at once: the roles, the terms and the faults."""
+    terms = [part.figure("term", group) for part in frame.nodes]
+    return standings(frame, group), terms, [fault.number for fault in frame.faults]
 
 
 def _move(deck: Deck, step: int) -> None:

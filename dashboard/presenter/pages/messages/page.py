@@ -53,10 +53,8 @@ class Traffic(NamedTuple):
     """What to say if words of the filter match nothing."""
     records: Sequence[MessageRecord] = ()
     """Those that pass the filter, oldest first. The ring gets no `lines`."""
-    frame: ClusterFrame | None = None
-    """An earlier frame that the ring draws, because the records of the present have not arrived yet."""
-    logs_frame: ClusterFrame | None = None
-    """An earlier frame whose logs the stage draws, because under load they change too fast to read."""
+    until_ms: int | None = None
+    """An earlier time at which the ring draws them, because the records of the present have not arrived yet."""
 
 
 def names_in(records: Iterable[MessageRecord]) -> tuple[str, ...]:

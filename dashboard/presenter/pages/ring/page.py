@@ -50,13 +50,12 @@ class _Plan(NamedTuple):
 
 def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tuple[Row, ...]:
     """Return the page in exactly `size`."""
-    frame = traffic.frame or picture.frame
+    frame = picture.frame
     plan = None if frame is None else _plan(frame, view, size)
     if frame is None or plan is None:
         return brief_rows(picture, view, size)
     seen, height = cells.seen_by_node(picture, frame, view), plan.ring.height
-    now_ms = traffic.frame.unix_ms if traffic.frame else picture.now_ms
-    flights = _flights(frame, traffic, now_ms)
+    flights = _flights(frame, traffic, traffic.until_ms or picture.now_ms)
     panes: list[list[Row]] = []
     links: Legend = {}
     if plan.seats is not None:
@@ -65,10 +64,7 @@ def ring_page(picture: Picture, view: View, size: Size, traffic: Traffic) -> tup
     meanings = [*_votes(seen.values()), *_spelled(links), *_role_meanings(seen.values())]
     if plan.logs_width:
         parts, each = places(frame, view, height)
-        earlier = (
-            cells.seen_by_node(picture, traffic.logs_frame, view) if traffic.logs_frame else {}
-        )
-        shown = [_with_log(seen[part.node], earlier.get(part.node)) for part in parts]
+        shown = [seen[part.node] for part in parts]
         logs = log_rows(
             shown,
             each,
@@ -122,13 +118,6 @@ def _plan(frame: ClusterFrame, view: View, size: Size) -> _Plan | None:
     if _card_rows(plan, frame) >= least:
         return plan
     return _Plan(Size(0, height), None, size.width) if with_logs else None
-
-
-def _with_log(seen: cells.Seen, earlier: cells.Seen | None) -> cells.Seen:
-    """Keep the earlier log, unless the node's role or term has changed since. The ring shows those at once."""
-    if earlier is None or earlier.standing != seen.standing:
-        return seen
-    return earlier if earlier.figure("term") == seen.figure("term") else seen
 
 
 def _card_rows(plan: _Plan, frame: ClusterFrame) -> int:

@@ -45,15 +45,6 @@ def test_five_nodes_below_a_slide_have_their_ring_their_logs_and_their_messages(
     assert " n1 ┄‖ n3,n4 Append index 3" in lines
 
 
-def test_the_logs_of_an_earlier_frame_stay_only_while_the_term_does():
-    def drawn(earlier):
-        traffic = Traffic(logs_frame=earlier)
-        return screen_text(ring_page(picture_of([cluster()]), View(page="ring"), SMALL, traffic))
-
-    assert "a←9" in drawn(cluster(contents=("a←9",)))
-    assert "a←9" not in drawn(cluster(contents=("a←9",), term=3))
-
-
 def test_a_large_view_that_names_no_page_is_the_stage():
     assert (View(large=True).is_large, View().page) == (True, "main")
     assert View(large=True).turned_to("main").page == "main"
