@@ -19,7 +19,7 @@ import shlex
 import signal
 import sys
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
 from functools import partial
 from pathlib import Path
 from random import Random
@@ -77,6 +77,7 @@ from cluster.emulator.supervisor.control import (
     REQUEST_TIMEOUT_S,
     Control,
     FrameStream,
+    Question,
     read_messages,
 )
 from node.exits import PROGRAM_ENDS, NodeExit
@@ -775,6 +776,19 @@ def set_explorer(cluster: LocalCluster, explorer: Explorer) -> None:
 def run_gateway_task(cluster: LocalCluster, task: GatewayTask) -> None:
     """Let the gateways do something for a test that is repeated. Raises `CommandError`."""
     cluster._control.request("gateways", {"task": task}, ACT_TIMEOUT_S)
+
+
+def ask_nodes(
+    cluster: LocalCluster, question: Question, arguments: Mapping[int, Mapping[str, object]]
+) -> dict[int, Any]:
+    """Ask nodes about their entries, each with its own arguments. Those that do not answer are left out.
+
+    Raises `CommandError`.
+    """
+    answers: dict[int, Any] = cluster._control.request(
+        "ask", {"question": question, "of": arguments}
+    )
+    return answers
 
 
 def outline_of(cluster: LocalCluster) -> Outline:

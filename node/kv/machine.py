@@ -45,6 +45,7 @@ from node.kv.commands import (
     unpack_prefix,
     unpack_stamp,
 )
+from node.kv.effects import Effect, Effects, effect_at_same_revision
 from node.kv.model import (
     TO_THE_END,
     ReadEvents,
@@ -114,6 +115,7 @@ class KeyValueMachine:
         "_sessions",
         "_starts_ledger",
         "disk",
+        "effects",
         "state",
         "watchers",
     )
@@ -124,6 +126,8 @@ class KeyValueMachine:
         """Continue with the state on `disk`, or begin an empty one in memory."""
         self.disk = disk
         self.watchers = Watchers()
+        self.effects = Effects()
+        """For tools. They are not part of the replicated state."""
         self._bounds = bounds
         self._result_room = 0
         """Bytes that the results of this batch may still take."""
@@ -199,6 +203,7 @@ class KeyValueMachine:
         self._result_room, self._starts_ledger = RESULTS_BYTES_MAX, False
         outcomes = yield from self._apply_entries(meta, body)
         assert len(outcomes) == meta.count, "one outcome per entry"
+        self.effects.cover(meta.base_index, meta.last_index)
         state.end_batch()
         if self.disk is not None:
             self._save()
@@ -241,7 +246,8 @@ class KeyValueMachine:
         lengths = struct.unpack_from(f"<{meta.count}I", body) if start <= size else ()
         outcomes = Outcomes()
         if start + sum(lengths) != size:
-            for _ in range(meta.count):
+            for entry in range(meta.base_index, meta.last_index + 1):
+                self.effects.note(entry, Effect.UNDECODABLE)
                 outcomes.add(Outcome(_BAD_OPERATION, self.revision))
             return outcomes
         large = size >= meta.count * VIEW_BYTES_MIN
@@ -255,7 +261,10 @@ class KeyValueMachine:
             if not done:
                 end = start + lengths[index]
                 command = decode(source, start, end)
-                outcomes.add((yield from self._apply_one(int(meta.base_index) + index, command)))
+                entry, revision = int(meta.base_index) + index, self.state.revision
+                outcomes.add(outcome := (yield from self._apply_one(entry, command)))
+                if self.state.revision == revision and not self.effects.has_noted(entry):
+                    self.effects.note(entry, effect_at_same_revision(command, outcome))
                 done, start = 1, end
             index += done
         return outcomes
@@ -325,7 +334,7 @@ class KeyValueMachine:
         if command is None:
             return Outcome(_BAD_OPERATION, self.revision)
         if command[1] and not command[3]:
-            return self._apply_single(command)
+            return self._apply_single(index, command)
         if command[1]:
             return (yield from self._apply_once(index, command))
         if command[0] == _OP_OPEN_SESSION:
@@ -343,7 +352,7 @@ class KeyValueMachine:
                 yield from self.state.renew_all()
         return Outcome(_OK, self.revision)
 
-    def _apply_single(self, command: Command) -> Outcome:
+    def _apply_single(self, index: int, command: Command) -> Outcome:
         """Apply a put or a delete without a session, unless it was or may have been applied before."""
         opcode, write_id, clock, _, key, _, value, _ = command
         session = self._sessions.single(write_id, clock)
@@ -354,6 +363,8 @@ class KeyValueMachine:
                 self.state.put(key, value, self.revision + 1)
             code = _OK if opcode == _OP_PUT else self._apply_conditional(command)[0]
             session.keep(clock, outcome := Outcome(code, self.revision))
+        else:
+            self.effects.note(index, Effect.RETRY)
         return outcome
 
     def _apply_once(self, index: int, command: Command) -> Steps[Outcome]:
@@ -371,6 +382,7 @@ class KeyValueMachine:
             return Outcome(_STALE, self.revision)
         known = session.known(seq)
         if known is not None:
+            self.effects.note(index, Effect.RETRY)
             return known
         if opcode == _OP_PUT:
             self.state.put(key, value, self.revision + 1)
@@ -467,6 +479,7 @@ class KeyValueMachine:
 
     def load(self, chunks: Iterator[bytes]) -> Iterator[None]:
         """See `StateMachine.load`. Until the last step, the machine holds only a part of the state."""
+        self.effects = Effects()
         if self.disk is not None:
             self.disk.clear()
         self._open(MemoryEngine() if self.disk is None else Encoded(self.disk.engine))

@@ -1,9 +1,9 @@
 """The verbs with which the supervisor asks and steers a node. They run on the main thread, between turns.
 
 They include `status`, `stop`, `transfer`, `members`, `begin` (the first voters of new groups), `snapshot`,
-`hand` (for held messages), `fault` (for the disk) and `rules` (read `rules.json` again). `node.transport.admin` has the
-layout. The supervisor's control socket uses it too, and a request there may also name the `supervisor` that it is
-meant for.
+`hand` (for held messages), `fault` (for the disk), `rules` (read `rules.json` again), and the questions of tools, `put` and
+`effects`. `node.transport.admin` has the layout. The supervisor's control socket uses it too, and a request there may also
+name the `supervisor` that it is meant for.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import dataclasses
 from collections.abc import Callable, Mapping
 from typing import Any, NamedTuple
 
+import msgspec
 from msgspec.structs import replace
 
 from node.config import (
@@ -21,6 +22,8 @@ from node.config import (
 )
 from node.faults.disk import DiskFaults, FaultError
 from node.faults.rules import rules_for
+from node.kv.effects import Effects
+from node.kv.machine import KeyValueMachine
 from node.process.single_step import SingleStep
 from node.process.tuning import Tuner
 from node.raft.cause import Reason
@@ -31,6 +34,7 @@ from node.runtime.multiraft import MultiRaft
 from node.status.emulated import with_disk_use
 from node.status.entries import NewestEntries
 from node.status.metrics import GroupSnapshot
+from node.status.puts import PutQuery, find_put
 from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
 from node.storage.store import WalStore
@@ -82,6 +86,8 @@ class AdminVerbs:
             "snapshot": self._snapshot,
             "ledger": self._ledger,
             "traces": self._traces,
+            "put": self._put,
+            "effects": self._effects,
         }
         self.lane = AdminLane(socket, verbs)
 
@@ -90,6 +96,23 @@ class AdminVerbs:
         if type(stride) is not int or stride < 0:
             raise AdminError("traces: `stride` must be an integer from 0")
         return self._node.meter.tracer.take(stride, now)
+
+    def _put(self, args: Mapping[str, Any], _: int) -> object:
+        try:
+            query = msgspec.convert(args, PutQuery)
+        except msgspec.ValidationError as error:
+            raise AdminError(f"put: {error}") from None
+        group, effects = self._with_effects(query.group)
+        return msgspec.to_builtins(find_put(query, group, self._store, effects))
+
+    def _effects(self, args: Mapping[str, Any], _: int) -> object:
+        return self._with_effects(args.get("group"))[1].packed()
+
+    def _with_effects(self, number: object) -> tuple[GroupRuntime, Effects]:
+        group = self._node.groups.get(GroupId(number)) if type(number) is int else None
+        if group is None or not isinstance(group.machine, KeyValueMachine):
+            raise AdminError("expected the number of a group")
+        return group, group.machine.effects
 
     def _status(self, args: Mapping[str, Any], now: int) -> dict[str, Any]:
         source = replace(

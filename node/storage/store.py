@@ -572,6 +572,11 @@ class WalStore:
         assert slot.ref is not None, "a batch is in memory until it is durable"
         return batch_of_record(self._log.read(group, slot.ref))
 
+    def position_of(self, group: GroupId, base_index: Index) -> int | None:
+        """Return where the frame of a batch is; None until it is durable."""
+        ref = self._groups[group].by_base[base_index].ref
+        return None if ref is None else ref.position
+
     def uncache(self, group: GroupId, base_index: Index) -> None:
         """Free a large, durable batch. The next one gets its memory, which is still in the processor's cache."""
         slot = self._groups[group].by_base[base_index]

@@ -13,7 +13,7 @@ import os
 import struct
 from collections.abc import Mapping
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import msgpack
 import msgspec
@@ -37,6 +37,8 @@ REQUEST_TIMEOUT_S = 10.0
 LOOK_INTERVAL_S = 0.25
 """How often a waiting request checks that the supervisor is alive."""
 LAST_WORDS_MS = 100
+Question = Literal["put", "effects"]
+"""The verbs of a node that the control verb `ask` passes on."""
 LEASE_S = 3.0
 """For this time after a feed's request, the nodes note appends, heartbeats and syncs."""
 FRAME_STAMP = struct.Struct("<QQ")

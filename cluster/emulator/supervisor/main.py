@@ -89,6 +89,7 @@ from cluster.emulator.supervisor.observe.messages import MessageCollector
 from cluster.emulator.supervisor.observe.observer import Observer
 from cluster.emulator.supervisor.observe.publisher import Publisher, recorder_of
 from cluster.emulator.supervisor.operations import Operation, Operations
+from cluster.emulator.supervisor.questions import ask_nodes
 from cluster.emulator.supervisor.run_files import RunFiles
 from cluster.emulator.supervisor.startup import (
     STOP_SIGNALS,
@@ -519,6 +520,8 @@ class Supervisor:
                 return self._add({"logs": "protect", "learner": False, "region": "", **args})
             case "end_fault":
                 return self._end_fault(integer(args, "number", None))
+            case "ask":
+                return ask_nodes(self._operations, args)
             case "gateways":
                 return run_gateway_task(self._operations, text(args, "task"))
             case "frame":

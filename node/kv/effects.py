@@ -1,0 +1,115 @@
+"""Which applied entries have changed nothing, and why. A log has the request, and only the state machine knows its outcome."""
+
+from __future__ import annotations
+
+from array import array
+from bisect import bisect_left
+from enum import StrEnum
+from typing import Final
+
+import msgspec
+
+from node.kv.commands import Command, Opcode, OutcomeCode
+from node.kv.model import Step, unpack_write
+from node.kv.outcomes import Outcome
+
+ENTRIES_MAX: Final = 8_192
+"""Of one group, at 9 bytes each. Then the older half is forgotten."""
+
+
+class Effect(StrEnum):
+    """What an applied entry did. All but the first say why it changed nothing."""
+
+    APPLIED = "applied"
+    RETRY = "retry"
+    REFUSED = "refused"
+    ABSENT = "no such key"
+    CONFLICT = "condition not met"
+    EXPIRED = "session expired"
+    UNDECODABLE = "not decodable"
+    NO_WRITE = "nothing to write"
+
+
+_EFFECTS: Final = tuple(Effect)
+_BY_CODE: Final[dict[int, Effect]] = {
+    OutcomeCode.ABSENT: Effect.ABSENT,
+    OutcomeCode.CONFLICT: Effect.CONFLICT,
+    OutcomeCode.SESSION_EXPIRED: Effect.EXPIRED,
+    OutcomeCode.STALE: Effect.RETRY,
+    OutcomeCode.BAD_OPERATION: Effect.UNDECODABLE,
+    OutcomeCode.BATCH_ABORTED: Effect.CONFLICT,
+}
+
+
+class _Refusal(msgspec.Struct):
+    """The one field of a `StoreResult` that matters here."""
+
+    refused: str | None = None
+
+
+def effect_at_same_revision(command: Command | None, outcome: Outcome) -> Effect:
+    """Classify an entry, other than a retry, that has left the revision as it was.
+
+    Sessions and leases change without a new revision.
+    """
+    if command is None or outcome.code:
+        return _BY_CODE[outcome.code]
+    if command[0] == Opcode.BATCH:
+        return Effect.NO_WRITE
+    if command[0] != Opcode.REQUEST:
+        return Effect.APPLIED
+    if outcome.detail and msgspec.msgpack.decode(outcome.detail, type=_Refusal).refused:
+        return Effect.REFUSED
+    is_on_keys = isinstance(unpack_write(bytes(command[6])), Step)
+    return Effect.NO_WRITE if is_on_keys else Effect.APPLIED
+
+
+class Effects:
+    """The effects of the entries in `known`, which a state machine has applied itself."""
+
+    __slots__ = ("_codes", "_indexes", "known")
+
+    def __init__(self) -> None:
+        self.known = range(0)
+        self._indexes = array("Q")
+        """Of the entries without an effect, ascending."""
+        self._codes = array("B")
+
+    def note(self, index: int, effect: Effect) -> None:
+        """Remember the effect of the newest entry. `APPLIED` needs no memory."""
+        if effect is not Effect.APPLIED:
+            self._indexes.append(index)
+            self._codes.append(_EFFECTS.index(effect))
+
+    def has_noted(self, index: int) -> bool:
+        """Tell whether this is the newest entry without an effect."""
+        return bool(self._indexes) and self._indexes[-1] == index
+
+    def cover(self, first: int, last: int) -> None:
+        """Add a batch that has been applied, and noted."""
+        start = self.known.start if self.known.stop == first else first
+        if len(self._indexes) > ENTRIES_MAX:
+            start = max(start, self._indexes[-ENTRIES_MAX // 2])
+            del self._indexes[: -ENTRIES_MAX // 2], self._codes[: -ENTRIES_MAX // 2]
+        self.known = range(start, last + 1)
+
+    def of(self, index: int) -> Effect | None:
+        """Return the effect of an entry; None if it is not known."""
+        if index not in self.known:
+            return None
+        place = bisect_left(self._indexes, index)
+        is_noted = place < len(self._indexes) and self._indexes[place] == index
+        return _EFFECTS[self._codes[place]] if is_noted else Effect.APPLIED
+
+    def packed(self) -> tuple[int, int, bytes, bytes]:
+        """Return it for another process on this kind of machine."""
+        return self.known.start, self.known.stop, self._indexes.tobytes(), self._codes.tobytes()
+
+    @classmethod
+    def unpacked(cls, start: int, stop: int, indexes: bytes, codes: bytes) -> Effects:
+        """Reverse `packed`."""
+        effects = cls()
+        effects.known = range(start, stop)
+        effects._indexes.frombytes(indexes)
+        effects._codes.frombytes(codes)
+        return effects
