@@ -19,6 +19,7 @@ import struct
 from array import array
 from bisect import bisect_right
 from collections import defaultdict
+from collections.abc import Mapping, Sequence
 from contextlib import suppress
 from dataclasses import dataclass, field
 from enum import StrEnum
@@ -29,6 +30,7 @@ from cluster.common.names import NUMBERED
 from cluster.common.text.plain import printable
 from node.dlog.records import unpack_head, unpack_records
 from node.kv.actions import Action, action_of, membership_words
+from node.kv.effects import Effect, Effects
 from node.limits import BATCH_BODY_BYTES_MAX
 from node.raft.types import Buffer
 from node.storage.store import hard_state_of
@@ -40,6 +42,8 @@ from wal.tools.survey import Sight
 
 if TYPE_CHECKING:
     from cluster.emulator.status.frames import ClusterFrame
+    from cluster.emulator.status.nodes import NodeFrame
+    from node.status.metrics import GroupSnapshot
 
 _UNDECODABLE: Final = (WalError, ValueError, struct.error)
 
@@ -63,6 +67,12 @@ class Commits:
     """By term: index and term of the entry before its first one."""
     pending: tuple[range, int] = (range(0), 0)
     """The indexes that the newest leader has not committed yet, and its term."""
+    effects: Sequence[Effects] = ()
+    """What the nodes remember of the entries that they have applied."""
+
+    def effect_of(self, index: int) -> Effect | None:
+        """Return what a committed entry did; None if no node knows."""
+        return next(filter(None, (known.of(index) for known in self.effects)), None)
 
     def commit(self, index: int, term: int) -> None:
         """Note a committed entry."""
@@ -107,6 +117,13 @@ def take_status(evidence: Evidence, frame: ClusterFrame) -> None:
                 commits.pending = range(state.commit + 1, state.last + 1), term
 
 
+def has_entry(state: GroupSnapshot, index: int, term: int) -> bool:
+    """Tell whether a status shows that its node has an entry."""
+    runs = zip(state.log[::2], state.log[1::2], strict=True)
+    own_term = max((own for first, own in runs if first <= index), default=0)
+    return index <= state.last and own_term == term
+
+
 class Decoded(NamedTuple):
     """A frame with its meaning."""
 
@@ -117,6 +134,8 @@ class Decoded(NamedTuple):
     """Raft commits and truncates whole batches. None unless this is one."""
     fsync: int | None = None
     """Counted from the start of the segment. None if nothing proves that the frame is durable."""
+    effects: Mapping[int, Effect | None] = {}
+    """By index, for committed entries."""
 
 
 @dataclass(slots=True)
@@ -195,21 +214,24 @@ class Outline:
             self.durable = max(self.durable, sight.frame.durable_pos)
         self.durable = max(self.durable, segment << 32)
 
-    def take_durable(self, status: ClusterFrame, node: int) -> None:
+    def take_durable(self, node: NodeFrame | None) -> None:
         """Learn from the node's status how far its log is durable."""
-        for part in status.nodes:
-            if part.node == node and (snapshot := part.snapshot or part.last_snapshot):
-                self.durable = max(self.durable, snapshot.wal.durable_position)
+        if node and (snapshot := node.snapshot or node.last_snapshot):
+            self.durable = max(self.durable, snapshot.wal.durable_position)
 
     def explain(self, sight: Sight, actions: list[tuple[int, Action]]) -> Decoded:
-        """Add fate and fsync. The latter is known for the segment that `take_sync` saw last."""
+        """Add fate, effects and fsync. The fsync is known for the segment that `take_sync` saw last."""
         header, position = sight.header, sight.position
         if header is None or sight.damage is not None:
             return Decoded(sight, actions)
         is_synced = position < self.durable and number_of_position(position) == self.segment
         fate = self._fate(header, position) if self.is_raft and header.kind is Kind.BATCH else None
         fsync = bisect_right(self._sync_ends, position) if is_synced else None
-        return Decoded(sight, actions, fate, fsync)
+        if fate is not Fate.COMMITTED:
+            return Decoded(sight, actions, fate, fsync)
+        commits = self.evidence[header.group]
+        effects = {index: commits.effect_of(index) for index, _ in actions}
+        return Decoded(sight, actions, fate, fsync, effects)
 
     def _fate(self, header: RecordHeader, position: int) -> Fate:
         group, commits = self.groups[header.group], self.evidence[header.group]

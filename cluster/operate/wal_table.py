@@ -6,8 +6,9 @@ import re
 from collections.abc import Iterable, Iterator
 from typing import Final
 
-from cluster.common.text.plain import printable
+from cluster.common.text.plain import escaped
 from cluster.operate.wal_entries import Decoded, Fate
+from node.kv.effects import Effect
 from node.raft.types import Buffer
 from wal.tools.show import frame_cells
 
@@ -16,15 +17,28 @@ CHARACTERS_CUT: Final = 40
 """A key or a value with more than the first number of characters is cut to the second."""
 WIDE: Final = 130
 """Cells. All columns before the operation take 92, so a narrower table leaves out four of them."""
-_CUT_ESCAPE: Final = re.compile(r"\\(x.?|u.{0,3})?$")
+_CHARACTER: Final = re.compile(r"\\x..|\\u....|\\.|.")
+"""One character or byte of an escaped text."""
+_EMPTY: Final = '""'
 
 
 def shown(raw: Buffer) -> str:
-    """Return a key or a value as one short line that is safe on a terminal."""
-    text = printable(bytes(raw[: 4 * CHARACTERS_MAX + 4]))
+    """Return a key or a value as one short line that is safe on a terminal. Only a cut loses information."""
+    text = escaped(bytes(raw[: 4 * CHARACTERS_MAX + 4]))
+    if text == _EMPTY:
+        return r"\x22\x22"
     if len(text) <= CHARACTERS_MAX:
-        return text or '""'
-    return f"{_CUT_ESCAPE.sub('', text[:CHARACTERS_CUT])}… ({len(raw):,} bytes)"
+        return text or _EMPTY
+    end = CHARACTERS_CUT
+    if "\\" in text:
+        ends = (found.end() for found in _CHARACTER.finditer(text, endpos=CHARACTERS_MAX))
+        end = max(each for each in ends if each <= CHARACTERS_CUT)
+    return f"{text[:end]}… ({len(raw):,} bytes)"
+
+
+def marked(words: str, effect: Effect | None) -> str:
+    """Mark the words of an entry that has changed nothing. The mark comes first, where no key can be."""
+    return words if effect in (None, Effect.APPLIED) else f"[no effect: {effect}] {words}"
 
 
 def table_line(cells: Iterable[str], width: int) -> str:
@@ -52,17 +66,19 @@ TITLES: Final = [
 
 def table_lines(decoded: Decoded, width: int) -> Iterator[str]:
     """Yield the line of a frame. If it has several entries, each gets a line below."""
-    sight, actions, fate, fsync = decoded
+    sight, actions, fate, fsync, effects = decoded
     cells, header = frame_cells(sight), sight.header
     if header is None or not actions:
         yield table_line([*cells, "", "", ""], width)
         return
     shared = str(fsync or Fate.UNKNOWN), fate or ""
     if header.count <= 1 or not actions[0][0]:
-        yield table_line([*cells, *shared, actions[0][1].text(shown)], width)
+        index, action = actions[0]
+        yield table_line([*cells, *shared, marked(action.text(shown), effects.get(index))], width)
         return
     some = f"{len(actions):,} of " if len(actions) < header.count else ""
     yield table_line([*cells, *shared, f"{some}{header.count:,} entries:"], width)
     for index, action in actions:
         place = "", "", "", str(header.term), str(index), "", ""
-        yield table_line([*place, *shared, f"  {action.text(shown)}"], width)
+        words = marked(action.text(shown), effects.get(index))
+        yield table_line([*place, *shared, f"  {words}"], width)

@@ -135,6 +135,15 @@ class MessageView(NamedTuple):
     """Records that have a line each, although they could share one."""
 
 
+@dataclass(frozen=True, slots=True)
+class Sought:
+    """The entry at which the WAL page stays: the newest one with `key`, or else that of a group at `index`."""
+
+    group: int
+    index: int = 0
+    key: bytes | None = None
+
+
 class LabView(NamedTuple):
     """The user's choices in the laboratory: the selected knob or button, and the charted figure."""
 
@@ -204,6 +213,7 @@ class View:
     large: bool = field(default=False, kw_only=True)
     """Whether the stage is drawn for a projector."""
     messages: MessageView = field(default=MessageView(), kw_only=True)
+    sought: Sought | None = field(default=None, kw_only=True)
     prefix: str = field(default="", kw_only=True)
     """The page of keys lists only those that begin with this."""
     hides_contents: bool = field(default=False, kw_only=True)
@@ -235,7 +245,8 @@ class View:
 
     def turned_to(self, page: Page) -> View:
         """Open a page from its top."""
-        return replace(self, page=page, tab=0 if page == "node" else self.tab, scroll=0)
+        tab = 0 if page == "node" else self.tab
+        return replace(self, page=page, tab=tab, scroll=0, sought=None)
 
     def with_slide(self, slide: Slide) -> View:
         """Show a slide. The user's choice of view and page lasts until a slide asks for a change."""

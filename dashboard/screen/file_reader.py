@@ -20,18 +20,19 @@ class FileReader:
         self._job = job
         self._thread = ThreadPoolExecutor(1, "reader")
         self._reading: Future[Beside] | None = None
-        self._node: int | None = None
+        self._subject: object = None
         self._ticks = 0
 
     def poll(self, deck: Deck) -> Beside | None:
-        """Return a new result. While the display is paused, only another node is read."""
+        """Return a new result. While the display is paused, only another node or place is read."""
         found, view = None, deck.view
         self._ticks += 1
         if self._reading is not None and self._reading.done():
             found, self._reading = self._reading.result(), None
         is_due = view.mode == "live" and self._ticks % READ_EVERY == 0
-        if self._reading is None and (is_due or self._node != view.selected):
-            self._node, self._reading = view.selected, self._thread.submit(self._job(deck))
+        subject = view.selected, view.sought
+        if self._reading is None and (is_due or self._subject != subject):
+            self._subject, self._reading = subject, self._thread.submit(self._job(deck))
         return found
 
     def close(self) -> None:

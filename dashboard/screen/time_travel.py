@@ -52,6 +52,8 @@ class TimeTravel:
         self._deck.view = replace(
             self._deck.view, messages=self._deck.view.messages._replace(chosen=None)
         )
+        if self._deck.view.page == "wal":
+            self._deck.view = self._deck.view.turned_to("wal")
         if self._deck.view.mode == "replay":
             self._deck.time.to_end()
             return

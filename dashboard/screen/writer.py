@@ -87,7 +87,7 @@ class LiveWriter:
 
     def _follow(self, cluster: LocalCluster, write: Write, key: bytes, value: bytes) -> None:
         """Send the write, and look for its entry in the leader's log until the answer is there."""
-        finder = EntryFinder(cluster.spec.data_dir, cluster.frame(), key, value)
+        finder = EntryFinder(cluster, cluster.frame(), key, value)
         group, answered = finder.group, threading.Event()
         future = self._connected(cluster).put_nowait(key, value)
 
@@ -100,7 +100,8 @@ class LiveWriter:
         while not is_over and self._is_last(write):
             is_over = answered.wait(LOOK_S)
             leader = cluster.frame().leader(group)
-            if leader is not None and (found := finder.look(leader)) is not None:
+            finder.look(cluster)
+            for found in finder.copies.get(leader or 0, [])[:1]:
                 self._note(write, group=group, leader=leader, index=found.index, term=found.term)
         if is_over:
             self._note(write, answer=f"revision {future.result().revision}")

@@ -15,6 +15,7 @@ from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from dataclasses import dataclass, field
+from itertools import takewhile
 from typing import Final, NamedTuple
 
 from wal.bookmark import BOOKMARK_NAME
@@ -276,12 +277,21 @@ def walk(
             continue  # released meanwhile
         with closing(file):
             offset = max(0, start - position_at(number, 0)) if seeks else 0
-            for sight in _walk_segment(file, number, proof, offset):
+            for sight in _walk_file(file, number, proof, offset):
                 if sight.position >= start:
                     yield sight
 
 
-def _walk_segment(file: ReadFile, number: int, proof: int, start: int) -> Iterator[Sight]:
+def walk_segment(
+    fs: ReadFilesystem, directory: str, start: int, sealed_end: int = 0
+) -> Iterator[Sight]:
+    """`walk` from the beginning of a segment, or of a frame, to the end of that segment."""
+    end = position_at(number_of_position(start) + 1, 0)
+    sights = walk(fs, directory, start, sealed_end, seeks=True)
+    return takewhile(lambda sight: sight.position < end, sights)
+
+
+def _walk_file(file: ReadFile, number: int, proof: int, start: int) -> Iterator[Sight]:
     """List the frames of one segment. Everything before `proof` was durable."""
     uid = _own_uid(file, number)
     offset: int | None = start if uid is not None else None

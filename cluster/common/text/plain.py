@@ -311,3 +311,16 @@ def printable(text: str | bytes, *, keep: str = "") -> str:
     return re.sub(
         _UNSAFE, lambda found: found[0] if found[0] in keep else ascii(found[0])[1:-1], text
     )
+
+
+def reversible(raw: bytes) -> str:
+    r"""Decode UTF-8 so that different bytes give different texts: the byte 0xff is `\xff`, and a backslash is `\\`."""
+    return raw.replace(b"\\", b"\\\\").decode(errors="backslashreplace")
+
+
+def escaped(raw: bytes) -> str:
+    r"""Return `reversible` in a form that is `printable`. `\x85` is a byte, and `\u0085` a character."""
+    text = reversible(raw)
+    if text.isprintable():
+        return text
+    return printable(re.sub(r"[\x80-\x9f]", lambda found: f"\\u{ord(found[0]):04x}", text))

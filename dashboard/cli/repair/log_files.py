@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import shlex
 import time
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
@@ -119,7 +120,11 @@ def log_directory(given: str) -> str:
     try:
         names = fs.listdir(directory)
     except NotADirectoryError:
-        hint = f"for a CWal file, use: raftdeck wal cwal verify {given}"
+        folder, name = os.path.split(given)
+        hint = f"for a CWal file, use: raftdeck wal cwal verify {shlex.quote(given)}"
+        if (number := segment_number(name)) is not None:
+            command = f"raftdeck wal dump {shlex.quote(folder or '.')} --from {number}"
+            hint = f"a segment is read as a part of its log: {command}"
         raise CommandError(
             Exit.USAGE, f"{given}: this is a file, not a node's data directory; {hint}"
         ) from None

@@ -13,6 +13,7 @@ import click
 from cluster.common.exits import CommandError, Exit
 from cluster.common.names import NUMBERED
 from cluster.common.text.plurals import counted
+from cluster.operate.wal_owner import ask_owner
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import (
@@ -22,6 +23,7 @@ from dashboard.cli.repair.log_files import (
     print_document,
     told,
 )
+from dashboard.cli.repair.wal_check import checked
 from wal import checksum
 from wal.errors import CorruptLogError, IdentityMismatchError, LockedError
 from wal.filesystem import OsFilesystem
@@ -32,7 +34,7 @@ from wal.segment import segment_name, segment_number, spare_number
 from wal.tools.plain import bounds_of, is_plain
 from wal.tools.repair import Repair, RepairError, damage_text, repair, salvage
 from wal.tools.show import Document, place_document
-from wal.tools.survey import recover_sparsely, recovered
+from wal.tools.survey import recovered
 
 VERBS: Final[Mapping[str, LazyVerb]] = {
     "verify": LazyVerb(".repair.wal", "verify", "Check every checksum of a log."),
@@ -71,11 +73,11 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     A torn tail, which was never synced, is reported and does not count as damage.
     """
     directory = log_directory(directory)
-    fs = WatchedFilesystem("verifying")
+    fs, owner = WatchedFilesystem("verifying"), ask_owner([directory])
     with told(directory), checksum.only_reference() if reference else nullcontext():
         implementation = {"checksum": checksum.active()}
         try:
-            found = recovered(fs, directory, recover_sparsely)
+            found = checked(fs, directory, owner.stored_end(directory) if owner else 0)
         except (CorruptLogError, IdentityMismatchError) as error:
             damage = _damage_document(directory, error) | implementation
             if is_plain(fs, directory):

@@ -1,4 +1,8 @@
-"""Shows the Raft logs of several nodes side by side."""
+"""Shows the Raft logs of several nodes side by side, as of one moment.
+
+The logs grow while they are read one after another. So the nodes are asked first. The rows end at the last index of that
+status, and the fates are its own. Every entry that it calls committed was on a majority before any file was read.
+"""
 
 from __future__ import annotations
 
@@ -6,20 +10,21 @@ import heapq
 from collections.abc import Iterator
 from dataclasses import replace
 from itertools import batched, pairwise, takewhile
-from typing import Final
+from typing import Final, NamedTuple
 
 import click
 
-from cluster.operate.wal_entries import (
-    Fate,
-)
+from cluster.operate.wal_entries import Fate, has_entry
+from cluster.operate.wal_owner import OwnerReport, is_current
+from cluster.operate.wal_table import marked, shown
 from dashboard.cli.common.output import note
 from dashboard.cli.repair.wal_logs import (
     INDEX_END,
     Filter,
     Log,
     action_document,
-    ask_nodes,
+    inform,
+    note_forgotten,
     note_no_match,
 )
 from node.kv.actions import Action
@@ -30,46 +35,99 @@ from wal.tools.survey import Sight
 
 COMPARED: Final = 1_000
 """Indexes that `dump` shows side by side, without --limit. They are in memory."""
+_FATE_ORDER: Final = (Fate.COMMITTED, Fate.UNCOMMITTED, Fate.UNKNOWN, Fate.DISCARDED)
+"""A row has the first of these that any log gives its entry."""
 _Extents = dict[int, tuple[int, int, int]]
 """For each MiB of a log: the position of a group's first batch there, and the range of its indexes."""
 
 
-def compared(logs: list[Log], wanted: Filter, count: int, *, from_start: bool) -> list[Document]:
+class _Entry(NamedTuple):
+    """What an entry does, and its fate in each log that has it."""
+
+    action: Action
+    fates: dict[str, Fate | None]
+
+
+class _Moment(NamedTuple):
+    """The highest indexes of a group in the status. They limit nothing if no node has answered."""
+
+    last: int = INDEX_END
+    commit: int = INDEX_END
+
+    @classmethod
+    def of(cls, report: OwnerReport | None, group: int) -> _Moment:
+        if report is None or not any(map(is_current, report.frame.nodes)):
+            return cls()
+        states = [state for node in report.frame.nodes if (state := node.last_group(group))]
+        return cls(
+            max((state.last for state in states), default=0),
+            max((state.commit for state in states), default=0),
+        )
+
+
+def compared(
+    logs: list[Log], before: OwnerReport | None, wanted: Filter, count: int, *, from_start: bool
+) -> list[Document]:
     """Return a row for each distinct entry at the first or the last `count` matching indexes."""
     group = wanted.group or 0
     names_group, wanted = wanted.group is not None, replace(wanted, group=group)
-    indexes: set[int] = set()
+    moment, indexes = _Moment.of(before, group), set[int]()
     extents = [_Extents() for _ in logs]
     for log, own in zip(logs, extents, strict=True):
-        for some in batched(_study(log, wanted, own), 10 * COMPARED, strict=False):
+        # A node that is dead or frozen can have entries that no status knows.
+        last = moment.last if log.owner and is_current(log.owner) else INDEX_END
+        found = (index for index in _study(log, wanted, own) if index <= last)
+        for some in batched(found, 10 * COMPARED, strict=False):
             choose = heapq.nsmallest if from_start else heapq.nlargest
             indexes = set(choose(count, indexes.union(some)))
+        log.note_unlisted()
+    _refuse_strangers(logs)
+    inform(logs, before, group)
+    if not names_group and len(logs[0].outline.evidence) > 1:
+        note("this is Raft group 0; choose another with --group")
+    if not indexes:
+        note_no_match(wanted)
+        return []
+    names = [log.node_dir.name for log in logs]
+    names = names if len(set(names)) == len(names) else [f"#{n + 1}" for n in range(len(logs))]
+    named = dict(zip(names, logs, strict=True))
+    return _rows(named, _entries(named, extents, group, indexes), group, moment)
+
+
+def _refuse_strangers(logs: list[Log]) -> None:
     cluster_id = next((log.cluster_id for log in logs if log.cluster_id), "")
     for log in logs:
         if log.is_plain or not log.outline.is_raft or log.cluster_id not in ("", cluster_id):
             raise click.UsageError(
                 f"{log.directory}: only the Raft logs of one cluster can be compared; name it alone"
             )
-    ask_nodes(logs)
-    if not names_group and len(logs[0].outline.evidence) > 1:
-        note("this is Raft group 0; choose another with --group")
-    if not indexes:
-        note_no_match(wanted)
-        return []
+
+
+def _entries(
+    logs: dict[str, Log], extents: list[_Extents], group: int, indexes: set[int]
+) -> dict[tuple[int, int, int], _Entry]:
+    """Read the entries at some indexes. Return them by index, term and content."""
     span = range(min(indexes), max(indexes) + 1)
-    in_span = Filter(group, span)
-    names = [log.node_dir.name for log in logs]
-    names = names if len(set(names)) == len(names) else [f"#{n + 1}" for n in range(len(logs))]
-    entries: dict[tuple[int, int, int], tuple[Document, dict[str, Fate | None]]] = {}
-    for name, log, own in zip(names, logs, extents, strict=True):
+    in_span, entries = Filter(group, span), {}
+    for (name, log), own in zip(logs.items(), extents, strict=True):
         for sight in _sights_with(span, log, own):
             actions = [x for x in log.selected(sight, in_span) or () if x[0] in indexes]
             for index, action in actions:
                 assert sight.header is not None
-                blank: tuple[Document, dict[str, Fate | None]] = action_document(action), {}
-                _, fates = entries.setdefault((index, sight.header.term, _digest(action)), blank)
-                fates[name] = log.outline.explain(sight, []).fate
-    released = {n: log.outline.groups[group].released for n, log in zip(names, logs, strict=True)}
+                place = index, sight.header.term, _digest(action)
+                if (
+                    place not in entries
+                ):  # the text alone, or the entry would keep its chunk of the file
+                    words = Action.plain(action.kind, action.text(shown))._replace(key=action.key)
+                    entries[place] = _Entry(words, {})
+                entries[place].fates[name] = log.outline.explain(sight, []).fate
+    return entries
+
+
+def _rows(
+    logs: dict[str, Log], entries: dict[tuple[int, int, int], _Entry], group: int, moment: _Moment
+) -> list[Document]:
+    commits = next(iter(logs.values())).outline.evidence[group]
     places = sorted(entries, key=lambda place: place[:2])
     fork = next((a[0] for a, b in pairwise(places) if a[:2] == b[:2]), INDEX_END)
     if fork < INDEX_END:
@@ -79,11 +137,41 @@ def compared(logs: list[Log], wanted: Filter, count: int, *, from_start: bool) -
         )
     rows = []
     for place in places:
-        (index, term, _), (words, fates) = place, entries[place]
-        if index >= fork:  # the evidence about one history says nothing about the other
-            fates = {name: x if x is Fate.DISCARDED else Fate.UNKNOWN for name, x in fates.items()}
-        rows.append(_row(index, term, fates, released) | words)
+        (index, term, _), (action, fates) = place, entries[place]
+        fate = next(fate for fate in _FATE_ORDER if fate in fates.values())
+        is_newer = fate is Fate.COMMITTED and index > moment.commit
+        # The evidence about one history says nothing about the other.
+        if is_newer or (index >= fork and fate is not Fate.DISCARDED):
+            fate = Fate.UNKNOWN
+        nodes = {
+            name: _cell(fates[name]) if name in fates else _absent(log, group, index, term, fate)
+            for name, log in logs.items()
+        }
+        row: Document = {"index": index, "term": term, "nodes": nodes}
+        row["differs"] = not set(nodes.values()).isdisjoint(("missing", "discarded"))
+        row["fate"] = None if fate is Fate.UNKNOWN else fate
+        effect = commits.effect_of(index) if fate is Fate.COMMITTED else None
+        rows.append(row | action_document(action, effect))
+    committed = (row["index"] for row in rows if row["fate"] is Fate.COMMITTED)
+    note_forgotten(commits, min(committed, default=INDEX_END))
     return rows
+
+
+def _cell(fate: Fate | None) -> str:
+    return "discarded" if fate is Fate.DISCARDED else "stored"
+
+
+def _absent(log: Log, group: int, index: int, term: int, fate: Fate) -> str:
+    """Say why the files of a log lack an entry."""
+    if fate is Fate.COMMITTED and index <= log.outline.groups[group].released:
+        return "snapshot"
+    snapshot = log.owner.snapshot if log.owner else None
+    state = snapshot.group(group) if snapshot else None
+    if snapshot is None or state is None or log.damage or not has_entry(state, index, term):
+        return "missing"
+    if index > state.durable or snapshot.wal.unsynced_bytes:
+        return "memory"
+    return "snapshot" if fate is Fate.COMMITTED else "missing"  # it was released meanwhile
 
 
 def _digest(action: Action) -> int:
@@ -117,32 +205,17 @@ def _sights_with(span: range, log: Log, extents: _Extents) -> Iterator[Sight]:
         yield from takewhile(lambda x: x.position // MIB <= found[-1] // MIB, sights)
 
 
-def _row(
-    index: int, term: int, fates: dict[str, Fate | None], released: dict[str, int]
-) -> Document:
-    order = (Fate.COMMITTED, Fate.UNCOMMITTED, Fate.UNKNOWN, Fate.DISCARDED)
-    fate = next(fate for fate in order if fate in fates.values())
-    nodes = {}
-    for name, released_index in released.items():
-        if name in fates:
-            nodes[name] = "discarded" if fates[name] is Fate.DISCARDED else "stored"
-        else:
-            is_covered = index <= released_index and fate is Fate.COMMITTED
-            nodes[name] = "snapshot" if is_covered else "missing"
-    return {
-        "index": index,
-        "term": term,
-        "nodes": nodes,
-        "differs": not set(nodes.values()) <= {"stored", "snapshot"},
-        "fate": None if fate is Fate.UNKNOWN else fate,
-    }
-
-
 def compared_lines(rows: list[Document]) -> Iterator[str]:
     """Yield figure 7 of the Raft paper, turned so that each log is a column of terms."""
     if not rows:
         return
-    cells = {"stored": " {} ", "discarded": "({})", "snapshot": " s ", "missing": " . "}
+    cells = {
+        "stored": " {} ",
+        "discarded": "({})",
+        "memory": "[{}]",
+        "snapshot": " s ",
+        "missing": " . ",
+    }
     names = [f"{name} " for name in rows[0]["nodes"]]
     room = max(*map(len, names), *(len(str(row["term"])) + 2 for row in rows))
     digits = max(len("INDEX"), len(str(rows[-1]["index"])))
@@ -155,7 +228,10 @@ def compared_lines(rows: list[Document]) -> Iterator[str]:
     for row in rows:
         terms = [cells[state].format(row["term"]) for state in row["nodes"].values()]
         mark = "≠" if row["differs"] else " "
-        yield line(row["index"], mark, terms, row["fate"] or Fate.UNKNOWN, row["text"])
+        words = marked(row["text"], row["effect"])
+        yield line(row["index"], mark, terms, row["fate"] or Fate.UNKNOWN, words)
     yield ""
     yield "Each node's column shows the term of the entry.   ≠ the logs differ"
     yield "(1) discarded by this node   . not in its log   s only in its snapshot"
+    if any("memory" in row["nodes"].values() for row in rows):
+        yield "[1] only in the node's memory so far"

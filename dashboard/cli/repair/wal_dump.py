@@ -22,18 +22,26 @@ from cluster.operate.wal_entries import (
     Decoded,
     Fate,
 )
+from cluster.operate.wal_owner import OwnerReport, ask_owner
 from cluster.operate.wal_table import TITLES, table_line, table_lines
 from dashboard.cli.common.commands import verb
 from dashboard.cli.common.options import json_option
 from dashboard.cli.common.output import note, print_json
-from dashboard.cli.repair.log_files import directories_argument, directories_of, hex_option, told
+from dashboard.cli.repair.log_files import (
+    directories_argument,
+    directories_of,
+    hex_option,
+    log_directory,
+    told,
+)
 from dashboard.cli.repair.wal_compare import COMPARED, compared, compared_lines
 from dashboard.cli.repair.wal_logs import (
     INDEX_END,
     Filter,
     Log,
     action_document,
-    ask_nodes,
+    inform,
+    note_forgotten,
     note_no_match,
 )
 from wal.errors import WalError
@@ -103,11 +111,24 @@ class _Printer:
         self.log, self.wanted, self.count = log, wanted, 0
         self.has_entries = not (options["frames"] or log.is_plain)
         self._shower = Shower(OsFilesystem(), log.directory, as_hex=options["as_hex"])
+        self._first_unknown: tuple[int, int] | None = None
+        """Group and index of the first committed entry whose effect is not known."""
 
     def prepare(self, start: int) -> None:
         if self.has_entries:
             self.log.study(start)
-            ask_nodes([self.log])
+            self.ask()
+
+    def ask(self) -> None:
+        """Ask the nodes for the fates. One log cannot contradict a later status, so this comes after reading."""
+        inform([self.log], ask_owner([self.log.directory]), self.wanted.group)
+
+    def finish(self) -> None:
+        """Say what the output lacks."""
+        self.log.note_unlisted()
+        if self._first_unknown is not None:
+            group, index = self._first_unknown
+            note_forgotten(self.log.outline.evidence[group], index)
 
     def is_shown(self, sight: Sight) -> bool:
         if self.wanted.needs_entries:
@@ -115,14 +136,22 @@ class _Printer:
         return self.wanted.admits(sight)
 
     def decoded(self, sights: Iterable[Sight]) -> Iterator[Decoded]:
-        if self.has_entries:
-            return self.log.decoded(sights, self.wanted)
-        return (Decoded(sight, []) for sight in sights if self.is_shown(sight))
+        if not self.has_entries:
+            yield from (Decoded(sight, []) for sight in sights if self.is_shown(sight))
+            return
+        for decoded in self.log.decoded(sights, self.wanted):
+            header, effects = decoded.sight.header, decoded.effects
+            if self._first_unknown is None and header and None in effects.values():
+                self._first_unknown = header.group, min(effects)
+            yield decoded
 
     def document(self, decoded: Decoded) -> Document:
         document = self._shower.document(decoded.sight)
         if self.has_entries:
-            actions = [{"index": i or None} | action_document(x) for i, x in decoded.actions]
+            actions = [
+                {"index": index or None} | action_document(action, decoded.effects.get(index))
+                for index, action in decoded.actions
+            ]
             fate = None if decoded.fate is Fate.UNKNOWN else decoded.fate
             document |= {"fsync": decoded.fsync, "fate": fate, "operations": actions}
         return document
@@ -182,22 +211,26 @@ def _filter_options(function: Callable[..., Any]) -> Callable[..., Any]:
     return function
 
 
-def _opened(options: dict[str, Any]) -> tuple[list[Log], Filter]:
+def _opened(options: dict[str, Any]) -> tuple[list[Log], Filter, OwnerReport | None]:
+    """Ask the cluster, and then open the logs."""
     evidence = defaultdict[int, Commits](Commits)
     key = None if options["key"] is None else os.fsencode(options["key"])
-    directories = directories_of(click.get_current_context(), options["directories"])
-    logs = [Log(given, evidence) for given in directories]
+    given = directories_of(click.get_current_context(), options["directories"])
+    directories = [*map(log_directory, given)]
+    before = ask_owner(directories)
+    logs = [Log(directory, evidence, before) for directory in directories]
     single = {"frames": "--frames", "as_hex": "--hex", "start": "--from", "follow": "--follow"}
     for name, flag in single.items():
         if len(logs) > 1 and options.get(name):
             raise click.UsageError(f"{flag} is for one log, not for {len(logs)}; name one node")
-    return logs, Filter(options["group"], options["indexes"], key, options["kinds"])
+    return logs, Filter(options["group"], options["indexes"], key, options["kinds"]), before
 
 
 def _refuse_damage(logs: Sequence[Log]) -> None:
     for log in logs:
-        if log.is_damaged:
-            raise CommandError(Exit.FAILED, f'{log.directory}: damaged; run "raftdeck wal verify"')
+        if log.damage:
+            advice = 'run "raftdeck wal verify"'
+            raise CommandError(Exit.FAILED, f"{log.directory}: damaged: {log.damage}; {advice}")
 
 
 # ---- dump and tail -----------------------------------------------------------------------------
@@ -220,15 +253,18 @@ def dump(**options: Any) -> None:
 
     The columns: position, kind, group, term, index range, bytes, and "ok" or what is wrong; after
     "ok" the codec of a compressed body. Then the number of the fsync in its segment, the fate (committed, uncommitted,
-    discarded, or – if it is unknown), and the operation. Damaged parts are skipped.
+    discarded, or – if it is unknown), and the operation. An entry that has changed nothing is marked.
+    Damaged parts are skipped, and the exit code is that of verify.
     A log of open_wal is shown as with --frames, with its trims and trimmed records.
     """
-    (logs, wanted), start, limit = _opened(options), options["start"], options["limit"]
-    log = logs[0]
+    logs, wanted, before = _opened(options)
+    log, start, limit = logs[0], options["start"], options["limit"]
     with told(log.directory):
+        for each in logs:
+            each.verify()
         if len(logs) > 1:
             from_start = limit is not None or wanted.indexes is not None
-            rows = compared(logs, wanted, limit or COMPARED, from_start=from_start)
+            rows = compared(logs, before, wanted, limit or COMPARED, from_start=from_start)
             if options["as_json"]:
                 print_json({"schema": "raftdeck.wal.compare/1", "entries": rows})
             else:
@@ -251,6 +287,7 @@ def dump(**options: Any) -> None:
             _write(printer.lines(frames))
             if not printer.count:
                 note_no_match(wanted)
+        printer.finish()
     return _refuse_damage(logs)
 
 
@@ -280,16 +317,16 @@ def tail(**options: Any) -> None:
     With --follow, also print new ones, each with the fate that it has at that moment.
     """
     options["follow"] |= options["idle"] is not None
-    (logs, wanted), count = _opened(options), options["count"]
-    log = logs[0]
+    logs, wanted, before = _opened(options)
+    log, count = logs[0], options["count"]
     with told(log.directory):
         if len(logs) > 1:
-            rows = compared(logs, wanted, count, from_start=False)
+            rows = compared(logs, before, wanted, count, from_start=False)
             if options["jsonl"]:
                 _write_json(rows)
             else:
                 _write(compared_lines(rows))
-            return
+            return _refuse_damage(logs)
         printer = _Printer(log, wanted, options)
 
         def emit(sights: Iterable[Sight]) -> None:
@@ -303,10 +340,12 @@ def tail(**options: Any) -> None:
         start = found[0].position if found else position_at(max(log.segments, default=0), 0)
         printer.prepare(start)
         emit(log.sights(start, seeks=_is_whole(found[0])) if found else ())
+        printer.finish()
         if options["follow"]:
             _follow(printer, emit, options["idle"])
         elif count and not found:
             note_no_match(wanted)
+    return _refuse_damage(logs)
 
 
 def _follow(printer: _Printer, emit: Callable[[list[Sight]], None], idle: float | None) -> None:
@@ -325,7 +364,7 @@ def _follow(printer: _Printer, emit: Callable[[list[Sight]], None], idle: float 
                 if printer.has_entries:
                     for sight in sights:
                         log.outline.take(sight)
-                    ask_nodes([log])
+                    printer.ask()
                 emit(list(sights))
                 heard = time.monotonic()
         if follower.gaps > gaps:

@@ -2,27 +2,23 @@
 
 from __future__ import annotations
 
+import errno
 from collections.abc import Iterable, Iterator, Sequence
-from contextlib import suppress
 from dataclasses import dataclass
-from itertools import takewhile
 from pathlib import Path
 from typing import Final
 
-from cluster.common.exits import CommandError
-from cluster.common.files.paths import SPEC_FILE
-from cluster.operate.wal_entries import (
-    Decoded,
-    Evidence,
-    Outline,
-    take_status,
-)
+from cluster.common.text.plain import reversible
+from cluster.operate.wal_entries import Commits, Decoded, Evidence, Outline, take_status
+from cluster.operate.wal_owner import OwnerReport, ask_effects, data_dir_of
 from cluster.operate.wal_table import shown
 from dashboard.cli.common.output import note
-from dashboard.cli.repair.log_files import log_directory, told
+from dashboard.cli.repair.log_files import told
+from dashboard.cli.repair.wal_check import checked
 from node.kv.actions import Action
+from node.kv.effects import Effect
 from wal.bookmark import read_bookmark
-from wal.errors import CorruptLogError
+from wal.errors import CorruptLogError, IdentityMismatchError, position_text
 from wal.filesystem import OsFilesystem
 from wal.frame import Kind
 from wal.recovery import segment_numbers
@@ -30,7 +26,7 @@ from wal.sealed import read_sealed
 from wal.segment import decode_checkpoint, number_of_position, position_at
 from wal.tools.plain import is_plain
 from wal.tools.show import Document, group_of
-from wal.tools.survey import Sight, Snapshot, walk
+from wal.tools.survey import Sight, Snapshot, walk, walk_segment
 
 INDEX_END: Final = 1 << 64
 
@@ -76,11 +72,18 @@ class Filter:
 class Log:
     """One log, as it was when the command began."""
 
-    def __init__(self, given: str, evidence: Evidence) -> None:
-        self.directory = directory = log_directory(given)
+    def __init__(self, directory: str, evidence: Evidence, before: OwnerReport | None) -> None:
+        """`before` was asked before the files are read, so they have all that it calls durable."""
+        self.directory = directory
         self.outline = Outline(directory, evidence)
         self.node_dir = Path(directory).resolve().parent
-        self.cluster_id, self.node, self.is_damaged = "", 0, False
+        self.cluster_id = ""
+        self.damage = ""
+        """What is wrong with it, as far as it has been read."""
+        self.owner = before.node_of(directory) if before else None
+        """The status of its node."""
+        self._stored_end = before.stored_end(directory) if before else 0
+        self._end = 0
         with told(directory):
             self.snapshot = Snapshot(OsFilesystem(), directory)
             self.segments = segment_numbers(self.snapshot, directory)
@@ -90,15 +93,41 @@ class Log:
                 if (bookmark := read_bookmark(self.snapshot, directory)) is not None:
                     self.outline.durable = max(self.outline.durable, bookmark.end)
             except CorruptLogError as error:
-                note(f"Error: {error.reason}")
-                self.is_damaged = True
-        self._proved_end = self.outline.durable
+                self.damage = error.reason
+        self._proved_end = max(self.outline.durable, self._stored_end)
 
     def sights(self, start: int = 0, *, seeks: bool = False) -> Iterator[Sight]:
         """Yield the frames from a position on, and note any damage. See `walk` for `seeks`."""
         for sight in walk(self.snapshot, self.directory, start, self._proved_end, seeks=seeks):
-            self.is_damaged = self.is_damaged or sight.proved
+            if sight.proved:
+                self.damage = self.damage or str(sight.damage)
+            self._end = max(self._end, sight.position + (sight.size or 0))
             yield sight
+        if 0 < self._end < self._proved_end:
+            known = position_text(self._proved_end)
+            self.damage = self.damage or f"its end is missing: it was durable up to {known}"
+
+    def verify(self) -> None:
+        """Check all of it, as `wal verify` does."""
+        try:
+            checked(OsFilesystem(), self.directory, self._stored_end)
+        except CorruptLogError as error:
+            self.damage = error.reason
+        except IdentityMismatchError as error:
+            self.damage = str(error)
+        except OSError as error:
+            if error.errno != errno.EBUSY:
+                raise
+            note(f"{self.directory}: not verified: {error.strerror}")
+
+    def note_unlisted(self) -> None:
+        """Say so if its node has written frames that are not in the files. Call it after reading to the end."""
+        wal = self.owner.snapshot.wal if self.owner and self.owner.snapshot else None
+        if wal is not None and wal.unsynced_bytes and 0 < self._end < wal.head_position:
+            note(
+                f"the newest entries of {self.node_dir.name} are not in its files: with --power-loss,"
+                " a node keeps what it has not synced in memory"
+            )
 
     def study(self, start: int = 0) -> None:
         """Read from the segment of `start` to the end, because later records decide the fate of an entry."""
@@ -108,9 +137,8 @@ class Log:
     def take(self, sight: Sight) -> None:
         """Learn from the next frame."""
         self.outline.take(sight)
-        if not self.node and sight.frame and sight.frame.begins_segment(sight.position >> 32):
-            owner = decode_checkpoint(sight.frame.body).identity
-            self.cluster_id, self.node = owner.cluster_id.hex(), owner.node
+        if not self.cluster_id and sight.frame and sight.frame.begins_segment(sight.position >> 32):
+            self.cluster_id = decode_checkpoint(sight.frame.body).identity.cluster_id.hex()
 
     def selected(self, sight: Sight, wanted: Filter) -> list[tuple[int, Action]] | None:
         """Return the matching actions of a frame; None if the frame is not shown."""
@@ -133,41 +161,38 @@ class Log:
     def count_fsyncs(self, segment: int) -> None:
         """Let the outline know the fsyncs of a segment."""
         if segment != self.outline.segment:
-            sights = walk(self.snapshot, self.directory, position_at(segment, 0))
-            for sight in takewhile(lambda x: number_of_position(x.position) == segment, sights):
+            for sight in walk_segment(self.snapshot, self.directory, position_at(segment, 0)):
                 self.outline.take_sync(sight)
 
 
-def ask_nodes(logs: Sequence[Log]) -> None:
-    """Add the status of the cluster that owns the logs.
-
-    Call it after reading, so that the status is newer than every entry.
-    """
+def inform(logs: Sequence[Log], report: OwnerReport | None, group: int | None) -> None:
+    """Add what the cluster that owns the logs says of their entries. Call it after reading them."""
     owned = [log for log in logs if log.cluster_id and log.outline.is_raft]
-    places = dict.fromkeys(
-        x.node_dir.parent for x in owned if (x.node_dir.parent / SPEC_FILE).is_file()
-    )
-    for data_dir in places:
-        from cluster.emulator.local import LocalCluster
-
-        with suppress(CommandError), LocalCluster.attach(data_dir) as cluster:
-            frame = cluster.frame()
-            if cluster.spec.cluster_id == owned[0].cluster_id:
-                take_status(owned[0].outline.evidence, frame)
-                for log in owned:
-                    if log.node_dir == data_dir / frame.names(log.node):  # and not a copy of it
-                        log.outline.take_durable(frame, log.node)
-            return
-    if places:
+    if report is None and data_dir_of(log.directory for log in owned):
         note(
-            "the cluster does not answer, and a WAL has no commit index, so some fates are unknown (–)"
+            "the cluster does not answer, and a WAL has no commit index, so some fates are unknown (–),"
+            " and entries without an effect are not marked"
         )
+    if report is None or not owned or report.cluster_id != owned[0].cluster_id:
+        return
+    evidence = owned[0].outline.evidence
+    take_status(evidence, report.frame)
+    ask_effects(evidence, report.data_dir, report.frame, [*evidence] if group is None else [group])
+    for log in owned:
+        log.outline.take_durable(report.node_of(log.directory))
 
 
-def action_document(action: Action) -> Document:
+def note_forgotten(commits: Commits, index: int) -> None:
+    """Say so if the nodes no longer know the effect of a committed entry that was shown."""
+    first = min((known.known.start for known in commits.effects if known.known), default=0)
+    if index < first:
+        note(f"the nodes no longer know which entries before {first:,} had no effect")
+
+
+def action_document(action: Action, effect: Effect | None) -> Document:
     """Return an action for JSON."""
-    key = None if action.key is None else action.key.decode(errors="backslashreplace")
-    return {"kind": action.kind, "key": key, "text": action.text(shown)}
+    key = None if action.key is None else reversible(action.key)
+    return {"kind": action.kind, "key": key, "text": action.text(shown), "effect": effect}
 
 
 def note_no_match(wanted: Filter) -> None:

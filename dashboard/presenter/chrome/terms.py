@@ -268,6 +268,8 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("✓", "the frame is intact"),
         Term("fsync", "entries with the same number shared one fsync"),
         Term("follows", "the newest frame stays selected"),
+        Term("no effect", "the entry is committed, and has changed nothing"),
+        Term("DAMAGED", "a frame that was durable is invalid now"),
         Term("segment", "one file of the log; its uid changes when it is reused", r"\buid\b"),
         Term("sequence", "the number of the frame, so that none is missed"),
         Term("durable position", "how far the log was synced at this write"),

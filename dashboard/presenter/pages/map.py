@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final, NamedTuple
 
-from cluster.common.text.plain import printable
+from cluster.common.text.plain import escaped, printable
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.symbols import UNKNOWN, standings
@@ -122,7 +122,7 @@ def _keys(keys: tuple[ListedKey, ...], width: int) -> list[Row]:
     )  # fmt: skip
     lines: list[list[Span | str]] = [
         [
-            (printable(one.key), "strong"),
+            (escaped(one.key), "strong"),
             count(one.revision),
             (f"{one.lease:x}", "good") if one.lease else (UNKNOWN, "dim"),
             (byte_size(one.value_bytes), "dim"),

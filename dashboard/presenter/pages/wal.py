@@ -1,24 +1,28 @@
-"""The page for one log: the entries of the newest segment as `raftdeck wal tail` shows them, and one frame in hex.
+"""The page for one log: the entries of a segment as `raftdeck wal tail` shows them, and one frame in hex.
 
-Data behind the node's present durable position may be lost in a power cut.
+It is one moment: the frames and the status are those of one `WalSight`. Data behind the node's durable position may be
+lost in a power cut.
 """
 
 from __future__ import annotations
 
 import math
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from typing import Final
 
 from cluster.emulator.status.batching import batching_of
 from cluster.emulator.status.node_list import lacks_wal
 from cluster.emulator.status.symbols import UNKNOWN
 from cluster.operate.wal_entries import Decoded, Fate
-from cluster.operate.wal_table import TITLES, table_line, table_lines
+from cluster.operate.wal_table import TITLES, shown, table_line, table_lines
 from dashboard.presenter.pages.node import position_text
 from dashboard.presenter.parts.panels import advice
 from dashboard.presenter.text import Row, Span, box, clip, fit, highlighted
-from dashboard.presenter.view import Picture, Size, View
+from dashboard.presenter.view import Picture, Size, Sought, View
+from node.status.metrics import WalSnapshot
+from wal.segment import number_of_position
 from wal.tools.show import frame_cells
+from wal.tools.survey import Sight
 
 FIELDS: Final = (
     (0, 8, "segment uid"), (8, 16, "sequence"), (16, 24, "durable position"), (24, 28, "length"),
@@ -37,7 +41,7 @@ _FATE_STYLES: Final = {Fate.UNCOMMITTED: "uncommitted", Fate.DISCARDED: "bad"}
 
 @dataclass(frozen=True, slots=True)
 class FrameSight:
-    """One valid frame."""
+    """One frame, or a damaged place."""
 
     decoded: Decoded
     content: bytes
@@ -45,21 +49,39 @@ class FrameSight:
 
 
 @dataclass(frozen=True, slots=True)
+class Tail:
+    """What follows the last listed frame. A bad one has its first bytes."""
+
+    words: str = ""
+    is_bad: bool = False
+    content: bytes = b""
+
+
+@dataclass(frozen=True, slots=True)
 class WalSight:
-    """What was read from a node's newest segment."""
+    """What was read from one segment of a node."""
 
     node: int
-    directory: str
     segment: str
     frames: tuple[FrameSight, ...]
     end: int
     """The position after the last valid frame."""
-    tail: str
-    """A description of what follows it."""
-    torn: bool = False
-    tail_bytes: bytes = b""
+    tail: Tail = Tail()
     frames_total: int = 0
+    reported: WalSnapshot | None = None
+    """What the node said of its log just before; None if it does not answer."""
+    damage: Sight | None = None
+    """The first damaged place of the segment."""
+    sought: Sought | None = None
+    found: int | None = None
+    """The position of the sought frame."""
     problem: str = ""
+
+    def chosen(self, back: int) -> int:
+        """Return the place in `frames` that is some frames before the sought one, or else before the newest."""
+        positions, last = [x.decoded.sight.position for x in self.frames], len(self.frames) - 1
+        origin = positions.index(self.found) if self.found in positions else last
+        return max(0, min(last, origin - back))
 
 
 def microscope_page(
@@ -91,27 +113,40 @@ def microscope_page(
     if sight.problem:
         return box(title, [fit([(f" {sight.problem}", "warn")], size.width - 2)], *size)
     title.append((f"  {sight.segment}  {sight.frames_total:,} frames", "text"))
-    durable = _durable(picture, view)
-    inner = size.width - 2
-    list_room = max(4, (size.height - 7) * 2 // 3)
-    back = min(view.scroll, max(0, len(sight.frames) - 1))
-    chosen = len(sight.frames) - 1 - back
-    rows = _batching_rows(picture, view, inner)
-    rows += _summary(_calmed(sight, picture, view), durable, inner)
-    rows += _frame_list(_calmed(sight, picture, view), chosen, durable, Size(inner, list_room))
-    below = Size(inner, size.height - 3 - len(rows))
-    if _calmed(sight, picture, view).torn and back == 0:
-        rows.append(_rule("the torn bytes ", "bad", inner))
-        rows += _hex(sight.end, sight.tail_bytes, below)
-    elif sight.frames:
-        one = sight.frames[chosen].decoded.sight
-        place, kind, *_ = frame_cells(one)
+    inner, chosen = size.width - 2, sight.chosen(view.scroll)
+    rows = [*_batching_rows(picture, view, inner), *_summary(sight, inner)]
+    rows += _frame_list(sight, chosen, Size(inner, max(4, (size.height - 7) * 2 // 3)))
+    rows += _bytes(sight, chosen, Size(inner, size.height - 2 - len(rows)))
+    return box(title, rows, size.width, size.height, _place(sight, view, chosen))
+
+
+def _place(sight: WalSight, view: View, chosen: int) -> str:
+    """Say where the list is."""
+    if (sought := view.sought) is None:
+        back = len(sight.frames) - 1 - chosen
+        return f"{back} back, G follows" if back > 0 else "follows"
+    what = f"entry {sought.index:,}" if sought.key is None else f"key {clip(shown(sought.key), 16)}"
+    if sight.sought != sought:
+        return f"searching for {what}"
+    return f"no {what} so far" if sight.found is None else f"{what}, G follows"
+
+
+def _bytes(sight: WalSight, chosen: int, size: Size) -> list[Row]:
+    """Return the chosen frame in hex, below a line that names it. At the end of the list, a bad tail comes first."""
+    below = Size(size.width, size.height - 1)
+    if sight.tail.is_bad and sight.found is None and chosen >= len(sight.frames) - 1:
+        rule = _rule("the invalid bytes ", "bad", size.width)
+        return [rule, *_hex(sight.end, sight.tail.content, below)]
+    if not sight.frames:
+        return []
+    one = sight.frames[chosen].decoded.sight
+    place, kind, *_ = frame_cells(one)
+    if one.damage is None:
         words = f"{place}  {kind}  sequence {one.sequence:,}  {one.size:,} bytes  ✓ CRC ok "
-        rows.append(_rule(words, "text", inner))
-        rows += _hex(one.position, sight.frames[chosen].content, below)
-    return box(
-        title, rows, size.width, size.height, "follows" if back == 0 else f"{back} back, G follows"
-    )
+        rule = _rule(words, "text", size.width)
+    else:
+        rule = _rule(f"{place}  ╳ {one.damage} ", "bad", size.width)
+    return [rule, *_hex(one.position, sight.frames[chosen].content, below)]
 
 
 def _rule(words: str, style: str, inner: int) -> Row:
@@ -132,48 +167,40 @@ def _batching_rows(picture: Picture, view: View, inner: int) -> list[Row]:
     return [fit(numbers, inner), fit([(names, "dim")], inner)]
 
 
-def _calmed(sight: WalSight, picture: Picture, view: View) -> WalSight:
-    """Half a frame at the end is a torn tail only if the node is not writing it now."""
-    part = (
-        next((p for p in picture.frame.nodes if p.node == view.selected), None)
-        if picture.frame
-        else None
-    )
-    if not sight.torn or part is None or not part.process.state.alive:
-        return sight
-    return replace(sight, torn=False, tail="a frame that is being written just now")
+def _durability(wal: WalSnapshot) -> Span:
+    head, durable = wal.head_position, wal.durable_position
+    if head > durable:
+        is_counted = number_of_position(head) == number_of_position(durable)
+        amount = f"{head - durable:,} bytes" if is_counted else f"from {position_text(durable)} on"
+        return f"{amount} not yet durable", "text"
+    if wal.unsynced_bytes:
+        return f"synced, but a power cut would lose {wal.unsynced_bytes:,} bytes", "warn"
+    return "all durable", "text"
 
 
-def _durable(picture: Picture, view: View) -> int:
-    """Return the durable position that the node reports; 0 if it does not."""
-    frame = picture.frame
-    part = next((p for p in frame.nodes if p.node == view.selected), None) if frame else None
-    return 0 if part is None or part.snapshot is None else part.snapshot.wal.durable_position
-
-
-def _summary(sight: WalSight, durable: int, inner: int) -> list[Row]:
-    after = sight.end - durable if durable else None
-    state = "– the node reports no durable position"
-    if after is not None:
-        state = (
-            f"{max(0, after):,} bytes written and not yet durable" if after > 0 else "all durable"
+def _summary(sight: WalSight, inner: int) -> list[Row]:
+    if (wal := sight.reported) is None:
+        label, end, state = (
+            "end of frames",
+            sight.end,
+            ("the node reports no durable position", "dim"),
         )
-    style = "bad" if sight.torn else "dim"
+    else:
+        label, end, state = "written up to", wal.head_position, _durability(wal)
+    if sight.damage is not None:
+        state = f"DAMAGED at {position_text(sight.damage.position)}", "bad"
+    elif sight.tail.is_bad and wal is not None:
+        state = "DAMAGED", "bad"
+    tail = sight.tail.words, "bad" if sight.tail.is_bad else "dim"
     return [
-        fit(
-            [
-                (" end of frames ", "dim"),
-                (position_text(sight.end), "text"),
-                (f"   {state}", "text"),
-            ],
-            inner,
-        ),
-        fit([(" after it       ", "dim"), (sight.tail, style)], inner),
+        fit([(f" {label:<15}", "dim"), (f"{position_text(end)}   ", "text"), state], inner),
+        fit([(" after the list ", "dim"), tail], inner),
     ]
 
 
-def _frame_list(sight: WalSight, chosen: int, durable: int, size: Size) -> list[Row]:
-    room = size.height - 1 - sight.torn
+def _frame_list(sight: WalSight, chosen: int, size: Size) -> list[Row]:
+    room = size.height - 1 - sight.tail.is_bad
+    durable = sight.reported.durable_position if sight.reported else 0
     rows: list[Row] = []
     cursor = 0
     for place in range(max(0, chosen - room), min(len(sight.frames), chosen + room)):
@@ -183,15 +210,15 @@ def _frame_list(sight: WalSight, chosen: int, durable: int, size: Size) -> list[
         )
     first = max(0, min(cursor - (room - 1) // 3, len(rows) - room))
     rows = rows[first : first + room]
-    if sight.torn:
-        rows.append(fit([(f"   ╳ {sight.tail}", "bad")], size.width))
+    if sight.tail.is_bad:
+        rows.append(fit([(f"   ╳ {sight.tail.words}", "bad")], size.width))
     missing = size.height - 1 - len(rows)
     head = fit([(f" {table_line(TITLES, size.width)}", "dim")], size.width)
     return [head, *rows, *[fit([], size.width)] * missing]
 
 
 def _frame_rows(frame: Decoded, durable: int, width: int, *, chosen: bool) -> list[Row]:
-    style = _FATE_STYLES.get(frame.fate or Fate.UNKNOWN, "text")
+    style = "bad" if frame.sight.damage else _FATE_STYLES.get(frame.fate or Fate.UNKNOWN, "text")
     mark = " NOT DURABLE" if 0 < durable <= frame.sight.position else ""
     rows: list[Row] = []
     for line in table_lines(frame, width):

@@ -1,41 +1,71 @@
-"""The WAL microscope. `View.scroll` counts frames back from the newest."""
+"""The WAL microscope. `View.scroll` counts frames back from the sought one, or else from the newest."""
 
 from __future__ import annotations
 
+import re
 from collections.abc import Callable
 from dataclasses import replace
-from functools import lru_cache
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import Final
 
 from dashboard.presenter.screen import Beside
+from dashboard.presenter.view import Sought
 from dashboard.screen.deck import Deck
+from dashboard.screen.dialogs import Prompt
 from dashboard.screen.file_reader import FileReader
 from dashboard.screen.keys import Key, PageSpec, paging, up_and_down
-from dashboard.sources.node_files import Microscope
+from dashboard.screen.pages.messages import Messages
+from dashboard.sources.microscope import Microscope
 
 
 def _reader(data_dir: Path) -> FileReader:
     microscope_of = lru_cache(1)(lambda node: Microscope(node, data_dir))
 
     def job(deck: Deck) -> Callable[[], Beside]:
-        microscope, status = microscope_of(deck.view.selected), deck.frame
-        return lambda: Beside(sight=microscope.look(status))
+        view, status = deck.view, deck.frame
+        microscope, stays = microscope_of(view.selected), view.scroll != 0
+        return lambda: Beside(sight=microscope.look(status, view.sought, stays=stays))
 
     return FileReader(job)
 
 
+def _open(deck: Deck) -> None:
+    """Open the page at the write that the user follows, if there is one."""
+    deck.turn_to("wal")
+    if (write := deck.part(Messages).followed) is not None and write.index:
+        deck.view = replace(deck.view, sought=Sought(write.group, write.index))
+
+
 def _move(deck: Deck, step: int) -> None:
-    sight = deck.beside.sight
-    oldest = len(sight.frames) - 1 if sight else 0
-    deck.view = replace(deck.view, scroll=max(0, min(oldest, deck.view.scroll - step)))
+    if (sight := deck.beside.sight) is not None and sight.frames:
+        chosen = sight.chosen(deck.view.scroll - step)
+        deck.view = replace(deck.view, scroll=sight.chosen(0) - chosen)
+
+
+def _ask_place(deck: Deck) -> None:
+    title = "Go to an index, or to the newest entry of a key"
+    deck.dialog = Prompt(title, "", partial(_seek, deck), "1377, colour, or key 42")
+
+
+def _seek(deck: Deck, typed: str) -> None:
+    sought, group = None, deck.view.group
+    if re.fullmatch(r"[0-9][0-9,]{0,24}", typed):
+        sought = Sought(group, int(typed.replace(",", "")))
+    elif typed:
+        sought = Sought(group, key=typed.removeprefix("key ").encode(errors="replace"))
+    deck.view = replace(deck.view, sought=sought, scroll=0)
 
 
 PAGE: Final = PageSpec(
     "wal",
     "WAL",
-    Key("w", "wal", "WAL microscope of the selected node", lambda deck: deck.turn_to("wal")),
-    (*up_and_down("frame", _move), *paging(_move)),
+    Key("w", "wal", "WAL microscope of the selected node", _open),
+    (
+        Key("slash", "find entry", "go to an index or a key, and stay there", _ask_place, "find"),
+        *up_and_down("frame", _move),
+        *paging(_move),
+    ),
     _reader,
     _move,
     has_tab=lambda deck: deck.view.mode != "replay",

@@ -13,7 +13,8 @@ from cluster.emulator.local import LocalCluster
 from cluster.emulator.spec import ClusterSpec
 from dashboard.cli.everyday.kv_explain import Explanation
 from dashboard.cli.everyday.kv_explain import steps_of as steps_of_copies
-from dashboard.sources.entry_finder import Copy
+from node.kv.effects import Effect
+from node.status.puts import Copy
 from tests.support.commands import call_raftdeck
 
 pytestmark = [pytest.mark.process, pytest.mark.long(10)]
@@ -116,5 +117,38 @@ def test_the_entry_of_a_deposed_leader_is_set_apart():
     commit = SimpleNamespace(
         kind="commit", sender="n2", at_us=5, fields={"index": 19, "entries": 1}
     )
-    steps = steps_of_copies({1: Copy(18, 1, 0), 2: Copy(19, 2, 0)}, [commit])
+    steps = steps_of_copies({1: [Copy(18, 1)], 2: [Copy(19, 2, is_committed=True)]}, [commit])
     assert [x.node for x in steps if "another attempt" in x.words] == [1]
+
+
+def test_the_attempt_that_took_effect_is_followed():
+    expired, applied = Copy(5, 1, 64, True, Effect.EXPIRED), Copy(7, 1, 128, True, Effect.APPLIED)
+    steps = [*steps_of_copies({1: [expired, applied], 2: [Copy(5, 1), Copy(7, 1)]}, [])]
+    assert [(x.node, x.step) for x in steps] == [
+        (1, "appended"),
+        (1, "synced"),
+        (2, "appended"),
+        (1, "committed"),
+        (1, "applied"),
+    ]
+    assert {x.copy.index for x in steps if x.copy} == {7}
+
+
+def test_a_write_that_the_state_machine_refuses_is_not_called_applied_to_the_store(three):
+    result = call_raftdeck("kv", "put", "a", "1", "--lease", "ff", "--explain")
+    assert result.returncode != 0
+    assert "committed" in result.stdout
+    assert "no effect: refused" in result.stdout
+    dump = call_raftdeck("wal", "dump", "all", "--key", "a").stdout
+    assert "committed    [no effect: refused] put a = 1" in dump
+
+
+def test_a_write_that_is_only_in_the_memory_of_the_nodes_has_its_steps(home, tmp_path):
+    spec = ClusterSpec(name="deck", data_dir=tmp_path / "data", power_loss=True)
+    with LocalCluster.launch(spec) as cluster:
+        cluster.wait_ready()
+        assert call_raftdeck("tune", "--sync", "off", "--unsafe").returncode == 0
+        names = [step["step"] for step in steps_of("a", "1")]
+        assert names.count("written") >= 2
+        assert {"committed", "applied"} <= set(names)
+        assert "not in its files" in call_raftdeck("wal", "dump", "leader").stderr

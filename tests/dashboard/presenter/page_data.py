@@ -7,10 +7,11 @@ from typing import Any
 from cluster.emulator.status.write_time import WriteTime
 from cluster.operate.wal_entries import Decoded, Fate
 from dashboard.presenter.pages.node import NodeFiles, ThreadTime
-from dashboard.presenter.pages.wal import FrameSight, WalSight
+from dashboard.presenter.pages.wal import FrameSight, Tail, WalSight
 from dashboard.presenter.screen import Beside
 from node.kv import commands
 from node.kv.actions import action_of
+from node.status.metrics import WalSnapshot
 from wal import Kind, RecordHeader
 from wal.tools.survey import Sight
 
@@ -33,12 +34,16 @@ def frame_sight(number: int, position: int = 0, value: bytes = b"blue") -> Frame
     return FrameSight(Decoded(sight, actions, Fate.COMMITTED, 1 + number // 2), bytes(range(256)))
 
 
+def reported(durable: int, unsynced: int = 0, **changes) -> WalSnapshot:
+    return WalSnapshot(head_position=durable + unsynced, durable_position=durable, **changes)
+
+
 def wal_sight(**changes) -> WalSight:
     frames = tuple(frame_sight(number) for number in range(90))
     values: dict[str, Any] = {
-        "node": 2, "directory": "data/n2/wal", "segment": "00000003.wal", "frames": frames,
-        "end": frames[-1].decoded.sight.position + 1024, "tail": "zeros, prepared for the next frames",
-        "frames_total": 90,
+        "node": 2, "segment": "00000003.wal", "frames": frames,
+        "end": frames[-1].decoded.sight.position + 1024, "tail": Tail("zeros, prepared for the next frames"),
+        "frames_total": 90, "reported": reported(frames[-2].decoded.sight.position, 2048),
     } | changes  # fmt: skip
     return WalSight(**values)
 

@@ -32,7 +32,7 @@ def test_the_wal_page_multiplies_three_factors(rig):
     frame, view = rig.controller.frame, rig.controller.view
     nodes = tuple(replace(x, rates=rates) for x in frame.nodes)
     picture = replace(rig.controller.picture, frame=replace(frame, nodes=nodes))
-    rows = microscope_page(picture, view, Size(80, 20), WalSight(view.selected, "", "", (), 0, ""))
+    rows = microscope_page(picture, view, Size(80, 20), WalSight(view.selected, "", (), 0))
     assert "2.00 × 6.00 × 5.00 = 60.0" in " ".join(plain(rows[1]).split())
     assert "entries/fsync" in plain(rows[2])
 

@@ -3,7 +3,8 @@
 from raftdeck import open_wal
 
 from cluster.operate.wal_entries import Outline
-from dashboard.sources.node_files import Microscope
+from dashboard.presenter.pages.wal import Tail
+from dashboard.sources.microscope import Microscope
 
 
 def test_frames_that_arrive_during_a_look_are_not_called_leftovers(tmp_path, monkeypatch):
@@ -12,4 +13,4 @@ def test_frames_that_arrive_during_a_look_are_not_called_leftovers(tmp_path, mon
         log.append(b"first")
         monkeypatch.setattr(Outline, "take_sync", lambda *_: log.append(b"more"))
         sight = Microscope(1, tmp_path).look()
-    assert (sight.tail, sight.torn) == ("newer frames, written just now", False)
+    assert sight.tail == Tail("newer frames")

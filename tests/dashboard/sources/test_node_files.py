@@ -9,7 +9,11 @@ from pathlib import Path
 
 import pytest
 
-from dashboard.sources.node_files import Microscope, read_node_files
+from dashboard.presenter.pages.wal import Tail
+from dashboard.presenter.view import Sought
+from dashboard.sources.microscope import Microscope
+from dashboard.sources.node_files import read_node_files
+from node.kv import commands
 from node.status.metrics import WalSnapshot
 from tests.support.frames import frame_of, node_frame
 from wal import Log, LogIdentity, OpenOptions, OsFilesystem, SyncPolicy, batch_record
@@ -34,6 +38,20 @@ def append(log: Log, index: int, entries: list[bytes]) -> None:
     log.append([batch_record(0, 7, index, entries)]).wait()
 
 
+def status_of(log: Log):
+    part = node_frame(2)
+    wal = WalSnapshot(head_position=log.stats().head, durable_position=log.stats().head)
+    return frame_of(replace(part, snapshot=replace(part.snapshot, wal=wal)))
+
+
+def put(key: bytes) -> bytes:
+    return commands.encode(commands.put(key, b"v"), 1, 1, 1)
+
+
+def indexes(sight) -> list[int]:
+    return [index for frame in sight.frames for index, _ in frame.decoded.actions if index]
+
+
 def test_the_microscope_shows_the_frames_that_a_survey_finds(log, tmp_path):
     append(log, 1, [b"one", b"two"])
     append(log, 3, [b"three" * 100])
@@ -47,7 +65,7 @@ def test_the_microscope_shows_the_frames_that_a_survey_finds(log, tmp_path):
         (2, "data two"),
     ]
     assert b"three" in sight.frames[-1].content
-    assert not sight.torn
+    assert not sight.tail.is_bad
 
 
 def test_the_microscope_follows_a_log_that_grows(log, tmp_path):
@@ -66,15 +84,13 @@ def test_the_microscope_follows_a_log_that_grows(log, tmp_path):
 
 def test_the_microscope_stops_where_the_nodes_status_ends(log, tmp_path):
     append(log, 1, [b"one"])
-    part = node_frame(2)
-    wal = WalSnapshot(head_position=log.stats().head, durable_position=log.stats().head)
-    status = frame_of(replace(part, snapshot=replace(part.snapshot, wal=wal)))
+    status = status_of(log)
     append(log, 2, [b"two"])
     microscope = Microscope(2, tmp_path)
     sight = microscope.look(status)
     assert b"one" in sight.frames[-1].content
     assert sight.frames[-1].decoded.fsync
-    assert (sight.torn, sight.tail) == (False, "newer frames, written just now")
+    assert sight.tail == Tail("newer frames")
     assert b"two" in microscope.look().frames[-1].content
 
 
@@ -88,9 +104,62 @@ def test_a_torn_tail_is_marked(log, tmp_path):
         file.seek((last.position & 0xFFFF_FFFF) + FRAME_BYTES_MIN + 700)
         file.write(bytes(800))
     torn = Microscope(2, tmp_path).look()
-    assert torn.torn
-    assert "body CRC" in torn.tail
+    assert torn.tail.is_bad
+    assert "TORN" in torn.tail.words
+    assert "body CRC" in torn.tail.words
     assert torn.end == last.position
+
+
+@pytest.mark.parametrize("damaged", [1, 2, 3])
+@pytest.mark.parametrize("was_open", [False, True])
+def test_damage_in_the_log_of_a_running_node_is_shown_with_all_later_entries(
+    log, tmp_path, damaged, was_open
+):
+    for index in (1, 2, 3):
+        append(log, index, [b"entry"])
+    microscope = Microscope(2, tmp_path)
+    position = microscope.look(status_of(log)).frames[damaged - 4].decoded.sight.position
+    with (tmp_path / "n2/wal/00000001.wal").open("r+b") as file:
+        file.seek((position & 0xFFFF_FFFF) + FRAME_BYTES_MIN + 5)
+        file.write(b"?")
+    microscope = microscope if was_open else Microscope(2, tmp_path)
+    sight = microscope.look(status_of(log))
+    assert sight.damage.position == position
+    assert "being written" not in sight.tail.words
+    append(log, 4, [b"entry"])
+    assert indexes(microscope.look(status_of(log))) == [x for x in (1, 2, 3, 4) if x != damaged]
+
+
+@pytest.mark.parametrize("sought", [Sought(0, 108), Sought(0, key=b"key/108")])
+def test_the_microscope_stays_at_a_sought_entry_of_an_older_segment(log, tmp_path, sought):
+    def write(first: int, last: int) -> None:
+        for base in range(first, last, 10):
+            append(log, base, [put(b"key/%d" % index) for index in range(base, base + 10)])
+
+    write(1, 3_000)
+    microscope = Microscope(2, tmp_path)
+    assert 108 not in indexes(microscope.look())
+    before = microscope.look(sought=sought)
+    assert [index for index, _ in before.frames[before.chosen(0)].decoded.actions] == [108]
+    write(3_001, 6_000)
+    assert microscope.look(sought=sought).frames == before.frames
+    assert 5_991 in indexes(microscope.look())
+
+
+def test_an_entry_that_comes_later_is_found_then(log, tmp_path):
+    append(log, 1, [put(b"a")])
+    microscope, sought = Microscope(2, tmp_path), Sought(0, key=b"b")
+    assert microscope.look(sought=sought).found is None
+    append(log, 2, [put(b"b")])
+    assert microscope.look(sought=sought).found is not None
+
+
+def test_a_list_in_which_the_user_has_moved_stays(log, tmp_path):
+    append(log, 1, [b"one"])
+    microscope = Microscope(2, tmp_path)
+    microscope.look()
+    append(log, 2, [b"two"])
+    assert indexes(microscope.look(stays=True)) == [1]
 
 
 def test_what_is_not_there_is_said(tmp_path):

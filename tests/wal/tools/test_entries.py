@@ -4,10 +4,12 @@ from __future__ import annotations
 
 import io
 import json
+import os
 import re
 import tracemalloc
 from collections import defaultdict
 from contextlib import redirect_stdout
+from itertools import product
 from pathlib import Path
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -19,6 +21,7 @@ from cluster.emulator.spec import ClusterSpec
 from cluster.operate.wal_entries import Commits, Outline, take_status
 from cluster.operate.wal_table import shown
 from dashboard.cli.main import main
+from dashboard.cli.repair.wal_logs import action_document
 from node.kv import commands, model
 from node.kv.actions import action_of
 from node.raft.types import Membership
@@ -100,6 +103,39 @@ TXN = model.Txn(
 )  # fmt: skip
 def test_an_entry_is_described_in_one_safe_line(encoded, words):
     assert action_of(encoded).text(shown) == words
+
+
+def test_different_keys_never_look_alike():
+    pieces = [b"", b"\\", b"x", b"85", b"\x85", "\x85".encode(), b"n", b"\n", b'"', b"u0085"]
+    keys = {b"".join(parts) for parts in product(pieces, repeat=4)}
+    assert len({shown(key) for key in keys}) == len(keys)
+    documents = (action_document(action_of(entry(commands.put(x, b""))), None) for x in keys if x)
+    assert len({document["key"] for document in documents}) == len(keys) - 1
+
+
+@pytest.mark.parametrize("harm", ["cut", "renamed", "removed"])
+def test_dump_calls_damaged_what_verify_does(tmp_path, harm):
+    log, _ = open_log(directory=tmp_path)
+    fill_segments(log, 1, 17)
+    assert log.seal_and_close()
+    first, second, *_, last = sorted(tmp_path.glob("0*.wal"))
+    if harm == "cut":
+        os.truncate(last, [*walk(FS, str(tmp_path))][-2].position & 0xFFFF_FFFF)
+    elif harm == "renamed":
+        last.rename(last.with_name("00000099.wal"))
+    else:
+        second.unlink()
+    assert run("verify", tmp_path).returncode == 1
+    result = run("dump", tmp_path)
+    assert (result.returncode, "damaged: " in result.stderr) == (1, True)
+    assert f"raftdeck wal dump {tmp_path} --from 1" in run("dump", first).stderr
+
+
+def test_tail_tells_that_the_end_is_missing(tmp_path):
+    write(tmp_path, [puts(1, 1, "a")], [puts(1, 2, "b")])
+    os.truncate(tmp_path / "wal" / "00000001.wal", batches(tmp_path)[1]["byte"])
+    result = run("tail", tmp_path)
+    assert (result.returncode, "its end is missing" in result.stderr) == (1, True)
 
 
 def test_dump_keeps_the_columns_of_a_frame_and_adds_fsync_fate_and_operation(tmp_path):
@@ -265,6 +301,29 @@ def test_selectors_find_the_node_that_is_down_and_the_others_tell_its_fates(clus
     assert "name one" in said("wal verify all", code=2)
 
 
+@pytest.mark.process
+def test_an_entry_that_has_changed_nothing_is_marked(cluster, said):
+    with cluster.client() as client:
+        client.put(b"k", b"1")
+        client.cas(b"k", b"0", b"2")
+    said("status --wait caughtup=all")
+    assert re.search(r"committed +\[no effect: condition not met\] cas k", said("wal dump n1"))
+    rows = json.loads(said("wal dump all --key k --json"))["entries"]
+    assert [row["effect"] for row in rows] == ["applied", "condition not met"]
+
+
+@pytest.mark.process
+def test_damage_of_the_last_frame_of_a_running_node_is_no_torn_tail(cluster, said):
+    said("kv put colour blue")
+    said("status --wait caughtup=all")
+    cluster.wait_for(lambda x: (state := x.node(1).group(0)).durable == state.last)
+    directory = cluster.spec.node_dir(1)
+    flip(directory / "wal" / "00000001.wal", batches(directory)[-1]["byte"] + 110)
+    assert "made it durable" in run("verify", directory).stdout
+    assert "CRC mismatch" in run("dump", directory).stdout
+    assert run("dump", directory).returncode == 1
+
+
 # ---- memory ------------------------------------------------------------------------------
 
 
@@ -324,7 +383,7 @@ def test_memory_does_not_grow_with_the_log(tmp_path, verb):
 
 
 @pytest.mark.parametrize(
-    ("words", "logs", "walks"), [(["verify"], 1, 1), (["dump"], 1, 2), (["tail", "-n", "5"], 2, 1)]
+    ("words", "logs", "walks"), [(["verify"], 1, 1), (["dump"], 1, 3), (["tail", "-n", "5"], 2, 1)]
 )
 def test_a_command_walks_a_log_no_more_often_than_it_must(
     tmp_path, monkeypatch, words, logs, walks

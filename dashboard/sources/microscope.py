@@ -1,0 +1,163 @@
+"""Reads one node's log for the WAL page. The files give the bytes, and one status tells what is durable and committed."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from contextlib import closing
+from pathlib import Path
+from typing import Final
+
+from cluster.common.names import NUMBERED
+from cluster.emulator.status.frames import ClusterFrame
+from cluster.emulator.status.nodes import NodeFrame
+from cluster.operate.wal_entries import Commits, Outline, take_status
+from cluster.operate.wal_owner import ask_effects, stored_end
+from dashboard.presenter.pages.wal import Tail, WalSight
+from dashboard.presenter.view import Sought
+from dashboard.sources.segment_window import CONTENT_BYTES, Limits, SegmentWindow, sought_entries
+from node.status.metrics import WalSnapshot
+from wal.errors import OtherFormatError
+from wal.filesystem import OsFilesystem, ReadFile
+from wal.reader import Stop, read_frames
+from wal.recovery import segment_numbers
+from wal.segment import number_of_position, position_at, segment_name
+from wal.tools.survey import walk_segment
+
+TAIL_BYTES: Final = 4096
+ASKED_GROUPS_MAX: Final = 8
+"""The nodes are asked for the effects of the entries in so many of the listed groups, the newest first."""
+
+
+class Microscope:
+    """Follows the newest frames of a log, or stays at a place in it. For one thread."""
+
+    def __init__(self, node: int, data_dir: Path) -> None:
+        self._node, self._data_dir = node, data_dir
+        self._directory = f"{data_dir}/{NUMBERED(node)}/wal"
+        self._evidence = defaultdict[int, Commits](Commits)
+        self._sought: Sought | None = None
+        self._window: SegmentWindow | None = None
+
+    def look(
+        self,
+        status: ClusterFrame | None = None,
+        sought: Sought | None = None,
+        *,
+        stays: bool = False,
+    ) -> WalSight:
+        """Read what is new; with `stays`, keep the list. This never raises for an error of the disk or the log."""
+        try:
+            if numbers := segment_numbers(OsFilesystem(), self._directory):
+                return self._look(status, numbers, sought, stays=stays)
+            problem = "there is no segment yet"
+        except OtherFormatError as error:
+            problem = str(error)
+        except OSError as error:
+            problem = f"{self._directory}: {error.strerror}"
+        return WalSight(self._node, "", (), 0, problem=problem)
+
+    def _look(
+        self, status: ClusterFrame | None, numbers: list[int], sought: Sought | None, *, stays: bool
+    ) -> WalSight:
+        node = next((x for x in status.nodes if x.node == self._node), None) if status else None
+        limits = _limits(node)
+        if sought != self._sought:
+            self._window = self._locate(sought, numbers) if sought else None
+            self._sought, stays = sought, False
+        window = self._window
+        if window is None or not (stays or window.is_placed):
+            number = self._newest(numbers, limits.head)
+            if window is None or window.number != number:
+                window, stays = self._open(number), False
+        if window.number not in numbers:
+            return self._sight(window, status, node, Tail("this segment has been released since"))
+        with closing(OsFilesystem().open_read(self._path(window.number))) as file:
+            if not window.is_unchanged(file):
+                window, stays = self._open(window.number, window.found or 0), False
+            if window.is_placed or not stays:
+                window.advance(file, limits)
+            return self._sight(window, status, node, _tail(window, file, limits, _reported(node)))
+
+    def _open(self, number: int, start: int = 0) -> SegmentWindow:
+        self._window = SegmentWindow(self._directory, number, self._evidence, self._sought, start)
+        return self._window
+
+    def _path(self, number: int) -> str:
+        return f"{self._directory}/{segment_name(number)}"
+
+    def _newest(self, numbers: list[int], head: int | None) -> int:
+        """Return the segment that is being written. The next one may be prepared already."""
+        if head is not None and number_of_position(head) in numbers:
+            return number_of_position(head)
+        with closing(OsFilesystem().open_read(self._path(numbers[-1]))) as file:
+            first = next(read_frames(file, numbers[-1], Stop()), None)
+        has_begun = first is not None and first.begins_segment(numbers[-1])
+        return numbers[-1] if has_begun or len(numbers) == 1 else numbers[-2]
+
+    def _locate(self, sought: Sought, numbers: list[int]) -> SegmentWindow | None:
+        """Return a window for the newest frame with a sought entry; None if the log has none."""
+        decoder = Outline(self._directory, defaultdict(Commits))
+        for number in reversed(numbers):
+            sights = walk_segment(OsFilesystem(), self._directory, position_at(number, 0))
+            found = (sight.position for sight in sights if sought_entries(sight, sought, decoder))
+            if position := max(found, default=0):
+                return SegmentWindow(self._directory, number, self._evidence, sought, position)
+        return None
+
+    def _sight(
+        self, window: SegmentWindow, status: ClusterFrame | None, node: NodeFrame | None, tail: Tail
+    ) -> WalSight:
+        if status is not None:
+            take_status(self._evidence, status)
+            ask_effects(self._evidence, self._data_dir, status, window.groups()[:ASKED_GROUPS_MAX])
+            window.outline.take_durable(node)
+        return WalSight(
+            node=self._node,
+            segment=segment_name(window.number),
+            frames=window.frames(),
+            end=window.end,
+            tail=tail,
+            frames_total=window.total,
+            reported=_reported(node),
+            damage=window.damage,
+            sought=self._sought,
+            found=window.found,
+        )
+
+
+def _reported(node: NodeFrame | None) -> WalSnapshot | None:
+    """Return what a node says of its log; None if that may be old."""
+    return node.snapshot.wal if node and node.snapshot and node.fresh else None
+
+
+def _limits(node: NodeFrame | None) -> Limits:
+    if node is None:
+        return Limits()
+    wal = _reported(node)
+    return Limits(wal.head_position if wal else None, stored_end(node), node.process.state.alive)
+
+
+def _tail(window: SegmentWindow, file: ReadFile, limits: Limits, wal: WalSnapshot | None) -> Tail:
+    """Describe what follows the last listed frame."""
+    offset, end = window.stop.offset, window.end
+    content = file.pread(TAIL_BYTES, offset)
+    stop = Stop()
+    if next(read_frames(file, window.number, stop, start=offset, uid=window.uid), None):
+        return Tail("newer frames")
+    if end < limits.stored_end < position_at(window.number + 1, 0):
+        words = f"DAMAGED: the node has made more durable ({stop.reason})"
+        return Tail(words, is_bad=True, content=content[:CONTENT_BYTES])
+    if wal is not None and wal.unsynced_bytes and end < wal.head_position:
+        return Tail("frames that the node keeps in memory until it syncs (--power-loss)")
+    if not content:
+        return Tail("the end of the file")
+    if not any(content):
+        return Tail("zeros, prepared for the next frames")
+    if not stop.ours:
+        return Tail("old data from an earlier use of this file")
+    if limits.is_written and window.damage is None:
+        return Tail("a frame that is being written just now")
+    words = f"an invalid frame of this segment ({stop.reason})"
+    return Tail(
+        words if window.damage else f"TORN: {words}", is_bad=True, content=content[:CONTENT_BYTES]
+    )

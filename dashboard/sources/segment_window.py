@@ -1,0 +1,165 @@
+"""The frames of one segment that the WAL page lists. If the segment grows, only the new frames are read."""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Iterable
+from itertools import chain, islice, takewhile
+from typing import Final, NamedTuple
+
+from cluster.operate.wal_entries import Decoded, Evidence, Outline
+from cluster.operate.wal_table import shown
+from dashboard.presenter.pages.wal import FrameSight
+from dashboard.presenter.view import Sought
+from node.kv.actions import Action
+from wal.filesystem import OsFilesystem, ReadFile
+from wal.frame import Kind
+from wal.reader import Stop, read_frames
+from wal.segment import offset_of_position, position_at
+from wal.tools.survey import Sight, walk_segment
+
+FRAMES_KEPT: Final = 400
+"""Frames in the scrollable list. 640 bytes of each are kept."""
+CONTENT_BYTES: Final = 640
+ENTRIES_KEPT: Final = 4
+"""Entries that the list shows of each frame. `raftdeck wal tail` shows all."""
+RECHECKED_BYTES: Final = 4 << 20
+"""So much of the end of the list is read again at each look, because a fault can damage it later."""
+
+
+class Limits(NamedTuple):
+    """What a node's status says of its log."""
+
+    head: int | None = None
+    """The status knows nothing about the frames from here on. None if it is not current."""
+    stored_end: int = 0
+    """Up to here, an invalid frame is damage."""
+    is_written: bool = False
+    """Whether a process may be writing to the log."""
+
+
+def sought_entries(sight: Sight, sought: Sought, outline: Outline) -> list[tuple[int, Action]]:
+    """Return the entries of a frame that a user seeks."""
+    header, frame, key = sight.header, sight.frame, sought.key
+    if header is None or frame is None or header.kind is not Kind.BATCH:
+        return []
+    if key is None:
+        has_index = 0 <= sought.index - header.base_index < header.count
+        entries = outline.decode(sight) if has_index and header.group == sought.group else []
+        return [entry for entry in entries if entry[0] == sought.index]
+    entries = outline.decode(sight) if header.flags or key in bytes(frame.body) else []
+    return [entry for entry in entries if any(x.key == key for x in entry[1].with_parts())]
+
+
+class SegmentWindow:
+    """Moves through a segment. It stays when it has the sought frame in its middle. For one thread."""
+
+    def __init__(
+        self, directory: str, number: int, evidence: Evidence, sought: Sought | None, start: int = 0
+    ) -> None:
+        """The first frame with a sought entry from the position `start` on becomes `found`."""
+        self.number = number
+        self.outline = Outline(directory, evidence)
+        self.found: int | None = None
+        self.damage: Sight | None = None
+        """The first damaged place."""
+        self.total = 0
+        """The valid frames up to the end of the list."""
+        self.stop = Stop()
+        """Where the valid frames end, and why."""
+        self._directory, self._sought, self._start = directory, sought, start
+        self._frames = deque[FrameSight](maxlen=FRAMES_KEPT)
+        self.uid: int | None = None
+        self._left = FRAMES_KEPT // 2
+        """How many more frames it takes after the sought one."""
+        self._examined: tuple[int, int] | None = None
+
+    @property
+    def end(self) -> int:
+        """The position after the last valid frame."""
+        return position_at(self.number, self.stop.offset)
+
+    @property
+    def is_placed(self) -> bool:
+        """Whether it is known that the sought frame is in this segment."""
+        return self.found is not None or self._start > 0
+
+    def groups(self) -> list[int]:
+        """Return the groups that have entries in the list, the newest first."""
+        headers = (kept.decoded.sight.header for kept in reversed(self._frames))
+        return [*dict.fromkeys(x.group for x in headers if x and x.kind is Kind.BATCH)]
+
+    def frames(self) -> tuple[FrameSight, ...]:
+        """Return the list, with the fates that the evidence has now."""
+        explain = self.outline.explain
+        return tuple(
+            FrameSight(explain(kept.decoded.sight, kept.decoded.actions), kept.content)
+            for kept in self._frames
+        )
+
+    def is_unchanged(self, file: ReadFile) -> bool:
+        """Tell whether the newest listed frames are still valid."""
+        sights = (kept.decoded.sight for kept in reversed(self._frames))
+        oldest = self.end - RECHECKED_BYTES
+        valid = [*takewhile(lambda x: x.damage is None and x.position >= oldest, sights)]
+        start = offset_of_position(valid[-1].position) if valid else 0
+        frames = read_frames(file, self.number, Stop(), start=start, uid=self.uid)
+        headers = [frame.header for frame in islice(frames, len(valid))]
+        return headers == [sight.header for sight in reversed(valid)]
+
+    def advance(self, file: ReadFile, limits: Limits) -> None:
+        """Add the new frames, also those behind damage."""
+        stop = Stop(self.stop.offset)
+        frames = read_frames(file, self.number, stop, start=stop.offset, uid=self.uid)
+        if not self._add(map(Sight.of, frames), file, limits.head):
+            return
+        self.stop = stop
+        is_settled = self.end < limits.stored_end or not limits.is_written
+        if is_settled and self._examined != (self.end, limits.stored_end):
+            self._examined = self.end, limits.stored_end
+            rest = walk_segment(OsFilesystem(), self._directory, self.end, limits.stored_end)
+            if (damage := next(rest, None)) is not None and damage.proved:
+                self._add(chain([damage], rest), file, limits.head)
+
+    def _add(self, sights: Iterable[Sight], file: ReadFile, head: int | None) -> bool:
+        """Take frames. Return False if it ends before their end."""
+        added, is_complete = deque[Sight](maxlen=FRAMES_KEPT), True
+        listed = self._frames[-1].decoded.sight.position if self._frames else -1
+        for sight in (sight for sight in sights if sight.position > listed):
+            if not self._left or (head is not None and sight.position >= head):
+                is_complete = False
+                break
+            self._note(sight)
+            added.append(sight)
+        self._frames.extend(self._kept(sight, file) for sight in added)
+        return is_complete
+
+    def _note(self, sight: Sight) -> None:
+        self.outline.take(sight)
+        if sight.proved:
+            self.damage = self.damage or sight
+        elif sight.frame is not None:
+            self.total, self.uid = self.total + 1, sight.frame.uid
+            self.stop = Stop(offset_of_position(sight.position) + (sight.size or 0))
+        if self.found is not None:
+            self._left -= 1
+        elif self._sought and sight.position >= self._start and self._sought_in(sight):
+            self.found = sight.position
+
+    def _sought_in(self, sight: Sight) -> list[tuple[int, Action]]:
+        assert self._sought is not None
+        return sought_entries(sight, self._sought, self.outline)
+
+    def _kept(self, sight: Sight, file: ReadFile) -> FrameSight:
+        """Return what the page needs of a frame, without a reference to the chunk that it was read from."""
+        if sight.frame is None:
+            content = file.pread(CONTENT_BYTES, offset_of_position(sight.position))
+            return FrameSight(Decoded(sight, []), content)
+        if sight.position == self.found:
+            entries = self._sought_in(sight)[-ENTRIES_KEPT:]
+        else:
+            entries = self.outline.decode(sight, ENTRIES_KEPT)
+        actions = [(index, Action.plain(x.kind, x.text(shown))) for index, x in entries]
+        head, body = sight.frame.head, sight.frame.body
+        content = bytes(head) + bytes(body[: CONTENT_BYTES - len(head)])
+        return FrameSight(Decoded(sight._replace(frame=None), actions), content)
