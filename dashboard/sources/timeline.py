@@ -20,7 +20,7 @@ from cluster.emulator.status.events import Event
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.messages import MessageRecord
 from cluster.emulator.status.symbols import MARK
-from dashboard.presenter.history import History
+from dashboard.presenter.history import STALE_MS, History
 from dashboard.sources.past import last_before_changes
 from dashboard.sources.source import FrameSource
 
@@ -130,12 +130,21 @@ class Timeline:
             self._history.put_before(past)
         if newest is None or (self._newest and newest.unix_ms <= self._newest.unix_ms):
             return self.source.problem is not None
+        self._fill_history(newest.unix_ms)
         self._newest = newest
         self._history.add(newest)
         self._refresh_events()
         if self.cursor_ms is None:
             self.frame = newest
         return True
+
+    def _fill_history(self, until_ms: int) -> None:
+        """Add the frames that came while the screen was starting or busy. The charts would have a gap there."""
+        known_ms = self._history.newest_ms
+        if known_ms is not None and until_ms - known_ms > STALE_MS:
+            start_ms = max(known_ms, until_ms - WARM_UP_MS)
+            for frame in self.source.between(start_ms, until_ms, STEP_MS):
+                self._history.add(frame)
 
     def _forget_run(self) -> None:
         """Begin with empty charts. A paused display keeps its picture."""

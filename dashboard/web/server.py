@@ -38,8 +38,8 @@ HEADERS: Final = {
 """The page loads nothing from elsewhere, no other page can frame it, and no link passes the token on."""
 COLUMNS_MAX, ROWS_MAX = 500, 200
 """A 4K screen with small letters. The size comes from the visitor, and each cell costs memory."""
-MESSAGE_BYTES_MAX: Final = 4_096
-"""A message from the browser holds a key, a size, or pasted text."""
+MESSAGE_BYTES_MAX: Final = 64 << 10
+"""A message from the browser holds a key, a size, or a piece of pasted text (`page.js`)."""
 STOP_S: Final = 3.0
 """How long the process of a closed tab may take to end. Then the server kills it."""
 

@@ -338,3 +338,31 @@ def test_chromium_shows_the_page_without_the_internet_and_its_keys_arrive(url, b
     browser("actions", {"actions": [{"type": "key", "id": "keys", "actions": press}]})
     assert wait_until(lambda: "-closed" in value("document.body.className"))
     assert browser("se/log", {"type": "browser"}) == []
+
+
+@pytest.mark.long(10)
+def test_a_long_paste_does_not_end_the_tab(url, browser):
+    def value(script):
+        return browser("execute/sync", {"script": script, "args": []})
+
+    def press(key):
+        keys = [{"type": kind, "value": key} for kind in ("keyDown", "keyUp")]
+        browser("actions", {"actions": [{"type": "key", "id": "keys", "actions": keys}]})
+
+    browser("url", {"url": str(url.with_host("localhost"))})
+    assert wait_until(lambda: "-first-byte" in value("return document.body.className"))
+    value("""
+        const send = WebSocket.prototype.send;
+        WebSocket.prototype.send = function (message) {
+            this.addEventListener("close", (event) => { window.closeCode = event.code; });
+            send.call(this, message);
+        };""")
+    press(":")
+    value("""
+        const clipboardData = new DataTransfer();
+        clipboardData.setData("text/plain", "€".repeat(30000));
+        document.querySelector("textarea").dispatchEvent(new ClipboardEvent("paste", {clipboardData}));""")
+    press("\ue007")  # Enter
+    press("q")
+    assert wait_until(lambda: value("return window.closeCode"), WAIT_S)
+    assert value("return window.closeCode") == aiohttp.WSCloseCode.OK
