@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import Final
 
 from cluster.common.exits import UnfitEnvironmentError, UnsupportedFaultError, UsageError
+from cluster.common.files.repro import write_repro
 from cluster.common.text.masking import masked, masked_line
 from cluster.common.text.plain import printable
 from cluster.external.tracer.control_block import DoubtError
@@ -228,14 +229,9 @@ class _CrashTest:
     def _save_recipe(self) -> None:
         if (words := self._plan.arguments(self._seed)) is None:
             return
-        script = self._directory / "repro.sh"
-        script.write_text(
-            f"#!/bin/sh\n# Runs the whole crash test again.\ncd {shlex.quote(str(self._scratch.home))} || exit\n"
-            f'exec raftdeck crash-test "$@" {shlex.join(words)}\n',
-            encoding="utf-8",
-            errors="surrogateescape",
-        )
-        script.chmod(0o700)
+        home = shlex.quote(str(self._scratch.home))
+        commands = f'cd {home} || exit\nexec raftdeck crash-test "$@" {shlex.join(words)}'
+        write_repro(self._directory, "Runs the whole crash test again.", commands)
 
 
 def _why_idle(exempt: str) -> str:

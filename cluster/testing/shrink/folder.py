@@ -35,6 +35,14 @@ from cluster.testing.shrink.search import Smallest, other_failures, size_of, ste
 _HISTORY_LINE: Final = re.compile(r", line \d+(?=\)|, failed|, outcome)| \(line \d+\)")
 """Where an operation stands in the history, which the folder lacks."""
 
+_SCRIPT: Final = """\
+#!/bin/sh
+cd "$(dirname "$0")" || exit 2
+command -v raftdeck >/dev/null || {{ echo "install raftdeck, or activate its environment" >&2; exit 2; }}
+exec {command}
+"""
+"""The folder goes to other people, so it names no path of this machine."""
+
 
 def write_folder(folder: Path, best: Smallest, plan: Plan) -> Packer:
     """Fill an empty folder. `plan` has the nodes. Return what was packed. Raises OSError."""
@@ -57,7 +65,7 @@ def write_folder(folder: Path, best: Smallest, plan: Plan) -> Packer:
         "scenario.toml": as_short_toml(
             replace(best.scenario, title=title, workload=traffic, changes="")
         ),
-        "repro.sh": f'#!/bin/sh\ncd "$(dirname "$0")" || exit 2\nexec {command}\n',
+        "repro.sh": _SCRIPT.format(command=command),
         "versions.json": json.dumps({**tested, **versions()}, indent=1) + "\n",
         "README.md": _page(title, best, needs, command, packer.hide),
     }

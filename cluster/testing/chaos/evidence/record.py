@@ -26,6 +26,7 @@ from typing import Any, Final
 import msgspec
 
 from cluster.common.exits import UnfitEnvironmentError, UsageError
+from cluster.common.files.repro import REPRO, write_repro
 from cluster.common.files.requests import Request
 from cluster.common.names import NodeNames
 from cluster.common.text.command_line import Command
@@ -61,7 +62,6 @@ FAULTS: Final = "faults.json"
 HISTORY: Final = "history.jsonl"
 RESULTS: Final = "results.json"
 REPORT: Final = "report.html"
-REPRO: Final = "repro.sh"
 SAMPLE_S: Final = 0.2
 MESSAGES_MAX: Final = 20_000
 """About 5 MB. A longer run keeps the first and the last half of this number."""
@@ -335,7 +335,8 @@ class Evidence:
         (directory / EVIDENCE).write_bytes(msgspec.json.encode(_table_of(stored)))
         if self.repeat and not (directory / REPRO).exists():
             place = shlex.quote(self.repeat_in or str(Path.cwd()))
-            _write_script(directory, f"# Runs the test again.\ncd {place} || exit\n{self.repeat}")
+            commands, uses_pytest = f"cd {place} || exit\n{self.repeat}", words[0] == "pytest"
+            write_repro(directory, "Runs the test again.", commands, uses_pytest=uses_pytest)
 
     def save_recipe(
         self, directory: Path, *, bin: Sequence[str] = (), ending: Sequence[str] = ()
@@ -356,17 +357,8 @@ class Evidence:
             options += f" --bin {shlex.quote(bin[0])}"
             after = f" -- {shlex.join(bin[1:])}" if bin[1:] else ""
         place = "$here" if bin else '$(dirname "$0")'
-        _write_script(
-            directory,
-            f"# Runs the scenario again, {how}.\n{before}"
-            f'exec raftdeck test "{place}/scenario.toml" {options} "$@"{after}',
-        )
-
-
-def _write_script(directory: Path, text: str) -> None:
-    script = directory / REPRO
-    script.write_text(f"#!/bin/sh\n{text}\n", encoding="utf-8", errors="surrogateescape")
-    script.chmod(0o700)
+        commands = f'{before}exec raftdeck test "{place}/scenario.toml" {options} "$@"{after}'
+        write_repro(directory, f"Runs the scenario again, {how}.", commands)
 
 
 def _table_of(evidence: Evidence) -> dict[str, Any]:

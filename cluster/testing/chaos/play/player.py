@@ -166,16 +166,23 @@ class Player:
             problem = yield from self.play_step(step, number)
             self._within_s = None
             if problem is not None:
-                verdict, text = problem
-                finding = Finding(
-                    "steps", verdict, f"step {number}: {text}", topic=Topic.STEP, advice=step.hint
-                ).with_facts(step=number if scenario.stage else None)
-                self._record_failure(finding)
+                self._fail(step, number, problem)
                 return
             if step.when and step.optional and number < len(steps):
                 self._delay = max(self._delay, self.now() - steps[number].at)
         yield from self._wait_until_due(scenario.seconds, len(steps) + 1)
         self._end(steps)
+
+    def _fail(self, step: Step, number: int, problem: Problem) -> None:
+        """Record a step that has gone wrong just now, as a finding and in the story."""
+        (verdict, text), at_s = problem, round(self.now(), 3)
+        expected = f" (expect {step.expect})" if step.expect else ""
+        self.evidence.story.append((at_s, printable(f"{verdict}: step {number}{expected}: {text}")))
+        finding = Finding(
+            "steps", verdict, f"step {number}: {text}", topic=Topic.STEP, advice=step.hint
+        )
+        stage_step = number if self.evidence.scenario.stage else None
+        self._record_failure(finding.with_facts(step=stage_step, at_s=at_s))
 
     def play_step(self, step: Step, number: int) -> Generator[None, None, Problem | None]:
         """Play one step now. Return what went wrong, if anything did."""

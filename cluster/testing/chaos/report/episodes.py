@@ -198,10 +198,11 @@ def around_elections(evidence: Evidence, near_s: float) -> tuple[list[Episode], 
     won = [record for record in evidence.messages if record.kind == "elected"]
     chosen = sorted(won, key=lambda r: (bool(r.group), abs(r.at_us - near_us)))[:ELECTIONS_MAX]
     chosen.sort(key=lambda record: record.at_us)
-    return [_election(evidence, record) for record in chosen], len(won)
+    has_groups = any(record.group for record in evidence.messages)  # distributed logs add their own
+    return [_election(evidence, record, names_group=has_groups) for record in chosen], len(won)
 
 
-def _election(evidence: Evidence, won: MessageRecord) -> Episode:
+def _election(evidence: Evidence, won: MessageRecord, *, names_group: bool) -> Episode:
     own = filtered(evidence.messages, group=won.group)
     begin_us = began_us(own, won.sender, won.at_us)
     end_us = won.at_us + max(PRELUDE_US, (won.at_us - begin_us) // 2)
@@ -211,7 +212,7 @@ def _election(evidence: Evidence, won: MessageRecord) -> Episode:
         elif other.at_us > won.at_us:
             end_us = min(end_us, (won.at_us + other.at_us) // 2)
     when = _when(evidence, won.unix_ms)
-    where = f" of group {won.group}" if evidence.scenario.cluster.groups > 1 else ""
+    where = f" of group {won.group}" if names_group or evidence.scenario.cluster.groups > 1 else ""
     title = f"{when}: {won.sender} is elected leader{where} in term {won.fields['term']}"
     return Episode(title, _draw(evidence, own, won.at_us, range(begin_us, end_us + 1), []))
 

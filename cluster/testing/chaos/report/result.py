@@ -7,6 +7,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
+from cluster.common.files.repro import REPRO
 from cluster.common.text.plain import printable
 from cluster.emulator.kind.names import load_profile
 from cluster.emulator.status.catch_up import outcome_text
@@ -15,7 +16,7 @@ from cluster.emulator.status.hardware import described, with_changes
 from cluster.testing.chaos.evidence.coverage import Coverage
 from cluster.testing.chaos.evidence.exploration import EXPLORE
 from cluster.testing.chaos.evidence.own_files import cut_warnings
-from cluster.testing.chaos.evidence.record import REPORT, REPRO, Evidence, read_evidence
+from cluster.testing.chaos.evidence.record import REPORT, Evidence, read_evidence
 from cluster.testing.chaos.judge.by_kind import Cause, judge_of
 from cluster.testing.chaos.judge.findings import OF_PROGRAM, leading_failure
 from cluster.testing.chaos.judge.judges import judge_run

@@ -2,12 +2,11 @@
 
 from __future__ import annotations
 
-import shlex
 from collections.abc import Callable
 from pathlib import Path
-from typing import Final
 
 from cluster.common.exits import CommandError, Exit
+from cluster.common.files.repro import write_repro
 from cluster.testing.chaos.workloads.catalog import short_name
 from cluster.testing.sim.campaigns.campaign import SeedFailure, traced
 from cluster.testing.sim.campaigns.interrupt import deferred_interrupt
@@ -21,13 +20,6 @@ from cluster.testing.sim.world.plan import Plan
 from cluster.testing.sim.world.plan_file import encode_plan
 from cluster.testing.sim.world.world import World
 from node.identity import write_atomically
-
-_REPRO: Final = """\
-#!/bin/sh
-# Runs the schedule beside this script again, with its trace. Exit code 1: it still fails.
-cd "$(dirname "$0")" || exit 4
-exec raftdeck sim replay {schedule}
-"""
 
 
 def described(shrunk: Shrunk[Plan]) -> str:
@@ -64,9 +56,11 @@ def keep_shrunk(directory: Path, shrunk: Shrunk[Plan]) -> Shrunk[Plan]:
     write_atomically(directory / "schedule.txt", described(shrunk))
     _, trace = traced(World(shrunk.plan, tracing=True))
     write_atomically(directory / "trace.txt", trace)
-    script = directory / "repro.sh"
-    write_atomically(script, _REPRO.format(schedule=shlex.quote("schedule.json")))
-    script.chmod(0o700)
+    write_repro(
+        directory,
+        "Runs the schedule beside this script again, with its trace. Exit code 1: it still fails.",
+        'cd "$(dirname "$0")" || exit 4\nexec raftdeck sim replay schedule.json',
+    )
     return shrunk
 
 

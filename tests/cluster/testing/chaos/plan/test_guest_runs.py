@@ -197,3 +197,11 @@ def test_the_recipe_runs_the_program_from_the_same_directory(tmp_path, monkeypat
         str(Path.cwd()), "test", str(directory / "scenario.toml"), "--seed", "7",
         "--bin", "./my node", "--json", "--", "it's",
     ]  # fmt: skip
+
+
+@pytest.mark.process
+def test_the_recipe_finds_raftdeck_without_an_activated_environment(tmp_path):
+    Evidence(ECHO, 7).save_recipe(tmp_path)
+    command, bare = ["./repro.sh", "--help"], {"PATH": "/usr/bin:/bin"}
+    done = subprocess.run(command, cwd=tmp_path, env=bare, capture_output=True, check=True)
+    assert b"raftdeck test" in done.stdout

@@ -23,3 +23,14 @@ def test_a_step_waits_for_its_own_time_and_an_endless_fault_lasts_as_long(
     scenario = Scenario("", "t", seconds=1, cluster=ScenarioCluster(3), step=steps)
     reasons = [x.reason for x in simulate_scenario(scenario, 1, tmp_path).problems]
     assert f"step 2: no write was acknowledged within {within_s} s" in reasons
+
+
+def test_a_failed_expectation_has_its_time_and_its_line_among_the_steps(tmp_path):
+    steps = (Step(at=1.5, expect=parse_expectation("no writes")),)
+    scenario = Scenario("", "t", seconds=3, cluster=ScenarioCluster(3), step=steps)
+    result = simulate_scenario(scenario, 1, tmp_path)
+    (finding,) = (x for x in result.problems if x.judge == "steps")
+    assert 1.5 <= finding.at_s < 3
+    assert (finding.at_s, "fail: step 1 (expect no writes)") in [
+        (at_s, text.rpartition(": ")[0]) for at_s, text in result.evidence.story
+    ]

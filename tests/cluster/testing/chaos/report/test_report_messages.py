@@ -87,7 +87,7 @@ def test_an_election_is_drawn_with_the_messages_of_its_time_and_group(tmp_path):
 
     messages = [reply(1, "early"), reply(9.8, "foreign", 1), reply(9.9, "stale"), elected(10, 4)]
     page = report(tmp_path, messages=messages)
-    assert titles(page) == ["10.00 s: n1 is elected leader in term 4"]
+    assert titles(page) == ["10.00 s: n1 is elected leader of group 0 in term 4"]
     assert [word for word in ("early", "foreign", "stale") if f"Reply {word}" in page] == ["stale"]
     assert "Heartbeats and accepted appends were not recorded." in page
 
