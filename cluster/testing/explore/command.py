@@ -103,6 +103,8 @@ class ExploredCommand:
             finding = judges.judge_ending(checked, own).changed(judge="the check")
             finding = finding.with_facts(at_s=round(run.now(), 3))
             finding.reason += f", after the command {judges.describe(ending)}"
+            if ending.code and later and (earlier := record.output[: -len(later)]):
+                finding.reason += f" ({earlier[-1][1].strip()})"
         # The terminal has not shown the output.
         lines = (f"  {line}" for line in finding.lines[-_LAST_LINES:])
         return finding.changed(reason="\n".join([finding.reason, *lines]), lines=[])

@@ -210,6 +210,8 @@ class Exploration:
             reports.discard([present])
             if present.trial is not None and present.observed is not None:
                 present.observed = replace(present.observed, earlier=(), block=())  # to save memory
+        if present.fails_under_fault and isinstance(self._schedule, Search):
+            self._tell(f"{wording.failure(present)}; the exploration goes on")
         self._show_progress(upcoming)
         self._attempts.append(Attempt(upcoming[0]))
 
@@ -249,6 +251,7 @@ class Exploration:
             list(self._settings.without),
             self._settings.time_limit_s,
             is_replay=isinstance(self._schedule, Replay),
+            is_cut_short=bool(self._schedule.upcoming(self._attempts, 0.0)),
         )
 
     def conclude(self) -> RunResult | None:

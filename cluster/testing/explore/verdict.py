@@ -9,6 +9,7 @@ from typing import Final
 
 from cluster.common.text.masking import masked_line
 from cluster.testing.chaos.evidence.exploration import EXPLORE, ExplorationRecord
+from cluster.testing.chaos.evidence.record import REPORT
 from cluster.testing.check.finding import Finding, Topic, Verdict
 from cluster.testing.explore import wording
 from cluster.testing.explore.attempt import Attempt, Effect
@@ -29,6 +30,8 @@ class Results:
     without: Sequence[str]
     limit_s: float
     is_replay: bool
+    is_cut_short: bool = False
+    """Whether runs were still due when the time ended."""
 
     def failures(self) -> list[Attempt]:
         """Return the first run that has failed for each cause."""
@@ -108,6 +111,8 @@ class Results:
             if more := len(same[_FAULTS_PER_CAUSE_MAX:]):
                 yield f"   and under {more} more"
             yield f"   repeat: {masked_line(same[0].repeat)}"
+            if same[0].directory is not None:
+                yield f"   report: {same[0].directory / REPORT}"
 
     def _without_fault(self, failed: Attempt) -> str:
         place = next(x for x, one in enumerate(self.attempts) if one is failed)
@@ -130,7 +135,7 @@ class Results:
     def _why_untried(self, trial: Trial, attempts: Sequence[Attempt]) -> str:
         if is_settled(trial, attempts):
             return str(attempts[-1].effect.value)
-        return "another run failed first" if self.failures() else "the time was over"
+        return "the time was over" if self.is_cut_short else "another run failed first"
 
     def _remarks(self) -> Iterator[str]:
         if self.is_replay:

@@ -24,7 +24,8 @@ def explore(schedule, failure=lambda *_: None, effect=lambda _: Effect.STRUCK, r
         attempt.failure = failure(len(attempts), trial and trial.name)
         attempts.append(attempt)
         upcoming = schedule.upcoming(attempts, 0.0)
-    return Results(attempts, schedule.plan or Plan(), [], 600, isinstance(schedule, Replay))
+    is_replay = isinstance(schedule, Replay)
+    return Results(attempts, schedule.plan or Plan(), [], 600, is_replay, bool(upcoming))
 
 
 def test_a_pass_says_what_it_has_left_out():
@@ -115,3 +116,12 @@ def test_a_replay_whose_fault_never_strikes_is_unknown():
 def test_a_client_may_wait_for_its_next_metadata_after_a_leader_has_moved(event, seconds):
     replay = schedule_for(f"client before all ListOffsets {event} --nth 1")
     assert Exploration(replay, print, "--fault").hang_s == seconds
+
+
+@pytest.mark.parametrize(
+    ("keeps_going", "reason"), [(True, "the time was over"), (False, "another run failed first")]
+)
+def test_a_fault_that_was_not_tried_has_the_true_reason(keeps_going, reason):
+    search = Search(keeps_going=keeps_going)
+    results = explore(search, lambda number, _: "lost" if number == 3 else None, runs_max=6)
+    assert {text.rpartition(": ")[2] for text in results.record().untried} == {reason}
