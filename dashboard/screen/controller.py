@@ -6,6 +6,7 @@ It gets keys (`press`) and time (`collect`). `picture`, `view`, `beside` and `di
 
 from __future__ import annotations
 
+from bisect import bisect_right
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import replace
 from functools import partial
@@ -140,8 +141,10 @@ class Controller:
             span = min(span[0], time.cursor_ms), span[1]
         events, later = time.events_around
         epoch = min([span[0], *(event.unix_ms for event in events[:1])])
+        if (earlier := self.messages.stage_frame) is not None:
+            events = events[: bisect_right(events, earlier.unix_ms, key=lambda x: x.unix_ms)]
         return Picture(
-            self.messages.stage_frame or time.frame,
+            earlier or time.frame,
             time.history,
             events,
             later=later,

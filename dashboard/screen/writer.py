@@ -19,6 +19,8 @@ from node.system import cluster_time
 TIMEOUT_S: Final = 300.0
 """Somebody who delivers each message by hand needs minutes for one write."""
 LOOK_S: Final = 0.1
+LAST_LOOKS: Final = 20
+"""After the answer. Under load, a node needs several to search its log."""
 _PATIENT: Final = ClientConfig(request_timeout_ns=5 * 10**9, request_timeout_ns_max=60 * 10**9)
 """A repeated request is another entry in the log, which would confuse the picture."""
 
@@ -96,15 +98,18 @@ class LiveWriter:
             answered.set()
 
         future.add_done_callback(note_answer)
-        is_over = False
-        while not is_over and self._is_last(write):
-            is_over = answered.wait(LOOK_S)
+        looks_left, is_found = LAST_LOOKS, False
+        while looks_left and self._is_last(write):
+            is_answered = answered.wait(LOOK_S)
+            if is_answered:
+                self._note(write, answer=f"revision {future.result().revision}")
             leader = cluster.frame().leader(group)
             finder.look(cluster)
             for found in finder.copies.get(leader or 0, [])[:1]:
+                is_found = True
                 self._note(write, group=group, leader=leader, index=found.index, term=found.term)
-        if is_over:
-            self._note(write, answer=f"revision {future.result().revision}")
+            if is_answered:
+                looks_left = 0 if is_found else looks_left - 1
 
     def _is_last(self, write: Write) -> bool:
         last = self.write

@@ -29,7 +29,7 @@ ASKED_GROUPS_MAX: Final = 8
 
 
 class Microscope:
-    """Follows the newest frames of a log, or stays at a place in it. For one thread."""
+    """Follows the newest frames of a log, or is_held at a place in it. For one thread."""
 
     def __init__(self, node: int, data_dir: Path) -> None:
         self._node, self._data_dir = node, data_dir
@@ -43,12 +43,12 @@ class Microscope:
         status: ClusterFrame | None = None,
         sought: Sought | None = None,
         *,
-        stays: bool = False,
+        is_held: bool = False,
     ) -> WalSight:
-        """Read what is new; with `stays`, keep the list. This never raises for an error of the disk or the log."""
+        """Read what is new; with `is_held`, keep the list. This never raises for an error of the disk or the log."""
         try:
             if numbers := segment_numbers(OsFilesystem(), self._directory):
-                return self._look(status, numbers, sought, stays=stays)
+                return self._look(status, numbers, sought, is_held=is_held)
             problem = "there is no segment yet"
         except OtherFormatError as error:
             problem = str(error)
@@ -57,24 +57,29 @@ class Microscope:
         return WalSight(self._node, "", (), 0, problem=problem)
 
     def _look(
-        self, status: ClusterFrame | None, numbers: list[int], sought: Sought | None, *, stays: bool
+        self,
+        status: ClusterFrame | None,
+        numbers: list[int],
+        sought: Sought | None,
+        *,
+        is_held: bool,
     ) -> WalSight:
         node = next((x for x in status.nodes if x.node == self._node), None) if status else None
         limits = _limits(node)
         if sought != self._sought:
             self._window = self._locate(sought, numbers) if sought else None
-            self._sought, stays = sought, False
+            self._sought, is_held = sought, False
         window = self._window
-        if window is None or not (stays or window.is_placed):
+        if window is None or not (is_held or window.is_placed):
             number = self._newest(numbers, limits.head)
             if window is None or window.number != number:
-                window, stays = self._open(number), False
+                window, is_held = self._open(number), False
         if window.number not in numbers:
             return self._sight(window, status, node, Tail("this segment has been released since"))
         with closing(OsFilesystem().open_read(self._path(window.number))) as file:
             if not window.is_unchanged(file):
-                window, stays = self._open(window.number, window.found or 0), False
-            if window.is_placed or not stays:
+                window, is_held = self._open(window.number, window.found or 0), False
+            if window.is_placed or not is_held:
                 window.advance(file, limits)
             return self._sight(window, status, node, _tail(window, file, limits, _reported(node)))
 
@@ -131,10 +136,11 @@ def _reported(node: NodeFrame | None) -> WalSnapshot | None:
 
 
 def _limits(node: NodeFrame | None) -> Limits:
-    if node is None:
-        return Limits()
-    wal = _reported(node)
-    return Limits(wal.head_position if wal else None, stored_end(node), node.process.state.alive)
+    if node is None or node.snapshot is None or not node.process.state.alive:
+        return Limits(is_written=node is not None and node.process.state.alive)
+    wal = node.snapshot.wal
+    head = wal.head_position if node.fresh else None
+    return Limits(head, stored_end(node), wal.durable_position, is_written=True)
 
 
 def _tail(window: SegmentWindow, file: ReadFile, limits: Limits, wal: WalSnapshot | None) -> Tail:
@@ -144,7 +150,8 @@ def _tail(window: SegmentWindow, file: ReadFile, limits: Limits, wal: WalSnapsho
     stop = Stop()
     if next(read_frames(file, window.number, stop, start=offset, uid=window.uid), None):
         return Tail("newer frames")
-    if end < limits.stored_end < position_at(window.number + 1, 0):
+    valid_end = limits.durable if stop.ours else limits.stored_end
+    if end < valid_end < position_at(window.number + 1, 0):
         words = f"DAMAGED: the node has made more durable ({stop.reason})"
         return Tail(words, is_bad=True, content=content[:CONTENT_BYTES])
     if wal is not None and wal.unsynced_bytes and end < wal.head_position:

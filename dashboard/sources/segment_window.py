@@ -33,7 +33,9 @@ class Limits(NamedTuple):
     head: int | None = None
     """The status knows nothing about the frames from here on. None if it is not current."""
     stored_end: int = 0
-    """Up to here, an invalid frame is damage."""
+    """Up to here, the file must have valid frames."""
+    durable: int = 0
+    """Up to here, an invalid frame is damage. It may be absent if the disk lies."""
     is_written: bool = False
     """Whether a process may be writing to the log."""
 
@@ -70,9 +72,10 @@ class SegmentWindow:
         self._directory, self._sought, self._start = directory, sought, start
         self._frames = deque[FrameSight](maxlen=FRAMES_KEPT)
         self.uid: int | None = None
-        self._left = FRAMES_KEPT // 2
+        self._room_after = FRAMES_KEPT // 2
         """How many more frames it takes after the sought one."""
-        self._examined: tuple[int, int] | None = None
+        self._last_search: tuple[int, int] | None = None
+        """Where it last looked for damage, and how far the log was durable then."""
 
     @property
     def end(self) -> int:
@@ -114,10 +117,10 @@ class SegmentWindow:
         if not self._add(map(Sight.of, frames), file, limits.head):
             return
         self.stop = stop
-        is_settled = self.end < limits.stored_end or not limits.is_written
-        if is_settled and self._examined != (self.end, limits.stored_end):
-            self._examined = self.end, limits.stored_end
-            rest = walk_segment(OsFilesystem(), self._directory, self.end, limits.stored_end)
+        may_be_damaged = self.end < limits.durable or not limits.is_written
+        if may_be_damaged and self._last_search != (self.end, limits.durable):
+            self._last_search = self.end, limits.durable
+            rest = walk_segment(OsFilesystem(), self._directory, self.end, limits.durable)
             if (damage := next(rest, None)) is not None and damage.proved:
                 self._add(chain([damage], rest), file, limits.head)
 
@@ -126,7 +129,7 @@ class SegmentWindow:
         added, is_complete = deque[Sight](maxlen=FRAMES_KEPT), True
         listed = self._frames[-1].decoded.sight.position if self._frames else -1
         for sight in (sight for sight in sights if sight.position > listed):
-            if not self._left or (head is not None and sight.position >= head):
+            if not self._room_after or (head is not None and sight.position >= head):
                 is_complete = False
                 break
             self._note(sight)
@@ -142,7 +145,7 @@ class SegmentWindow:
             self.total, self.uid = self.total + 1, sight.frame.uid
             self.stop = Stop(offset_of_position(sight.position) + (sight.size or 0))
         if self.found is not None:
-            self._left -= 1
+            self._room_after -= 1
         elif self._sought and sight.position >= self._start and self._sought_in(sight):
             self.found = sight.position
 

@@ -10,7 +10,7 @@ from typing import Final
 import msgspec
 
 from node.kv.commands import Command, Opcode, OutcomeCode
-from node.kv.model import Step, unpack_write
+from node.kv.model import Access, Step, TimeToLive, Txn, unpack_write
 from node.kv.outcomes import Outcome
 
 ENTRIES_MAX: Final = 8_192
@@ -25,6 +25,7 @@ class Effect(StrEnum):
     REFUSED = "refused"
     ABSENT = "no such key"
     CONFLICT = "condition not met"
+    OUTDATED = "outdated"
     EXPIRED = "session expired"
     UNDECODABLE = "not decodable"
     NO_WRITE = "nothing to write"
@@ -35,16 +36,17 @@ _BY_CODE: Final[dict[int, Effect]] = {
     OutcomeCode.ABSENT: Effect.ABSENT,
     OutcomeCode.CONFLICT: Effect.CONFLICT,
     OutcomeCode.SESSION_EXPIRED: Effect.EXPIRED,
-    OutcomeCode.STALE: Effect.RETRY,
+    OutcomeCode.STALE: Effect.OUTDATED,
     OutcomeCode.BAD_OPERATION: Effect.UNDECODABLE,
     OutcomeCode.BATCH_ABORTED: Effect.CONFLICT,
 }
 
 
-class _Refusal(msgspec.Struct):
-    """The one field of a `StoreResult` that matters here."""
+class _Result(msgspec.Struct):
+    """The fields of a `StoreResult` that matter here."""
 
     refused: str | None = None
+    succeeded: bool = False
 
 
 def effect_at_same_revision(command: Command | None, outcome: Outcome) -> Effect:
@@ -58,10 +60,13 @@ def effect_at_same_revision(command: Command | None, outcome: Outcome) -> Effect
         return Effect.NO_WRITE
     if command[0] != Opcode.REQUEST:
         return Effect.APPLIED
-    if outcome.detail and msgspec.msgpack.decode(outcome.detail, type=_Refusal).refused:
+    result = msgspec.msgpack.decode(outcome.detail, type=_Result) if outcome.detail else _Result()
+    if result.refused:
         return Effect.REFUSED
-    is_on_keys = isinstance(unpack_write(bytes(command[6])), Step)
-    return Effect.NO_WRITE if is_on_keys else Effect.APPLIED
+    request = unpack_write(bytes(command[6]))
+    if isinstance(request, Txn | Access) and not result.succeeded:
+        return Effect.CONFLICT
+    return Effect.NO_WRITE if isinstance(request, Step | TimeToLive) else Effect.APPLIED
 
 
 class Effects:

@@ -52,6 +52,7 @@ def check_log_map(screen, quorum):
             is_long = bool(found) and len(found[1].replace("┃", "")) >= columns
             having += is_long or _is_marked_as_old(row, left)
         assert having >= quorum, f"committed on a minority:\n{text}"
+    return bool(committed)
 
 
 def check_ring(text):
@@ -80,3 +81,17 @@ class SideBySide:
             assert 2 * len(having) > len(row["nodes"]), f"committed on a minority: {row}"
             entry = row["term"], row["text"]
             assert self.committed.setdefault(row["index"], entry) == entry, f"it has changed: {row}"
+
+
+class Entries:
+    """The entries that the WAL page calls committed, over all nodes and times of a run."""
+
+    def __init__(self):
+        self.committed = {}
+
+    def check(self, text):
+        for term, index, words in re.findall(r" (\d+) +(\d+) +\S+ committed +(put \S+)", text):
+            entry = term, words
+            assert self.committed.setdefault(index, entry) == entry, f"it has changed:\n{text}"
+        assert "DAMAGED" not in text
+        assert not ("all durable" in text and "NOT DURABLE" in text), text

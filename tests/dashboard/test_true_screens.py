@@ -57,13 +57,15 @@ def check_screens(frames, draw):
         leaders.check(screen_text(screen))
         return screen
 
-    rings = 0
+    maps = rings = 0
     while source.advance():
         deck.collect()
         if "╭─ Logs" in screen_text(screen := draw_page("main", draw.choice(SIZES[1:]))):
-            shown.check_log_map(screen, 1 if deck.frame.voters_change() else deck.frame.quorum())
+            quorum = 1 if deck.frame.voters_change() else deck.frame.quorum()
+            maps += shown.check_log_map(screen, quorum)
         rings += shown.check_ring(screen_text(draw_page("ring", SIZES[1])))
         draw_page(draw.choice(PAGES), draw.choice(SIZES))
+    assert maps, "no map of the logs could be read"
     assert rings, "no ring could be read"
     assert leaders.by_term, "no leader was shown"
 
@@ -85,7 +87,7 @@ def wal_page(cluster, node):
 @pytest.mark.long(30)
 @pytest.mark.parametrize("seed", [1, 2])
 def test_real_processes_under_load_and_failovers(seed, home):
-    draw, logs = random.Random(seed), shown.SideBySide()
+    draw, logs, pages = random.Random(seed), shown.SideBySide(), shown.Entries()
     with LocalCluster.launch(ClusterSpec("deck", home / "data")) as cluster:
         cluster.wait_ready()
         cluster.tune(load=True, rate=1_000, value_bytes=64)
@@ -93,10 +95,12 @@ def test_real_processes_under_load_and_failovers(seed, home):
             leader = f"n{cluster.wait_for(lambda frame: frame.leader()).leader()}"
             for verb in (fault, cure):
                 getattr(cluster.node, verb)(leader)
-                for _ in range(3):
+                for node in (1, 2, 3):
+                    pages.check(wal_page(cluster, node))
                     lines = call_raftdeck("wal", "tail", "all", "-n", "200", "--jsonl").stdout
                     logs.check(map(json.loads, lines.splitlines()))
     assert logs.committed
+    assert pages.committed
     with Recording.open(home / "data") as recording:
         check_screens(list(recording.frames_since(0)), draw)
 

@@ -89,7 +89,7 @@ from cluster.emulator.supervisor.observe.messages import MessageCollector
 from cluster.emulator.supervisor.observe.observer import Observer
 from cluster.emulator.supervisor.observe.publisher import Publisher, recorder_of
 from cluster.emulator.supervisor.operations import Operation, Operations
-from cluster.emulator.supervisor.questions import ask_nodes
+from cluster.emulator.supervisor.questions import relay_question
 from cluster.emulator.supervisor.run_files import RunFiles
 from cluster.emulator.supervisor.startup import (
     STOP_SIGNALS,
@@ -521,7 +521,7 @@ class Supervisor:
             case "end_fault":
                 return self._end_fault(integer(args, "number", None))
             case "ask":
-                return ask_nodes(self._operations, args)
+                return relay_question(self._operations, args)
             case "gateways":
                 return run_gateway_task(self._operations, text(args, "task"))
             case "frame":

@@ -14,7 +14,7 @@ from cluster.emulator.supervisor.operations import Operation, Operations
 ANSWER_S: Final = 1.0
 
 
-def ask_nodes(operations: Operations, args: Mapping[str, Any]) -> Operation:
+def relay_question(operations: Operations, args: Mapping[str, Any]) -> Operation:
     """Ask each node of `args["of"]` with its own arguments. Return the answers that come in time, by node."""
     question, by_node = args.get("question"), args.get("of")
     is_map = isinstance(by_node, dict) and all(isinstance(x, dict) for x in by_node.values())

@@ -19,7 +19,7 @@ _AHEAD_NS: Final = 300_000_000
 _WAITED_NS: Final = 1_000_000_000
 """A record that is older than this, or than its gateway, has waited in its producer."""
 _FRESH_RECORDS_MIN: Final = 5
-"""A program may stamp its records with the times of earlier events. So many must first show that it does not."""
+"""A program may stamp its records with the times of earlier events. So old timestamps count only after this many fresh ones."""
 
 
 class Activity:

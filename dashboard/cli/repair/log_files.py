@@ -124,7 +124,7 @@ def log_directory(given: str) -> str:
         hint = f"for a CWal file, use: raftdeck wal cwal verify {shlex.quote(given)}"
         if (number := segment_number(name)) is not None:
             command = f"raftdeck wal dump {shlex.quote(folder or '.')} --from {number}"
-            hint = f"a segment is read as a part of its log: {command}"
+            hint = f"for a segment, name its directory, as in: {command}"
         raise CommandError(
             Exit.USAGE, f"{given}: this is a file, not a node's data directory; {hint}"
         ) from None

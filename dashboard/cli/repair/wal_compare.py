@@ -82,7 +82,7 @@ def compared(
             indexes = set(choose(count, indexes.union(some)))
         log.note_unlisted()
     _refuse_strangers(logs)
-    inform(logs, before, group)
+    inform(logs, before, [group])
     if not names_group and len(logs[0].outline.evidence) > 1:
         note("this is Raft group 0; choose another with --group")
     if not indexes:
@@ -115,9 +115,8 @@ def _entries(
             for index, action in actions:
                 assert sight.header is not None
                 place = index, sight.header.term, _digest(action)
-                if (
-                    place not in entries
-                ):  # the text alone, or the entry would keep its chunk of the file
+                if place not in entries:
+                    # Keep only the text. The operands would keep their chunk of the file.
                     words = Action.plain(action.kind, action.text(shown))._replace(key=action.key)
                     entries[place] = _Entry(words, {})
                 entries[place].fates[name] = log.outline.explain(sight, []).fate

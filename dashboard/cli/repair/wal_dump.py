@@ -49,7 +49,7 @@ from wal.filesystem import OsFilesystem
 from wal.frame import Kind
 from wal.segment import number_of_position, position_at
 from wal.tools.follow import Follower, newest
-from wal.tools.show import Document, Shower
+from wal.tools.show import Document, Shower, group_of
 from wal.tools.survey import Sight
 
 POLL_S: Final = 0.2
@@ -117,11 +117,12 @@ class _Printer:
     def prepare(self, start: int) -> None:
         if self.has_entries:
             self.log.study(start)
-            self.ask()
+            self.ask(self.log.outline.evidence)
 
-    def ask(self) -> None:
+    def ask(self, groups: Iterable[int]) -> None:
         """Ask the nodes for the fates. One log cannot contradict a later status, so this comes after reading."""
-        inform([self.log], ask_owner([self.log.directory]), self.wanted.group)
+        shown = [group for group in groups if self.wanted.group in (None, group)]
+        inform([self.log], ask_owner([self.log.directory]), shown)
 
     def finish(self) -> None:
         """Say what the output lacks."""
@@ -364,7 +365,7 @@ def _follow(printer: _Printer, emit: Callable[[list[Sight]], None], idle: float 
                 if printer.has_entries:
                     for sight in sights:
                         log.outline.take(sight)
-                    printer.ask()
+                    printer.ask({group for x in sights if (group := group_of(x)) is not None})
                 emit(list(sights))
                 heard = time.monotonic()
         if follower.gaps > gaps:

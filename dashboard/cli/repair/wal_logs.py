@@ -23,7 +23,7 @@ from wal.filesystem import OsFilesystem
 from wal.frame import Kind
 from wal.recovery import segment_numbers
 from wal.sealed import read_sealed
-from wal.segment import decode_checkpoint, number_of_position, position_at
+from wal.segment import decode_checkpoint, number_of_position, position_at, segment_name
 from wal.tools.plain import is_plain
 from wal.tools.show import Document, group_of
 from wal.tools.survey import Sight, Snapshot, walk, walk_segment
@@ -103,9 +103,15 @@ class Log:
                 self.damage = self.damage or str(sight.damage)
             self._end = max(self._end, sight.position + (sight.size or 0))
             yield sight
-        if 0 < self._end < self._proved_end:
+        if 0 < self._end < self._proved_end and not self._is_released(self._proved_end):
             known = position_text(self._proved_end)
             self.damage = self.damage or f"its end is missing: it was durable up to {known}"
+
+    def _is_released(self, position: int) -> bool:
+        """Tell whether the log's writer has released a segment since the command began."""
+        number = number_of_position(position)
+        path = f"{self.directory}/{segment_name(number)}"
+        return number in self.segments and not OsFilesystem().exists(path)
 
     def verify(self) -> None:
         """Check all of it, as `wal verify` does."""
@@ -165,8 +171,11 @@ class Log:
                 self.outline.take_sync(sight)
 
 
-def inform(logs: Sequence[Log], report: OwnerReport | None, group: int | None) -> None:
-    """Add what the cluster that owns the logs says of their entries. Call it after reading them."""
+def inform(logs: Sequence[Log], report: OwnerReport | None, groups: Iterable[int]) -> None:
+    """Add what the cluster that owns the logs says of their entries, with the effects in `groups`.
+
+    Call it after reading them.
+    """
     owned = [log for log in logs if log.cluster_id and log.outline.is_raft]
     if report is None and data_dir_of(log.directory for log in owned):
         note(
@@ -177,14 +186,14 @@ def inform(logs: Sequence[Log], report: OwnerReport | None, group: int | None) -
         return
     evidence = owned[0].outline.evidence
     take_status(evidence, report.frame)
-    ask_effects(evidence, report.data_dir, report.frame, [*evidence] if group is None else [group])
+    ask_effects(evidence, report.data_dir, report.frame, groups)
     for log in owned:
         log.outline.take_durable(report.node_of(log.directory))
 
 
 def note_forgotten(commits: Commits, index: int) -> None:
     """Say so if the nodes no longer know the effect of a committed entry that was shown."""
-    first = min((known.known.start for known in commits.effects if known.known), default=0)
+    first = min((each.known.start for each in commits.effects if each.known), default=0)
     if index < first:
         note(f"the nodes no longer know which entries before {first:,} had no effect")
 

@@ -267,7 +267,7 @@ _OF_PAGES: Final[Mapping[Page, tuple[Term, ...]]] = {
         Term("CRC", "a checksum, by which damage is noticed"),
         Term("✓", "the frame is intact"),
         Term("fsync", "entries with the same number shared one fsync"),
-        Term("follows", "the newest frame stays selected"),
+        Term("follows", "the newest frame stays selected; G returns to that"),
         Term("no effect", "the entry is committed, and has changed nothing"),
         Term("DAMAGED", "a frame that was durable is invalid now"),
         Term("segment", "one file of the log; its uid changes when it is reused", r"\buid\b"),

@@ -117,10 +117,10 @@ def microscope_page(
     rows = [*_batching_rows(picture, view, inner), *_summary(sight, inner)]
     rows += _frame_list(sight, chosen, Size(inner, max(4, (size.height - 7) * 2 // 3)))
     rows += _bytes(sight, chosen, Size(inner, size.height - 2 - len(rows)))
-    return box(title, rows, size.width, size.height, _place(sight, view, chosen))
+    return box(title, rows, size.width, size.height, _place(sight, picture, view, chosen))
 
 
-def _place(sight: WalSight, view: View, chosen: int) -> str:
+def _place(sight: WalSight, picture: Picture, view: View, chosen: int) -> str:
     """Say where the list is."""
     if (sought := view.sought) is None:
         back = len(sight.frames) - 1 - chosen
@@ -128,7 +128,16 @@ def _place(sight: WalSight, view: View, chosen: int) -> str:
     what = f"entry {sought.index:,}" if sought.key is None else f"key {clip(shown(sought.key), 16)}"
     if sight.sought != sought:
         return f"searching for {what}"
-    return f"no {what} so far" if sight.found is None else f"{what}, G follows"
+    if sight.found is not None:
+        return f"{what}, G follows"
+    nodes = picture.frame.nodes if picture.frame else ()
+    state = next((x.last_group(sought.group) for x in nodes if x.node == sight.node), None)
+    if state is not None and 0 < sought.index <= state.start:
+        return f"{what} is only in the snapshot"
+    is_buffered = sight.reported is not None and sight.reported.unsynced_bytes > 0
+    if state is not None and is_buffered and 0 < sought.index <= state.last:
+        return f"{what} is only in memory"
+    return f"{what} is not in the files"
 
 
 def _bytes(sight: WalSight, chosen: int, size: Size) -> list[Row]:
@@ -171,10 +180,10 @@ def _durability(wal: WalSnapshot) -> Span:
     head, durable = wal.head_position, wal.durable_position
     if head > durable:
         is_counted = number_of_position(head) == number_of_position(durable)
-        amount = f"{head - durable:,} bytes" if is_counted else f"from {position_text(durable)} on"
+        amount = f"{head - durable:,} bytes" if is_counted else "the end is"
         return f"{amount} not yet durable", "text"
     if wal.unsynced_bytes:
-        return f"synced, but a power cut would lose {wal.unsynced_bytes:,} bytes", "warn"
+        return f"synced, but {wal.unsynced_bytes:,} bytes at risk", "warn"
     return "all durable", "text"
 
 
@@ -183,7 +192,7 @@ def _summary(sight: WalSight, inner: int) -> list[Row]:
         label, end, state = (
             "end of frames",
             sight.end,
-            ("the node reports no durable position", "dim"),
+            ("the node does not report", "dim"),
         )
     else:
         label, end, state = "written up to", wal.head_position, _durability(wal)
@@ -193,8 +202,8 @@ def _summary(sight: WalSight, inner: int) -> list[Row]:
         state = "DAMAGED", "bad"
     tail = sight.tail.words, "bad" if sight.tail.is_bad else "dim"
     return [
-        fit([(f" {label:<15}", "dim"), (f"{position_text(end)}   ", "text"), state], inner),
-        fit([(" after the list ", "dim"), tail], inner),
+        fit([(f" {label:<17}", "dim"), (f"{position_text(end)}   ", "text"), state], inner),
+        fit([(" after the list:  ", "dim"), tail], inner),
     ]
 
 

@@ -53,6 +53,7 @@ class Messages:
         self._shown: tuple[object, Traffic] | None = None
         """The last `Traffic`, and what it was made from."""
         self._carriers: tuple[object, Sequence[MessageRecord]] = (None, ())
+        self._taken_us: int | None = None
         self._handled: frozenset[int] = frozenset()
         """Held messages that were delivered or dropped from here, and may not show it yet."""
 
@@ -68,7 +69,7 @@ class Messages:
         elif self._known_at != (now_ms, view.group):
             past = as_of(self._deck.time.messages(view.group), now_ms)
             self._known, self._known_at = newest(past, view.group), (now_ms, view.group)
-        write = self.followed
+        write = self._followed
         events, _ = self._deck.time.events_around
         origin = self._known, write, events[-1:], view.group, view.messages[1:], view.page
         if self._shown is None or self._shown[0] != (origin, write and now_ms):
@@ -89,11 +90,19 @@ class Messages:
         return steady if is_same else None
 
     @property
-    def followed(self) -> Write | None:
+    def _followed(self) -> Write | None:
         """The user's last write to the shown cluster."""
         if self._runner is None or self._deck.time.is_of_earlier_run:
             return None
         return self._runner.writer.write
+
+    def take_entry(self) -> Write | None:
+        """Return the followed write if its entry is known, but only once."""
+        write = self._followed
+        if write is None or not write.index or write.began_us == self._taken_us:
+            return None
+        self._taken_us = write.began_us
+        return write
 
     def forget_run(self) -> None:
         """Forget what the user did to a cluster that has ended."""
@@ -106,7 +115,7 @@ class Messages:
         assert frame is not None
         marked: frozenset[int] = frozenset()
         words = ""
-        if (write := self.followed) is not None:
+        if (write := self._followed) is not None:
             records = self._with_carriers(records, write)
             words = progress(records, write, frame)
             records, marked = with_write(records, write, self._deck.time.now_ms)

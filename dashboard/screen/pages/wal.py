@@ -23,18 +23,23 @@ def _reader(data_dir: Path) -> FileReader:
     microscope_of = lru_cache(1)(lambda node: Microscope(node, data_dir))
 
     def job(deck: Deck) -> Callable[[], Beside]:
+        _go_to_write(deck)
         view, status = deck.view, deck.frame
-        microscope, stays = microscope_of(view.selected), view.scroll != 0
-        return lambda: Beside(sight=microscope.look(status, view.sought, stays=stays))
+        microscope, is_held = microscope_of(view.selected), view.scroll != 0
+        return lambda: Beside(sight=microscope.look(status, view.sought, is_held=is_held))
 
     return FileReader(job)
 
 
 def _open(deck: Deck) -> None:
-    """Open the page at the write that the user follows, if there is one."""
     deck.turn_to("wal")
-    if (write := deck.part(Messages).followed) is not None and write.index:
-        deck.view = replace(deck.view, sought=Sought(write.group, write.index))
+    _go_to_write(deck)
+
+
+def _go_to_write(deck: Deck) -> None:
+    """Go to the write that the user follows, once, as soon as its entry is known."""
+    if (write := deck.part(Messages).take_entry()) is not None:
+        deck.view = replace(deck.view, sought=Sought(write.group, write.index), scroll=0)
 
 
 def _move(deck: Deck, step: int) -> None:

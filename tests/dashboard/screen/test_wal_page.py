@@ -27,3 +27,5 @@ def test_the_page_opens_at_the_followed_write(rig):
     rig.runner.writer.write = Write("colour=blue", 0, index=57)
     rig.press("w")
     assert rig.controller.view.sought == Sought(0, 57)
+    rig.press("escape", "w")
+    assert rig.controller.view.sought is None

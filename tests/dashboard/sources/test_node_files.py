@@ -38,9 +38,10 @@ def append(log: Log, index: int, entries: list[bytes]) -> None:
     log.append([batch_record(0, 7, index, entries)]).wait()
 
 
-def status_of(log: Log):
+def status_of(log: Log, unsynced: int = 0):
     part = node_frame(2)
-    wal = WalSnapshot(head_position=log.stats().head, durable_position=log.stats().head)
+    end = log.stats().head
+    wal = WalSnapshot(head_position=end + unsynced, durable_position=end, unsynced_bytes=unsynced)
     return frame_of(replace(part, snapshot=replace(part.snapshot, wal=wal)))
 
 
@@ -111,9 +112,9 @@ def test_a_torn_tail_is_marked(log, tmp_path):
 
 
 @pytest.mark.parametrize("damaged", [1, 2, 3])
-@pytest.mark.parametrize("was_open", [False, True])
+@pytest.mark.parametrize(("was_open", "unsynced"), [(False, 0), (True, 0), (False, 144)])
 def test_damage_in_the_log_of_a_running_node_is_shown_with_all_later_entries(
-    log, tmp_path, damaged, was_open
+    log, tmp_path, damaged, was_open, unsynced
 ):
     for index in (1, 2, 3):
         append(log, index, [b"entry"])
@@ -123,7 +124,7 @@ def test_damage_in_the_log_of_a_running_node_is_shown_with_all_later_entries(
         file.seek((position & 0xFFFF_FFFF) + FRAME_BYTES_MIN + 5)
         file.write(b"?")
     microscope = microscope if was_open else Microscope(2, tmp_path)
-    sight = microscope.look(status_of(log))
+    sight = microscope.look(status_of(log, unsynced))
     assert sight.damage.position == position
     assert "being written" not in sight.tail.words
     append(log, 4, [b"entry"])
@@ -159,7 +160,7 @@ def test_a_list_in_which_the_user_has_moved_stays(log, tmp_path):
     microscope = Microscope(2, tmp_path)
     microscope.look()
     append(log, 2, [b"two"])
-    assert indexes(microscope.look(stays=True)) == [1]
+    assert indexes(microscope.look(is_held=True)) == [1]
 
 
 def test_what_is_not_there_is_said(tmp_path):

@@ -24,13 +24,19 @@ def test_each_reason_is_told_apart():
         (commands.delete(b"other"), 3, Effect.ABSENT),
         (commands.request(model.Put(b"k", b"2", 255)), 4, Effect.REFUSED),
         (commands.request(read), 5, Effect.NO_WRITE),
-        (commands.request(model.Grant(5)), 6, Effect.APPLIED),
-        (commands.request(model.Grant(5)), 6, Effect.RETRY),
+        (commands.request(model.Grant(5, 254)), 6, Effect.APPLIED),
+        (commands.request(model.Grant(5, 254)), 6, Effect.RETRY),
+        (
+            commands.request(model.Txn([model.Compare(b"k", "version", "=", 0)], [], [])),
+            7,
+            Effect.CONFLICT,
+        ),
+        (commands.request(model.TimeToLive(254)), 8, Effect.NO_WRITE),
     ]
     entries = [commands.encode(operation, 1, seq, 1) for operation, seq, _ in cases]
     apply(machine, 2, *entries, commands.encode(put, 77, 1, 1), b"junk")
     known = Effects.unpacked(*machine.effects.packed())
-    assert [known.of(index) for index in range(2, 13)] == [
+    assert [known.of(index) for index in range(2, len(cases) + 5)] == [
         *(effect for *_, effect in cases),
         Effect.EXPIRED,
         Effect.UNDECODABLE,

@@ -184,9 +184,8 @@ class Run(Closing):
             yield
             return
         (mark := cluster.run_dir / OBSERVED_FILE).touch()
-        open_arrivals(cluster.run_dir)[FRESH_RECORDS] = (
-            0  # a shared cluster has had another program
-        )
+        # A shared cluster has had the records of another program.
+        open_arrivals(cluster.run_dir)[FRESH_RECORDS] = 0
         observe_clients(cluster, is_on=not is_command)
         self._is_observing = True
         try:

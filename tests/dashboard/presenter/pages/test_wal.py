@@ -59,9 +59,9 @@ def test_a_narrow_microscope_shows_whole_sizes_and_the_checksums():
     [
         (reported(9 << 32), "all durable"),
         (reported(9 << 32, 144, unsynced_bytes=144), "144 bytes not yet durable"),
-        (reported(9 << 32, 1 << 32), "from 00000009.wal:0 on not yet durable"),
-        (reported(9 << 32, unsynced_bytes=144), "synced, but a power cut would lose 144 bytes"),
-        (None, "the node reports no durable position"),
+        (reported(9 << 32, 1 << 32), "the end is not yet durable"),
+        (reported(9 << 32, unsynced_bytes=144), "synced, but 144 bytes at risk"),
+        (None, "the node does not report"),
     ],
 )
 def test_what_is_durable_is_the_word_of_the_node_and_not_of_its_files(wal, words):
