@@ -10,6 +10,8 @@ from typing import TYPE_CHECKING, Final
 
 from cluster.common.exits import CommandError
 from cluster.common.files.paths import SPEC_FILE
+from node.exits import StartError
+from node.storage.guard import read_end
 
 if TYPE_CHECKING:
     from cluster.emulator.status.frames import ClusterFrame
@@ -44,6 +46,17 @@ def stored_end(node: NodeFrame) -> int:
     """Return the durable position of a node that runs. A disk that lies about fsync has kept some of that in memory."""
     wal = node.snapshot.wal if node.snapshot and node.process.state.alive else None
     return 0 if wal is None or wal.unsynced_bytes else wal.durable_position
+
+
+def recorded_end(directory: str) -> int:
+    """Return the durable position that a node has noted beside its directory, as its start reads it; 0 if there is none.
+
+    An invalid frame before it is damage. A valid log that ends before it can also be an older copy, or repaired.
+    """
+    path = Path(directory).resolve()
+    with suppress(StartError, OSError):  # the start reports them
+        return read_end(path.parent) if path.name == "wal" else 0
+    return 0
 
 
 def is_current(node: NodeFrame) -> bool:

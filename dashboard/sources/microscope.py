@@ -11,7 +11,7 @@ from cluster.common.names import NUMBERED
 from cluster.emulator.status.frames import ClusterFrame
 from cluster.emulator.status.nodes import NodeFrame
 from cluster.operate.wal_entries import Commits, Outline, take_status
-from cluster.operate.wal_owner import ask_effects, stored_end
+from cluster.operate.wal_owner import ask_effects, recorded_end, stored_end
 from dashboard.presenter.pages.wal import Tail, WalSight
 from dashboard.presenter.view import Sought
 from dashboard.sources.segment_window import CONTENT_BYTES, Limits, SegmentWindow, sought_entries
@@ -65,7 +65,7 @@ class Microscope:
         is_held: bool,
     ) -> WalSight:
         node = next((x for x in status.nodes if x.node == self._node), None) if status else None
-        limits = _limits(node)
+        limits = _limits(node, self._directory)
         if sought != self._sought:
             self._window = self._locate(sought, numbers) if sought else None
             self._sought, is_held = sought, False
@@ -135,9 +135,10 @@ def _reported(node: NodeFrame | None) -> WalSnapshot | None:
     return node.snapshot.wal if node and node.snapshot and node.fresh else None
 
 
-def _limits(node: NodeFrame | None) -> Limits:
+def _limits(node: NodeFrame | None, directory: str) -> Limits:
     if node is None or node.snapshot is None or not node.process.state.alive:
-        return Limits(is_written=node is not None and node.process.state.alive)
+        is_starting = node is not None and node.process.state.alive
+        return Limits(durable=recorded_end(directory), is_written=is_starting)
     wal = node.snapshot.wal
     head = wal.head_position if node.fresh else None
     return Limits(head, stored_end(node), wal.durable_position, is_written=True)

@@ -108,7 +108,11 @@ class Explanation:
             is_lost = self.steps[-1].step == "failed" and not is_committed
             if is_late or is_lost or ("applied" in timed and stored >= running):
                 break
-        steps += _without_entry(finder, before, self._cluster.frame())
+        if len(_effective(finder.copies)) > 1:
+            words = "another client has made the same put, so this one's entry is not known"
+            steps = [Step(None, None, "unknown", words)]
+        else:
+            steps += _without_entry(finder, before, self._cluster.frame())
         self.steps = sorted([*self.steps, *steps], key=lambda step: step.at_us or inf)
 
     def documents(self) -> Iterator[dict[str, Any]]:
@@ -156,6 +160,8 @@ def steps_of(
             having[node] = copy
         elif decisive is not None:
             words += "; another attempt was committed"
+        if len(own) > 1:
+            words += f"; the log has the same put {len(own)} times"
         appended_us = sync.at_us - sync.fields["took_us"] if sync else None
         yield Step(appended_us, node, "appended", words, copy)
         if copy.position is not None:
@@ -166,6 +172,11 @@ def steps_of(
         effect = next(iter(applied.values())).effect
         words = "to its key-value store" if effect is Effect.APPLIED else f"no effect: {effect}"
         yield _first_step(records, "apply", applied, "applied", words)
+
+
+def _effective(copies: Mapping[int, Sequence[Copy]]) -> set[int]:
+    """Return the indexes of the entries that took effect. One put has at most one."""
+    return {x.index for own in copies.values() for x in own if x.effect is Effect.APPLIED}
 
 
 def _decisive(copies: Mapping[int, Sequence[Copy]]) -> tuple[int, int] | None:

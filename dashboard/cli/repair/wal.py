@@ -13,7 +13,7 @@ import click
 from cluster.common.exits import CommandError, Exit
 from cluster.common.names import NUMBERED
 from cluster.common.text.plurals import counted
-from cluster.operate.wal_owner import ask_owner
+from cluster.operate.wal_owner import ask_owner, recorded_end
 from dashboard.cli.common.commands import LazyVerb, verb, verb_group
 from dashboard.cli.common.options import json_option
 from dashboard.cli.repair.log_files import (
@@ -74,6 +74,7 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
     """
     directory = log_directory(directory)
     fs, owner = WatchedFilesystem("verifying"), ask_owner([directory])
+    recorded = recorded_end(directory)
     with told(directory), checksum.only_reference() if reference else nullcontext():
         implementation = {"checksum": checksum.active()}
         try:
@@ -86,7 +87,10 @@ def verify(directory: str, *, reference: bool, as_json: bool) -> int:
                 )
             print_document(damage, _damage_lines, as_json=as_json)
             return int(Exit.FAILED)
-    print_document(_intact_document(found) | implementation, _intact_lines, as_json=as_json)
+    document = _intact_document(found) | implementation
+    if found.end < recorded:
+        document["was_durable_to"] = place_document(recorded)
+    print_document(document, _intact_lines, as_json=as_json)
     return int(Exit.HELD)
 
 
@@ -183,6 +187,11 @@ def _intact_lines(document: Document) -> Iterator[str]:
         yield (
             f"torn tail  {at['segment']}, byte {at['byte']}: never synced"
             f" ({torn['reason']}); the next start cuts it"
+        )
+    if longer := document.get("was_durable_to"):
+        yield (
+            f"shorter    it was durable up to {longer['segment']}, byte {longer['byte']}; its node"
+            " refuses it until you accept the loss"
         )
     yield f"checksum   CRC-32C by {document['checksum']}"
 

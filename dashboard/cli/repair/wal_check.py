@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from cluster.operate.wal_owner import recorded_end
 from wal.errors import CorruptLogError, position_text
 from wal.filesystem import ReadFilesystem
 from wal.recovery import Recovered
@@ -13,7 +14,10 @@ def checked(fs: ReadFilesystem, directory: str, stored_end: int) -> Recovered:
 
     Raises what `recovered` raises.
     """
+    recorded = recorded_end(directory)
     found = recovered(fs, directory, recover_sparsely)
+    if found.torn is not None:
+        stored_end = max(stored_end, recorded)
     if found.end < stored_end:
         reason = found.torn.reason if found.torn else "the log ends here"
         known = f"its node has made it durable up to {position_text(stored_end)}"

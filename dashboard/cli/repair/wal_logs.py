@@ -10,7 +10,7 @@ from typing import Final
 
 from cluster.common.text.plain import reversible
 from cluster.operate.wal_entries import Commits, Decoded, Evidence, Outline, take_status
-from cluster.operate.wal_owner import OwnerReport, ask_effects, data_dir_of
+from cluster.operate.wal_owner import OwnerReport, ask_effects, data_dir_of, recorded_end
 from cluster.operate.wal_table import shown
 from dashboard.cli.common.output import note
 from dashboard.cli.repair.log_files import told
@@ -83,6 +83,7 @@ class Log:
         self.owner = before.node_of(directory) if before else None
         """The status of its node."""
         self._stored_end = before.stored_end(directory) if before else 0
+        self._recorded_end = recorded_end(directory)
         self._end = 0
         with told(directory):
             self.snapshot = Snapshot(OsFilesystem(), directory)
@@ -98,7 +99,8 @@ class Log:
 
     def sights(self, start: int = 0, *, seeks: bool = False) -> Iterator[Sight]:
         """Yield the frames from a position on, and note any damage. See `walk` for `seeks`."""
-        for sight in walk(self.snapshot, self.directory, start, self._proved_end, seeks=seeks):
+        durable = max(self._proved_end, self._recorded_end)
+        for sight in walk(self.snapshot, self.directory, start, durable, seeks=seeks):
             if sight.proved:
                 self.damage = self.damage or str(sight.damage)
             self._end = max(self._end, sight.position + (sight.size or 0))

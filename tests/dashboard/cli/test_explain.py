@@ -152,3 +152,10 @@ def test_a_write_that_is_only_in_the_memory_of_the_nodes_has_its_steps(home, tmp
         assert names.count("written") >= 2
         assert {"committed", "applied"} <= set(names)
         assert "not in its files" in call_raftdeck("wal", "dump", "leader").stderr
+
+
+def test_the_entry_of_another_clients_equal_put_is_not_shown(three):
+    explanation = Explanation(three, b"k", b"v")
+    with three.client() as other, three.client() as own:
+        explanation.follow(lambda: other.put(b"k", b"v") and own.put(b"k", b"v"))
+    assert [step.step for step in explanation.steps] == ["sent", "answered", "unknown"]

@@ -26,6 +26,7 @@ from node.kv import commands, model
 from node.kv.actions import action_of
 from node.raft.types import Membership
 from node.status.metrics import GroupSnapshot
+from node.storage.guard import read_end
 from tests.releases.history import RELEASES, unpack
 from tests.wal.support import IDENTITY, batch, fill_segments, open_log
 from tests.wal.tool import flip, run
@@ -313,7 +314,7 @@ def test_an_entry_that_has_changed_nothing_is_marked(cluster, said):
 
 
 @pytest.mark.process
-def test_damage_of_the_last_frame_of_a_running_node_is_no_torn_tail(cluster, said):
+def test_damage_of_the_last_frame_of_a_node_is_no_torn_tail(cluster, said):
     said("kv put colour blue")
     said("status --wait caughtup=all")
     cluster.wait_for(lambda x: (state := x.node(1).group(0)).durable == state.last)
@@ -322,6 +323,10 @@ def test_damage_of_the_last_frame_of_a_running_node_is_no_torn_tail(cluster, sai
     assert "made it durable" in run("verify", directory).stdout
     assert "CRC mismatch" in run("dump", directory).stdout
     assert run("dump", directory).returncode == 1
+    end = recover(FS, f"{directory}/wal").end
+    cluster.wait_for(lambda _: read_end(directory) > end)
+    cluster.node.kill("n1")
+    assert [run(verb, directory).returncode for verb in ("verify", "dump", "tail")] == [1, 1, 1]
 
 
 # ---- memory ------------------------------------------------------------------------------
