@@ -1,6 +1,6 @@
 """Under seeded faults and load, every screen and tool shows something that Raft allows (`tests.dashboard.shown`).
 
-`TEST_SCREEN_SEEDS=1000-1199` runs other simulated seeds.
+`TEST_SCREEN_SEEDS=1000-1199` runs other simulated seeds. With an odd seed, some statuses are late.
 """
 
 import json
@@ -24,6 +24,7 @@ from dashboard.screen.controller import Controller
 from dashboard.sources.microscope import Microscope
 from tests.dashboard import shown
 from tests.dashboard.fake_source import FakeSource
+from tests.dashboard.late_statuses import with_delays
 from tests.support.commands import call_raftdeck
 
 MS = 1_000_000
@@ -73,7 +74,10 @@ def check_screens(frames, draw):
 @pytest.mark.long(10)
 @pytest.mark.parametrize("seed", range(FIRST, LAST + 1))
 def test_simulated_runs(seed, tmp_path):
-    check_screens(simulated(seed, tmp_path), random.Random(seed))
+    frames, draw = simulated(seed, tmp_path), random.Random(seed)
+    if seed % 2:
+        frames = [late for _, late in with_delays(frames, draw)]
+    check_screens(frames, draw)
 
 
 def wal_page(cluster, node):

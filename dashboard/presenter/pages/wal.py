@@ -203,7 +203,7 @@ def _summary(sight: WalSight, inner: int) -> list[Row]:
     tail = sight.tail.words, "bad" if sight.tail.is_bad else "dim"
     return [
         fit([(f" {label:<17}", "dim"), (f"{position_text(end)}   ", "text"), state], inner),
-        fit([(" after the list:  ", "dim"), tail], inner),
+        fit([(" after it:        ", "dim"), tail], inner),
     ]
 
 

@@ -17,6 +17,7 @@ from dashboard.presenter.pages.ring.log_pane import _log
 from dashboard.presenter.parts.cells import seen_by_node
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Picture, Size, View
+from tests.dashboard.late_statuses import with_delays
 
 MS = 1_000_000
 FAULTS = (
@@ -25,24 +26,6 @@ FAULTS = (
     ScheduledFault(2, 4_500 * MS, FaultKind.CUT, "leader", 900 * MS),
 )
 PAGES = ("main", "ring", "groups", "node", "lab")
-
-
-def with_delays(frames, draw):
-    """Yield each true frame, and a copy in which some nodes have an earlier status of the same process."""
-    delays = {}
-    for at, frame in enumerate(frames):
-        nodes = []
-        for part in frame.nodes:
-            if draw.random() < 0.3:
-                delays[part.node] = draw.choice((0, 0, 0, 1, 2, 6, 30))
-            earlier = frames[max(0, at - delays.get(part.node, 0))]
-            old = next((x for x in earlier.nodes if x.node == part.node), part)
-            if part.snapshot and old.snapshot and old.process.starts == part.process.starts:
-                age_ms = (old.snapshot_age_ms or 0) + frame.unix_ms - earlier.unix_ms
-                nodes.append(replace(part, snapshot=old.snapshot, snapshot_age_ms=age_ms))
-            else:
-                nodes.append(part)
-        yield frame, replace(frame, nodes=tuple(nodes))
 
 
 def check_logs(seen):

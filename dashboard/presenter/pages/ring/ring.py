@@ -150,8 +150,10 @@ def _card(seen: cells.Seen, area: Area) -> list[Row]:
     title += (flat,) * (inner - width_of(title) - len(right) * bool(term))
     title += ((right * bool(term), cells.term(seen)[1]),)
     body = [(standing.title, badge or standing.style)]
-    has_commit = seen.state is not None and not seen.view.is_for_beginners
-    commit = f"commit {scaled(seen.figure('commit'), 7)}" if has_commit else ""
+    commit = ""
+    if seen.state is not None and not seen.view.is_for_beginners:
+        # The log beside it has this state, which can be newer than a leader's own status.
+        commit = f"commit {scaled(seen.state.commit if seen.part.knows('commit') else None, 7)}"
     body.append((f"({standing.note})", "warn") if standing.note else (commit, "dim"))
     return [
         (corners[0], *fit(title, inner), corners[1]),
