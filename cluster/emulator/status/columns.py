@@ -111,12 +111,22 @@ def proven_state(frame: ClusterFrame, part: NodeFrame, group: int) -> GroupSnaps
     return state
 
 
-def is_outdated(part: NodeFrame, state: GroupSnapshot, leading: GroupSnapshot | None) -> bool:
-    """Tell whether the leader's status proves that a node has more of the log than its own status says."""
-    if leading is None:
+def is_outdated(frame: ClusterFrame, part: NodeFrame, state: GroupSnapshot) -> bool:
+    """Tell whether other statuses show that a node has, or may have, more of the log than its own status says.
+
+    The leader may know of more. And if too few logs have a committed entry, some of the others have got it since.
+    """
+    own, group = frame.around(part.node), state.group
+    leader = own.leader(group)
+    if leader is not None and (leading := own.node(leader).group(group)) is not None:
+        match = next((peer.match for peer in leading.peers if peer.node == part.node), 0)
+        if match > state.last or (match > 0 and state.term < leading.term):
+            return True
+    commit = commit_index(own, group) or 0
+    if state.last >= commit or not frame.kind.runs_raft:
         return False
-    match = next((peer.match for peer in leading.peers if peer.node == part.node), 0)
-    return match > state.last or (match > 0 and state.term < leading.term)
+    having = [x for x in own.nodes if (log := proven_state(own, x, group)) and log.last >= commit]
+    return len(having) < own.quorum(group)
 
 
 def _index(name: str) -> Callable[[Reading], int | None]:

@@ -76,7 +76,7 @@ def log_rows(picture: Picture, view: View, size: Size) -> tuple[Row, ...]:
         sign, _, style = standing[part.node]
         state = proven_state(frame, part, view.group) if part.knows("commit") else None
         name = ((f" {sign}", style), (f" {frame.names(part.node):<4}", "text"))
-        log = fit(_log(part, state, leading, scale), wide + (not begins))
+        log = fit(_log(frame, part, state, leading, scale), wide + (not begins))
         rows.append((*name, *log, (begins.get(part.node, ""), "dim")))
     return box(title, rows, size.width, size.height)
 
@@ -147,13 +147,17 @@ def _ruler(scale: _Scale, inner: int) -> Row:
 
 
 def _log(
-    part: NodeFrame, state: GroupSnapshot | None, leading: GroupSnapshot | None, scale: _Scale
+    frame: ClusterFrame,
+    part: NodeFrame,
+    state: GroupSnapshot | None,
+    leading: GroupSnapshot | None,
+    scale: _Scale,
 ) -> list[Span]:
     if state is None:
         return [("– no report", "dim")]
     if state.last < scale.first:
         return [(f"← ends at {count(state.last)}" if state.last else "empty", "dim")]
-    if not part.fresh or is_outdated(part, state, leading):
+    if not part.fresh or is_outdated(frame, part, state):
         return [("".join(text for text, _ in _cells(state, None, scale)), "dim")]
     return merged(_cells(state, _peer(leading, part.node), scale))
 

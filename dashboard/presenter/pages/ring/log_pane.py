@@ -82,10 +82,8 @@ def _log(seen: cells.Seen) -> Log | None:
     if seen.state is None or not seen.part.knows("commit"):
         return None
     state = replace(seen.state, contents=()) if view.hides_contents else seen.state
-    leader = seen.frame.leader(view.group)
-    leading = None if leader is None else seen.frame.node(leader).group(view.group)
     is_old = not (seen.part.fresh and seen.part.group(view.group))
-    is_old = is_old or is_outdated(seen.part, state, leading)
+    is_old = is_old or is_outdated(seen.frame, seen.part, state)
     return Log(state, is_old, not view.hides("term"), not view.hides("commit"))
 
 
