@@ -43,6 +43,8 @@ from dashboard.sources.source import FrameSource
 from dashboard.sources.timeline import Timeline
 
 NOTICE_MS: Final = 6_000
+NOTICE_CHARACTERS_MAX: Final = 1_000
+"""A notice may quote a long paste, and is wrapped at each painting."""
 FILES_GONE: Final = "this cluster has ended, so its files and keys cannot be read"
 
 
@@ -325,7 +327,8 @@ class Controller:
 
     def say(self, text: str) -> None:
         """Show a line for some seconds."""
-        self.view = replace(self.view, notice=text)
+        notice = text if len(text) <= NOTICE_CHARACTERS_MAX else f"{text[:NOTICE_CHARACTERS_MAX]}…"
+        self.view = replace(self.view, notice=notice)
         self._notice_until_ms = self.clock_ms() + NOTICE_MS
 
     # ---- keys ------------------------------------------------------------------------------

@@ -303,11 +303,27 @@ def repair_command(
             done = (_rehearsed if dry_run else repair)(fs, directory, keep_later=keep_later)
         except (RepairError, LockedError) as error:
             raise CommandError(Exit.FAILED, str(error)) from None
+        if not done.damage:
+            _refuse_damaged_end(directory)
     if done.damage and not dry_run:
         shutil.rmtree(f"{directory}.repaired", ignore_errors=True)
     document = {"schema": "raftdeck.wal.repair/1", "directory": directory, "dry_run": dry_run}
     print_document(document | asdict(done), _repair_lines, as_json=as_json)
     return int(Exit.FAILED if done.damage and dry_run else Exit.HELD)
+
+
+def _refuse_damaged_end(directory: str) -> None:
+    """A log whose last durable frame is invalid needs no rebuilding, but it is not intact."""
+    if not recorded_end(directory):
+        return
+    try:
+        checked(OsFilesystem(), directory, 0)
+    except CorruptLogError as error:
+        raise CommandError(
+            Exit.FAILED,
+            f"{directory}: its end is damaged ({error.reason}), and all before it is intact; replace the"
+            " node, or start it and accept the loss as its error says",
+        ) from None
 
 
 def _rehearsed(fs: WatchedFilesystem, directory: str, *, keep_later: bool) -> Repair:

@@ -574,3 +574,8 @@ def test_the_notes_of_a_step_do_not_run_together(rig):
         future.set_result(ActionResult("net-step", "all", (3,), {}, notes=notes))
     rig.controller.collect()
     assert "n2 skipped: killed; n3 starts an election" in rig.controller.view.notice
+
+
+def test_a_notice_that_quotes_a_long_paste_is_cut(rig):
+    rig.controller.say("€" * 30_000)
+    assert len(rig.controller.view.notice) < 2_000

@@ -327,6 +327,7 @@ def test_damage_of_the_last_frame_of_a_node_is_no_torn_tail(cluster, said):
     cluster.wait_for(lambda _: read_end(directory) > end)
     cluster.node.kill("n1")
     assert [run(verb, directory).returncode for verb in ("verify", "dump", "tail")] == [1, 1, 1]
+    assert "its end is damaged" in run("repair", directory).stderr
 
 
 # ---- memory ------------------------------------------------------------------------------
