@@ -32,7 +32,8 @@ class FileReader:
         is_due = view.mode == "live" and self._ticks % READ_EVERY == 0
         subject = view.selected, view.sought
         if self._reading is None and (is_due or self._subject != subject):
-            self._subject, self._reading = subject, self._thread.submit(self._job(deck))
+            self._subject = subject
+            self._reading = self._thread.submit(self._job(deck))
         return found
 
     def close(self) -> None:

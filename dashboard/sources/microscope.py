@@ -32,7 +32,8 @@ class Microscope:
     """Follows the newest frames of a log, or is_held at a place in it. For one thread."""
 
     def __init__(self, node: int, data_dir: Path) -> None:
-        self._node, self._data_dir = node, data_dir
+        self._node = node
+        self._data_dir = data_dir
         self._directory = f"{data_dir}/{NUMBERED(node)}/wal"
         self._evidence = defaultdict[int, Commits](Commits)
         self._sought: Sought | None = None

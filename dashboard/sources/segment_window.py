@@ -69,7 +69,9 @@ class SegmentWindow:
         """The valid frames up to the end of the list."""
         self.stop = Stop()
         """Where the valid frames end, and why."""
-        self._directory, self._sought, self._start = directory, sought, start
+        self._directory = directory
+        self._sought = sought
+        self._start = start
         self._frames = deque[FrameSight](maxlen=FRAMES_KEPT)
         self.uid: int | None = None
         self._room_after = FRAMES_KEPT // 2
@@ -142,7 +144,8 @@ class SegmentWindow:
         if sight.proved:
             self.damage = self.damage or sight
         elif sight.frame is not None:
-            self.total, self.uid = self.total + 1, sight.frame.uid
+            self.total += 1
+            self.uid = sight.frame.uid
             self.stop = Stop(offset_of_position(sight.position) + (sight.size or 0))
         if self.found is not None:
             self._room_after -= 1

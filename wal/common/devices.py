@@ -101,8 +101,13 @@ class Device:
     def __init__(self) -> None:
         self.free_ns = 0
         """When the data of all requests so far has been moved."""
-        self._busy_until_ns = self._busy_ns = self._moving_ns = 0
-        self._bytes = self._waits = self._waited_ns = self._late_ns = 0
+        self._busy_until_ns = 0
+        self._busy_ns = 0
+        self._moving_ns = 0
+        self._bytes = 0
+        self._waits = 0
+        self._waited_ns = 0
+        self._late_ns = 0
 
     def occupy(self, now: int, size: int, duration_ns: int) -> int:
         """Queue a request of `size` bytes. Return when it is complete."""
