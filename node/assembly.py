@@ -78,7 +78,7 @@ class Member:
     """What the node writes when it begins to lead."""
     dlog_groups: int = 0
     """So many further groups are for the partitions of logs."""
-    life: int = field(default=0, kw_only=True)
+    incarnation: int = field(default=0, kw_only=True)
     """The number of this process (`node.transport.incarnations`)."""
     announces_commit: bool = field(default=False, kw_only=True)
     """See `CoreConfig`. It applies to group 0."""
@@ -115,7 +115,7 @@ class Member:
             election_ns_min=self.election_ms_min * MS,
             election_ns_max=self.election_ms_max * MS,
             hold_bytes_max=self.hold_bytes_max,
-            life=self.life,
+            incarnation=self.incarnation,
             announces_commit=self.announces_commit and group == 0,
             pre_vote=self.pre_vote,
             timers_only=self.timers_only or (self.elects_as_etcd and group == 0),
@@ -134,7 +134,7 @@ class Member:
         )
 
 
-def member_of(config: NodeConfig, life: int) -> Member:
+def member_of(config: NodeConfig, incarnation: int) -> Member:
     """Return the member that a process with this configuration is."""
     return Member(
         node=NodeId(config.node),
@@ -157,7 +157,7 @@ def member_of(config: NodeConfig, life: int) -> Member:
         compression=CODECS[config.compression],
         noop=encode_noop(config.history_bytes_max, int(config.etcd)),
         dlog_groups=config.dlog_groups,
-        life=life,
+        incarnation=incarnation,
         announces_commit=config.etcd,
         pre_vote=config.pre_vote,
         timers_only=config.slow,

@@ -26,7 +26,7 @@ from node.exits import NodeExit, StartError
 from node.hardware import notation
 from node.hardware.machines import Hardware
 from node.limits import HISTORY_BYTES_MAX, LOG_QUEUE_BYTES_MIN, PARTITIONS_MAX
-from node.system.lane_paths import Lane, lane_endpoint
+from node.system.channels import Channel, channel_endpoint
 from wal.compression import CODECS
 from wal.policy import RECOVERY_MODES, RecoveryMode, SyncPolicy
 
@@ -460,9 +460,9 @@ class NodeConfig(NodeSettings):
         """The directory of the node's log."""
         return self.data_dir / "wal"
 
-    def endpoint(self, lane: Lane, node: int | None = None) -> str:
-        """Return the endpoint of a lane of `node` (default: this node)."""
-        return lane_endpoint(self.run_dir, self.node if node is None else node, lane)
+    def endpoint(self, channel: Channel, node: int | None = None) -> str:
+        """Return the endpoint of a channel of `node` (default: this node)."""
+        return channel_endpoint(self.run_dir, self.node if node is None else node, channel)
 
     def to_json(self) -> str:
         """Return the content of the file. `from_json` reads it back."""

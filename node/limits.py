@@ -182,7 +182,7 @@ SNAPSHOT_CHUNK_BYTES_MAX: Final = 1 << 30
 MiB). In format 1 the whole session table was one chunk, which could have hundreds of MiB.
 """
 
-# --- peer lanes -----------------------------------------------------------------------
+# --- peer channels -----------------------------------------------------------------------
 
 MESSAGES_PER_FRAME_MAX: Final = 16_384
 """Messages in one control frame: 1,024 groups × (heartbeat, ack, vote) with room; each ≤ 60 bytes."""
@@ -197,7 +197,7 @@ PEER_FRAME_BYTES_MAX: Final = 16 * MIB
 """One part of a peer frame: the largest batch is 8 MiB + 32 KiB (REQUEST_BYTES_MAX), twice."""
 
 PEER_HIGH_WATER_MARK: Final = 256
-"""Frames queued per peer and lane: four windows of 64 Appends (CoreConfig.window_messages_max)."""
+"""Frames queued per peer and channel: four windows of 64 Appends (CoreConfig.window_messages_max)."""
 
 DRAIN_FRAMES_MAX: Final = 1_024
 """Frames read per socket and turn: 14 peers × 64 replies = 896. On the other sockets the byte limit is

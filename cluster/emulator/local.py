@@ -83,7 +83,7 @@ from cluster.emulator.supervisor.control import (
 from node.exits import PROGRAM_ENDS, NodeExit
 from node.hardware.notation import texts_of
 from node.system import cluster_time, forks
-from node.system.lane_paths import lane_endpoint
+from node.system.channels import channel_endpoint
 from wal.arguments import expand_home
 from wal.common.system.clock import monotonic
 
@@ -647,7 +647,7 @@ class LocalCluster:
             runs = f"cluster {self.spec.name!r} runs {self.spec.kind.title}"
             raise UnsupportedFaultError(f"{runs}, and this needs raftdeck's own nodes; {why}")
         members = nodes_of(self.run_dir) or self.spec.node_ids
-        nodes = {NodeId(node): lane_endpoint(self.run_dir, node, "client") for node in members}
+        nodes = {NodeId(node): channel_endpoint(self.run_dir, node, "client") for node in members}
         slow = outline.slow or is_slowed(self.run_dir)
         region = region_of_client(self.run_dir, region)
         return Endpoints(

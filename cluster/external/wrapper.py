@@ -24,7 +24,7 @@ from node.status.metrics import NodeSnapshot
 from node.system.guarded import Descendants
 from node.system.machine import raise_descriptor_limit
 from node.system.orphans import die_with_parent
-from node.transport.admin import MESSAGE_BYTES_MAX, AdminLane, Verb
+from node.transport.admin import MESSAGE_BYTES_MAX, AdminChannel, Verb
 from node.transport.sockets import bind_router, has_message
 
 SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGCHLD)
@@ -53,7 +53,7 @@ class Wrapper(ABC):
         """Serve `status` and these verbs. Return the descriptor on which requests arrive."""
         endpoint = self._config.endpoint("admin")
         self._socket = bind_router(zmq.Context.instance(), endpoint, MESSAGE_BYTES_MAX)
-        self._admin = AdminLane(self._socket, {"status": self._status, **verbs})
+        self._admin = AdminChannel(self._socket, {"status": self._status, **verbs})
         return self._socket.fileno()
 
     def _has_request(self) -> bool:

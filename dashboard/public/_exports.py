@@ -72,7 +72,7 @@ BY_TASK: dict[str, list[tuple[str, str]]] = {
         ("node.hardware.machines", "Hardware"),
         ("node.hardware.use", "HardwareUse"),
         ("wal.common.devices", "Disk Card DeviceUse"),
-        ("node.status.returns", "ReturnPhase ReturnSnapshot"),
+        ("node.status.catch_up", "ReturnPhase ReturnSnapshot"),
         ("cluster.emulator.kind.declared", "DeclaredFault"),
     ],
     "client": [

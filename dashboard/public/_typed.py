@@ -200,6 +200,8 @@ from node.kv.model import Why
 from node.kv.model import Write
 from node.kv.outcomes import Outcome
 from node.raft.types import NodeId
+from node.status.catch_up import ReturnPhase
+from node.status.catch_up import ReturnSnapshot
 from node.status.disk import DiskSnapshot
 from node.status.metrics import CompressionSnapshot
 from node.status.metrics import GroupSnapshot
@@ -212,8 +214,6 @@ from node.status.metrics import PeerSnapshot
 from node.status.metrics import TrafficSnapshot
 from node.status.metrics import WalSnapshot
 from node.status.metrics import WritesSnapshot
-from node.status.returns import ReturnPhase
-from node.status.returns import ReturnSnapshot
 from node.status.server import KafkaPartition
 from node.status.server import KafkaSnapshot
 from node.status.server import PacketCounts

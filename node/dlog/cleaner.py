@@ -78,7 +78,7 @@ class Cleaner:
                 if known.log.compact and not storage.log.disk_full:
                     if self._progress[partition].rules != known.log.segments:
                         self._progress[partition] = _Progress(known.log.segments)
-                    await self._look(storage, known, self._progress[partition])
+                    await self._check(storage, known, self._progress[partition])
             wanted, self._wanted = self._wanted, {}
             for partition, done in wanted.items():
                 left = None
@@ -92,7 +92,7 @@ class Cleaner:
             await storage.collect()
             await host.loop.sleep(host.pause_ns(SECOND // 4))
 
-    async def _look(self, storage: Storage, known: Known, progress: _Progress) -> None:
+    async def _check(self, storage: Storage, known: Known, progress: _Progress) -> None:
         """Without segments, a partition is due when it has grown by half of what was left."""
         host, log, checkpoint = self._host, known.log, known.state.checkpoint
         if (rules := log.segments) is None:

@@ -72,11 +72,11 @@ class DlogDirectory:
         held = partial(is_held, config.data_dir.parent)
         return Storage((log, recovered), self._disk, self._wake, guard.reached, is_held=held)
 
-    def look(self, now: int) -> None:
+    def check(self, now: int) -> None:
         """Raise StartError if the log was deleted while the node runs."""
         if self._guard is not None and self._storage is not None:
             try:
-                self._guard.look(self._storage.log, now)
+                self._guard.check(self._storage.log, now)
             except LostLogError as error:
                 raise self._lost(error) from None
 

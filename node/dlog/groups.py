@@ -36,7 +36,7 @@ class GroupWatch:
         """Whether there are more than `KEYS_MAX` keys."""
         self._revision, self._read_at = -1, -SECOND
 
-    def look(self, state: State, now: int) -> None:
+    def check(self, state: State, now: int) -> None:
         """Read the groups again if they may have changed."""
         if state.revision == self._revision or now < self._read_at + SECOND:
             return

@@ -18,15 +18,15 @@ class RecordLag:
     """Raft does not see these records, but a new write would wait behind them (`node.policy.readiness`)."""
 
     def __init__(self) -> None:
-        self.look_at = NEVER
+        self.check_at = NEVER
         self._meter = StageMeter()
 
-    def look(
+    def check(
         self, policy: Policy, storage: Storage, partitions: Mapping[int, Known], now: int
     ) -> None:
         """Update the node's `OwnLags`, which any `policy` has."""
         core = policy.core
-        self.look_at = now + 2 * core.config.heartbeat_ns
+        self.check_at = now + 2 * core.config.heartbeat_ns
         overdue = sum(
             head.size
             for head in storage.awaited.values()

@@ -26,7 +26,7 @@ Replies = dict[int, Reply]
 _SILENT: Final = Failed(Problem.SILENT)
 LATE_NS: Final = 600 * SECOND
 """The longest time that a batch may travel: 5 MiB at 10 kB/s."""
-_LOOK_AGAIN_NS: Final = 250 * MS
+_POLL_AGAIN_NS: Final = 250 * MS
 
 
 def patience(first: int = 250 * MS) -> Iterator[int]:
@@ -154,8 +154,8 @@ class Loop:
         if self.allowance_ns is not None:
             end += self.allowance_ns(max(ahead, self._bytes_asked))
         if self.now < end:
-            return min(end - self.now, _LOOK_AGAIN_NS)
-        return _LOOK_AGAIN_NS if self.now < end + LATE_NS and self._is_crossing(node) else 0
+            return min(end - self.now, _POLL_AGAIN_NS)
+        return _POLL_AGAIN_NS if self.now < end + LATE_NS and self._is_crossing(node) else 0
 
     def _resume(self, task: Task, _: object) -> None:
         self._ready.append(task)

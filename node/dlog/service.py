@@ -55,7 +55,7 @@ _PARCEL_BYTES: Final = MIB
 _PROPOSED_BYTES: Final = MIB // 4
 """Proposals are written at this size. A checkpoint has at most 80 KB, and usually a few hundred bytes."""
 _READS_PER_TURN: Final = 4
-_LOOK_NS: Final = 20 * MS
+_CHECK_NS: Final = 20 * MS
 """While group 0 applies entries, the node looks at the catalog so often."""
 _FIRST_GROUP: Final = GroupId(0)
 
@@ -112,7 +112,7 @@ class Dlog:
         self._proposed_bytes = 0
         self._outbox_bytes = self._catalog_revision = self._readers = 0
         self._has_begun = self._has_catalog = self._is_watched = False
-        self._root_applied, self._look_at = -1, -FOREVER
+        self._root_applied, self._check_at = -1, -FOREVER
         self._followed: dict[GroupId, tuple[int, int]] = {}
         """For each group with partitions: its applied index, and the term in which we lead (or 0)."""
         self._revisions: dict[int, int] = {}
@@ -129,15 +129,15 @@ class Dlog:
     @property
     def next_deadline(self) -> int:
         """See `Service`."""
-        look_at = FOREVER if self._root_applied == self._root.applied else self._look_at
-        return min(look_at, self.loop.next_deadline) if self.loop.tasks else look_at
+        check_at = FOREVER if self._root_applied == self._root.applied else self._check_at
+        return min(check_at, self.loop.next_deadline) if self.loop.tasks else check_at
 
     def turn(self, now: int) -> None:
         """See `Service`."""
         self.loop.now = now
-        is_due = now >= self._look_at or (self.loop.tasks and self._barrier.is_awaited)
+        is_due = now >= self._check_at or (self.loop.tasks and self._barrier.is_awaited)
         if is_due and self._root_applied != self._root.applied:
-            self._look_at = now + _LOOK_NS
+            self._check_at = now + _CHECK_NS
             self._follow_root()
         if not self._is_watched and len(self._raft.groups) > self._groups.start:
             self._is_watched = True
@@ -154,8 +154,8 @@ class Dlog:
                 self._follow(group, seen[1])
         if self.storage is not None:
             self.storage.turn(now)
-            if now >= self._lag.look_at:
-                self._lag.look(self._root.policy, self.storage, self.partitions, now)
+            if now >= self._lag.check_at:
+                self._lag.check(self._root.policy, self.storage, self.partitions, now)
         self.loop.run(now)
         if self._proposals:
             self._write_proposals()
@@ -586,7 +586,7 @@ class Dlog:
         moving.update(n for n, x in self.sequencers.items() if set(x.nodes) - set(self.members))
         tells_groups = self._root.core.leader in (0, self.node) and not self._root.is_loading
         if tells_groups:
-            self._consumers.look(cast("KeyValueMachine", self._root.machine).state, self.loop.now)
+            self._consumers.check(cast("KeyValueMachine", self._root.machine).state, self.loop.now)
         return DlogSnapshot(
             partitions=tuple(map(self._row, sorted(shown, key=self._is_working)[:ROWS_MAX])),
             total=len(everything),

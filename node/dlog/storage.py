@@ -49,7 +49,7 @@ QUEUED_BYTES_MAX: Final = 64 * MIB
 _BATCHES: Final = 0
 _OVERHEAD_BYTES: Final = 280
 """Two frames and a head."""
-_LOOK_NS: Final = 100 * MS
+_CHECK_NS: Final = 100 * MS
 _end: Final = attrgetter("head.end")
 
 
@@ -92,7 +92,7 @@ class Storage:
         """In the order of the log, with the dead ones that are not released yet."""
         self._live_in: Counter[int] = Counter()
         """Bytes by segment. They must move before it can be released."""
-        self._dead_bytes = self._look_at = 0
+        self._dead_bytes = self._check_at = 0
         self._writing: dict[tuple[int, int, int], Later[None]] = {}
         self.awaited: dict[tuple[int, int, int], Head] = {}
         """The batches among them that a sequencer has sent."""
@@ -124,8 +124,8 @@ class Storage:
             if handle.error is not None:
                 raise handle.error
             cast("Callable[[AppendHandle], None]", handle.context)(handle)
-        if now >= self._look_at:
-            self._look_at = now + _LOOK_NS
+        if now >= self._check_at:
+            self._check_at = now + _CHECK_NS
             self._disk.working.moved_bytes = max(self._live_in.values(), default=0)
             self.log.look_at_disk(working_bytes=self._disk.working.total)
             if self.log.disk_full or self._disk.disk_full:

@@ -35,7 +35,7 @@ from wal.common.quantities import SECOND
 
 _WAIT_NS_MIN: Final = SECOND // 2
 """A probe gets this time, or an election timeout. A partition is stuck after twice as long."""
-_LOOK_NS: Final = SECOND // 2
+_CHECK_NS: Final = SECOND // 2
 _GRAY_WAITS: Final = 10
 """The graylist lasts for so many times the wait of its probe, which is enough to open the next epoch."""
 
@@ -108,7 +108,7 @@ class Watchdog:
         """Watch for ever. Probes that do not help become rarer, and get more time, because all disks may be slow."""
         loop, waits, retry_at = self._loop, patience(_WAIT_NS_MIN), NEVER
         while True:
-            await loop.sleep(self._host.pause_ns(_LOOK_NS - loop.now % _LOOK_NS))
+            await loop.sleep(self._host.pause_ns(_CHECK_NS - loop.now % _CHECK_NS))
             if not (stuck := self._stuck()):
                 waits, retry_at = patience(_WAIT_NS_MIN), NEVER
             elif loop.now >= retry_at:

@@ -15,15 +15,15 @@ class EngineWrites:
     def __init__(self, engines: Sequence[EngineDirectory], disk: EmulatedDisk) -> None:
         self._engines, self._disk = engines, disk
         self._counted: dict[EngineDirectory, int] = {}
-        self._look_at = 0
-        self.look(0)  # or the writes before the first look would be free
+        self._check_at = 0
+        self.check(0)  # or the writes before the first look would be free
 
-    def look(self, now: int) -> None:
+    def check(self, now: int) -> None:
         """Charge once a second, and at most the size of the files, because the page cache absorbs overwrites."""
         if not self._disk.is_on:
             self._counted = {}
-        elif now >= self._look_at:
-            self._look_at = now + SECOND
+        elif now >= self._check_at:
+            self._check_at = now + SECOND
             for each in self._engines:
                 written = each.engine.stats().written_bytes
                 if (new := written - self._counted.get(each, written)) > 0:

@@ -48,7 +48,7 @@ from wal.faults.power_loss import Moment, WriteBackFilesystem
 from wal.filesystem import TunableFilesystem
 from wal.segment import segment_name
 
-STRIKE_S: Final = 0.5
+POWER_CUT_DELAY_S_MAX: Final = 0.5
 """How long a power cut waits for a write or sync to interrupt. A node under load starts one every few
 ms.
 """
@@ -152,7 +152,7 @@ class DiskFaults:
         """Add faults to `disk`. In power-loss mode, also keep unsynced data in memory."""
         self._config = config
         self._disk = disk
-        self.strike: Callable[[Moment], None] | None = None
+        self.cut_power: Callable[[Moment], None] | None = None
         """While a power cut waits for its moment: ends the process if this is the one. Any thread."""
         self._cache = WriteBackFilesystem(disk) if config.power_loss else None
         self._board = FaultBoard(time.monotonic_ns, _end, lambda text: say(f"disk fault: {text}"))
@@ -181,11 +181,11 @@ class DiskFaults:
         if self._cache is not None and self._board.has_lied:
             self._cache.write_back()
 
-    def strikes(self) -> dict[int, int]:
+    def hits(self) -> dict[int, int]:
         """Return how often each recent fault struck, by its number."""
         return {each.fault.number: each.bites for each in self._board.reports()}
 
-    def name_strikes(self) -> None:
+    def name_hits(self) -> None:
         """Name the faults that have struck once more. A program's last words may have buried the first line."""
         for each in self._board.reports():
             if each.bites and each.fault.number:
@@ -225,7 +225,7 @@ class DiskFaults:
         return str(fault)
 
     def _cut(self, request: FaultRequest, log: Log | None) -> str:
-        """End this process during the next write or sync, as `seed` decides, or after STRIKE_S without one.
+        """End this process during the next write or sync, as `seed` decides, or after POWER_CUT_DELAY_S_MAX without one.
 
         A buffered log is cut during a write. If it waited for a sync, it would outlive the other nodes of the same
         cut, and then store its unsynced writes together with its vote for their successor.
@@ -237,7 +237,7 @@ class DiskFaults:
         moments: tuple[Moment, ...] = ("mid-write",) if is_buffered else get_args(Moment)
         wanted = Stream(seed, "moment").pick(moments)
 
-        def strike(moment: Moment | None) -> None:
+        def cut_power(moment: Moment | None) -> None:
             if moment not in (wanted, None):
                 return
             with cache.power_off():
@@ -252,11 +252,11 @@ class DiskFaults:
                     f" names were in memory; {kept}"
                 )
 
-        cache.strike = self.strike = strike
-        idle = threading.Timer(STRIKE_S, strike, [None])
+        cache.strike = self.cut_power = cut_power
+        idle = threading.Timer(POWER_CUT_DELAY_S_MAX, cut_power, [None])
         idle.daemon = True
         idle.start()
-        return f"the power fails {wanted}, or at the latest in {STRIKE_S:g} s"
+        return f"the power fails {wanted}, or at the latest in {POWER_CUT_DELAY_S_MAX:g} s"
 
     def _flip(self, request: FaultRequest, log: Log | None) -> str:
         """Flip one durable bit: the given one, or a random one."""

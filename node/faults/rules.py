@@ -67,7 +67,7 @@ class Rule:
         is_pause = self.every_ns and (now - self.from_ns) // self.every_ns % 2
         return self.from_ns <= now < self.until_ns and not is_pause
 
-    def hits(self, kind: str, now: int) -> bool:
+    def applies_to(self, kind: str, now: int) -> bool:
         """Tell whether a link's rule applies to a type of message at this time."""
         return self.is_on(now) and (not self.messages or kind in self.messages)
 
@@ -169,7 +169,7 @@ class FaultRules:
         self.awake_limit_ns = 0
         """If `boot_ns` is further ahead of `true_ns`, the machine has slept."""
         self._slept_ns = self._lead_ns = 0
-        self.strikes: dict[int, int] = {}
+        self.hits: dict[int, int] = {}
         """By fault: messages that it affected, or readings of the clock that it changed."""
         self._node = node
         self._cuts: list[Rule] = []
@@ -200,9 +200,9 @@ class FaultRules:
         self._gains = {rule.fault: self._gains.get(rule.fault, 0) for rule in self.clock_rules}
         for key in [key for key in self._queues if key[0] not in draws]:
             del self._queues[key]
-        ended = [fault for fault in self.strikes if fault not in draws]
-        for fault in ended[: max(0, len(self.strikes) - COUNTED_MAX)]:
-            del self.strikes[fault]
+        ended = [fault for fault in self.hits if fault not in draws]
+        for fault in ended[: max(0, len(self.hits) - COUNTED_MAX)]:
+            del self.hits[fault]
 
     @property
     def held_until_ns(self) -> int:
@@ -256,7 +256,7 @@ class FaultRules:
         now = self.true_ns()
         copies, bit, faults = [Transit(now)], None, set()
         for rule in self.links.get(peer, ()):
-            if not rule.hits(kind, now):
+            if not rule.applies_to(kind, now):
                 continue
             draws = self._draws[rule.fault]
             if draws.below(100) >= rule.odds or not (copies or rule.effect == "cut"):
@@ -284,14 +284,16 @@ class FaultRules:
             return set()
         now, rules = self.true_ns(), self.links.get(peer, ())
         late = [x for x in rules if x.effect == "cut" and x.from_ns > transit.sent_ns]
-        cuts = [rule for rule in late if rule.hits(kind, now)]
+        cuts = [rule for rule in late if rule.applies_to(kind, now)]
         for rule in cuts:
             self._count(rule)
         return {rule.fault for rule in cuts}
 
     def is_cut(self, link: Link, kind: str = "") -> bool:
         """Tell whether any link, also one to this node, drops a type of message now. It counts no strike."""
-        return any(link in rule.links and rule.hits(kind, self.true_ns()) for rule in self._cuts)
+        return any(
+            link in rule.links and rule.applies_to(kind, self.true_ns()) for rule in self._cuts
+        )
 
     def narrows(self, peer: int, kind: str) -> bool:
         """Tell whether a rule limits the bandwidth for a type of message."""
@@ -300,7 +302,7 @@ class FaultRules:
     def crossed_at(self, peer: int, kind: str, size: int) -> int | None:
         """Return when a piece of a paced message has crossed its link; 0: at once; None: the link is cut."""
         now, rules = self.true_ns(), self.links.get(peer, ())
-        if any(rule.effect == "cut" and rule.hits(kind, now) for rule in rules):
+        if any(rule.effect == "cut" and rule.applies_to(kind, now) for rule in rules):
             return None
         narrow = self._narrowing(peer, kind)
         return max((self._occupy(rule, now, peer, size).until_ns for rule in narrow), default=0)
@@ -313,7 +315,9 @@ class FaultRules:
     def _narrowing(self, peer: int, kind: str) -> list[Rule]:
         now = self.true_ns()
         return [
-            x for x in self.links.get(peer, ()) if x.effect == "bandwidth" and x.hits(kind, now)
+            x
+            for x in self.links.get(peer, ())
+            if x.effect == "bandwidth" and x.applies_to(kind, now)
         ]
 
     def _occupy(self, rule: Rule, now: int, peer: int, size: int) -> Wait:
@@ -346,4 +350,4 @@ class FaultRules:
         return [transit.after(wait)]
 
     def _count(self, rule: Rule) -> None:
-        self.strikes[rule.fault] = self.strikes.get(rule.fault, 0) + 1
+        self.hits[rule.fault] = self.hits.get(rule.fault, 0) + 1

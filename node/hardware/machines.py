@@ -95,6 +95,6 @@ def hardware_allowance_ns(hardware: Hardware, nodes: int, size: int) -> int:
     A disk may get as much from each of the other nodes.
     """
     rates = [x for c in hardware.cards.values() for x in (c.out_bytes_per_s, c.in_bytes_per_s) if x]
-    card_ns = transfer_ns(nodes * size, min(rates, default=0))
+    nic_ns = transfer_ns(nodes * size, min(rates, default=0))
     disks_ns = (x.busy_ns(nodes * size) + 2 * x.sync_ns for x in hardware.disks.values())
-    return 2 * max(hardware.round_trips.values(), default=0) + card_ns + max(disks_ns, default=0)
+    return 2 * max(hardware.round_trips.values(), default=0) + nic_ns + max(disks_ns, default=0)

@@ -73,7 +73,7 @@ def read_hardware(
     with _about("disk"):
         disks = _devices(disk, read_disk, names)
     with _about("nic"):
-        cards = _devices(nic, read_card, names)
+        cards = _devices(nic, read_nic, names)
     return Hardware(disks, cards, seats_of(counts), placed, names, trips, client)
 
 
@@ -134,7 +134,7 @@ def read_disk(text: str) -> Disk:
     return Disk(**found)
 
 
-def read_card(text: str) -> Card:
+def read_nic(text: str) -> Card:
     """Read one rate for both directions, or "out:RATE,in:RATE"."""
     found: dict[str, int] = {}
     for word in _words(text):

@@ -17,7 +17,7 @@ from node.raft.quorum import is_quorum
 from node.raft.types import FOREVER, NodeId
 
 
-def look(state: PolicyState, now: int) -> None:
+def check(state: PolicyState, now: int) -> None:
     """Compare our disk with the others. Call this with every heartbeat."""
     core, tenure = state.core, state.tenure
     is_only_full = core.disk_full and is_quorum(core.membership, _roomy(state))

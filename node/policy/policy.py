@@ -52,9 +52,9 @@ class Policy(PolicyState):
         if self.core.leadership is leadership:  # unless it has just resigned
             self.core.time_out(now)
 
-    def judge_quiescence(self, now: int) -> None:
+    def check_quiescence(self, now: int) -> None:
         """Check the contacts of a quiescent group, and whether it may return to its preferred node."""
-        self.core.judge_quiescence(now)
+        self.core.check_quiescence(now)
         self._while_quiescent(now)
 
     def transfer(self, target: NodeId, reason: Reason, now: int) -> TransferRefusal | None:
@@ -85,7 +85,7 @@ class Policy(PolicyState):
     def _before_heartbeat(self, now: int) -> None:
         core, tenure = self.core, self.tenure
         lag.measure(self, now)
-        disk.look(self, now)
+        disk.check(self, now)
         preference.forgive(self, now)
         members.promote(self)
         if abdication.is_silent(self, now) or core.disk_full or tenure.readiness.lag.ns:

@@ -1,7 +1,7 @@
 """The verbs with which the supervisor asks and steers a node. They run on the main thread, between turns.
 
 They include `status`, `stop`, `transfer`, `members`, `begin` (the first voters of new groups), `snapshot`,
-`hand` (for held messages), `fault` (for the disk), `rules` (read `rules.json` again), and the questions of tools, `put` and
+`single_step` (for held messages), `fault` (for the disk), `rules` (read `rules.json` again), and the questions of tools, `put` and
 `effects`. `node.transport.admin` has the layout. The supervisor's control socket uses it too, and a request there may also
 name the `supervisor` that it is meant for.
 """
@@ -38,8 +38,8 @@ from node.status.puts import PutQuery, find_put
 from node.status.status import StatusSource, group_row, row_key, snapshot
 from node.status.wire import RowTable, encode_status
 from node.storage.store import WalStore
-from node.transport.admin import AdminError, AdminLane
-from node.transport.forwarding import ForwardingLane
+from node.transport.admin import AdminChannel, AdminError
+from node.transport.forwarding import ForwardingChannel
 from node.transport.peers import PeerTransport
 from node.transport.sockets import Socket
 
@@ -50,14 +50,14 @@ class NodeParts(NamedTuple):
     node: MultiRaft
     store: WalStore
     transport: PeerTransport
-    clients: ForwardingLane
+    clients: ForwardingChannel
     disk: DiskFaults
-    hand: SingleStep
+    single_step: SingleStep
     tuner: Tuner
 
 
 class AdminVerbs:
-    """The verbs of one node, and the `lane` that serves them."""
+    """The verbs of one node, and the `channel` that serves them."""
 
     def __init__(
         self,
@@ -68,7 +68,11 @@ class AdminVerbs:
     ) -> None:
         """`source` describes the process at its start."""
         self._node, self._store, self._disk = parts.node, parts.store, parts.disk
-        self._transport, self._clients, self._hand = parts.transport, parts.clients, parts.hand
+        self._transport, self._clients, self._single_step = (
+            parts.transport,
+            parts.clients,
+            parts.single_step,
+        )
         self._source, self._request_stop = source, request_stop
         self._clock = parts.transport.faulty.rules
         self._entries = NewestEntries(parts.store)
@@ -78,7 +82,7 @@ class AdminVerbs:
             "stop": self._stop,
             "fault": self._fault,
             "rules": self._rules,
-            "hand": lambda args, _: parts.hand.serve(args),
+            "hand": lambda args, _: parts.single_step.serve(args),
             "tune": lambda args, _: parts.tuner.tune(args),
             "members": self._members,
             "begin": self._begin,
@@ -89,7 +93,7 @@ class AdminVerbs:
             "put": self._put,
             "effects": self._effects,
         }
-        self.lane = AdminLane(socket, verbs)
+        self.channel = AdminChannel(socket, verbs)
 
     def _traces(self, args: Mapping[str, Any], now: int) -> object:
         stride = args.get("stride")
@@ -119,15 +123,15 @@ class AdminVerbs:
             self._source,
             uptime_ns=max(0, now - self._source.started_ns),
             disk=self._disk.state(),
-            strikes=self._clock.strikes | self._disk.strikes(),
+            hits=self._clock.hits | self._disk.hits(),
             clock_offset_ns=self._clock.skew_ns,
         )
-        lanes = (self._transport, self._clients, self.lane)
+        channels = (self._transport, self._clients, self.channel)
         believed = now + self._clock.offset_ns
-        own = snapshot(source, self._node, self._store, lanes, now=believed)
-        if self._transport.card.is_used:
-            own = dataclasses.replace(own, hardware=self._transport.card.added_to(own.hardware))
-        self._status_rows.look(self._node.groups, believed)
+        own = snapshot(source, self._node, self._store, channels, now=believed)
+        if self._transport.nic.is_used:
+            own = dataclasses.replace(own, hardware=self._transport.nic.added_to(own.hardware))
+        self._status_rows.check(self._node.groups, believed)
         own = with_disk_use(own, self._disk.emulated)
         return encode_status(own, self._status_rows, args.get("since"), now)
 
@@ -141,7 +145,7 @@ class AdminVerbs:
             self._transport.faulty.replace(rules_for(args, self._source.config.run_dir))
         except OSError as error:
             raise AdminError(str(error)) from None
-        self._hand.follow()
+        self._single_step.follow()
         return True
 
     def _fault(self, args: Mapping[str, Any], _: int) -> dict[str, Any]:

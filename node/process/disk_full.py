@@ -35,7 +35,7 @@ class DiskFullRecovery:
         self._shrink_at = self._restart_at = 0
         self.needs_restart = False
 
-    def look(self, now: int) -> None:
+    def check(self, now: int) -> None:
         """Shrink the engines or set `needs_restart`, if it is time. Raises `EngineError`."""
         node = self._node
         if not (self._restart_at and any(map(is_blocked, (self._log, self._dlog.log)))):

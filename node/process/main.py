@@ -26,8 +26,8 @@ from node.identity import Identity, claim_directory, recognise_directory, write_
 from node.process.assertions import NO_ASSERTIONS
 from node.process.loop import NodeProcess, Start
 from node.process.memory import keep_freed_memory
-from node.status.return_meter import ReturnMeter
-from node.status.returns import STARTING, progress_path
+from node.status.catch_up import STARTING, progress_path
+from node.status.catch_up_meter import CatchUpMeter
 from node.storage.guard import LogGuard
 from node.system.orphans import die_with_parent
 from node.system.waiting import Wake
@@ -59,7 +59,7 @@ INCARNATION_MAX: Final = 1 << 48
 SWITCH_S: Final = 1e-4
 """How long the thread of the log waits for the interpreter. With the usual 5 ms, the disk would rest while
 the main thread applies batches."""
-BEGIN_LOOK_S: Final = 0.05
+BEGIN_POLL_S: Final = 0.05
 """How often a first start checks for a full disk while it waits for its first write."""
 
 _STOP_SIGNALS: Final = (signal.SIGTERM, signal.SIGINT, signal.SIGHUP)
@@ -169,7 +169,7 @@ def _run_guarded(
     signals: _StopSignals,
 ) -> int | None:
     """Run the node once; None: it restarts. Raises LostLogError if the log is an old copy or was deleted."""
-    returns = ReturnMeter(time.monotonic_ns, progress_path(config.run_dir, config.node))
+    catch_up = CatchUpMeter(time.monotonic_ns, progress_path(config.run_dir, config.node))
     own = Identity(config.cluster_id, config.node)
     if guard.known_end:
         recognise_directory(config.data_dir, own)
@@ -178,8 +178,8 @@ def _run_guarded(
     with _starting(config):
         incarnation = _starts_before(config.data_dir) + 1
         began_ns = time.monotonic_ns()
-        log, recovered = _open_log(config, disk.filesystem, guard.known_end, returns)
-        returns.enter(STARTING)
+        log, recovered = _open_log(config, disk.filesystem, guard.known_end, catch_up)
+        catch_up.enter(STARTING)
         recovery_ns = time.monotonic_ns() - began_ns
     try:
         if not recovered.number:
@@ -193,7 +193,7 @@ def _run_guarded(
             disk,
             guard,
             recovery_ns=recovery_ns,
-            returns=returns,
+            catch_up=catch_up,
         )
         _report_recovery(recovered)
         with _starting(config):
@@ -259,14 +259,14 @@ def _parse(arguments: Sequence[str] | None) -> argparse.Namespace:
 
 
 def _open_log(
-    config: NodeConfig, filesystem: TunableFilesystem, known_end: int, returns: ReturnMeter
+    config: NodeConfig, filesystem: TunableFilesystem, known_end: int, catch_up: CatchUpMeter
 ) -> tuple[Log, Recovered]:
     options = OpenOptions(
         policy=config.wal,
         clock=time.monotonic_ns,
         recovery=config.recovery,
         known_end=known_end,
-        on_progress=returns.read_wal,
+        on_progress=catch_up.read_wal,
     )
     identity = LogIdentity(config.cluster_id_bytes, config.node)
     return Log.open(filesystem, str(config.wal_dir), identity, options)
@@ -281,7 +281,7 @@ def _await_beginning(config: NodeConfig, log: Log) -> None:
     beginning = log.flush()
     while True:
         try:
-            beginning.wait(BEGIN_LOOK_S)
+            beginning.wait(BEGIN_POLL_S)
         except TimeoutError:
             if log.disk_full:
                 raise StartError(

@@ -42,7 +42,7 @@ class SingleStep:
                 core.postpone(passed)
             elif links.is_holding:
                 core.wake(now)
-                group.attention[number] = group
+                group.active_groups[number] = group
             core.hold(is_held=links.is_holding)
         self.held_at = now if links.is_holding else None
 
@@ -87,7 +87,7 @@ class SingleStep:
             core.hold(is_held=False)
             group.policy.tick(now)
             core.hold(is_held=True)
-            group.attention[core.config.group] = group
+            group.active_groups[core.config.group] = group
             if core.elections_started > elections:
                 outcome = "election"
             elif led is not None and is_due:
@@ -106,5 +106,5 @@ class SingleStep:
         outcome = "election" if first.leadership is None else "heartbeat"
         for group in groups:
             group.policy.time_out(now)
-            group.attention[group.core.config.group] = group
+            group.active_groups[group.core.config.group] = group
         return outcome

@@ -57,7 +57,7 @@ class Tuner:
     """Delays the syncs. The simulator's disk does that itself."""
     delay: Callable[[int], None] = field(default=lambda _: None, kw_only=True)
     """Lets each message take so many ns."""
-    card: EmulatedNic | None = field(default=None, kw_only=True)
+    nic: EmulatedNic | None = field(default=None, kw_only=True)
     _flushes: list[AppendHandle] = field(default_factory=list)
     _usual_compaction: CompactionPolicy | None = None
 
@@ -76,8 +76,8 @@ class Tuner:
             self.node.service.use_regions(self.config.hardware)
 
     def _follow_network(self) -> None:
-        if self.card is not None:
-            self.card.follow(hardware := self.config.hardware)
+        if self.nic is not None:
+            self.nic.follow(hardware := self.config.hardware)
             distance_ns = partial(hardware.one_way_ns, self.config.node)
             self.node.detector.distance_ns = distance_ns if hardware.regions else None
 

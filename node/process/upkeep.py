@@ -15,7 +15,7 @@ from node.raft.types import GroupId
 from node.runtime.multiraft import MultiRaft
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.transfer import reason_of
-from node.system.lane_paths import LANES, lane_path
+from node.system.channels import CHANNELS, channel_path
 from node.transport.admission import has_socket
 from wal.filesystem import Filesystem
 
@@ -36,13 +36,15 @@ class Upkeep:
 
     @cached_property
     def _socket_paths(self) -> list[Path]:
-        return [lane_path(self._config.run_dir, self._config.node, lane) for lane in LANES]
+        return [
+            channel_path(self._config.run_dir, self._config.node, channel) for channel in CHANNELS
+        ]
 
     @cached_property
     def _snapshot_directory(self) -> Path:
         return self._config.data_dir / SNAPSHOT_DIRECTORY
 
-    def look(self, now: int) -> None:
+    def check(self, now: int) -> None:
         """Run all checks. A busy node calls this ten times a second."""
         self._look_at_snapshot()
         self._tell_stalls(now)

@@ -53,9 +53,9 @@ class PendingReads:
         "round",
     )
 
-    def __init__(self, *, life: int = 0) -> None:
-        """Start without reads. The first round is the one after `life` (`CoreConfig.life`)."""
-        self.round = life
+    def __init__(self, *, incarnation: int = 0) -> None:
+        """Start without reads. The first round is the one after `incarnation` (`CoreConfig.life`)."""
+        self.round = incarnation
         """Number of the latest round."""
         self.asked_at = NEVER
         """When a follower last sent its latest round to the leader."""

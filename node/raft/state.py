@@ -103,7 +103,7 @@ class State:
         """`heard_at` when silence ended a quiescence. While the two are equal, the group has had no other news."""
         self.promised_until = NEVER
         """Until then we neither campaign nor vote for another node: see `promise`."""
-        self.asks = PendingReads(life=config.life)
+        self.asks = PendingReads(incarnation=config.incarnation)
         """Reads for which we ask the leader. A leader has its own: `Leadership.reads`."""
 
         # Volatile state of a candidate or pre-candidate.

@@ -175,7 +175,7 @@ class CoreConfig:
     uncommitted_bytes_max: int = 64 << 20
     hold_bytes_max: int = HOLD_BYTES_MAX
     """How much log, of all its groups, a node keeps for voters that are behind. Beyond that it gets a snapshot."""
-    life: int = field(default=0, kw_only=True)
+    incarnation: int = field(default=0, kw_only=True)
     """The number of this process (`node.transport.incarnations`). Read rounds are counted from it, so that an answer
     to an earlier process confirms none of them."""
     announces_commit: bool = field(default=False, kw_only=True)

@@ -52,9 +52,9 @@ class Backpressure:
         self, groups: Mapping[GroupId, GroupRuntime], unsent: Callable[[], Unsent]
     ) -> None:
         self.is_watched = False
-        """Set this when frames may be waiting. While it stays set, call `look` in each turn."""
+        """Set this when frames may be waiting. While it stays set, call `check` in each turn."""
         self.has_lagging = False
-        """While this is set, also call `look` after a turn has sent its messages."""
+        """While this is set, also call `check` after a turn has sent its messages."""
         self.round_trip_ns: Callable[[NodeId], int] = lambda _: 0
         """Returns the emulated round trip to a peer."""
         self._groups, self._unsent = groups, unsent
@@ -62,10 +62,10 @@ class Backpressure:
         self._departed: dict[tuple[GroupId, NodeId], tuple[Index, int]] = {}
         """For a lagging follower, an index that has left this node, and since when."""
         self._is_busy = self._is_pausing = False
-        self._looked_at = self._owed_ns = self._held_since = 0
+        self._checked_at = self._owed_ns = self._held_since = 0
         self._lagged_at = NEVER
 
-    def look(self, now: int) -> None:
+    def check(self, now: int) -> None:
         """Decide anew which writes wait."""
         unsent = self._unsent()
         numbers = sorted({GroupId(flow[1]) for _, flow in unsent.sizes} & self._groups.keys())
@@ -112,7 +112,7 @@ class Backpressure:
         return peer in unsent.slow_peers or now - since > _STORED_NS_MAX + self.round_trip_ns(peer)
 
     def _count_time(self, now: int) -> None:
-        passed_ns, self._looked_at = max(0, now - self._looked_at), now
+        passed_ns, self._checked_at = max(0, now - self._checked_at), now
         if self.has_lagging:
             owed_ns = self._owed_ns + (
                 passed_ns // _BUSY_PER_PAUSE if self._is_busy else -passed_ns

@@ -65,7 +65,7 @@ class ReplayBudget:
             return bytes_max
         return min(bytes_max, self._grown.get(group, 0) // TRAILING_SHARE)
 
-    def look(
+    def check(
         self, groups: Collection[GroupRuntime], work_min: int, log_bytes: Callable[[int], int]
     ) -> None:
         """Begin a round if one is due. `log_bytes` returns the log that a state of some size may have."""

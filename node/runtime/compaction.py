@@ -69,9 +69,9 @@ CHUNK_BYTES: Final = 256 << 10
 """About 250 entries of 1 KiB take 0.3 ms, which is much less than a slice."""
 QUEUED_BYTES_MAX: Final = 8 << 20
 """Bytes that may wait for the snapshot's file. With more, the reading waits, so that memory stays small."""
-LOOK_NS: Final = 200_000_000
+CHECK_NS: Final = 200_000_000
 """How often groups are checked, in addition to each new segment."""
-GROUPS_PER_LOOK: Final = 128
+GROUPS_PER_CHECK: Final = 128
 """With more groups, the checks are rarer in proportion."""
 PINNED_SEGMENTS_MAX: Final = 4
 """Segments that one group may keep from reuse: 256 MiB, about as much as a voter may lag behind."""
@@ -102,7 +102,7 @@ class CompactionPolicy:
     trailing_bytes: int = 64 << 20
     pinned_segments_max: int = PINNED_SEGMENTS_MAX
     """0: a tail moves whenever a segment begins (the hardest case, for the simulator)."""
-    look_ns: int = LOOK_NS
+    check_interval_ns: int = CHECK_NS
     retain_ns: int = 0
     retain_bytes_max: int = RETAIN_BYTES_MAX
     log_states: float = 1.5
@@ -223,7 +223,7 @@ class Compactor:
         self._active: _Active | None = None
         self._copies: deque[_Copy] = deque()
         """The first tail is being copied."""
-        self._look_at = self._head_looked_at = 0
+        self._check_at = self._head_at_check = 0
         self._releasing = False
         """Whether the next turn releases more."""
         self._ages: defaultdict[GroupId, _Ages] = defaultdict(_Ages)
@@ -278,10 +278,10 @@ class Compactor:
         if self._active is not None:
             self._take_completion(self._active)
         head = self._store.head_number
-        if now >= self._look_at or head != self._head_looked_at or self._releasing:
-            pause_ns = self.policy.look_ns * max(1, len(self._groups) // GROUPS_PER_LOOK)
-            self._look_at, self._head_looked_at = now + pause_ns, head
-            self._look()
+        if now >= self._check_at or head != self._head_at_check or self._releasing:
+            pause_ns = self.policy.check_interval_ns * max(1, len(self._groups) // GROUPS_PER_CHECK)
+            self._check_at, self._head_at_check = now + pause_ns, head
+            self._check()
         if self._active is None and self._budget.round:
             self._continue_round()
         if self._copies and self._can_copy:
@@ -303,7 +303,7 @@ class Compactor:
             return
         self._retries.pop(done.group, None)
         if not self._budget.round:  # a look after each of its groups would take quadratic time
-            self._look_at = 0  # so that the log is released, and because another group may be due
+            self._check_at = 0  # so that the log is released, and because another group may be due
         if self._budget.ends_segment:
             self._budget.ends_segment = False
             self._store.end_segment()
@@ -339,12 +339,12 @@ class Compactor:
         """Take the next snapshot of a group now, unless one is being written."""
         if not self.writes(group):
             self._groups[group].bytes_at_snapshot = -_ALWAYS_DUE
-            self._look_at = 0
+            self._check_at = 0
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         """Release what no node needs, start a due snapshot, and find tails that keep old segments."""
         self._releasing = False
-        self._shortage.look(self._clock.now_ns())
+        self._shortage.check(self._clock.now_ns())
         self._share_bytes = self._store.share_bytes // self._sharing
         self._limits = self.policy.within(self._store.share_bytes)
         if self.policy.retain_ns:
@@ -357,7 +357,7 @@ class Compactor:
             self._release(group)
         if self.policy.work_min and self._active is None and not self._budget.round:
             groups = [x for x in self._groups.values() if not self._must_wait(x)]
-            self._budget.look(groups, self.policy.work_min, self._limits.log_bytes)
+            self._budget.check(groups, self.policy.work_min, self._limits.log_bytes)
         limit = self._pinned_max()
         copied_max = max(1, self.policy.pinned_segments_max) * self._store.segment_bytes
         pinning: list[tuple[int, GroupId]] = []

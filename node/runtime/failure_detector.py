@@ -39,7 +39,7 @@ DOZE_NS: Final = 1_000_000_000
 """A node that dozes beats at the multiples of this time, when it also sends its status."""
 IDLE_NS: Final = 2 * DOZE_NS
 """A node dozes after this time without a use. A client that asks once a second keeps it alert."""
-_LAG_LOOK_NS: Final = 250_000_000
+_LAG_CHECK_NS: Final = 250_000_000
 """How often the timeouts are adapted to the lag."""
 _ROUND_TRIP_TIMEOUTS: Final = 4
 """A round trip counts as known for so many election timeouts. A leader measures several in each."""
@@ -98,7 +98,7 @@ class FailureDetector:
         self._leads = False
         self._leaders: tuple[NodeId, ...] = ()
         self._lag = QuantileWindow()
-        self._look_at = NEVER
+        self._check_at = NEVER
 
     @property
     def next_deadline(self) -> int:
@@ -239,7 +239,7 @@ class FailureDetector:
         self._judged_at = now
         woken: list[GroupRuntime] = []
         for group in self.quiescent.values():
-            group.policy.judge_quiescence(now)
+            group.policy.check_quiescence(now)
             if not group.core.quiescent:
                 woken.append(group)
         for group in woken:
@@ -305,9 +305,9 @@ class FailureDetector:
             stalls.count += 1
             stalls.last_ns = lag_ns
             stalls.longest_ns = max(stalls.longest_ns, lag_ns)
-        if now < self._look_at:
+        if now < self._check_at:
             return None
-        self._look_at = now + _LAG_LOOK_NS
+        self._check_at = now + _LAG_CHECK_NS
         if len(self._lag) < _LAG_SAMPLES_MIN and self.stalls.count < _STALLS_MIN:
             return None
         self.stalls.lag_p99_ns = self._lag.quantile(0.99)

@@ -45,7 +45,7 @@ class Shortage:
         self._refusing_since: int | None = None
         self._was_full = False
 
-    def look(self, now: int) -> None:
+    def check(self, now: int) -> None:
         """Set space aside for the next snapshot, and give up what the disk has no room for."""
         store, first = self._store, next(iter(self._groups.values()))
         store.working.snapshot_bytes = max(map(self._size, self._groups.values()))

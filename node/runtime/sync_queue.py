@@ -39,7 +39,7 @@ class SyncQueue:
         """Tell whether syncs are delayed, or an election of all groups needs several."""
         return bool(self.delay_ns) or 0 < self.records_max < _WRITES_PER_GROUP * groups
 
-    def look(self, now: int, age_ns: int | None, groups: int, timeout_ns: int) -> bool:
+    def check(self, now: int, age_ns: int | None, groups: int, timeout_ns: int) -> bool:
         """Take the age of the oldest pending write, if there is one. Tell whether `wait_ns` has changed.
 
         A wait that the settings cannot explain is a stalled disk. It must not delay the handover to another

@@ -16,8 +16,8 @@ import msgspec
 
 from node.dlog.status import DlogSnapshot
 from node.hardware.use import HardwareUse
+from node.status.catch_up import ReturnSnapshot
 from node.status.disk import DiskSnapshot
-from node.status.returns import ReturnSnapshot
 from node.status.server import ServerSnapshot
 
 MetricKind = Literal["counter", "gauge"]
@@ -347,7 +347,7 @@ class WalSnapshot:
 
 @dataclass(frozen=True, slots=True)
 class LaneSnapshot:
-    """Bytes and frames of one channel (`node.system.lane_paths.LANES`), in both directions.
+    """Bytes and frames of one channel (`node.system.channels.CHANNELS`), in both directions.
 
     `frames_in` counts every received frame. The last four fields count those that were dropped.
     """

@@ -20,6 +20,7 @@ from node.runtime.failure_detector import FailureDetector
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
 from node.runtime.write_meter import WriteMeter
+from node.status.catch_up_meter import CatchUpMeter
 from node.status.log import log_snapshot
 from node.status.metrics import (
     CompressionSnapshot,
@@ -34,11 +35,10 @@ from node.status.metrics import (
     WalSnapshot,
     WritesSnapshot,
 )
-from node.status.return_meter import ReturnMeter
 from node.storage.store import WalStore
-from node.transport.admin import AdminLane
-from node.transport.clients import ClientLane
-from node.transport.peers import PEER_LANES, PeerTransport
+from node.transport.admin import AdminChannel
+from node.transport.clients import ClientChannel
+from node.transport.peers import PEER_CHANNELS, PeerTransport
 from node.wire.compression import BatchCompression
 from wal import Recovered
 from wal.common.quantities import MS
@@ -73,9 +73,9 @@ class StatusSource(msgspec.Struct, frozen=True):
     recovery_ns: int
     started_ns: int
     disk: DiskState
-    strikes: dict[int, int]
+    hits: dict[int, int]
     clock_offset_ns: int
-    returns: ReturnMeter | None = None
+    catch_up: CatchUpMeter | None = None
     files: FileBytes = msgspec.field(default_factory=FileBytes)
 
 
@@ -83,7 +83,7 @@ def snapshot(
     source: StatusSource,
     node: MultiRaft,
     store: WalStore,
-    lanes: tuple[PeerTransport, ClientLane, AdminLane],
+    channels: tuple[PeerTransport, ClientChannel, AdminChannel],
     *,
     now: int,
 ) -> NodeSnapshot:
@@ -97,14 +97,14 @@ def snapshot(
         pid=os.getpid(),
         uptime_ns=source.uptime_ns,
         wal=wal_snapshot(store, source),
-        traffic=_traffic(node, *lanes),
+        traffic=_traffic(node, *channels),
         loop_lag_p99_ns=detector.stalls.lag_p99_ns,
         election_timeout_ns=detector.timeouts.low,
         election_timeout_max_ns=detector.timeouts.high,
         election_timeout_set_ns=config.election_ns_min,
         pre_vote=config.pre_vote,
         lag=own_lag(node, now),
-        return_report=source.returns.report() if source.returns else None,
+        return_report=source.catch_up.report() if source.catch_up else None,
         stalls=detector.stalls.count,
         stall_longest_ns=detector.stalls.longest_ns,
         snapshots_taken=0 if node.compactor is None else node.compactor.snapshots_taken,
@@ -114,9 +114,9 @@ def snapshot(
         snapshot_problem=(transfer.problem(now) or compactor.problem)
         if transfer and compactor
         else "",
-        strikes=tuple(source.strikes.items()),
+        strikes=tuple(source.hits.items()),
         clock_offset_ns=source.clock_offset_ns,
-        links=links(detector, now, crossing=lanes[0].crossing_appends),
+        links=links(detector, now, crossing=channels[0].crossing_appends),
         compression=_compression(node.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
@@ -268,22 +268,22 @@ def _compression(part: BatchCompression) -> CompressionSnapshot:
 
 
 def _traffic(
-    node: MultiRaft, peers: PeerTransport, clients: ClientLane, admin: AdminLane
+    node: MultiRaft, peers: PeerTransport, clients: ClientChannel, admin: AdminChannel
 ) -> TrafficSnapshot:
-    between = {name: peers.counters(name) for name in PEER_LANES}
-    lanes = (
+    between = {name: peers.counters(name) for name in PEER_CHANNELS}
+    channels = (
         *(
             LaneSnapshot(
                 name,
-                lane.bytes_in,
-                lane.bytes_out,
-                lane.frames_in,
-                lane.frames_out,
-                malformed=lane.malformed,
-                foreign=lane.foreign,
-                stale=lane.stale + lane.replayed,
+                channel.bytes_in,
+                channel.bytes_out,
+                channel.frames_in,
+                channel.frames_out,
+                malformed=channel.malformed,
+                foreign=channel.foreign,
+                stale=channel.stale + channel.replayed,
             )
-            for name, lane in between.items()
+            for name, channel in between.items()
         ),
         LaneSnapshot(
             "client",
@@ -307,10 +307,10 @@ def _traffic(
     )
     read_p50_ns, read_p99_ns = node.meter.reads.times.quantiles(0.5, 0.99)
     return TrafficSnapshot(
-        lanes=lanes,
+        lanes=channels,
         dropped=peers.dropped + clients.dropped + admin.dropped + node.dropped,
-        malformed=sum(lane.malformed for lane in lanes),
-        foreign=sum(lane.foreign + lane.stale for lane in lanes),
+        malformed=sum(channel.malformed for channel in channels),
+        foreign=sum(channel.foreign + channel.stale for channel in channels),
         reads=node.meter.reads.answered,
         read_p50_ns=read_p50_ns,
         read_p99_ns=read_p99_ns,

@@ -55,7 +55,7 @@ class RowTable:
         self._snapshot = snapshot
         self._rows: dict[int, _Row] = {}
 
-    def look(self, groups: Mapping[GroupId, GroupRuntime], now: int) -> None:
+    def check(self, groups: Mapping[GroupId, GroupRuntime], now: int) -> None:
         """Update the rows of all groups, and give this state a new token."""
         self.token += 1
         rows, key_of = self._rows, self._key

@@ -93,8 +93,8 @@ class LogGuard:
         """When the note was first found missing."""
         self._synced_segment = 0
         self._note_at = 0
-        self.look_at = 0
-        """When `look` is due (ns)."""
+        self.check_at = 0
+        """When `check` is due (ns)."""
         self._watch = SegmentWatch("the node")
 
     @property
@@ -144,14 +144,14 @@ class LogGuard:
             os.close(self._descriptor)
             self._descriptor = descriptor
 
-    def look(self, log: Log, now_ns: int) -> bool:
+    def check(self, log: Log, now_ns: int) -> bool:
         """Check, once in `INTERVAL_NS`, that log and note still exist. Tell whether it was time.
 
         Raises LostLogError if the file that `log` is written to was removed. Main thread.
         """
-        if now_ns < self.look_at:
+        if now_ns < self.check_at:
             return False
-        self.look_at = now_ns + INTERVAL_NS
+        self.check_at = now_ns + INTERVAL_NS
         self._watch.check(log)
         if self._is_there():
             self._gone_at = None

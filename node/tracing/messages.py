@@ -76,9 +76,9 @@ class Note(msgspec.Struct, frozen=True, array_like=True, gc=False):
 
 
 class Report(msgspec.Struct, frozen=True):
-    """Notes of the process `life`, oldest first. It has no others from before `until_ns`."""
+    """Notes of the process `incarnation`, oldest first. It has no others from before `until_ns`."""
 
-    life: int
+    incarnation: int
     until_ns: int
     notes: list[Note]
 
@@ -107,15 +107,15 @@ class MessageTrace:
     def watch(self, for_ns: int) -> None:
         """Note everything for this time from now. A report is due, even without notes."""
         self._watched_until = self._true_ns() + for_ns
-        self._look()
+        self._check()
         self.next_ns = self._rested_ns
 
     def watch_always(self, *, always: bool) -> None:
         """Note everything although nobody asks, or end that."""
         self._always = always
-        self._look()
+        self._check()
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         self.watched = self.remarks.watched = self._always or self._true_ns() < self._watched_until
 
     # ---- notes -----------------------------------------------------------------------------
@@ -239,13 +239,13 @@ class MessageTrace:
 
     # ---- reports ---------------------------------------------------------------------------
 
-    def report(self, life: int, send: Callable[[Report], bool]) -> bool:
+    def report(self, incarnation: int, send: Callable[[Report], bool]) -> bool:
         """Offer the oldest notes to `send`. They stay in the message trace unless it returns True, which this returns."""
-        self._look()
+        self._check()
         now, notes = self._true_ns(), self._notes
         taken = list(islice(notes, BATCH_MAX))
         until_ns = notes[len(taken)].at_ns if len(notes) > len(taken) else now
-        if is_sent := send(Report(life, until_ns, taken)):
+        if is_sent := send(Report(incarnation, until_ns, taken)):
             for _ in taken:
                 notes.popleft()
             self._rested_ns = now + len(taken) * NOTE_NS
@@ -273,7 +273,7 @@ def thinned(report: Report) -> Report:
         else:
             missing += 1
     gap = [Note("gap", report.notes[0].at_ns, missing)] if missing else []
-    return Report(report.life, report.until_ns, gap + kept)
+    return Report(report.incarnation, report.until_ns, gap + kept)
 
 
 def _is_rare_note(note: Note) -> bool:

@@ -1,4 +1,4 @@
-"""The admin lane: how a supervisor asks a node what it is, and asks it to stop.
+"""The admin channel: how a supervisor asks a node what it is, and asks it to stop.
 
     request   msgpack [1, request_id, verb, args]        request_id: u64, verb: str, args: map
     reply     msgpack [1, request_id, ok, payload]       ok: bool; not ok: payload is a text
@@ -17,7 +17,7 @@ Lamport).
 `messages {watch_ns}` makes its sender the receiver of the node's notes (`node.tracing.messages`), and asks for the
 frequent ones for that time. The node sends each `Report` when it is due, as a reply with the id 0.
 
-Node side: `AdminLane` around a ROUTER that `node/process/main` bound and polls. Supervisor side:
+Node side: `AdminChannel` around a ROUTER that `node/process/main` bound and polls. Supervisor side:
 `AdminPool`, one DEALER per node, which never blocks: a request to a dead node is refused at once
 (IMMEDIATE), one to a frozen node waits in a bounded queue and its late reply is told apart by
 its request id. The control socket of the supervisor speaks the same two layouts.
@@ -77,7 +77,7 @@ _LIMITS: Final[dict[str, int]] = {
 
 
 class Malformed(ValueError):
-    """A frame that does not belong to this lane. It is dropped and counted."""
+    """A frame that does not belong to this channel. It is dropped and counted."""
 
 
 class AdminError(Exception):
@@ -173,7 +173,7 @@ class _Standing(msgspec.Struct, frozen=True):
     lapses_ns: int
 
 
-class AdminLane:
+class AdminChannel:
     """Serves admin requests on a bound ROUTER. Main thread only; never blocks.
 
     The caller binds, polls and closes the socket. When `handle_ready` returns, the reply to `stop` was
@@ -187,7 +187,7 @@ class AdminLane:
         """Only the newest one is kept, because a node has one supervisor."""
         self._turned_ns = 0
         self._message_trace: MessageTrace | None = None
-        self._life = 0
+        self._incarnation = 0
         self._reader = b""
         """Who asked for the notes last."""
         self.requests = 0
@@ -212,8 +212,8 @@ class AdminLane:
         status_ns = (self._turned_ns // interval + 1) * interval
         return status_ns if notes_ns == FOREVER else min(notes_ns, status_ns)
 
-    def serve_ring(self, message_trace: MessageTrace, life: int) -> None:
-        """Add the verb `messages`, for the message trace of the process `life`."""
+    def serve_trace(self, message_trace: MessageTrace, incarnation: int) -> None:
+        """Add the verb `messages`, for the message trace of the process `incarnation`."""
 
         def watch(args: Mapping[str, Any], _: int) -> bool:
             watch_ns = args.get("watch_ns", 0)
@@ -222,7 +222,11 @@ class AdminLane:
             message_trace.watch(watch_ns)
             return True
 
-        self._message_trace, self._life, self._verbs["messages"] = message_trace, life, watch
+        self._message_trace, self._incarnation, self._verbs["messages"] = (
+            message_trace,
+            incarnation,
+            watch,
+        )
 
     def report_notes(self, *, last: bool = False) -> bool:
         """Send the message trace's notes if they are due, and tell whether they were. Call this after every turn.
@@ -235,7 +239,7 @@ class AdminLane:
         if not last and time.monotonic_ns() < message_trace.next_ns:
             return False
         while (
-            message_trace.report(self._life, self._send_report)
+            message_trace.report(self._incarnation, self._send_report)
             and last
             and message_trace.next_ns != FOREVER
         ):

@@ -35,9 +35,9 @@ CLIENTS_SHARE: Final = 1 / 4
 limit, they get this part of `NODE_SPARE` beyond what the process needs for itself."""
 PEERS_SHARE: Final = 1 / 2
 """The same for peers and the supervisor. So a flood of clients does not lock them out."""
-LOOK_AGAIN_MS: Final = 50
+POLL_AGAIN_MS: Final = 50
 """How often the thread checks for free descriptors while a socket is closed for new connections."""
-EVENTS_PER_LOOK: Final = 1_000
+EVENTS_PER_POLL: Final = 1_000
 
 
 def shut_path(path: Path) -> Path:
@@ -51,7 +51,7 @@ def has_socket(path: Path) -> bool:
 
 
 @dataclass(slots=True)
-class _Door:
+class _Listener:
     """A listening socket: its file, its monitor, and its share of the descriptors."""
 
     socket: Socket
@@ -79,7 +79,7 @@ class Admission:
         self._tell, self._own = tell, own
         self._limit = raise_descriptor_limit()
         self._doors = [
-            _Door(socket, _monitor_of(context, socket, path), path, share)
+            _Listener(socket, _monitor_of(context, socket, path), path, share)
             for socket, path, share in sockets
         ]
         self._end = Wake()
@@ -88,14 +88,14 @@ class Admission:
 
     def close(self) -> None:
         """End the thread. Call this on the thread that owns the sockets, before it closes them."""
-        for door in self._doors:
-            door.socket.disable_monitor()  # while the thread still reads, because libzmq may be waiting for it
+        for listener in self._doors:
+            listener.socket.disable_monitor()  # while the thread still reads, because libzmq may be waiting for it
         self._end()
         self._thread.join()
-        for door in self._doors:
-            door.monitor.close()
-            if door.shut:
-                self._turn(door)
+        for listener in self._doors:
+            listener.monitor.close()
+            if listener.shut:
+                self._turn(listener)
         self._end.close()
 
     # --- the thread -------------------------------------------------------------------
@@ -103,36 +103,40 @@ class Admission:
     def _run(self) -> None:
         poller = zmq.Poller()
         poller.register(self._end.fd, zmq.POLLIN)
-        for door in self._doors:
-            poller.register(door.monitor, zmq.POLLIN)
+        for listener in self._doors:
+            poller.register(listener.monitor, zmq.POLLIN)
         while True:
-            shut = any(door.shut for door in self._doors)
-            ready = dict(poller.poll(LOOK_AGAIN_MS if shut else None))
+            shut = any(listener.shut for listener in self._doors)
+            ready = dict(poller.poll(POLL_AGAIN_MS if shut else None))
             if self._end.fd in ready:
                 return
-            self._look()
-            for door in self._doors:
-                if door.monitor in ready:
-                    _drain(door.monitor)
+            self._check()
+            for listener in self._doors:
+                if listener.monitor in ready:
+                    _drain(listener.monitor)
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         """Close or open each socket, depending on the descriptors in use."""
         used = descriptors_in_use(self._limit)
-        for door in self._doors:
-            most, spare = int(self._limit * door.share), int(NODE_SPARE * door.share)
+        for listener in self._doors:
+            most, spare = int(self._limit * listener.share), int(NODE_SPARE * listener.share)
             # There is a gap between both limits, so that a socket does not close and open all the time.
             least = most * 7 // 8
             if (own := min(self._own(), self._limit - NODE_SPARE)) > 0 and own + spare > most:
                 most, least = own + spare, own + spare * 7 // 8
-            if used >= most if not door.shut else used < least:
-                self._turn(door)
-                change = "accepts no new connections" if door.shut else "accepts connections again"
-                self._tell(f"{door.path.name} {change}: {used} of {self._limit} descriptors in use")
+            if used >= most if not listener.shut else used < least:
+                self._turn(listener)
+                change = (
+                    "accepts no new connections" if listener.shut else "accepts connections again"
+                )
+                self._tell(
+                    f"{listener.path.name} {change}: {used} of {self._limit} descriptors in use"
+                )
 
-    def _turn(self, door: _Door) -> None:
-        names = door.path, shut_path(door.path)
-        before, after = reversed(names) if door.shut else names
-        door.shut = not door.shut
+    def _turn(self, listener: _Listener) -> None:
+        names = listener.path, shut_path(listener.path)
+        before, after = reversed(names) if listener.shut else names
+        listener.shut = not listener.shut
         with contextlib.suppress(FileNotFoundError):  # the run directory was emptied
             before.rename(after)
 
@@ -152,5 +156,5 @@ def _monitor_of(context: zmq.Context[Any], socket: Socket, path: Path) -> Socket
 
 def _drain(monitor: Socket) -> None:
     with contextlib.suppress(zmq.Again):
-        for _ in range(EVENTS_PER_LOOK):
+        for _ in range(EVENTS_PER_POLL):
             monitor.recv_multipart(zmq.NOBLOCK)

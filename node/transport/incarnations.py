@@ -22,16 +22,16 @@ from typing import Final
 from node.raft.types import NodeId
 from node.wire.codec import Sender
 
-FIRST_LIFE: Final = 1
+FIRST_INCARNATION: Final = 1
 """No process has a lower number."""
 SUPERSEDED_NS: Final = 1_000_000_000
 """After this silence of a life, a lower one takes its place. The frames that a dead process left in a
 queue are read within a few turns."""
 
 
-def life_number(wall_ns: int) -> int:
+def new_incarnation(wall_ns: int) -> int:
     """Return the number of a process that starts at the wall-clock time `wall_ns`."""
-    return max(FIRST_LIFE, wall_ns)
+    return max(FIRST_INCARNATION, wall_ns)
 
 
 class Freshness(Enum):
@@ -45,11 +45,11 @@ class Freshness(Enum):
 
 
 @dataclass(slots=True)
-class _Life:
+class _Incarnation:
     number: int
     heard_at: int
     newest: dict[str, int] = field(default_factory=lambda: defaultdict(int))
-    """The number of the newest frame on each lane."""
+    """The number of the newest frame on each channel."""
 
 
 class PeerIncarnations:
@@ -57,23 +57,23 @@ class PeerIncarnations:
 
     def __init__(self) -> None:
         """Start without any peer."""
-        self.current: dict[NodeId, _Life] = {}
+        self.current: dict[NodeId, _Incarnation] = {}
 
-    def admit(self, sender: Sender, lane: str, now: int) -> Freshness:
-        """Judge a frame that arrives on `lane` at `now` (ns, monotonic), and remember it if it is fresh.
+    def admit(self, sender: Sender, channel: str, now: int) -> Freshness:
+        """Judge a frame that arrives on `channel` at `now` (ns, monotonic), and remember it if it is fresh.
 
-        A lane keeps the order of its frames, so a frame that is not newer than the last one came twice.
+        A channel keeps the order of its frames, so a frame that is not newer than the last one came twice.
         """
-        if sender.incarnation < FIRST_LIFE:
+        if sender.incarnation < FIRST_INCARNATION:
             return Freshness.STALE
-        life = self.current.get(sender.node)
-        if life is None or sender.incarnation != life.number:
-            if life and sender.incarnation < life.number and now - life.heard_at < SUPERSEDED_NS:
+        known = self.current.get(sender.node)
+        if known is None or sender.incarnation != known.number:
+            if known and sender.incarnation < known.number and now - known.heard_at < SUPERSEDED_NS:
                 return Freshness.STALE
-            life = self.current[sender.node] = _Life(sender.incarnation, now)
+            known = self.current[sender.node] = _Incarnation(sender.incarnation, now)
         if sender.number:
-            if sender.number <= life.newest[lane]:
+            if sender.number <= known.newest[channel]:
                 return Freshness.REPLAYED
-            life.newest[lane] = sender.number
-        life.heard_at = now
+            known.newest[channel] = sender.number
+        known.heard_at = now
         return Freshness.FRESH

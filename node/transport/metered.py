@@ -1,10 +1,10 @@
 """Takes the frames between nodes through their emulated NICs (`node.transport.nic`).
 
-    frame     its own lane    an empty part, a stamp, the parts of the frame
-    notice    control lane    an empty part, a stamp of the type 255, and n times: u8 message type · u64 group
+    frame     its own channel    an empty part, a stamp, the parts of the frame
+    notice    control channel    an empty part, a stamp of the type 255, and n times: u8 message type · u64 group
     stamp     21 bytes        u32 sender · u8 message type (0: not bulk) · u64 group · u64 ns in the sender's NIC
 
-Each lane to a peer is a connection with a fair share of the NIC. So heartbeats pass without a pacer, and frames stay
+Each channel to a peer is a connection with a fair share of the NIC. So heartbeats pass without a pacer, and frames stay
 whole. But a node repeats a message unless it knows that the message is still crossing, as real packets would show.
 So the end at which a frame waits tells the other end, in a *notice* that costs no emulated time.
 """
@@ -22,7 +22,7 @@ from node.hardware.wires import SharedWire
 from node.ports import Flow, Unsent
 from node.raft.messages import Append, Message
 from node.raft.types import Buffer, NodeId
-from node.system.lane_paths import PeerLane
+from node.system.channels import PeerChannel
 from node.transport.nic import Delivery, EmulatedNic
 from node.transport.pacer import QUEUE_NS, SILENCE_NS
 from node.wire.codec import WireError
@@ -51,7 +51,7 @@ class _Key(NamedTuple):
 @dataclass(slots=True)
 class _Frame:
     key: _Key
-    lane: PeerLane
+    channel: PeerChannel
     parts: Sequence[Buffer]
     deliver: Callable[[_Frame, int], None]
     size: int = 0
@@ -65,14 +65,14 @@ class MeteredLinks:
 
     def __init__(
         self,
-        card: EmulatedNic,
+        nic: EmulatedNic,
         rules: FaultRules,
-        send: Callable[[PeerLane, NodeId, Sequence[Buffer]], object],
+        send: Callable[[PeerChannel, NodeId, Sequence[Buffer]], object],
     ) -> None:
         """`send` puts a frame on a socket, if there is one for that peer."""
-        self.arrived: deque[tuple[Sequence[Buffer], PeerLane]] = deque()
+        self.arrived: deque[tuple[Sequence[Buffer], PeerChannel]] = deque()
         """The frames that have passed the NIC. The caller removes them."""
-        self._card, self._rules, self._send = card, rules, send
+        self._nic, self._rules, self._send = nic, rules, send
         self._waiting: dict[_Key, deque[int]] = {}
         """For each bulk frame in either direction, from when on it is late."""
         self._slow_until: dict[_Key, int] = {}
@@ -81,79 +81,79 @@ class MeteredLinks:
 
     def release(self) -> int:
         """Pass on what is due, also to and from clients. Return when to call this again."""
-        self._card.release()
+        self._nic.release()
         if not self._waiting:
-            return self._card.next_ns
-        if (now := self._card.clock()) >= self._notice_ns:
+            return self._nic.next_ns
+        if (now := self._nic.clock()) >= self._notice_ns:
             self._notice_ns = now + _NOTICE_NS
             if self._rules.has_faults:
-                self._discard(self._card.sent, self._is_cut_to)
-                self._discard(self._card.received, self._is_cut_from)
+                self._discard(self._nic.sent, self._is_cut_to)
+                self._discard(self._nic.received, self._is_cut_from)
             self._send_notices(now)
-        return min(self._card.next_ns, self._notice_ns)
+        return min(self._nic.next_ns, self._notice_ns)
 
     def is_crossing(self, peer: int, flow: Flow) -> bool:
         """See `node.ports.IsCrossing`. Distance alone does not count, or steady traffic would stop all timeouts."""
         key = _Key(NodeId(peer), _NUMBERS.get(flow[0], 0), flow[1])
-        now, late_ns = self._card.clock(), self._waiting.get(key)
+        now, late_ns = self._nic.clock(), self._waiting.get(key)
         return bool(late_ns and late_ns[0] < now) or now < self._slow_until.get(key, 0)
 
     def crossing_appends(self, peer: int) -> set[int]:
         """Return the groups whose Appends to a peer are slow, but move."""
-        now, own = self._card.clock(), (peer, _NUMBERS[Append])
+        now, own = self._nic.clock(), (peer, _NUMBERS[Append])
         return {x.group for x, until in self._slow_until.items() if x[:2] == own and now < until}
 
     def add_unsent(self, unsent: Unsent) -> None:
         """Add the whole bulk frames that have not passed our NIC."""
-        for one in self._card.sent.queued():
+        for one in self._nic.sent.queued():
             if type(frame := one.content) is _Frame and (key := frame.key).kind:
                 unsent.sizes[key.peer, (MESSAGE_TYPES[key.kind], key.group)] += frame.size
 
     def forget(self, peer: NodeId) -> None:
         """Drop what waits on the way to or from a peer whose connection has ended."""
-        for wire in (self._card.sent, self._card.received):
+        for wire in (self._nic.sent, self._nic.received):
             self._discard(wire, lambda key: key.peer == peer)
 
     def send(
-        self, lane: PeerLane, peer: NodeId, parts: Sequence[Buffer], message: Message | None
+        self, channel: PeerChannel, peer: NodeId, parts: Sequence[Buffer], message: Message | None
     ) -> bool:
         """Queue a frame. `message` is its content, if that is one whole message. False: it is dropped."""
-        card, key = self._card, _Key(peer)
+        nic, key = self._nic, _Key(peer)
         if isinstance(message, Bulk):
             key = _Key(peer, _NUMBERS[type(message)], message.group)
             if type(message) is Append:
                 self._follow_term(message)
-        frame = _Frame(key, lane, parts, self._leave, sum(map(len, parts)))
-        distance_ns = card.hardware.one_way_ns(card.node, peer)
-        if is_queued := card.send((peer, lane), frame.size, frame, distance_ns):
-            self._begin(key, card.clock() + distance_ns)
+        frame = _Frame(key, channel, parts, self._leave, sum(map(len, parts)))
+        distance_ns = nic.hardware.one_way_ns(nic.node, peer)
+        if is_queued := nic.send((peer, channel), frame.size, frame, distance_ns):
+            self._begin(key, nic.clock() + distance_ns)
         return is_queued
 
-    def receive(self, lane: PeerLane, stamped: Sequence[Buffer]) -> None:
+    def receive(self, channel: PeerChannel, stamped: Sequence[Buffer]) -> None:
         """Take a frame or a notice. Raises `WireError`."""
         peer, kind, group, took_ns = STAMP.unpack(stamped[1])
-        parts, now = stamped[2:], self._card.clock()
+        parts, now = stamped[2:], self._nic.clock()
         if kind == _NOTICE:
             if len(parts) != 1 or len(parts[0]) % _FLOW.size:
                 raise WireError("notice: it is not a list of flows")
             for flow in _FLOW.iter_unpack(parts[0][: _FLOWS_MAX * _FLOW.size]):
                 self._note_slow(_Key(peer, *flow), now)
-        elif not self._card.is_used:  # the sender was tuned first
-            self.arrived.append((parts, lane))
+        elif not self._nic.is_used:  # the sender was tuned first
+            self.arrived.append((parts, channel))
         else:
-            frame = _Frame(_Key(peer, kind, group), lane, parts, self._arrive)
+            frame = _Frame(_Key(peer, kind, group), channel, parts, self._arrive)
             self._begin(frame.key, now)
-            if not self._card.receive((peer, lane), sum(map(len, parts)), frame, took_ns=took_ns):
+            if not self._nic.receive((peer, channel), sum(map(len, parts)), frame, took_ns=took_ns):
                 self._end(frame.key)
 
     def _follow_term(self, append: Append) -> None:
         """Drop the Appends of an earlier term, which their receivers would refuse."""
         if self._terms.setdefault(append.group, append.term) < append.term:
             self._terms[append.group] = append.term
-            self._discard(self._card.sent, lambda key: key[1:] == (_NUMBERS[Append], append.group))
+            self._discard(self._nic.sent, lambda key: key[1:] == (_NUMBERS[Append], append.group))
 
     def _discard(self, wire: SharedWire[Delivery], matches: Callable[[_Key], bool]) -> None:
-        now = self._card.clock()
+        now = self._nic.clock()
         for one in wire.discard(lambda x: isinstance(x, _Frame) and matches(x.key), now):
             assert isinstance(one.content, _Frame)
             self._end(one.content.key)
@@ -163,19 +163,19 @@ class MeteredLinks:
         self._end(frame.key)
         if self._rules.has_faults and self._is_cut_to(frame.key):
             return
-        stamp = STAMP.pack(self._card.node, kind, group, took_ns)
-        self._send(frame.lane, peer, [b"", stamp, *frame.parts])
+        stamp = STAMP.pack(self._nic.node, kind, group, took_ns)
+        self._send(frame.channel, peer, [b"", stamp, *frame.parts])
 
     def _arrive(self, frame: _Frame, _took_ns: int) -> None:
         self._end(frame.key)
         if not (self._rules.has_faults and self._is_cut_from(frame.key)):
-            self.arrived.append((frame.parts, frame.lane))
+            self.arrived.append((frame.parts, frame.channel))
 
     def _is_cut_to(self, key: _Key) -> bool:
-        return self._rules.is_cut((self._card.node, key.peer), _NAMES.get(key.kind, ""))
+        return self._rules.is_cut((self._nic.node, key.peer), _NAMES.get(key.kind, ""))
 
     def _is_cut_from(self, key: _Key) -> bool:
-        return self._rules.is_cut((key.peer, self._card.node), _NAMES.get(key.kind, ""))
+        return self._rules.is_cut((key.peer, self._nic.node), _NAMES.get(key.kind, ""))
 
     def _begin(self, key: _Key, expected_ns: int) -> None:
         if key.kind:
@@ -183,7 +183,7 @@ class MeteredLinks:
 
     def _end(self, key: _Key) -> None:
         if key.kind:
-            if self._waiting[key].popleft() < (now := self._card.clock()):
+            if self._waiting[key].popleft() < (now := self._nic.clock()):
                 self._note_slow(key, now)
             if not self._waiting[key]:
                 del self._waiting[key]
@@ -191,7 +191,7 @@ class MeteredLinks:
     def _note_slow(self, key: _Key, now: int) -> None:
         if len(self._slow_until) >= _FLOWS_MAX:
             self._slow_until.clear()
-        distance_ns = self._card.hardware.one_way_ns(self._card.node, key.peer)
+        distance_ns = self._nic.hardware.one_way_ns(self._nic.node, key.peer)
         self._slow_until[key] = now + _NOTICE_NS + SILENCE_NS + distance_ns
 
     def _send_notices(self, now: int) -> None:
@@ -200,7 +200,7 @@ class MeteredLinks:
             if late_ns[0] < now:
                 self._note_slow(key, now)
                 slow.setdefault(key.peer, []).append(_FLOW.pack(key.kind, key.group))
-        stamp = STAMP.pack(self._card.node, _NOTICE, 0, 0)
+        stamp = STAMP.pack(self._nic.node, _NOTICE, 0, 0)
         for peer, flows in slow.items():
             if not self._is_cut_to(_Key(peer)):
                 self._send("control", peer, [b"", stamp, b"".join(flows)])

@@ -40,10 +40,10 @@ class EmulatedNic:
 
     def follow(self, hardware: Hardware) -> None:
         """Take new hardware. Its rates also apply to the messages that wait."""
-        self.hardware, card, now = hardware, hardware.card(self.node), self.clock()
+        self.hardware, nic, now = hardware, hardware.card(self.node), self.clock()
         if hardware.has_network:
-            self.sent.set_rate(card.out_bytes_per_s, now)
-            self.received.set_rate(card.in_bytes_per_s, now)
+            self.sent.set_rate(nic.out_bytes_per_s, now)
+            self.received.set_rate(nic.in_bytes_per_s, now)
         elif self.is_used:
             self.sent.hurry(now)
             self.received.hurry(now)

@@ -1,7 +1,7 @@
 """Carries the pieces of `node.transport.pacer` between processes, and joins them again.
 
-    piece     data lane      an empty part, a header, some bytes of the frame (its parts as a msgpack array)
-    receipt   control lane   an empty part, a header in which only sender, number and lag count
+    piece     data channel      an empty part, a header, some bytes of the frame (its parts as a msgpack array)
+    receipt   control channel   an empty part, a header in which only sender, number and lag count
     header    36 bytes       u32 CRC-32C of the cluster id and the rest · u32 sender · u64 number
                              · u8 message type · u8 late · u64 group · u32 start · u32 size of the frame
                              · u16 loop lag of the sender in ms
@@ -25,7 +25,7 @@ from node.faults.rules import FaultRules, Transit
 from node.ports import Flow, Unsent
 from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NEVER, Buffer, NodeId
-from node.system.lane_paths import PeerLane
+from node.system.channels import PeerChannel
 from node.transport.pacer import SILENCE_NS, WAITING_BYTES_MAX, Pacer, Piece, flow_of
 from node.wire.codec import Sender, WireError
 from node.wire.messages import MESSAGE_TYPES
@@ -63,7 +63,7 @@ class Header(NamedTuple):
 @dataclass(slots=True)
 class _Outgoing:
     pacer: Pacer[bytes]
-    wire: deque[tuple[Transit, str, PeerLane, Sequence[Buffer]]] = field(default_factory=deque)
+    wire: deque[tuple[Transit, str, PeerChannel, Sequence[Buffer]]] = field(default_factory=deque)
     """What `net bandwidth` delays. The window limits it."""
 
 
@@ -96,7 +96,7 @@ class PacedLinks:
         self,
         me: Sender,
         rules: FaultRules,
-        send: Callable[[PeerLane, NodeId, Sequence[Buffer]], bool],
+        send: Callable[[PeerChannel, NodeId, Sequence[Buffer]], bool],
         *,
         paces_all: bool,
     ) -> None:
@@ -157,7 +157,7 @@ class PacedLinks:
         link = self._out.get(message.to)
         return link is not None and link.pacer.holds(flow_of(message))
 
-    def send(self, lane: PeerLane, message: Message, parts: Sequence[Buffer]) -> bool:
+    def send(self, channel: PeerChannel, message: Message, parts: Sequence[Buffer]) -> bool:
         """Send the frame of a message at the pace of its link. Return False if it is dropped."""
         peer, now = message.to, self._rules.true_ns()
         if peer not in self._out:
@@ -168,7 +168,7 @@ class PacedLinks:
             self.is_used = True
         pacer = self._out[peer].pacer
         if pacer.lets_pass(sum(map(len, parts)), now):
-            return self._cross(lane, peer, type(message), parts)
+            return self._cross(channel, peer, type(message), parts)
         frame = msgspec.msgpack.encode(parts)
         return pacer.add(message, frame, len(frame), now)
 
@@ -177,9 +177,9 @@ class PacedLinks:
         now = self._rules.true_ns()
         for peer, link in list(self._out.items()):
             while link.wire and self._rules.leaves_at(link.wire[0][0]) <= now:
-                transit, kind, lane, parts = link.wire.popleft()
+                transit, kind, channel, parts = link.wire.popleft()
                 if not self._rules.late_cuts(peer, kind, transit):
-                    self._send(lane, NodeId(peer), parts)
+                    self._send(channel, NodeId(peer), parts)
             if not link.wire:
                 link.pacer.pump(now)
             is_idle = not link.wire and link.pacer.next_ns == FOREVER
@@ -201,15 +201,15 @@ class PacedLinks:
         return self._cross("data", peer, kind, [b"", self._packed(header), content])
 
     def _cross(
-        self, lane: PeerLane, peer: NodeId, kind: type[Message], parts: Sequence[Buffer]
+        self, channel: PeerChannel, peer: NodeId, kind: type[Message], parts: Sequence[Buffer]
     ) -> bool:
         wire = self._out[peer].wire
         at = self._rules.crossed_at(peer, kind.__name__, sum(map(len, parts)))
         if at is None:
             return False
         if not at and not wire:
-            return self._send(lane, peer, parts)
-        wire.append((self._rules.last_piece(peer, kind.__name__), kind.__name__, lane, parts))
+            return self._send(channel, peer, parts)
+        wire.append((self._rules.last_piece(peer, kind.__name__), kind.__name__, channel, parts))
         return True
 
     def _packed(self, header: Header) -> bytes:

@@ -1,10 +1,10 @@
-"""ZeroMQ between nodes: one ROUTER per lane to receive, one DEALER per peer and lane to send.
+"""ZeroMQ between nodes: one ROUTER per channel to receive, one DEALER per peer and channel to send.
 
-    control lane    votes, heartbeats, acks: small frames, several messages each
-    data lane       Appends, Parcels and Relays: one per frame, batches as uncopied parts
-    snapshot lane   parts of snapshots: one per frame
+    control channel    votes, heartbeats, acks: small frames, several messages each
+    data channel       Appends, Parcels and Relays: one per frame, batches as uncopied parts
+    snapshot channel   parts of snapshots: one per frame
 
-The lanes are separate connections. So entries never delay a vote, and snapshots delay neither. Sends
+The channels are separate connections. So entries never delay a vote, and snapshots delay neither. Sends
 never block: a full queue drops the message and counts it, and Raft sends again. IMMEDIATE keeps a
 DEALER from queueing for a dead peer and delivering to its next incarnation. Frames of foreign
 clusters, of older incarnations, and those that were received before, are dropped and counted as
@@ -35,7 +35,7 @@ from node.limits import (
 from node.ports import Flow, IsCrossing, Unsent
 from node.raft.messages import Append, Message
 from node.raft.types import FOREVER, NO_NODE, Buffer, NodeId
-from node.system.lane_paths import PeerLane
+from node.system.channels import PeerChannel
 from node.tracing.messages import NO_ROUTE
 from node.tracing.writes import WriteTracer
 from node.transport.faulty import FaultyLinks
@@ -58,19 +58,19 @@ from node.wire.messages import MESSAGE_TYPES, Bulk, Parcel, Relay, RelayReply, S
 _RECONNECT_MS = 10
 _RECONNECT_MS_MAX = 100
 """The pause doubles up to this. It is below the default election timeout, so a restarted node hears its leader in time."""
-_LANE_OF: Final[dict[type[Message], PeerLane]] = {
+_CHANNEL_OF: Final[dict[type[Message], PeerChannel]] = {
     **dict.fromkeys(MESSAGE_TYPES.values(), "control"),
     **dict.fromkeys((Append, Parcel, Relay, RelayReply), "data"),
     SnapshotPart: "snapshot",
 }
 PEERS_MAX: Final = 64
 """Nodes that may send to us: 15 members, and those that replaced each other in one change of the members."""
-PEER_LANES: Final[tuple[PeerLane, ...]] = get_args(PeerLane)
+PEER_CHANNELS: Final[tuple[PeerChannel, ...]] = get_args(PeerChannel)
 
 
 @dataclass(slots=True)
-class LaneCounters:
-    """Traffic on one lane since the start of the process. The last four count dropped frames."""
+class ChannelCounters:
+    """Traffic on one channel since the start of the process. The last four count dropped frames."""
 
     bytes_in: int = 0
     bytes_out: int = 0
@@ -85,8 +85,8 @@ class LaneCounters:
     """Received before."""
 
 
-class _Lane:
-    """One lane: where it receives, and its connections to the peers."""
+class _Channel:
+    """One channel: where it receives, and its connections to the peers."""
 
     __slots__ = ("budget", "counters", "out", "router")
 
@@ -94,24 +94,24 @@ class _Lane:
         """`budget`: bytes to read per turn."""
         self.router = router
         self.budget = budget
-        self.counters = LaneCounters()
+        self.counters = ChannelCounters()
         self.out: dict[NodeId, Socket] = {}
 
 
 class PeerTransport:
-    """The node's end of all peer lanes. Main thread only."""
+    """The node's end of all peer channels. Main thread only."""
 
     def __init__(
         self,
         context: zmq.Context[Any],
         me: Sender,
-        routers: Mapping[PeerLane, Socket],
-        endpoint_of: Callable[[PeerLane, NodeId], str],
+        routers: Mapping[PeerChannel, Socket],
+        endpoint_of: Callable[[PeerChannel, NodeId], str],
         *,
         credentials: Mapping[int, bytes | int] | None = None,
         now_ns: Callable[[], int] = time.monotonic_ns,
     ) -> None:
-        """Take the bound ROUTER of each lane. `endpoint_of` says where a peer listens.
+        """Take the bound ROUTER of each channel. `endpoint_of` says where a peer listens.
 
         `set_peers` opens the connections. `credentials` are options for sockets over TCP. `now_ns` measures
         for how long a peer has been silent.
@@ -119,14 +119,14 @@ class PeerTransport:
         self.dropped = 0
         """Messages that found a full queue."""
         self.unread: list[str] = []
-        """The lanes on which the last `receive` reached a limit, and may have left messages."""
-        self.dialers: dict[tuple[NodeId, PeerLane], Dialer] = {}
+        """The channels on which the last `receive` reached a limit, and may have left messages."""
+        self.dialers: dict[tuple[NodeId, PeerChannel], Dialer] = {}
         """The caller waits for their monitors, and then calls `lost_peer`."""
         self.redial_at = FOREVER
         """When `redial` is due, on the machine's clock."""
         rules = FaultRules(me.node, time.monotonic_ns)
-        self.card = EmulatedNic(me.node, time.monotonic_ns)
-        self.metered = MeteredLinks(self.card, rules, self._send_metered)
+        self.nic = EmulatedNic(me.node, time.monotonic_ns)
+        self.metered = MeteredLinks(self.nic, rules, self._send_metered)
         self.paced = PacedLinks(me, rules, self._send, paces_all=bool(credentials))
         self.faulty = FaultyLinks(
             rules, self._send_frame_of, can_send=self._can_send, is_paced=self._is_paced
@@ -139,12 +139,12 @@ class PeerTransport:
         self._context = context
         self._me = me
         self._endpoint_of = endpoint_of
-        self._lanes: dict[PeerLane, _Lane] = {
-            "control": _Lane(routers["control"], DRAIN_CONTROL_BYTES_MAX),
-            "data": _Lane(routers["data"], DRAIN_BYTES_MAX),
-            "snapshot": _Lane(routers["snapshot"], DRAIN_BYTES_MAX),
+        self._channels: dict[PeerChannel, _Channel] = {
+            "control": _Channel(routers["control"], DRAIN_CONTROL_BYTES_MAX),
+            "data": _Channel(routers["data"], DRAIN_BYTES_MAX),
+            "snapshot": _Channel(routers["snapshot"], DRAIN_BYTES_MAX),
         }
-        self._lives = PeerIncarnations()
+        self._incarnations = PeerIncarnations()
         self._numbers = count(1)
 
     @property
@@ -156,16 +156,16 @@ class PeerTransport:
     def release(self) -> int:
         """Send the frames and pieces whose time has come. Return when to call this again."""
         if not (self.faulty.queue or self.faulty.is_holding or self.paced.is_used):
-            return self.metered.release() if self.card.is_used else FOREVER
+            return self.metered.release() if self.nic.is_used else FOREVER
         self.faulty.release()
         if self.paced.is_used:
             self.paced.release()
-        return min(self.next_ns, self.metered.release()) if self.card.is_used else self.next_ns
+        return min(self.next_ns, self.metered.release()) if self.nic.is_used else self.next_ns
 
     def crossing_appends(self, peer: int) -> tuple[int, ...]:
         """Return the groups whose Appends to a peer are slow, but move."""
         paced = self.paced.crossing_appends(peer) if self.paced.is_used else ()
-        if not self.card.is_used:
+        if not self.nic.is_used:
             return paced
         return tuple(sorted(self.metered.crossing_appends(peer).union(paced)))
 
@@ -177,13 +177,13 @@ class PeerTransport:
         return unsent
 
     def _is_crossing(self, peer: int, flow: Flow) -> bool:
-        if self.card.is_used and self.metered.is_crossing(peer, flow):
+        if self.nic.is_used and self.metered.is_crossing(peer, flow):
             return True
         return self.paced.is_crossing(peer, flow)
 
-    def counters(self, lane: PeerLane) -> LaneCounters:
-        """Return the traffic of a lane."""
-        return self._lanes[lane].counters
+    def counters(self, channel: PeerChannel) -> ChannelCounters:
+        """Return the traffic of a channel."""
+        return self._channels[channel].counters
 
     def set_peers(self, peers: Collection[NodeId]) -> None:
         """Open connections to `peers`, and close those to all other nodes.
@@ -192,30 +192,30 @@ class PeerTransport:
         """
         for peer, name in [link for link in self.dialers if link[0] not in peers]:
             self.dialers.pop((peer, name)).close()
-            del self._lanes[name].out[peer]
+            del self._channels[name].out[peer]
             self.paced.forget(peer)
             self.metered.forget(peer)
-        for peer in [peer for peer in self._lives.current if peer not in peers]:
-            del self._lives.current[peer]
+        for peer in [peer for peer in self._incarnations.current if peer not in peers]:
+            del self._incarnations.current[peer]
         for peer in peers:
-            if peer not in self._lanes["control"].out:
+            if peer not in self._channels["control"].out:
                 with contextlib.suppress(UnknownHostError):  # `send` tries again
                     self._connect(peer)
 
     def _connect(self, peer: NodeId) -> None:
-        """Open the connections to a peer, one per lane. The peer need not be up."""
-        for name, lane in self._lanes.items():
-            if peer not in lane.out:  # an earlier call may have failed halfway
+        """Open the connections to a peer, one per channel. The peer need not be up."""
+        for name, channel in self._channels.items():
+            if peer not in channel.out:  # an earlier call may have failed halfway
                 self.dialers[peer, name] = self._dial(self._endpoint_of(name, peer))
-                lane.out[peer] = self.dialers[peer, name].socket
+                channel.out[peer] = self.dialers[peer, name].socket
 
     def reaches(self, peer: NodeId) -> bool:
-        """Tell whether the data lane to a peer is connected and has room. A fault does not show here."""
-        socket = self._lanes["data"].out.get(peer)
+        """Tell whether the data channel to a peer is connected and has room. A fault does not show here."""
+        socket = self._channels["data"].out.get(peer)
         return socket is not None and has_room(socket)
 
     def send(self, messages: Sequence[Message]) -> None:
-        """Send each message to its peer. The module text explains the lanes."""
+        """Send each message to its peer. The module text explains the channels."""
         control: dict[NodeId, list[Message]] = {}
         disturbed, takes_all = self.faulty.rules.links, self.faulty.takes_all
         message_trace = self.message_trace
@@ -243,24 +243,24 @@ class PeerTransport:
                 frame = encode_control(self._me, some, next(self._numbers))
                 if self.tracer.open:
                     for message in some:
-                        is_far = bool(self._credentials) or self.card.is_used
+                        is_far = bool(self._credentials) or self.nic.is_used
                         self.tracer.left(message, is_far=is_far)
                 if not self._send("control", peer, [frame]):
                     for message in some:
                         message_trace.update(noted.get(id(message), 0), "lost", NO_ROUTE)
 
-    def receive(self, lanes: Collection[str] = PEER_LANES) -> list[Message]:
-        """Receive from the named lanes, control first, up to a limit of frames and bytes for each."""
+    def receive(self, channels: Collection[str] = PEER_CHANNELS) -> list[Message]:
+        """Receive from the named channels, control first, up to a limit of frames and bytes for each."""
         messages: list[Message] = []
         self.unread, arrived = [], self.metered.arrived
         while arrived:
             messages += self._decode(*arrived.popleft())
-        for name in PEER_LANES:
-            if name in lanes:
-                lane = self._lanes[name]
-                inbox = drain(lane.router, lane.budget)
-                lane.counters.frames_in += inbox.frames
-                lane.counters.bytes_in += inbox.size
+        for name in PEER_CHANNELS:
+            if name in channels:
+                channel = self._channels[name]
+                inbox = drain(channel.router, channel.budget)
+                channel.counters.frames_in += inbox.frames
+                channel.counters.bytes_in += inbox.size
                 for _, parts in inbox.messages:
                     messages += self._decode(parts, name)
                     while arrived:  # before the next frame, which may have met no NIC
@@ -273,10 +273,10 @@ class PeerTransport:
                 self.tracer.received(messages)
         return messages
 
-    def lost_peer(self, peer: NodeId, lane: PeerLane) -> bool:
+    def lost_peer(self, peer: NodeId, channel: PeerChannel) -> bool:
         """Read all events of one connection. Tell whether it is the control connection, and broke."""
-        dialer = self.dialers[peer, lane]
-        is_lost = dialer.read_events() and lane == "control"
+        dialer = self.dialers[peer, channel]
+        is_lost = dialer.read_events() and channel == "control"
         self.redial_at = min(self.redial_at, dialer.due_ns)
         if is_lost:
             self.paced.forget(peer)
@@ -294,9 +294,9 @@ class PeerTransport:
         for dialer in self.dialers.values():
             dialer.close()
 
-    def _decode(self, parts: Sequence[Buffer], name: PeerLane) -> list[Message]:
-        """Decode a frame of one lane. A frame that is not valid is counted and gives no messages."""
-        counters = self._lanes[name].counters
+    def _decode(self, parts: Sequence[Buffer], name: PeerChannel) -> list[Message]:
+        """Decode a frame of one channel. A frame that is not valid is counted and gives no messages."""
+        counters = self._channels[name].counters
         is_piece = bool(parts) and not parts[0]
         try:
             if is_piece and not (parts := self._joined(parts, name)):
@@ -305,17 +305,17 @@ class PeerTransport:
         except WireError:
             counters.malformed += 1
             return []
-        is_peer = sender.node in self._lives.current or self._may_send_to_us(sender.node)
+        is_peer = sender.node in self._incarnations.current or self._may_send_to_us(sender.node)
         if sender.cluster_id != self._me.cluster_id or not is_peer:
             counters.foreign += 1
             return []
-        lanes = {*map(_LANE_OF.get, map(type, messages))} or {"control"}
+        channels = {*map(_CHANNEL_OF.get, map(type, messages))} or {"control"}
         if is_piece:
             sender.number = 0  # the flows take turns, so their frames overtake each other
-        elif lanes != {name}:
-            counters.malformed += 1  # the same number may be used on another lane
+        elif channels != {name}:
+            counters.malformed += 1  # the same number may be used on another channel
             return []
-        freshness = self._lives.admit(sender, name, self._now_ns())
+        freshness = self._incarnations.admit(sender, name, self._now_ns())
         if freshness is Freshness.FRESH:
             return messages
         if freshness is Freshness.STALE:
@@ -325,16 +325,16 @@ class PeerTransport:
         return []
 
     def _may_send_to_us(self, node: NodeId) -> bool:
-        heard = self._lives.current
+        heard = self._incarnations.current
         return (node in heard or len(heard) < PEERS_MAX) and node not in (NO_NODE, self._me.node)
 
-    def _joined(self, parts: Sequence[Buffer], lane: PeerLane) -> Sequence[Buffer]:
+    def _joined(self, parts: Sequence[Buffer], channel: PeerChannel) -> Sequence[Buffer]:
         """Take a piece, a receipt or a stamped frame. Return the frame that a piece completes. Raises `WireError`."""
         if len(parts) > 2 and len(parts[1]) == STAMP.size:
-            self.metered.receive(lane, parts)
+            self.metered.receive(channel, parts)
             return ()
         header = self.paced.header_of(parts)
-        connected = self._lanes["control"].out  # a receipt opens a connection
+        connected = self._channels["control"].out  # a receipt opens a connection
         has_place = len(connected) < PEERS_MAX and self._may_send_to_us(header.sender)
         if not (header.sender in connected or has_place):
             raise WireError(f"piece: node {header.sender} is not a peer")
@@ -344,48 +344,50 @@ class PeerTransport:
         return isinstance(message, Bulk) and self.paced.takes(message)
 
     def _can_send(self, message: Message) -> bool:
-        if message.to not in self._lanes["control"].out:
+        if message.to not in self._channels["control"].out:
             with contextlib.suppress(UnknownHostError):
                 self._connect(message.to)
-        socket = self._lanes[_LANE_OF[type(message)]].out.get(message.to)
+        socket = self._channels[_CHANNEL_OF[type(message)]].out.get(message.to)
         return socket is not None and has_room(socket)
 
     def _send_frame_of(self, message: Message, parts: Sequence[Buffer]) -> bool:
-        lane = _LANE_OF[type(message)]
+        channel = _CHANNEL_OF[type(message)]
         is_paced = bool(self.paced.is_used or self.faulty.rules.links) and self._is_paced(message)
         if self.tracer.open:
-            is_far = bool(self._credentials) or is_paced or self.card.is_used
+            is_far = bool(self._credentials) or is_paced or self.nic.is_used
             was_delayed = self.faulty.takes_all or message.to in self.faulty.rules.links
             self.tracer.left(message, is_far=is_far, was_delayed=was_delayed)
         if not is_paced:
-            return self._send(lane, message.to, parts, message)
-        is_sent = self._can_send(message) and self.paced.send(lane, message, parts)
+            return self._send(channel, message.to, parts, message)
+        is_sent = self._can_send(message) and self.paced.send(channel, message, parts)
         self.dropped += not is_sent
         return is_sent
 
     def _send(
-        self, name: PeerLane, peer: NodeId, parts: Sequence[Any], message: Message | None = None
+        self, name: PeerChannel, peer: NodeId, parts: Sequence[Any], message: Message | None = None
     ) -> bool:
         """Send one frame, or count that it was dropped and return False."""
-        lane = self._lanes[name]
+        channel = self._channels[name]
         try:
-            if peer not in lane.out:
+            if peer not in channel.out:
                 self._connect(peer)
-            if not self.card.is_used:
-                send_parts(lane.out[peer], parts)
-            elif not (has_room(lane.out[peer]) and self.metered.send(name, peer, parts, message)):
+            if not self.nic.is_used:
+                send_parts(channel.out[peer], parts)
+            elif not (
+                has_room(channel.out[peer]) and self.metered.send(name, peer, parts, message)
+            ):
                 self.dropped += 1
                 return False
         except zmq.ZMQError:  # the queue is full, or no connection could be opened
             self.dropped += 1
             return False
-        lane.counters.frames_out += 1
-        lane.counters.bytes_out += sum(map(len, parts))
+        channel.counters.frames_out += 1
+        channel.counters.bytes_out += sum(map(len, parts))
         return True
 
-    def _send_metered(self, name: PeerLane, peer: NodeId, parts: Sequence[Buffer]) -> None:
+    def _send_metered(self, name: PeerChannel, peer: NodeId, parts: Sequence[Buffer]) -> None:
         try:
-            send_parts(self._lanes[name].out[peer], parts)
+            send_parts(self._channels[name].out[peer], parts)
         except KeyError, zmq.ZMQError:  # the peer has left meanwhile, or its queue is full
             self.dropped += 1
 

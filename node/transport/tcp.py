@@ -3,11 +3,11 @@
 Every user of a machine can connect to a TCP port. So all nodes of a cluster share one key pair, and accept
 only those who have its secret half. It is stored in `DATA/cluster.key` (mode 0600).
 
-    up --tcp-port    only the lanes between nodes; node N listens on 127.0.0.N, on three ports
-    up --on ray      all five lanes; each node listens on its host, on five ports of its own
+    up --tcp-port    only the channels between nodes; node N listens on 127.0.0.N, on three ports
+    up --on ray      all five channels; each node listens on its host, on five ports of its own
 
 In the second case each run directory has `addresses.json` (mode 0600), with the hosts and the key. Programs
-still name a lane by its socket in the run directory. `dial` looks up where that really is.
+still name a channel by its socket in the run directory. `dial` looks up where that really is.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ import zmq
 
 from node.exits import NodeExit, StartError
 from node.identity import write_atomically
-from node.system.lane_paths import LANES, Lane, PeerLane
+from node.system.channels import CHANNELS, Channel, PeerChannel
 from node.transport.sockets import Dialer
 
 if TYPE_CHECKING:
@@ -60,11 +60,11 @@ class Addresses(msgspec.Struct, frozen=True):
         """Replace the file. Raises OSError."""
         write_atomically(run_dir / ADDRESSES_FILE, msgspec.json.encode(self).decode())
 
-    def endpoint(self, lane: Lane, node: int) -> str:
+    def endpoint(self, channel: Channel, node: int) -> str:
         """Return where a node listens. Raises ZMQError if its host is not known yet."""
         if node not in self.hosts:
             raise UnknownHostError(zmq.EHOSTUNREACH)
-        port = self.port + len(LANES) * ((node - 1) % SLOTS) + LANES.index(lane)
+        port = self.port + len(CHANNELS) * ((node - 1) % SLOTS) + CHANNELS.index(channel)
         return f"tcp://{self.hosts[node]}:{port}"
 
 
@@ -76,7 +76,7 @@ def make_key(cluster_dir: Path) -> str:
 
 
 def dial(socket: zmq.Socket[bytes], endpoint: str) -> Dialer:
-    """Connect to a lane, also if its node is on another host. Raises ZMQError; then the socket is closed."""
+    """Connect to a channel, also if its node is on another host. Raises ZMQError; then the socket is closed."""
     found = _LANE.fullmatch(endpoint)
     try:
         addresses = found and Addresses.read(Path(found[1]))
@@ -87,8 +87,8 @@ def dial(socket: zmq.Socket[bytes], endpoint: str) -> Dialer:
     if found and addresses and int(found[2]) in addresses.hosts:
         for option, value in _credentials(addresses.secret.encode()).items():
             socket.set(option, value)
-        lane = next(lane for lane in LANES if lane == found[3])
-        endpoint = addresses.endpoint(lane, int(found[2]))
+        channel = next(channel for channel in CHANNELS if channel == found[3])
+        endpoint = addresses.endpoint(channel, int(found[2]))
     return Dialer(socket, endpoint)
 
 
@@ -102,7 +102,7 @@ def _credentials(secret: bytes) -> dict[int, bytes | int]:
     }
 
 
-class CurveLanes:
+class CurveChannels:
     """The addresses and the key of one node. Its thread judges every new connection (ZAP, RFC 27)."""
 
     def __init__(self, context: zmq.Context[Any], config: NodeConfig) -> None:
@@ -112,7 +112,7 @@ class CurveLanes:
         path = config.data_dir.parent / KEY_FILE
         self._config = config
         addresses = Addresses.read(config.run_dir)
-        self.lanes: tuple[Lane, ...] = LANES if addresses else get_args(PeerLane)
+        self.channels: tuple[Channel, ...] = CHANNELS if addresses else get_args(PeerChannel)
         """Those on which the node listens."""
         self._secret = addresses.secret.encode() if addresses else path.read_bytes()
         try:
@@ -130,11 +130,11 @@ class CurveLanes:
         """Tell the authenticator whether a peer with this public key may connect."""
         return key == self._public
 
-    def listen(self, router: zmq.Socket[bytes], lane: Lane) -> None:
-        """Accept connections on the port of a lane. Raises StartError."""
+    def listen(self, router: zmq.Socket[bytes], channel: Channel) -> None:
+        """Accept connections on the port of a channel. Raises StartError."""
         router.set(zmq.CURVE_SERVER, 1)
         router.set(zmq.CURVE_SECRETKEY, self._secret)
-        endpoint = self.endpoint(lane, self._config.node)
+        endpoint = self.endpoint(channel, self._config.node)
         try:
             router.bind(endpoint)
         except zmq.ZMQError as error:
@@ -146,11 +146,11 @@ class CurveLanes:
         """The options of a socket that connects to a peer."""
         return _credentials(self._secret)
 
-    def endpoint(self, lane: Lane, node: int) -> str:
+    def endpoint(self, channel: Channel, node: int) -> str:
         """Return where a node listens. Raises ZMQError if its host is not known yet."""
         if addresses := Addresses.read(self._config.run_dir):
-            return addresses.endpoint(lane, node)
-        port = self._config.tcp_port + LANES.index(lane)
+            return addresses.endpoint(channel, node)
+        port = self._config.tcp_port + CHANNELS.index(channel)
         return f"tcp://{IPv4Address('127.0.0.0') + node}:{port}"
 
     def close(self) -> None:

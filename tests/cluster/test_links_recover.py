@@ -10,9 +10,9 @@ import zmq
 from cluster.client.dlog import coordinators
 from cluster.common.files.paths import control_path
 from cluster.emulator.supervisor.control import Control
-from node.system.lane_paths import lane_path
+from node.system.channels import channel_path
 from node.transport.admin import encode_request
-from node.transport.peers import PEER_LANES
+from node.transport.peers import PEER_CHANNELS
 from node.wire.client import encode_read_request
 from tests.node.rig import read_of
 from tests.support.handshakes import fail_handshake, fail_next_handshake
@@ -22,12 +22,12 @@ pytestmark = pytest.mark.process
 
 
 @pytest.mark.long(3, core=["data"])
-@pytest.mark.parametrize("lane", PEER_LANES)
+@pytest.mark.parametrize("lane", PEER_CHANNELS)
 def test_a_node_dials_its_peer_again_after_each_failed_handshake(raftdeck, lane):
     with raftdeck.cluster(2) as cluster:
         cluster.node.kill("n2")
         for _ in range(3):
-            fail_next_handshake(lane_path(cluster.run_dir, 2, lane))
+            fail_next_handshake(channel_path(cluster.run_dir, 2, lane))
         cluster.node.start("n2")
         with cluster.client() as client:
             client.put(b"key", b"value")

@@ -24,7 +24,7 @@ from node.exits import StartError
 from node.identity import Identity, claim_directory
 from node.status.metrics import GroupSnapshot, NodeSnapshot, WalSnapshot
 from node.status.wire import RowTable, encode_status
-from node.transport.admin import AdminLane
+from node.transport.admin import AdminChannel
 
 PR_SET_PDEATHSIG = 1
 
@@ -75,13 +75,13 @@ def serve(config: NodeConfig, lifeline: int) -> None:
         uptime = now - born
         wal = WalSnapshot(fsyncs=uptime // 10**7, entries=uptime // 10**6)
         own = NodeSnapshot(config.node, os.getpid() << 20, os.getpid(), uptime, wal=wal)
-        rows.look(groups, now)
+        rows.check(groups, now)
         return encode_status(own, rows, args.get("since"), now)
 
     with zmq.Context() as context, context.socket(zmq.ROUTER) as socket:
         socket.linger = 0
         socket.bind(config.endpoint("admin"))
-        lane = AdminLane(socket, {"status": status, "stop": lambda *_: stop()})
+        lane = AdminChannel(socket, {"status": status, "stop": lambda *_: stop()})
         poller = zmq.Poller()
         for source in (socket, lifeline, wake_read):
             poller.register(source, zmq.POLLIN)

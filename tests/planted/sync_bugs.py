@@ -20,7 +20,7 @@ BUGS: dict[str, tuple[Edit, Clue]] = {
     "nodes retire on unsynced copies": ((Repair._step, "await self._storage.sync()", "pass"), Clue(140, "are lost|is gone")),
     "consumers read unsynced records": ((ends.locate, "if not request.is_producer:", "if False:"), Clue(6, "GroupError")),
     "recovery trusts unsynced copies": ((Sequencer._number, "self.syncs.durable(self.released)", "self.released"), Clue(117, "fewer than W|are lost")),
-    "elections ignore the queue of syncs": ((SyncQueue.look, "not self.may_form(groups)", "True"), Clue(275, "(Liveness|Outage)Error")),
+    "elections ignore the queue of syncs": ((SyncQueue.check, "not self.may_form(groups)", "True"), Clue(275, "(Liveness|Outage)Error")),
     "a snapshot has unsynced entries": ((QuorumSync.begin, "self._store.is_buffered", "False"), Clue(49, "LostCommitError")),
     "the switch does not wait for its sync": ((Tuner._has_synced, "flush.durable for", "True for"), Clue(7, "confirms syncs")),
     "a log never syncs again": ((Committer._build, 'policy.commit == "buffered"', "self._was_buffered"), Clue(4, "confirms syncs")),

@@ -93,7 +93,7 @@ def hunt_all() -> Iterator[Found | str]:
     """Look for every bug of core and disks in lite, and for those not found there in swarm."""
     bugs: Any = load("raft_bugs.py")
     damage: Any = load("damage_bugs.py")
-    lives: Any = load("life_bugs.py")
+    lives: Any = load("incarnation_bugs.py")
     every = {**bugs.THE_FIVE, **bugs.MORE, **damage.DAMAGE, **lives.LIVES, **bugs.RARE}
     for name, planted in every.items():
         rare = name in bugs.RARE

@@ -8,10 +8,10 @@ from node.process.main import main
 from node.storage.guard import LogGuard
 from wal import Log
 
-original = LogGuard.look
+original = LogGuard.check
 
 
-def look(self: LogGuard, log: Log, now_ns: int) -> bool:
+def check(self: LogGuard, log: Log, now_ns: int) -> bool:
     has_looked = original(self, log, now_ns)
     if has_looked:
         directory = Path(log.directory).parent
@@ -20,5 +20,5 @@ def look(self: LogGuard, log: Log, now_ns: int) -> bool:
 
 
 if __name__ == "__main__":
-    with patch.object(LogGuard, "look", look):
+    with patch.object(LogGuard, "look", check):
         sys.exit(main())

@@ -23,7 +23,7 @@ from cluster.emulator.supervisor.children.environment import module_environment
 from cluster.emulator.supervisor.observe.status_view import StatusView
 from node.config import EntryOption, NodeConfig
 from node.raft.types import NodeId
-from node.status.returns import progress_path
+from node.status.catch_up import progress_path
 from node.transport.admin import Reply, decode_reply, encode_request
 from tests.support.paths import PLANTED
 from wal import SyncPolicy

@@ -14,7 +14,7 @@ from cluster.common.names import NUMBERED
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.observe.status_view import StatusView
 from node.status.metrics import GroupSnapshot
-from node.system.lane_paths import lane_endpoint
+from node.system.channels import channel_endpoint
 from node.transport.admin import AdminPool, Reply
 
 ANSWER_S: Final = 0.5
@@ -36,7 +36,9 @@ class Nodes(Resources):
         with contextlib.ExitStack() as stack:
             context: zmq.Context[Any] = zmq.Context()
             stack.callback(context.term)
-            lanes = {x: lane_endpoint(cluster.run_dir, x, "admin") for x in cluster.spec.node_ids}
+            lanes = {
+                x: channel_endpoint(cluster.run_dir, x, "admin") for x in cluster.spec.node_ids
+            }
             self._pool = AdminPool(context, lanes)
             stack.callback(self._pool.close)
             self._stack = stack.pop_all()

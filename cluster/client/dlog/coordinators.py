@@ -115,7 +115,7 @@ class Ids(Closing):
         self._client, self._context = client, zmq.Context()
         self._sockets: dict[int, Socket] = {}
         close_if_forgotten(self, self._context, self._sockets.values())
-        self._looked_at = -float("inf")
+        self._checked_at = -float("inf")
 
     def close(self) -> None:
         """Close the connections."""
@@ -127,7 +127,7 @@ class Ids(Closing):
         if not 1 <= count <= IDS_MAX:
             raise ValueError(f"count must be from 1 to {IDS_MAX}")
         for age_s in (LEASE_S, 0, 0):
-            if monotonic() - self._looked_at >= age_s:
+            if monotonic() - self._checked_at >= age_s:
                 self._connect()
             for number in rendezvous(key, self._sockets):
                 try:
@@ -143,7 +143,7 @@ class Ids(Closing):
 
     def _connect(self) -> None:
         self._disconnect()
-        self._looked_at = monotonic()
+        self._checked_at = monotonic()
         for item in self._client.scan(Range(_LEASED, prefix_end(_LEASED))):
             socket = self._sockets[int(item.key.removeprefix(_LEASED))] = self._context.socket(
                 zmq.REQ

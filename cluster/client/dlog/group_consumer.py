@@ -32,7 +32,7 @@ from node.kv.model import Put, RefusedError
 from node.kv.reserved import Scope
 from wal.common.system.clock import monotonic
 
-LOOK_S: Final = 0.25
+POLL_S: Final = 0.25
 """After this time at most, a member that reads records reacts to news of members and partitions."""
 
 
@@ -82,13 +82,13 @@ class GroupConsumer(Closing):
         self._polled_in: tuple[int, Generation] | None = None
         """The generation of the first record that the caller has got and not committed."""
         self._lease, self._name = contextlib.ExitStack(), ""
-        self._look_at = self._joined_at = 0.0
+        self._check_at = self._joined_at = 0.0
         self._news: dict[tuple[bytes, bytes], Future[bool]] = {}
         """By range of keys: done when it has changed, or when the wait for that has failed."""
         self._admin = Admin(endpoints, timeout)
         try:
             self._log = self._admin.log(log)
-            self._look()
+            self._check()
         except BaseException:
             self.close()
             raise
@@ -110,9 +110,9 @@ class GroupConsumer(Closing):
         check_seconds("wait_s", wait_s)
         deadline = monotonic() + wait_s
         while True:
-            if monotonic() >= self._look_at or any(map(Future.done, self._news.values())):
-                self._look()
-            pause = max(0, min(LOOK_S, min(deadline, self._look_at) - monotonic()))
+            if monotonic() >= self._check_at or any(map(Future.done, self._news.values())):
+                self._check()
+            pause = max(0, min(POLL_S, min(deadline, self._check_at) - monotonic()))
             if self._consumer is None or self._consumer.has_ended:
                 wait(self._news.values(), pause, FIRST_COMPLETED)
             elif entries := self._poll(self._consumer, pause):
@@ -165,11 +165,11 @@ class GroupConsumer(Closing):
     def _stop_reading(self) -> None:
         if self._consumer is not None:
             self._consumer.close()
-        self._consumer, self._look_at, self._committed = None, 0.0, {}
+        self._consumer, self._check_at, self._committed = None, 0.0, {}
 
-    def _look(self) -> None:
+    def _check(self) -> None:
         """Follow the newest generation."""
-        began, self._look_at = monotonic(), 0.0
+        began, self._check_at = monotonic(), 0.0
         self._await_news()
         number, members, log, sharing = self._agree()
         is_new_log = log.partitions[0].id != self._log.partitions[0].id
@@ -183,11 +183,11 @@ class GroupConsumer(Closing):
         if self._consumer is None and self.partitions:
             self._consumer = self._resume()
         if self._consumer is None and self.partitions:  # an open transaction holds the offsets
-            self._look_at = monotonic() + LOOK_S
+            self._check_at = monotonic() + POLL_S
         else:  # a member that was frozen for so long may have lost its share, and has no news yet
-            self._look_at = began + self._session_s / 2
+            self._check_at = began + self._session_s / 2
         if not self._is_share_final:
-            self._look_at = min(self._look_at, self._joined_at + self._session_s + 1)
+            self._check_at = min(self._check_at, self._joined_at + self._session_s + 1)
 
     def _await_news(self) -> None:
         """Let the node tell us of the next change of the generation, the members or the logs."""

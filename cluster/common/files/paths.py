@@ -81,7 +81,7 @@ from typing import Final
 from cluster.common.exits import UnfitEnvironmentError, UsageError
 from cluster.common.names import NUMBERED
 from node.system import forks
-from node.system.lane_paths import LANES, lane_path
+from node.system.channels import CHANNELS, channel_path
 from node.system.sockets import SOCKET_PATH_BYTES_MAX, temporary_directory
 from wal.common.system.clock import monotonic
 
@@ -154,7 +154,7 @@ def frames_path(run_dir: Path) -> Path:
 def check_socket_paths(run_dir: Path, nodes: int) -> None:
     """Refuse a run directory whose socket paths are too long for the kernel."""
     paths = [control_path(run_dir), frames_path(run_dir)]
-    paths += [lane_path(run_dir, nodes, lane) for lane in LANES]
+    paths += [channel_path(run_dir, nodes, lane) for lane in CHANNELS]
     longest = max(paths, key=lambda path: len(os.fsencode(path)))
     length = len(os.fsencode(longest))
     if length > SOCKET_PATH_BYTES_MAX:

@@ -57,7 +57,7 @@ def read_setting(name: str, given: object) -> str:
             return text
         for selector, value in split_clauses(text).items():
             of_regions = notation.read_regions if selector == ALL else notation.read_name
-            {"disk": notation.read_disk, "nic": notation.read_card}.get(name, of_regions)(value)
+            {"disk": notation.read_disk, "nic": notation.read_nic}.get(name, of_regions)(value)
     except ValueError as error:
         raise UsageError(f"{name}: {error}") from None
     return text

@@ -110,9 +110,9 @@ def _queue_ns(hardware: Hardware) -> int:
     rates = (
         x for card in hardware.cards.values() for x in (card.out_bytes_per_s, card.in_bytes_per_s)
     )
-    card_ns = max((transfer_ns(_QUEUE_BYTES, rate) for rate in rates), default=0)
+    nic_ns = max((transfer_ns(_QUEUE_BYTES, rate) for rate in rates), default=0)
     disk_ns = max((disk.busy_ns(_QUEUE_BYTES) for disk in hardware.disks.values()), default=0)
-    return min(card_ns + disk_ns, SECOND)
+    return min(nic_ns + disk_ns, SECOND)
 
 
 def vote_ns(hardware: Hardware) -> int:

@@ -6,7 +6,7 @@ from dataclasses import asdict, dataclass
 from typing import Any, Final
 
 from cluster.common.text.plurals import counted
-from node.status.returns import FETCHING_ENTRIES, FETCHING_SNAPSHOT, PHASES, ReturnPhase
+from node.status.catch_up import FETCHING_ENTRIES, FETCHING_SNAPSHOT, PHASES, ReturnPhase
 
 CAUGHT_UP: Final = "caught up"
 """The kind of the event that ends a return."""

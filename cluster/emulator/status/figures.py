@@ -18,7 +18,7 @@ from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.reads import read_lines, reads_of
 from cluster.emulator.status.significance import MachineLoad
 from cluster.emulator.status.symbols import UNKNOWN
-from node.status.returns import WAITING
+from node.status.catch_up import WAITING
 
 SLOW_RATE: Final = 99_500
 """Bytes per second. A lower rate would keep only one digit in MB/s."""

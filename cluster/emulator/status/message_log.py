@@ -104,21 +104,21 @@ class MessageLog:
     def take(self, node: int, report: Report, offset_ns: int = 0) -> None:
         """Take a node's report. `offset_ns` turns its times into Unix time. `match` completes it."""
         until_us = (report.until_ns + offset_ns) // 1000
-        is_new = self._lives.get(node) != report.life
+        is_new = self._lives.get(node) != report.incarnation
         if is_new and node in self._ended and until_us > self._ended[node][0]:
             self._bury(node, *self._ended.pop(node))
-        self._lives[node] = report.life
+        self._lives[node] = report.incarnation
         for note in report.notes:
             at_us = (note.at_ns + offset_ns) // 1000
             if note.what == "received":
                 self._arrivals.append((node, at_us, note))
             elif note.what == "sent":
-                self._sent((node, report.life, note.number), at_us, note)
+                self._sent((node, report.incarnation, note.number), at_us, note)
             elif note.what == "did":
                 self._add(self._record(at_us, note, NUMBERED(node), ""))
             elif note.what == "gap":
                 self.gap(node, at_us, f"dropped {note.number:,} of its message records")
-            elif message := self._open.get((node, report.life, note.number)):
+            elif message := self._open.get((node, report.incarnation, note.number)):
                 self._move(message, at_us, note)
         self.reported_us[node] = until_us
 

@@ -27,8 +27,8 @@ from cluster.common.names import NUMBERED
 from cluster.common.release import note_release
 from cluster.emulator import status
 from node.raft.types import FOREVER
+from node.system.channels import channel_path
 from node.system.descriptors import shortage
-from node.system.lane_paths import lane_path
 from node.transport.admin import MESSAGE_BYTES_MAX, Malformed, Reply, decode_reply, encode_request
 from node.transport.sockets import Dialer, receive_parts, send_parts, wait_for_event
 from wal.common.system.clock import monotonic
@@ -68,7 +68,7 @@ class Control(Closing):
 
     def __init__(self, run_dir: Path, node: int = 0) -> None:
         self._run_dir = run_dir
-        self._path = lane_path(run_dir, node, "admin") if node else control_path(run_dir)
+        self._path = channel_path(run_dir, node, "admin") if node else control_path(run_dir)
         self._is_for_node = bool(node)
         self._to = NUMBERED(node) if node else "the supervisor"
         self._context = _new_context()

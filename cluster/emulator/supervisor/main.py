@@ -107,8 +107,8 @@ from node.console import say
 from node.exits import NodeExit
 from node.process.assertions import NO_ASSERTIONS
 from node.system import cluster_time
+from node.system.channels import channel_endpoint
 from node.system.descriptors import of_node
-from node.system.lane_paths import lane_endpoint
 from node.transport.admin import (
     MESSAGE_BYTES_MAX,
     TOO_LATE,
@@ -172,7 +172,7 @@ class Supervisor:
         self._context: zmq.Context[zmq.Socket[bytes]] = zmq.Context()
         self._control = self._context.socket(zmq.ROUTER)
         self._frames = self._context.socket(zmq.XPUB)
-        endpoints = {n: lane_endpoint(run_dir, n, "admin") for n in spec.node_ids}
+        endpoints = {n: channel_endpoint(run_dir, n, "admin") for n in spec.node_ids}
         self._pool = AdminPool(self._context, endpoints)
         self._observer = Observer(spec, self._processes, self._pool, self._events, run_dir)
         self._ports = ports = Gateways(spec, run_dir, self._processes, self._events, starter)
@@ -574,7 +574,7 @@ class Supervisor:
         self._processes[node] = self._new_process(spec, node)
         self._processes[node].home.configure(self._tuning.settings)
         self._observer.add(node)
-        dialer = self._pool.add(node, lane_endpoint(self._run_dir, node, "admin"))
+        dialer = self._pool.add(node, channel_endpoint(self._run_dir, node, "admin"))
         for socket in (dialer.socket, dialer.monitor):
             self._poller.register(socket, zmq.POLLIN)
 

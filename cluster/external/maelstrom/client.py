@@ -31,7 +31,7 @@ from cluster.external.maelstrom.wire import (
     guest_name,
     is_client,
 )
-from node.system.lane_paths import lane_path
+from node.system.channels import channel_path
 from wal.common.system.clock import monotonic
 
 Body = dict[str, Any]
@@ -128,7 +128,7 @@ class GuestClient(Closing):
         for node in range(1, self._nodes + 1):
             stream = self._connections.get(node)
             if stream is None or not stream.is_open:
-                path = lane_path(self._run_dir, node, "client")
+                path = channel_path(self._run_dir, node, "client")
                 self._connections[node] = self._streams.connect(path, self._take)
 
     def _take(self, stream: Stream, line: bytes) -> None:

@@ -118,7 +118,7 @@ class Host(Wrapper):
                 self._children.guard()
         except MistakeError as mistake:
             self._streams.flush()
-            disk.faults.name_strikes()
+            disk.faults.name_hits()
             if mistake.kind == "crash" and (excuse := self._program.excuse or disk.excuse()):
                 self._report(MistakeError("crash", f"{mistake}; {excuse}"))
                 return NodeExit.CALL_REFUSED
@@ -135,13 +135,13 @@ class Host(Wrapper):
         verbs = {"rules": self._rules, "fault": self._fault, "tune": self._tune, "hand": self._hand}
         admin_fd = self._open_admin(verbs)
         network, streams, admin = self._network, self._streams, self._admin
-        admin.serve_ring(network.faulty.message_trace, self._life)
+        admin.serve_trace(network.faulty.message_trace, self._life)
         streams.watch(admin_fd, lambda _: None)
         self._rules({}, 0)
         gc.freeze()
-        look_ns, is_asked, asking = 0, True, (admin_fd, selectors.EVENT_READ)
+        check_interval_ns, is_asked, asking = 0, True, (admin_fd, selectors.EVENT_READ)
         while not self._is_stopping:
-            due_ns = 0 if is_asked else min(look_ns, network.next_ns, admin.next_ns)
+            due_ns = 0 if is_asked else min(check_interval_ns, network.next_ns, admin.next_ns)
             events = streams.wait(max(0, due_ns - time.monotonic_ns()) / 1e9)
             now = time.monotonic_ns()
             is_asked |= admin.push(now) or asking in events
@@ -151,8 +151,8 @@ class Host(Wrapper):
             network.release(now)
             for reply in self._wal.replies(now) if self._wal is not None else ():
                 network.pass_reply(reply, decode_line(reply.line())[1])
-            if now >= look_ns or self._has_child_news:
-                look_ns = now + (_STARTING_LOOK_NS if self._early else _LOOK_NS)
+            if now >= check_interval_ns or self._has_child_news:
+                check_interval_ns = now + (_STARTING_LOOK_NS if self._early else _LOOK_NS)
                 self._look(now)
             streams.flush()
             is_asked = (admin.report_notes() or is_asked) and self._has_request()
@@ -305,7 +305,7 @@ class Host(Wrapper):
             uptime_ns=max(0, now - self._started_ns),
             wal=self._wal_snapshot(),
             traffic=self._network.traffic(),
-            strikes=tuple(self._network.faulty.rules.strikes.items()),
+            strikes=tuple(self._network.faulty.rules.hits.items()),
             links=() if group is None else self._network.links(now),
             hardware=self._network.card.added_to(None) if self._network.card.is_used else None,
             is_inferred=inferred is not None and group is not None,

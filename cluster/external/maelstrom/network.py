@@ -50,7 +50,7 @@ from node.raft.messages import Message
 from node.raft.types import FOREVER, Buffer, GroupId, NodeId, Term
 from node.status.metrics import LaneSnapshot, LinkSnapshot, TrafficSnapshot
 from node.system import cluster_time
-from node.system.lane_paths import lane_path
+from node.system.channels import channel_path
 from node.tracing.messages import EXCERPT_BYTES, NO_ROUTE, GuestMessage, excerpt
 from node.transport.faulty import FaultyLinks
 from node.transport.nic import EmulatedNic
@@ -119,14 +119,14 @@ class Network:
         self._traffic = {"data": [0, 0, 0, 0], "client": [0, 0, 0, 0]}
         """Bytes in and out, and messages in and out."""
         self._acks = 0
-        self._awaited = [lane_path(config.run_dir, node, "data") for node in config.voters]
+        self._awaited = [channel_path(config.run_dir, node, "data") for node in config.voters]
         self._supervisor = streams.connect(services_path(config.run_dir), self._from_service)
-        streams.listen(lane_path(config.run_dir, config.node, "client"), self._accept_client)
+        streams.listen(channel_path(config.run_dir, config.node, "client"), self._accept_client)
         is_patient = config.latency_dist == "constant" and config.latency_ms >= _INTERVAL_MS_MIN
         self._incoming = Streams() if is_patient else streams
         self._read_ns = 0 if is_patient else FOREVER
         streams.listen(
-            lane_path(config.run_dir, config.node, "data"),
+            channel_path(config.run_dir, config.node, "data"),
             lambda fd: Stream(self._incoming, fd, self._from_peer),
         )
 
@@ -254,7 +254,7 @@ class Network:
     def _peer(self, node: int) -> Stream | None:
         stream = self._peers.get(node)
         if stream is None or not stream.is_open:
-            path = lane_path(self._config.run_dir, node, "data")
+            path = channel_path(self._config.run_dir, node, "data")
             stream = self._peers[node] = self._streams.connect(path)
         return stream
 

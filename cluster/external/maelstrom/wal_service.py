@@ -314,7 +314,7 @@ class WalService:
                 raise handle.error
             self._list.completed(handle.context)
         due = self._list.replies()
-        self._guard.look(self.log, now)
+        self._guard.check(self.log, now)
         if self._list.wants_sync:
             self._list.sync()
         if now >= self._retry_ns:

@@ -107,7 +107,7 @@ class HostDisk:
             answer = self.faults.apply(args, log)
         except FaultError as error:
             raise AdminError(str(error)) from None
-        if self._watched is not None and self.faults.strike is not None:
+        if self._watched is not None and self.faults.cut_power is not None:
             self._watched.hook = self._offer_moment
         return answer
 
@@ -116,11 +116,11 @@ class HostDisk:
         from cluster.external.tracer.records import SYNC_KINDS
 
         assert self._watched is not None
-        assert self.faults.strike is not None
+        assert self.faults.cut_power is not None
         if self._watched.figures().unsynced_bytes:
-            self.faults.strike("mid-write")
+            self.faults.cut_power("mid-write")
         if operation.kind in SYNC_KINDS or operation.is_synchronous:
-            self.faults.strike("mid-sync")
+            self.faults.cut_power("mid-sync")
 
     def tune(self, args: Mapping[str, Any], _now: int) -> bool:
         """Answer the admin verb `tune`. Of its settings, a disk has the sync time and the hardware."""
@@ -142,7 +142,7 @@ class HostDisk:
             snapshot.wal, faults=state.standing, fault_bites=state.bites,
             fault_bit_ns=-1 if state.bit_ns < 0 else state.bit_ns - self._started_ns,
         )  # fmt: skip
-        strikes = (*snapshot.strikes, *self.faults.strikes().items())
+        strikes = (*snapshot.strikes, *self.faults.hits().items())
         if self._watched is None:
             return replace(snapshot, wal=wal, strikes=strikes)
         seen = self._watched.figures()

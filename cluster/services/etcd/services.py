@@ -39,7 +39,7 @@ from cluster.services.etcd.reading import read_txn
 from cluster.services.etcd.watches import Stream, Watches
 from node.kv import model
 from node.kv.model import ReadPage, ReadSummary, Select, StoreResult
-from node.system.lane_paths import lane_path
+from node.system.channels import channel_path
 from wal.checksum import crc32c
 
 T = TypeVar("T")
@@ -252,7 +252,7 @@ class Services:
         return {
             "ID": node,
             "name": f"n{node}",
-            "peerURLs": [f"unix://{lane_path(self._run_dir, node, 'control')}"],
+            "peerURLs": [f"unix://{channel_path(self._run_dir, node, 'control')}"],
             "clientURLs": [f"http://{HOST}:{port}"] if port else [],
             "isLearner": node not in self._member.frame.voters(),
         }

@@ -19,7 +19,7 @@ from cluster.emulator.status.nodes import NodeFrame
 from cluster.emulator.status.states import ProcessState
 from cluster.emulator.status.symbols import has_roles
 from node.status.metrics import MetricSpec, NodeSnapshot, WalSnapshot, samples
-from node.transport.peers import PEER_LANES
+from node.transport.peers import PEER_CHANNELS
 
 GROUPS_MAX: Final = 64
 """Groups with metrics of their own: 15 nodes × 64 groups × about 25 metrics are 24,000 series."""
@@ -154,7 +154,7 @@ def etcd_points(frame: ClusterFrame, part: NodeFrame) -> Iterator[Point]:
         return
     if frame.groups == 1:  # etcd has one group, one leader and one revision
         yield from _of_only_group(part.snapshot)
-    lanes = [lane for lane in part.snapshot.traffic.lanes if lane.lane in PEER_LANES]
+    lanes = [lane for lane in part.snapshot.traffic.lanes if lane.lane in PEER_CHANNELS]
     yield Point(ETCD_SENT, {}, sum(lane.bytes_out for lane in lanes))
     yield Point(ETCD_RECEIVED, {}, sum(lane.bytes_in for lane in lanes))
     yield from _histogram(ETCD_SYNCS, {}, part.snapshot.wal)

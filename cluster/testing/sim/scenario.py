@@ -479,7 +479,7 @@ class _SimulatedSystem(SteppedSystem):
                 self._publish()
             self._set_clocks()
             for node, rules in self.rules.items():
-                fault.strikes[node] = rules.strikes.get(fault.number, 0)
+                fault.strikes[node] = rules.hits.get(fault.number, 0)
         self._publish()
 
     def _publish(self) -> None:

@@ -31,7 +31,7 @@ from dashboard.presenter.text import (
     width_of,
 )
 from dashboard.presenter.view import Picture, View, tally
-from node.status.returns import FETCHING_SNAPSHOT, LOADING_SNAPSHOT
+from node.status.catch_up import FETCHING_SNAPSHOT, LOADING_SNAPSHOT
 
 GAP: Final[Span] = ("  ", "head")
 HANDING_OVER: Final = "handing over"

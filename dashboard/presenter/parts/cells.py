@@ -32,9 +32,9 @@ from dashboard.presenter.history import Lag
 from dashboard.presenter.parts.panels import byte_size
 from dashboard.presenter.text import Span, decimal, scaled, short_byte_rate
 from dashboard.presenter.view import Picture, View
+from node.status.catch_up import WAITING
 from node.status.disk import DiskSnapshot
 from node.status.metrics import GroupSnapshot, MapSnapshot, WalSnapshot
-from node.status.returns import WAITING
 
 P99_WARN_MS: Final = 10.0
 TIMER_CELLS: Final = 7

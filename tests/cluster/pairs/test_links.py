@@ -63,7 +63,7 @@ class Link:
             if self.ms in changes:
                 self.faulty.replace(changes[self.ms])
             if self.ms == SETTLED_MS:
-                self.rules.strikes.clear()
+                self.rules.hits.clear()
             stamp = b"%04d" % self.ms
             self.faulty.take(NodeBeat(0, 1, 2, 0, False), [2 * stamp])
             self.faulty.take(Append(0, 1, 2, 1, 0, 0, 0, ()), [2 * stamp + bytes(600)])
@@ -102,7 +102,7 @@ def check_link(ending, staying, ending_is_first):
     def settled(link):
         return [(at, sent) for at, sent in link.arrivals if at >= SETTLED_MS]
 
-    assert both.rules.strikes.keys() == alone.rules.strikes.keys(), "the wrong faults strike"
+    assert both.rules.hits.keys() == alone.rules.strikes.keys(), "the wrong faults strike"
     expected, got = len(settled(alone)), len(settled(both))
     assert abs(got - expected) <= expected / 4, (
         f"{got} messages arrive, and {expected} under one fault"

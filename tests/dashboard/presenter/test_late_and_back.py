@@ -22,7 +22,7 @@ from dashboard.course.statements import corrections
 from dashboard.presenter.parts.logmap import log_rows
 from dashboard.presenter.screen import Beside, compose, screen_text
 from dashboard.presenter.view import Size, View
-from node.status.returns import ReturnPhase
+from node.status.catch_up import ReturnPhase
 from tests.dashboard.scenes import START_MS, frame_of, node_of, picture_of
 
 PHASES = (

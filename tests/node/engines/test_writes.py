@@ -20,5 +20,5 @@ def test_what_an_engine_writes_before_the_first_look_is_charged():
     disk = SimpleNamespace(is_on=True, write_back=lambda _, size: charged.append(size))
     writes = EngineWrites([directory], disk)
     directory.counts.written_bytes += 500
-    writes.look(SECOND)
+    writes.check(SECOND)
     assert charged == [500]

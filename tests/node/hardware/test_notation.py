@@ -2,7 +2,7 @@
 
 import pytest
 
-from node.hardware.notation import read_card, read_disk, read_hardware
+from node.hardware.notation import read_disk, read_hardware, read_nic
 from wal.common.devices import Card, Disk
 from wal.common.quantities import MS
 
@@ -13,8 +13,8 @@ def test_a_rate_counts_bytes_or_bits_as_its_unit_says():
         "8Mbit/s": 10**6, "8mbit": 10**6, "8Mbps": 10**6, "1Gbit": 125 * 10**6, "800kbit/s": 100_000,
         "100MBit/s": 12_500_000, "1GBit": 125 * 10**6,
     }  # fmt: skip
-    assert {text: read_card(text) for text in rates} == {x: Card(n, n) for x, n in rates.items()}
-    assert read_card("in:2MB/s") == Card(0, 2_000_000)
+    assert {text: read_nic(text) for text in rates} == {x: Card(n, n) for x, n in rates.items()}
+    assert read_nic("in:2MB/s") == Card(0, 2_000_000)
     assert read_disk("2ms, 3kIOPS, 10MB/s") == Disk(10**7, 3_000, 2 * MS)
 
 

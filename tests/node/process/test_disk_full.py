@@ -13,7 +13,7 @@ def test_engines_shrink_one_per_turn_and_not_during_a_snapshot(monkeypatch):
 
     def tries(now, *, full=True, writing=False):
         node.disk_full, node.compactor.writing = full, writing
-        watcher.look(now)
+        watcher.check(now)
         return [engine.shrink.call_count for engine in engines]
 
     due = disk_full.SHRINK_NS

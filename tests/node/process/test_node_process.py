@@ -23,7 +23,7 @@ import pytest
 
 from cluster.emulator.supervisor.children.environment import module_environment
 from node.exits import NodeExit
-from node.system.lane_paths import LANES
+from node.system.channels import CHANNELS
 from tests.support.hand import (
     Hand,
     Start,
@@ -52,7 +52,7 @@ pytestmark = pytest.mark.process
 @pytest.mark.long(1)
 def test_a_signal_stops_a_node_cleanly(start: Start, number: signal.Signals) -> None:
     hand = start().ready()
-    assert hand.sockets == sorted(f"n1.{lane}" for lane in LANES)
+    assert hand.sockets == sorted(f"n1.{lane}" for lane in CHANNELS)
     put(hand, b"k", b"kept")
     hand.process.send_signal(number)  # type: ignore[union-attr]  # it was started
     assert hand.wait() == 0
@@ -351,7 +351,7 @@ def test_a_directory_in_use_is_75_and_its_user_goes_on(start: Start, home: Path)
     assert str(hand.process.pid) in line  # type: ignore[union-attr]  # it was started
     put(hand, b"k", b"v2")
     assert get(hand, b"k") == b"v2"
-    assert hand.sockets == sorted(f"n1.{lane}" for lane in LANES)
+    assert hand.sockets == sorted(f"n1.{lane}" for lane in CHANNELS)
 
 
 def plain_file(hand: Hand) -> None:

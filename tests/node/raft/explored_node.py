@@ -214,7 +214,7 @@ def crash(node: Node, records: int, now: int, bounds: Bounds) -> None:
     if node.in_flight:
         node.disk.store(node.in_flight[0].ready, records)
     if bounds.reads:
-        node.config = replace(node.config, life=node.config.life + 100)
+        node.config = replace(node.config, incarnation=node.config.incarnation + 100)
     node.boot(now)
     if bounds.reads:
         node.core.keep_earlier_promise(now)

@@ -219,7 +219,7 @@ class Node:
         """Judge timers and contacts; return the beats of a quiescent leader."""
         self.looked_at = now
         self.policy.tick(now)
-        self.policy.judge_quiescence(now)
+        self.policy.check_quiescence(now)
         self.policy.tick(now)
         if not (self.core.quiescent and self.core.role is Role.LEADER):
             return []

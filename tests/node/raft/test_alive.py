@@ -21,7 +21,7 @@ def make(match: int, sends: tuple[int, ...] = ()) -> Progress:
     return progress
 
 
-def look(progress: Progress, received: int = 0, *, answered: bool = False) -> bool:
+def check(progress: Progress, received: int = 0, *, answered: bool = False) -> bool:
     """Judge a period in which heartbeats were answered and entries up to `received` had arrived."""
     progress.silent_checks = 0
     progress.is_fed |= answered
@@ -33,65 +33,65 @@ def look(progress: Progress, received: int = 0, *, answered: bool = False) -> bo
 
 def test_only_its_heartbeats_keep_an_idle_follower_alive():
     progress = make(4)
-    assert all(look(progress) for _ in range(5))
+    assert all(check(progress) for _ in range(5))
     assert not progress.is_alive
-    assert look(progress)
+    assert check(progress)
 
 
 def test_heartbeats_alone_do_not_while_appends_do_not_arrive():
     progress = make(4, sends=(6,))
-    assert not look(progress)
-    assert look(progress, 6)
+    assert not check(progress)
+    assert check(progress, 6)
 
 
 def test_what_was_sent_since_the_last_check_is_not_expected_yet():
     progress = make(4)
     progress.sent(Index(6), 10)
-    assert look(progress), "it had no time to arrive"
-    assert not look(progress)
+    assert check(progress), "it had no time to arrive"
+    assert not check(progress)
 
 
 def test_an_entry_that_arrived_counts_though_it_is_not_durable():
     progress = make(4, sends=(6,))
-    assert look(progress, 6)
+    assert check(progress, 6)
     assert progress.match == 4
-    assert all(look(progress, 6) for _ in range(5)), "a disk may take long"
+    assert all(check(progress, 6) for _ in range(5)), "a disk may take long"
 
 
 def test_a_full_window_that_moves_slowly_is_alive():
     progress = make(4, sends=tuple(range(5, 69)))
     assert not progress.may_send(64, 1 << 20)
-    assert all(look(progress, received) for received in range(5, 12))
-    assert not look(progress, 11), "now it stands"
+    assert all(check(progress, received) for received in range(5, 12))
+    assert not check(progress, 11), "now it stands"
 
 
 def test_an_answer_to_an_append_counts_either_way():
     progress = make(4, sends=(6,))
-    assert look(progress, answered=True)
-    assert not look(progress)
+    assert check(progress, answered=True)
+    assert not check(progress)
 
 
 def test_an_old_answer_does_not_count_twice():
     progress = make(4, sends=(6, 7, 8))
-    assert look(progress, 5)
-    assert not look(progress, 5)
+    assert check(progress, 5)
+    assert not check(progress, 5)
 
 
 def test_a_probe_is_expected_to_be_answered():
     progress = Progress(Index(5))
-    assert look(progress), "nothing was sent"
+    assert check(progress), "nothing was sent"
     progress.sent(Index(9), 10)
-    assert look(progress)
-    assert not look(progress), "it was sent before the last check"
-    assert look(progress, answered=True)
-    assert not look(progress), "the next one is expected too"
+    assert check(progress)
+    assert not check(progress), "it was sent before the last check"
+    assert check(progress, answered=True)
+    assert not check(progress), "the next one is expected too"
 
 
 def test_a_follower_that_needs_a_snapshot_is_alive_by_its_heartbeats():
     progress = make(4, sends=(6,))
     progress.compacted()
-    look(progress)
-    assert all(look(progress) for _ in range(3))
+    check(progress)
+    assert all(check(progress) for _ in range(3))
     assert not progress.is_alive
 
 

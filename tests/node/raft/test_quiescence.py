@@ -310,14 +310,14 @@ def test_a_quiescent_leader_answers_no_read_without_a_new_round():
 def test_a_quiescent_leader_that_hears_no_quorum_of_nodes_steps_down():
     lone = make_quiescent_leader(5)
     lone.now += 299 * MS
-    lone.core.judge_quiescence(lone.now)
+    lone.core.check_quiescence(lone.now)
     assert lone.core.quiescent
     hear(lone, 2, 3)
     lone.now += 299 * MS
-    lone.core.judge_quiescence(lone.now)
+    lone.core.check_quiescence(lone.now)
     assert (lone.core.role, lone.core.quiescent) == (Role.LEADER, True), "itself and two"
     lone.contacts[NodeId(3)] -= 2 * MS
-    lone.core.judge_quiescence(lone.now)
+    lone.core.check_quiescence(lone.now)
     assert (lone.core.role, lone.core.leader, lone.core.term) == (Role.FOLLOWER, 0, 1)
     assert lone.core.next_deadline < FOREVER
 
@@ -422,7 +422,7 @@ def test_a_follower_is_quiescent_as_long_as_it_hears_its_leaders_node():
     lone = make_quiescent_follower()
     for _ in range(20):
         lone.now += 149 * MS
-        lone.core.judge_quiescence(lone.now)
+        lone.core.check_quiescence(lone.now)
         assert lone.core.quiescent
         hear(lone, 2)
 
@@ -434,7 +434,7 @@ def test_silence_of_the_leaders_node_wakes_a_follower_whose_timer_counts_from_th
     low, high = lone.core.timeouts.low, lone.core.timeouts.high
     lone.now = last + low
     hear(lone, 3)
-    lone.core.judge_quiescence(lone.now)
+    lone.core.check_quiescence(lone.now)
     assert not lone.core.quiescent
     assert last + low <= lone.core.next_deadline <= last + high
     assert lone.core.leader == 2, "it is only late, perhaps"
@@ -443,7 +443,7 @@ def test_silence_of_the_leaders_node_wakes_a_follower_whose_timer_counts_from_th
 def test_a_follower_that_checks_late_campaigns_at_once():
     lone = make_quiescent_follower()
     lone.now += 5000 * MS
-    lone.core.judge_quiescence(lone.now)
+    lone.core.check_quiescence(lone.now)
     assert lone.core.next_deadline == lone.now
     lone.core.tick(lone.now)
     assert lone.core.role is Role.PRE_CANDIDATE
@@ -524,7 +524,7 @@ def test_a_late_beat_keeps_a_follower_from_campaigning_only_while_its_group_rest
 ):
     lone = make_quiescent_follower()
     lone.now += lone.core.timeouts.low
-    lone.core.judge_quiescence(lone.now)
+    lone.core.check_quiescence(lone.now)
     assert not lone.core.quiescent
     if heartbeat_between:
         lone.step(heartbeat((2, 1), 1, 1))

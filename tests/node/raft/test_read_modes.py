@@ -112,11 +112,11 @@ def test_an_answer_to_an_older_question_proves_nothing_for_a_newer_read():
 
 @pytest.mark.parametrize("next_life", [1_000, 9_000], ids=["clock set back", "later"])
 def test_an_answer_to_an_earlier_process_proves_nothing_after_a_restart(next_life):
-    cluster = elected(life=5_000)
+    cluster = elected(incarnation=5_000)
     (question,) = read(cluster, 2, 1)
     (late,) = cluster.deliver(question)
     cluster.drop(kind=ReadIndexReply)
-    cluster.nodes[2].config = replace(cluster.nodes[2].config, life=next_life)
+    cluster.nodes[2].config = replace(cluster.nodes[2].config, incarnation=next_life)
     cluster.crash(2)
     cluster.propose(1, "x")
     cluster.run(60 * MS)
@@ -129,7 +129,7 @@ def test_an_answer_to_an_earlier_process_proves_nothing_after_a_restart(next_lif
 
 
 def test_a_leader_ignores_an_answer_to_a_round_that_it_has_not_started():
-    cluster = elected(life=5_000)
+    cluster = elected(incarnation=5_000)
     read(cluster, 1, 1)
     (reply,) = cluster.deliver(*cluster.between(1, 2, Heartbeat))
     cluster.step(structs.replace(reply, round=9_000))

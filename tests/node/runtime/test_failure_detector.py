@@ -165,7 +165,7 @@ def test_a_node_that_leads_looks_for_its_quorum_once_per_timeout(rig):
     rig.quiesce(0, leader=1)
     rig.beats()
     looks: list[int] = []
-    rig.node.multi.groups[GroupId(0)].core.judge_quiescence = looks.append
+    rig.node.multi.groups[GroupId(0)].core.check_quiescence = looks.append
     for _ in range(60):
         rig.now += 10 * MS
         rig.hear(2, 3)

@@ -216,11 +216,11 @@ def test_the_status_shows_what_changed_while_a_group_was_awake_between_two_looks
     write(town, 0)
     town.run(2000 * MS)
     table = RowTable(row_key, group_row)
-    table.look(leader.multi.groups, town.now)
+    table.check(leader.multi.groups, town.now)
     town.cluster.cut = set()
     town.run(2000 * MS)
     assert town.all_quiescent()
-    table.look(leader.multi.groups, town.now)
+    table.check(leader.multi.groups, town.now)
     (row,) = table.changed_after(0)
     last = leader.multi.groups[GroupId(0)].core.log.last_index
     assert [match for _, match, *_ in row[-1]] == [last, last]

@@ -47,11 +47,11 @@ def test_many_groups_elect_leaders_with_few_writes_per_slow_sync(sync_ms, groups
 
 def test_the_estimate_rises_at_once_and_falls_after_the_queue_has_been_short():
     queue = SyncQueue(1, 100 * MS)
-    assert queue.look(0, 1_600 * MS, 17, TIMEOUT)
-    assert not queue.look(1_000 * MS, 120 * MS, 17, TIMEOUT)
-    assert not queue.look(9_000 * MS, None, 17, TIMEOUT)
+    assert queue.check(0, 1_600 * MS, 17, TIMEOUT)
+    assert not queue.check(1_000 * MS, 120 * MS, 17, TIMEOUT)
+    assert not queue.check(9_000 * MS, None, 17, TIMEOUT)
     assert queue.wait_ns == 1_600 * MS
-    assert queue.look(10_000 * MS, 80 * MS, 17, TIMEOUT)
+    assert queue.check(10_000 * MS, 80 * MS, 17, TIMEOUT)
     assert queue.wait_ns == 120 * MS
 
 
@@ -60,12 +60,12 @@ def test_the_estimate_rises_at_once_and_falls_after_the_queue_has_been_short():
 )
 def test_a_stalled_disk_counts_only_as_far_as_the_settings_explain(records_max, delay_ms, wait_ms):
     queue = SyncQueue(records_max, delay_ms * MS)
-    queue.look(0, 60_000 * MS, 1, TIMEOUT)
+    queue.check(0, 60_000 * MS, 1, TIMEOUT)
     assert queue.wait_ns == wait_ms * MS
 
 
 @pytest.mark.parametrize(("queued_bytes", "wait_ms"), [(0, 200), (2_000_000, 5_000)])
 def test_an_emulated_disk_explains_only_the_wait_for_what_is_queued(queued_bytes, wait_ms):
     queue = SyncQueue(0, MS, disk=Disk(1_000_000), queued_bytes=queued_bytes)
-    queue.look(0, 5_000 * MS, 1, 200 * MS)
+    queue.check(0, 5_000 * MS, 1, 200 * MS)
     assert queue.wait_ns == wait_ms * MS

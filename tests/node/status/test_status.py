@@ -29,12 +29,12 @@ def rows_of(node):
 
 def table_of(node):
     table = RowTable(row_key, group_row)
-    table.look(node.multi.groups, node.clock.now)
+    table.check(node.multi.groups, node.clock.now)
     return table
 
 
 def look_again(node, table, view):
-    table.look(node.multi.groups, node.clock.now)
+    table.check(node.multi.groups, node.clock.now)
     document = over_the_wire(encode_status(OWN, table, view.token, NOW))
     return document, view.take(document)
 
@@ -163,9 +163,9 @@ def test_who_has_not_got_the_last_answer_gets_what_it_lacks(three):
     table, view = table_of(node), StatusView()
     look_again(node, table, view)
     node.clock.now += MS
-    table.look(node.multi.groups, node.clock.now)
+    table.check(node.multi.groups, node.clock.now)
     encode_status(OWN, table, view.token, NOW)  # lost on the way
-    table.look(node.multi.groups, node.clock.now)
+    table.check(node.multi.groups, node.clock.now)
     snapshot = view.take(over_the_wire(encode_status(OWN, table, view.token, NOW)))
     assert snapshot is not None
     assert snapshot.groups == tuple(rows_of(node))
@@ -217,7 +217,7 @@ def test_a_malformed_answer_is_refused_and_changes_nothing(three, edit):
     table, view = table_of(three.nodes[2]), StatusView()
     look_again(three.nodes[2], table, view)
     before = view.token
-    table.look(three.nodes[2].multi.groups, three.nodes[2].clock.now)
+    table.check(three.nodes[2].multi.groups, three.nodes[2].clock.now)
     document = over_the_wire(encode_status(OWN, table, 0, NOW))
     edit(document)
     with pytest.raises(msgspec.ValidationError):
@@ -240,7 +240,7 @@ def test_the_status_of_1024_quiescent_groups_is_looked_at_once_and_bounded_in_si
     table, view = RowTable(row_key, counted), StatusView()
     sizes = []
     for _ in range(5):
-        table.look(node.multi.groups, node.clock.now)
+        table.check(node.multi.groups, node.clock.now)
         body = msgpack.packb(encode_status(OWN, table, view.token, NOW))
         sizes.append(len(body))
         view.take(msgpack.unpackb(body))

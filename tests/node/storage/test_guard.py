@@ -54,7 +54,7 @@ def test_the_last_writes_before_a_rest_are_noted_at_the_next_look(tmp_path, cloc
     log.append([batch(1)]).wait()
     node.reached(log.durable)  # within the interval: not noted
     assert read_end(tmp_path / "n1") < log.durable
-    node.look(log, INTERVAL_NS)
+    node.check(log, INTERVAL_NS)
     assert read_end(tmp_path / "n1") == log.durable
 
 
@@ -90,15 +90,15 @@ def test_a_damaged_note_is_refused_and_named(tmp_path, text):
 @pytest.mark.parametrize("replaced", [False, True])
 def test_a_log_that_is_deleted_is_noticed_once_an_interval_has_passed(tmp_path, replaced, log):
     node = LogGuard(tmp_path / "n1")
-    node.look(log, 0)
+    node.check(log, 0)
     segment = tmp_path / "n1" / "wal" / "00000001.wal"
     shutil.copy(segment, tmp_path / "copy")
     segment.unlink()
     if replaced:
         (tmp_path / "copy").rename(segment)
-    node.look(log, INTERVAL_NS - 1)
+    node.check(log, INTERVAL_NS - 1)
     with pytest.raises(LostLogError, match=r"00000001\.wal was removed or replaced"):
-        node.look(log, INTERVAL_NS)
+        node.check(log, INTERVAL_NS)
 
 
 @pytest.mark.parametrize("removed", ["file", "directory", "replaced"])
@@ -113,8 +113,8 @@ def test_a_removed_note_is_written_again(tmp_path, clock, removed, log):
         note.unlink()
     if removed == "directory":
         shutil.rmtree(note.parent)
-    node.look(log, 0)
-    node.look(log, GONE_NS)
+    node.check(log, 0)
+    node.check(log, GONE_NS)
     assert read_end(tmp_path / "n1") == log.durable
     clock[0] += INTERVAL_NS
     node.reached(log.durable + 8)

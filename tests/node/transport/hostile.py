@@ -24,7 +24,7 @@ from zmq.utils.monitor import recv_monitor_message
 
 from node.raft.messages import Append, AppendReply, Heartbeat, Message, PreVote, Vote, VoteReply
 from node.raft.types import GroupId, Index, NodeId, Term
-from node.system.lane_paths import Lane, lane_endpoint, lane_path
+from node.system.channels import Channel, channel_endpoint, channel_path
 from node.transport.admin import Malformed, decode_request, encode_request
 from node.wire.client import (
     TARGET,
@@ -303,7 +303,7 @@ class Tap:
             front: zmq.Socket = context.socket(zmq.ROUTER)
             front.linger = 0
             self._monitors.append(front.get_monitor_socket(zmq.EVENT_HANDSHAKE_SUCCEEDED))
-            front.bind(lane_endpoint(run_dir, node, lane))
+            front.bind(channel_endpoint(run_dir, node, lane))
             self._fronts[front] = lane
 
     def await_peers(self, peers: int) -> None:
@@ -318,7 +318,7 @@ class Tap:
         for lane in self._fronts.values():
             back: zmq.Socket = self._context.socket(zmq.DEALER)
             back.linger = 0
-            back.connect(lane_endpoint(self._run_dir, self._node, lane))  # type: ignore[arg-type]  # a lane
+            back.connect(channel_endpoint(self._run_dir, self._node, lane))  # type: ignore[arg-type]  # a lane
             self._backs[lane] = back
         self._thread.start()
 
@@ -338,8 +338,8 @@ class Tap:
         if self._thread.is_alive():
             self._stop.set()
             self._thread.join()
-        names: list[Lane] = ["control", "data"]
-        paths = [lane_path(self._run_dir, self._node, name) for name in names]
+        names: list[Channel] = ["control", "data"]
+        paths = [channel_path(self._run_dir, self._node, name) for name in names]
         kept = [path.with_suffix(path.suffix + "-kept") for path in paths]
         if self._backs:
             for path, aside in zip(paths, kept, strict=True):

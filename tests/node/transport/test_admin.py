@@ -9,8 +9,8 @@ from node.raft.types import FOREVER
 from node.transport.admin import (
     LAPSE_NS,
     REPORT_NUMBER,
+    AdminChannel,
     AdminError,
-    AdminLane,
     AdminPool,
     Malformed,
     Reply,
@@ -66,7 +66,7 @@ def reply_of(pool):
 
 
 def test_a_node_answers_by_request_id(router, pool):
-    lane = AdminLane(router, {"status": lambda args, _: {"echo": args["x"]}})
+    lane = AdminChannel(router, {"status": lambda args, _: {"echo": args["x"]}})
     number = ask(pool, 1, "status", {"x": 5})
     serve_one(lane, router)
     answer = reply_of(pool)
@@ -78,7 +78,7 @@ def test_an_unknown_verb_and_a_refusal_are_answered_with_a_text(router, pool):
     def refuse(*_):
         raise AdminError("not now")
 
-    lane = AdminLane(router, {"stop": refuse})
+    lane = AdminChannel(router, {"stop": refuse})
     ask(pool, 1, "status")
     serve_one(lane, router)
     assert reply_of(pool).reply.payload == "unknown command 'status'; choose from: stop"
@@ -116,7 +116,7 @@ def moments(args, now):
 
 def test_a_standing_request_is_answered_at_each_common_instant_until_it_lapses(router, pool):
     """Whenever the node turns: all nodes tell of the same instants."""
-    lane = AdminLane(router, {"status": moments})
+    lane = AdminChannel(router, {"status": moments})
     assert lane.next_ns == FOREVER
     lane.push(1_030 * MS)
     number = stand(lane, router, pool, 1_030 * MS, since=5)
@@ -134,7 +134,7 @@ def test_a_standing_request_is_answered_at_each_common_instant_until_it_lapses(r
 
 
 def test_a_renewed_request_takes_the_place_of_the_one_before(router, pool):
-    lane = AdminLane(router, {"status": moments})
+    lane = AdminChannel(router, {"status": moments})
     lane.push(0)
     stand(lane, router, pool, 0, since=1)
     renewed = stand(lane, router, pool, 2_000 * MS, interval_ns=200 * MS, since=2)
@@ -145,7 +145,7 @@ def test_a_renewed_request_takes_the_place_of_the_one_before(router, pool):
 
 @pytest.mark.parametrize("interval_ns", [0, -1, 9 * MS, True, "1", None])
 def test_a_standing_request_with_a_wrong_interval_is_malformed(router, pool, interval_ns):
-    lane = AdminLane(router, {"status": moments})
+    lane = AdminChannel(router, {"status": moments})
     stand(lane, router, pool, 0, interval_ns=interval_ns)
     assert (lane.malformed, lane.next_ns) == (1, FOREVER)
 
@@ -156,7 +156,7 @@ def test_a_request_to_a_dead_node_is_refused_at_once(pool):
 
 
 def test_malformed_frames_are_counted_and_not_answered(router, context, tmp_path, pool):
-    lane = AdminLane(router, {"status": lambda args, _: None})
+    lane = AdminChannel(router, {"status": lambda args, _: None})
     rng = random.Random(1)
     frames = [rng.randbytes(rng.randrange(0, 60)) for _ in range(200)]
     with context.socket(zmq.DEALER) as socket:
@@ -176,7 +176,7 @@ def test_malformed_frames_are_counted_and_not_answered(router, context, tmp_path
 
 
 def test_a_turn_takes_a_bounded_number_of_requests(router, pool):
-    lane = AdminLane(router, {"status": lambda args, _: None})
+    lane = AdminChannel(router, {"status": lambda args, _: None})
     for _ in range(20):
         ask(pool, 1, "status")
     taken: list[int] = []

@@ -22,7 +22,7 @@ from node.limits import (
     UNSENT_REPLIES_BYTES_MAX,
 )
 from node.raft.types import GroupId
-from node.transport.clients import ClientLane
+from node.transport.clients import ClientChannel
 from node.transport.sockets import bind_router
 from node.wire.client import (
     ReadReply,
@@ -58,7 +58,7 @@ class Rig:
         self.endpoint = f"ipc://{directory}/n1.client"
         self.context: zmq.Context = zmq.Context()
         self.router = bind_router(self.context, self.endpoint, PEER_FRAME_BYTES_MAX)
-        self.lane = ClientLane(self.router, CLUSTER)
+        self.lane = ClientChannel(self.router, CLUSTER)
         self.node = Node()
         self.node.lead_alone()
         for group in self.node.multi.groups.values():

@@ -11,7 +11,7 @@ from node.limits import PEER_FRAME_BYTES_MAX
 from node.raft.types import FOREVER
 from node.transport import forwarding
 from node.transport.faulty import FaultyLinks, with_flipped_bit
-from node.transport.forwarding import ForwardingLane
+from node.transport.forwarding import ForwardingChannel
 from node.transport.sockets import bind_router, receive_parts
 from node.wire.client import (
     TARGET,
@@ -43,11 +43,11 @@ class Node:
         self.learned = set()
         self.applied = 0
         self.links = FaultyLinks(FaultRules(number, lambda: 1), lambda _, x: self.frames.append(x))
-        self.restart(life=100)
+        self.restart(incarnation=100)
 
-    def restart(self, life):
-        self.me = Sender(CLUSTER, self.number, life)
-        self.lane = ForwardingLane(self.socket, self.me, self, lambda _: self)
+    def restart(self, incarnation):
+        self.me = Sender(CLUSTER, self.number, incarnation)
+        self.lane = ForwardingChannel(self.socket, self.me, self, lambda _: self)
 
     def is_crossing(self, _peer, _flow):
         return False
@@ -114,7 +114,7 @@ def test_a_reply_for_an_earlier_life_of_the_relaying_node_is_dropped(nodes):
     own, target = nodes
     client = own.ask(2)
     own.deliver(target)
-    own.restart(life=200)  # the same socket, so the identity of the client repeats
+    own.restart(incarnation=200)  # the same socket, so the identity of the client repeats
     target.answer()
     target.deliver(own)
     assert (reply_of(client), own.lane.dropped) == (None, 1)
@@ -167,7 +167,7 @@ def test_a_link_that_duplicates_delivers_a_request_once(nodes):
     own.links.replace([Rule(1, "duplicate", 0, FOREVER, links=((1, 2),))])
     own.ask(2)
     own.deliver(target)
-    assert (len(target.requests), own.links.rules.strikes) == (1, {1: 1})
+    assert (len(target.requests), own.links.rules.hits) == (1, {1: 1})
 
 
 def test_a_request_for_a_node_without_a_connection_is_refused_at_once(nodes):

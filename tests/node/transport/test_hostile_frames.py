@@ -28,7 +28,7 @@ from cluster.emulator.supervisor.control import Control
 from cluster.testing.kinds.built_in.audit import verify
 from cluster.testing.load.demo import Acknowledged
 from node.raft.types import NodeId
-from node.system.lane_paths import LANES, Lane, lane_path
+from node.system.channels import CHANNELS, Channel, channel_path
 from node.wire.codec import Sender, decode_peer_frame
 from tests.node.mutants import Frame
 from tests.node.transport.hostile import (
@@ -185,7 +185,7 @@ def besiege(
     for node in targets:
         me, peer = NodeId(node), NodeId(leader if node == follower else follower)
         ghost = Sender(cluster_id, peer, 0)
-        for seed, lane in enumerate(LANES, 100 * node):
+        for seed, lane in enumerate(CHANNELS, 100 * node):
             judge: Callable[[Frame], Verdict]
             if lane in ("control", "data"):
                 stream = peer_stream(seed, me, ghost, recorded)
@@ -293,9 +293,11 @@ def run_siege(cluster: LocalCluster, home: Path, frames: int) -> None:
         for connection in siege.connections.values():
             stack.callback(connection.socket.close, 0)
         grown = attack(siege, load, frames)
-        places: list[tuple[int, Lane]] = [(n, lane) for n in (leader, follower) for lane in LANES]
+        places: list[tuple[int, Channel]] = [
+            (n, lane) for n in (leader, follower) for lane in CHANNELS
+        ]
         for node, lane in places:
-            shake_hands_badly(lane_path(cluster.run_dir, node, lane), node, BAD_HANDSHAKES)
+            shake_hands_badly(channel_path(cluster.run_dir, node, lane), node, BAD_HANDSHAKES)
         shake_hands_badly(control_path(cluster.run_dir), 0, BAD_HANDSHAKES)
         lie_to_a_client(cluster, context, home, frames * SHARES["replies"] // 100)
         assert lives(cluster) == lives_before, "the same processes, lives and term"

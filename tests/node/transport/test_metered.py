@@ -15,11 +15,11 @@ class Pair:
     def __init__(self, nic):
         self.now, self.rules, self.links = 1, {}, {}
         for node in (1, 2):
-            card = EmulatedNic(node, lambda: self.now)
-            card.follow(read_hardware(nic=nic))
-            self.rules[node] = FaultRules(node, card.clock)
+            device = EmulatedNic(node, lambda: self.now)
+            device.follow(read_hardware(nic=nic))
+            self.rules[node] = FaultRules(node, device.clock)
             self.links[node] = MeteredLinks(
-                card,
+                device,
                 self.rules[node],
                 lambda lane, peer, parts: self.links[peer].receive(lane, parts),
             )

@@ -11,12 +11,12 @@ from wal.common.quantities import MS, SECOND
 
 
 def test_six_links_share_a_card_evenly_and_delay_a_heartbeat_as_one_link_does():
-    heap, card, jitter = EventHeap(), Device(), Random(1)
+    heap, nic, jitter = EventHeap(), Device(), Random(1)
     waits_ns, passed = [], [0] * 6
 
     def send(link, piece):
         passed[link] = piece.end
-        at = card.carry(heap.now, piece.end - piece.start + 100, 2_000_000)
+        at = nic.carry(heap.now, piece.end - piece.start + 100, 2_000_000)
         waits_ns.append(at - heap.now)
         at += MS + jitter.randrange(MS)
         heap.at(at, pacers[link].confirm, piece.number, at)

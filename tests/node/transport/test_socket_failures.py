@@ -21,8 +21,8 @@ from node.hardware.notation import read_hardware
 from node.hardware.wires import CONNECTION_BYTES_MAX, with_headers
 from node.limits import CLIENT_HIGH_WATER_MARK, MIB, UNSENT_REPLIES_BYTES_BUSY
 from node.raft.types import FOREVER
-from node.transport.admin import HIGH_WATER_MARK, AdminLane, AdminPool, encode_request
-from node.transport.clients import ClientLane
+from node.transport.admin import HIGH_WATER_MARK, AdminChannel, AdminPool, encode_request
+from node.transport.clients import ClientChannel
 from node.transport.sockets import (
     REDIAL_NS_MAX,
     REDIAL_NS_MIN,
@@ -107,14 +107,14 @@ def read_numbers(lane, dealer, count):
 
 @pytest.mark.parametrize("way", ["direct", "through the NIC"])
 def test_a_client_that_reads_late_gets_all_replies_in_order(place, way):
-    lane = ClientLane(router := place.router(), CLUSTER)
+    lane = ClientChannel(router := place.router(), CLUSTER)
     reader = place.client(router, b"reader")
     if way != "direct":
-        lane.card.follow(read_hardware(nic="1Gbit"))
+        lane.nic.follow(read_hardware(nic="1Gbit"))
     reply_numbers(lane, b"reader", 1_000, 4_000)
     if way != "direct":
         assert lane.frames_out == 0
-        until(lambda: (lane.card.release(), lane.card.next_ns)[1] == FOREVER)
+        until(lambda: (lane.nic.release(), lane.nic.next_ns)[1] == FOREVER)
     assert lane.unsent.size
     assert read_numbers(lane, reader, 1_000) == [*range(1_000)]
     assert (lane.unsent.clients, lane.unsent.size) == ({}, 0)
@@ -122,8 +122,8 @@ def test_a_client_that_reads_late_gets_all_replies_in_order(place, way):
 
 
 def test_a_full_nic_drops_a_reply_and_does_not_count_it_as_sent(place):
-    lane = ClientLane(place.router(), CLUSTER)
-    lane.card.follow(read_hardware(nic="1Gbit"))
+    lane = ClientChannel(place.router(), CLUSTER)
+    lane.nic.follow(read_hardware(nic="1Gbit"))
     for _ in range(-(-CONNECTION_BYTES_MAX // with_headers(MIB)) + 3):
         lane.reply(b"reader", [LARGE])
     assert (lane.dropped, lane.frames_out, lane.bytes_out) == (3, 0, 0)
@@ -135,7 +135,7 @@ def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, sou
     monkeypatch.setattr(
         "node.transport.replies._STALLED_NS", FOREVER
     )  # however slow the machine is
-    lane = ClientLane(router := place.router(), CLUSTER)
+    lane = ClientChannel(router := place.router(), CLUSTER)
     lane.unsent.refuse_log_read = messages.refuse_read
     reader, numbers, busy = place.client(router, b"reader"), range(1, 501), 0
     for number in numbers:
@@ -160,7 +160,7 @@ def test_each_read_in_a_burst_of_large_replies_gets_its_value_or_busy(place, sou
 
 def test_only_a_client_with_waiting_replies_is_refused_new_requests(place, monkeypatch):
     monkeypatch.setattr("node.transport.clients.UNSENT_REPLIES_BYTES_BUSY", MIB)
-    lane, taken = ClientLane(router := place.router(), CLUSTER), []
+    lane, taken = ClientChannel(router := place.router(), CLUSTER), []
     clients = [place.client(router, name) for name in (b"behind", b"other")]
     reply_numbers(lane, b"behind", 400, 10_000)
     for client in clients:
@@ -177,7 +177,7 @@ def test_a_stalled_client_loses_replies_above_half_the_budget_and_another_above_
 ):
     monkeypatch.setattr(node.transport.replies, "UNSENT_REPLIES_BYTES_MAX", 8 * MIB)
     monkeypatch.setattr(node.transport.replies, "_STALLED_NS", stalled_ns)
-    lane = ClientLane(router := place.router(), CLUSTER)
+    lane = ClientChannel(router := place.router(), CLUSTER)
     place.client(router, b"slow")
     reply_numbers(lane, b"slow", 1_600, 10_000)
     assert limit - MIB < lane.unsent.size <= limit
@@ -187,7 +187,7 @@ def test_a_stalled_client_loses_replies_above_half_the_budget_and_another_above_
 def test_clients_that_do_not_read_share_one_budget_and_a_reader_loses_nothing(place, monkeypatch):
     monkeypatch.setattr(node.transport.replies, "_STALLED_NS", FOREVER)
     monkeypatch.setattr(node.transport.replies, "UNSENT_REPLIES_BYTES_MAX", 4 * MIB)
-    lane = ClientLane(router := place.router(), CLUSTER)
+    lane = ClientChannel(router := place.router(), CLUSTER)
     for name in (b"a", b"b", b"c"):
         place.client(router, name)
         reply_numbers(lane, name, 400, 10_000)
@@ -201,7 +201,7 @@ def test_clients_that_do_not_read_share_one_budget_and_a_reader_loses_nothing(pl
 
 
 def test_the_waiting_replies_of_a_client_that_has_left_are_dropped(place):
-    lane = ClientLane(router := place.router(), CLUSTER)
+    lane = ClientChannel(router := place.router(), CLUSTER)
     leaver = place.client(router, b"leaver")
     reply_numbers(lane, b"leaver", 400, 10_000)
     assert lane.unsent.size
@@ -211,7 +211,7 @@ def test_the_waiting_replies_of_a_client_that_has_left_are_dropped(place):
 
 
 def test_an_admin_reply_to_a_client_that_does_not_read_is_dropped_and_counted(place):
-    lane = AdminLane(router := place.router(), {"status": lambda *_: bytes(10_000)})
+    lane = AdminChannel(router := place.router(), {"status": lambda *_: bytes(10_000)})
     deaf = place.client(router, b"deaf")
     for number in range(1, 401):
         deaf.send(encode_request(number, "status", {}))
@@ -367,7 +367,7 @@ def test_clients_that_stop_reading_share_one_bound_and_do_not_block_a_reader(pla
     monkeypatch.setattr("node.transport.handed_over.HANDED_BYTES_SHARED", 4 * MIB)
     monkeypatch.setattr("node.transport.handed_over.HANDED_BYTES_MAX", 12 * MIB)
     monkeypatch.setattr("node.transport.replies.UNSENT_REPLIES_BYTES_MAX", 16 * MIB)
-    lane = ClientLane(router := place.router(), CLUSTER)
+    lane = ClientChannel(router := place.router(), CLUSTER)
     suspended = [b"suspended %d" % number for number in range(4)]
     for name in suspended:
         dealer = place.dealer()

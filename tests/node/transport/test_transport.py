@@ -22,7 +22,7 @@ from node.limits import (
 from node.raft.messages import Append, Heartbeat, Message
 from node.raft.types import Batch, Buffer, GroupId, Index, NodeId, Term
 from node.transport.incarnations import SUPERSEDED_NS
-from node.transport.peers import PEER_LANES, PeerTransport
+from node.transport.peers import PEER_CHANNELS, PeerTransport
 from node.transport.sockets import bind_router, send_parts
 from node.wire.codec import Sender, decode_peer_frame, encode_bulk, encode_control
 from tests.node.mutants import DEEP, SEAL_BYTES, peer_mutants
@@ -42,7 +42,7 @@ class Rig:
         self.context.linger = 0
         self.routers = {
             lane: bind_router(self.context, self.endpoint(1, lane), PEER_FRAME_BYTES_MAX)
-            for lane in PEER_LANES
+            for lane in PEER_CHANNELS
         }
         me = Sender(CLUSTER, ME, 4)
         self.now = 0
@@ -294,9 +294,9 @@ def test_a_peer_that_restarts_with_a_lower_number_is_heard_once_its_last_life_is
         (0, 6, 2, False),
         (0, 6, 3, True),
     ]
-    for count, (pause, life, number, passes) in enumerate(steps, 1):
+    for count, (pause, incarnation, number, passes) in enumerate(steps, 1):
         rig.now += pause
-        control.send(frame_of(beat(), incarnation=life, number=number))
+        control.send(frame_of(beat(), incarnation=incarnation, number=number))
         assert rig.receive(count) == [beat()] * passes, count
     assert (rig.control.stale, rig.control.replayed) == (1, 1)
 

@@ -10,7 +10,7 @@ import psutil
 import pytest
 import zmq
 
-from node.transport.clients import ClientLane
+from node.transport.clients import ClientChannel
 from node.transport.sockets import bind_router, has_message
 from node.transport.waiter import Waiter
 from node.wire.client import encode_write_request
@@ -194,7 +194,7 @@ def test_a_reply_to_a_client_that_is_gone_counts_as_a_use_of_the_lane(rig, tmp_p
     dealer = rig.context.socket(zmq.DEALER)
     dealer.connect(f"ipc://{tmp_path}/c")
     rig.ours["client"], rig.theirs["client"] = router, dealer
-    lane = ClientLane(router, CLUSTER)
+    lane = ClientChannel(router, CLUSTER)
     rig.waiter.add_socket("client", router)
     dealer.send_multipart(encode_write_request(write_of(SESSION)))
     until(rig, "client")

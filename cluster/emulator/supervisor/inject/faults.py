@@ -33,7 +33,7 @@ from cluster.external.proxy.client_rules import ClientRule, Tally
 from node.faults.rules import COUNTED_MAX, Rule, write_rules
 from node.raft.types import FOREVER, NodeId
 from node.system import cluster_time
-from node.system.lane_paths import lane_endpoint
+from node.system.channels import channel_endpoint
 
 if TYPE_CHECKING:
     from cluster.client.connections import Endpoints
@@ -382,7 +382,7 @@ class Faults:
         from cluster.client.connections import Endpoints
 
         spec, run_dir = self.operations.spec, self.run_dir
-        nodes = {NodeId(n): lane_endpoint(run_dir, n, "client") for n in self.members.wanted}
+        nodes = {NodeId(n): channel_endpoint(run_dir, n, "client") for n in self.members.wanted}
         return Endpoints(
             bytes.fromhex(spec.cluster_id), nodes, spec.groups, run_dir, slow=spec.slow
         )

@@ -45,7 +45,7 @@ from node.faults.fields import FIELDS, FILES, FROM_START, JOURNAL
 from wal.faults.draws import Stream
 
 CUT_TIMEOUT_S: Final = 5.0
-"""The node waits up to `node.faults.disk.STRIKE_S` for a write. Then it writes the random sectors that
+"""The node waits up to `node.faults.disk.POWER_CUT_DELAY_S_MAX` for a write. Then it writes the random sectors that
 survive, one by one.
 """
 END_TIMEOUT_S: Final = 10.0

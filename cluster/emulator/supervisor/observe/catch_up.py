@@ -1,6 +1,6 @@
 """Completes what nodes report about their catch-up, and tells each end in one event.
 
-A node times its own phases (`node.status.return_meter`), so a slow supervisor does not change them. Only what it
+A node times its own phases (`node.status.catch_up_meter`), so a slow supervisor does not change them. Only what it
 cannot see is added here: the time until its code begins to run, or from the end of a fault to the leader's first message.
 """
 
@@ -18,8 +18,7 @@ from cluster.common.names import NUMBERED
 from cluster.emulator.status.catch_up import CAUGHT_UP, CatchUp, fetched_text, time_text
 from cluster.emulator.supervisor.children.processes import NodeProcess
 from cluster.emulator.supervisor.events import EventLog
-from node.status.metrics import NodeSnapshot
-from node.status.returns import (
+from node.status.catch_up import (
     PHASES,
     STARTING,
     WAITING,
@@ -27,6 +26,7 @@ from node.status.returns import (
     ReturnSnapshot,
     progress_path,
 )
+from node.status.metrics import NodeSnapshot
 from node.system import cluster_time
 
 NOTICED_NS_MAX: Final = 3_000_000_000

@@ -52,7 +52,7 @@ from wal.common.system.clock import monotonic_ns
 
 LAST_STEP: Final = "final checks"
 """What the events name as the cause when a run heals and restarts nodes at its end."""
-STRIKE_S: Final = 3.0
+POWER_CUT_DELAY_S_MAX: Final = 3.0
 """How long the end waits for a fault that has not struck yet."""
 
 
@@ -347,7 +347,7 @@ class Run(Closing):
             return not self._evidence.model or all(map(exposure.is_asked, splits))
 
         with contextlib.suppress(CommandError):  # the judges name a fault without effect
-            self._cluster.wait_for(have_struck, STRIKE_S)
+            self._cluster.wait_for(have_struck, POWER_CUT_DELAY_S_MAX)
 
     def _total_crashes(self, clients: Clients) -> set[str]:
         """Return the kinds of fault that ended all nodes at once, if a user's workload may need another one."""

@@ -47,7 +47,7 @@ from node.runtime.timers import Rules, set_tempo
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.store import WalStore, stored_groups
 from node.transport.admin import AdminError
-from node.transport.incarnations import Freshness, PeerIncarnations, life_number
+from node.transport.incarnations import Freshness, PeerIncarnations, new_incarnation
 from node.wire.client import decode_request
 from node.wire.codec import Sender, WireError, decode_peer_frame, encode_alone
 from node.wire.messages import Bulk, SnapshotPart
@@ -297,7 +297,7 @@ class SimNode:
         assert not self.up
         self.incarnation += 1
         started_at = self.clock.wall_ns() + self.incarnation * MS  # here a start takes no time
-        self._sender = Sender(CLUSTER_ID, self.node, life_number(started_at))
+        self._sender = Sender(CLUSTER_ID, self.node, new_incarnation(started_at))
         self._lives = PeerIncarnations()
         self.disk.fuse = fuse
         kept = self.disk.kept
@@ -351,7 +351,7 @@ class SimNode:
             hold_bytes_max=plan.hold_bytes_max,
             piece_bytes=plan.piece_bytes,
             dlog_groups=plan.dlog_groups,
-            life=self.life,
+            incarnation=self.life,
         )
         dlog = self._open_records() if plan.dlog_groups else None
         is_crossing = partial(self._world.network.is_crossing, self.node)

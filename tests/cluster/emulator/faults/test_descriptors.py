@@ -14,7 +14,7 @@ from cluster.client.types import Range
 from cluster.common.files.paths import control_path
 from cluster.emulator.local import LocalCluster
 from cluster.emulator.supervisor.children.environment import module_environment
-from node.system.lane_paths import lane_path
+from node.system.channels import channel_path
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.process, pytest.mark.long(3)]
@@ -43,7 +43,7 @@ def test_too_many_connections_are_refused_and_end_neither_node_nor_supervisor(ho
     try:
         leader = cluster.wait_ready(WAIT_S).leader()
         assert leader is not None
-        sockets = (control_path(cluster.run_dir), lane_path(cluster.run_dir, leader, "client"))
+        sockets = (control_path(cluster.run_dir), channel_path(cluster.run_dir, leader, "client"))
         with cluster.client() as client, ExitStack() as strangers:
             client.put(b"k", b"before", WAIT_S)
             for path in sockets:

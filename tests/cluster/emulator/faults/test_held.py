@@ -29,7 +29,7 @@ def test_held_messages_leave_only_by_hand_and_the_rest_in_order_at_the_release()
     wire.links.replace([])
     assert [frame for _, frame in wire.left] == [2, 0, 3, 2]
     states = [note.state for note in wire.links.message_trace.take_all() if note.number == second]
-    assert (states, wire.rules.strikes) == (["held", "dropped"], {1: 5})
+    assert (states, wire.rules.hits) == (["held", "dropped"], {1: 5})
 
 
 def test_a_hold_ends_by_itself():
@@ -45,7 +45,7 @@ def test_a_delivered_message_does_not_cross_a_cut():
     wire = Wire("net hold all", "net isolate n2")
     wire.send(1, 1)
     wire.links.by_hand("deliver", *numbers(wire))
-    assert (wire.left, numbers(wire), wire.rules.strikes) == ([], [], {1: 1, 2: 1})
+    assert (wire.left, numbers(wire), wire.rules.hits) == ([], [], {1: 1, 2: 1})
 
 
 def test_the_number_of_held_messages_is_bounded():

@@ -53,7 +53,7 @@ def test_a_swizzle_cuts_one_node_after_the_other():
 def test_a_rule_ends_without_any_message_and_counts_what_it_hit():
     wire = Wire("net isolate n2 --for 3ms")
     assert wire.send(5) == [3, 4]
-    assert wire.rules.strikes == {1: 3}
+    assert wire.rules.hits == {1: 3}
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_a_node_remembers_the_strikes_of_a_bounded_number_of_faults():
     for number in range(1, 500):
         wire.rules.replace(rules_of("net isolate n1", number=number))
         wire.send(1, 1)
-    assert list(wire.rules.strikes) == list(range(499 - COUNTED_MAX, 500))
+    assert list(wire.rules.hits) == list(range(499 - COUNTED_MAX, 500))
 
 
 def test_rules_are_read_as_they_were_written(tmp_path):

@@ -27,7 +27,7 @@ from cluster.testing.sim.campaigns.campaign import Campaign
 from cluster.testing.sim.campaigns.parallel import spread
 from dashboard.cli.main import main
 from node.config import NODES_MAX
-from node.system.lane_paths import LANES
+from node.system.channels import CHANNELS
 from node.transport.tcp import Addresses
 from tests.support.waiting import until
 
@@ -54,8 +54,8 @@ def test_a_new_node_goes_to_the_host_with_the_fewest_nodes_that_stay(tmp_path: P
 
 def test_no_two_lanes_on_a_host_share_a_port_and_an_unknown_host_is_an_error() -> None:
     addresses = Addresses(20_000, "", dict.fromkeys(range(1, NODES_MAX + 1), "10.0.0.1"))
-    ends = {addresses.endpoint(lane, node) for lane in LANES for node in addresses.hosts}
-    assert len(ends) == len(LANES) * NODES_MAX
+    ends = {addresses.endpoint(lane, node) for lane in CHANNELS for node in addresses.hosts}
+    assert len(ends) == len(CHANNELS) * NODES_MAX
     with pytest.raises(zmq.ZMQError):
         addresses.endpoint("control", NODES_MAX + 1)
 

@@ -12,7 +12,7 @@ from cluster.emulator.spec import ClusterSpec
 from cluster.emulator.status.catch_up import CAUGHT_UP, outcome_text
 from cluster.emulator.supervisor.events import EventLog
 from cluster.emulator.supervisor.observe.catch_up import CatchUpWatch
-from node.status import returns
+from node.status import catch_up
 from node.status.metrics import NodeSnapshot
 from tests.support.commands import call_raftdeck
 from tests.support.waiting import wait_until
@@ -32,10 +32,10 @@ step = [
 
 def test_a_return_counts_from_the_spawn_or_the_end_of_a_fault_and_is_told_once():
     watch = CatchUpWatch(events := EventLog(), {1}, None)
-    phases = (returns.ReturnPhase(returns.FETCHING_ENTRIES, 10**9, 500, 5),)
+    phases = (catch_up.ReturnPhase(catch_up.FETCHING_ENTRIES, 10**9, 500, 5),)
 
     def report(node, number, began_s, thawed_s=0):
-        own = returns.ReturnSnapshot(number, int(began_s * 1e9), phases)
+        own = catch_up.ReturnSnapshot(number, int(began_s * 1e9), phases)
         watch.take(NodeSnapshot(node, 1, 4711, 0, return_report=own), 0, thawed_s * 10**9)
 
     for node in (1, 2):  # the first is born with the cluster
@@ -86,21 +86,21 @@ def test_a_return_waits_for_a_leader_dies_with_its_process_and_a_new_member_gets
         cluster.act("kill", "all")
         earlier = len(told(cluster, 3))
         cluster.act("start", "n3")
-        way_of(cluster, 3, returns.WAITING)
+        way_of(cluster, 3, catch_up.WAITING)
         cluster.act("kill", "n3")
         assert cluster.frame().node(3).way_back is None
 
         asked_s = time.monotonic()
         cluster.act("start", "n3")
         started_s = time.monotonic()
-        way_of(cluster, 3, returns.WAITING)
+        way_of(cluster, 3, catch_up.WAITING)
         alone_s = time.monotonic() - started_s
         cluster.act("start", "n1,n2")
         way = way_of(cluster, 3)
         assert f"n3 {outcome_text(way)}" in told(cluster, 3)[earlier:]
         assert alone_s <= way.seconds <= time.monotonic() - asked_s
-        assert way.spent(returns.READING_SNAPSHOT).bytes >= 8 * 30_000
-        assert way.spent(returns.READING_WAL).bytes
+        assert way.spent(catch_up.READING_SNAPSHOT).bytes >= 8 * 30_000
+        assert way.spent(catch_up.READING_WAL).bytes
 
         cluster.wait_ready(WAIT_S)
         cluster.tune(nodes=4)

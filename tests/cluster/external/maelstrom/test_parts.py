@@ -19,7 +19,7 @@ from cluster.external.maelstrom.wal_service import WalService
 from cluster.external.maelstrom.wire import Head, MistakeError, decode_line, envelope_of
 from node.config import NodeConfig
 from node.faults.disk import DiskFaults
-from node.system.lane_paths import lane_path
+from node.system.channels import channel_path
 from tests.support.waiting import until
 from wal import OsFilesystem
 from wal.common.quantities import MS, SECOND
@@ -82,7 +82,7 @@ def test_latencies_have_their_mean_and_their_shape(tmp_path, monkeypatch, kind, 
 
 def test_a_client_survives_a_socket_that_is_not_a_hosts(tmp_path):
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(lane_path(tmp_path, 1, "client")))
+        listener.bind(str(channel_path(tmp_path, 1, "client")))
         listener.listen()
         with GuestClient(tmp_path, 1) as client, listener.accept()[0] as connection:
             answer = client.submit(1, {"type": "echo"}, timeout_s=0.05)
@@ -160,7 +160,7 @@ def test_a_request_to_a_node_that_has_just_died_fails_definitely(tmp_path, monke
     monkeypatch.chdir(tmp_path)
     monkeypatch.setattr(Streams, "dispatch", lambda *_: None)
     with socket.socket(socket.AF_UNIX) as listener:
-        listener.bind(str(lane_path(Path(), 1, "client")))
+        listener.bind(str(channel_path(Path(), 1, "client")))
         listener.listen()
         with GuestClient(Path(), 1) as client:
             listener.accept()[0].close()

@@ -23,7 +23,7 @@ RARE_SEEDS_MAX = 2000
 
 bugs = load_planted("raft_bugs.py")
 damage = load_planted("damage_bugs.py")
-lives = load_planted("life_bugs.py")
+lives = load_planted("incarnation_bugs.py")
 FREQUENT = {**bugs.THE_FIVE, **bugs.MORE, **damage.DAMAGE, **lives.LIVES}
 
 

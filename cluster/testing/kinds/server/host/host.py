@@ -85,7 +85,7 @@ class Host(Wrapper):
         try:
             await self._run()
         except ServerError:
-            self._disk.faults.name_strikes()
+            self._disk.faults.name_hits()
             raise
         finally:
             self._is_stopping = True

@@ -21,9 +21,9 @@ from node.kv.commands import OutcomeCode
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome
 from node.status.metrics import NodeSnapshot
-from node.system.lane_paths import lane_endpoint
+from node.system.channels import channel_endpoint
 from node.system.orphans import die_with_parent
-from node.transport.admin import MESSAGE_BYTES_MAX, AdminLane, Verb, decode_reply, encode_request
+from node.transport.admin import MESSAGE_BYTES_MAX, AdminChannel, Verb, decode_reply, encode_request
 from node.transport.sockets import bind_router
 
 KIND = NodeKind(
@@ -56,7 +56,7 @@ def serve() -> None:
         "get": lambda args, _: values.get(args["key"]),
     }
     socket = bind_router(zmq.Context.instance(), config.endpoint("admin"), MESSAGE_BYTES_MAX)
-    lane = AdminLane(socket, verbs)
+    lane = AdminChannel(socket, verbs)
     if die_with_parent(given.parent_pid):
         while True:
             socket.poll(20)
@@ -68,7 +68,7 @@ class ToyTransport(Transport):
     """Sends each request of the workload to the node that owns its key."""
 
     def __init__(self, cluster: LocalCluster) -> None:
-        self.lanes = [lane_endpoint(cluster.run_dir, n, "admin") for n in cluster.spec.node_ids]
+        self.lanes = [channel_endpoint(cluster.run_dir, n, "admin") for n in cluster.spec.node_ids]
 
     def call(self, workload: object, client: object, request: Any) -> Outcome | GetResult:
         """Put or get a key."""

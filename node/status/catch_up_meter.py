@@ -29,8 +29,8 @@ from node.raft.messages import Append, AppendReply, Heartbeat, Message, Snapshot
 from node.raft.types import Batch
 from node.runtime.group import GroupRuntime
 from node.runtime.multiraft import MultiRaft
-from node.status import returns
-from node.status.returns import ReturnPhase, ReturnSnapshot
+from node.status import catch_up
+from node.status.catch_up import ReturnPhase, ReturnSnapshot
 from node.storage.transfer import Fetch
 from wal.common.quantities import MS, SECOND
 
@@ -83,17 +83,17 @@ class _Group:
                 self.own = min(self.own, meta.base_index - 1)
 
 
-class ReturnMeter:
+class CatchUpMeter:
     """The returns of one process."""
 
     def __init__(self, clock: Callable[[], int], path: Path | None = None) -> None:
         """Begin the first return. `clock` is the machine's. `path` gets the report until `started`."""
-        self.look_at = 0
+        self.check_at = 0
         """`before_turn` is needed only from this time on, so a node in step seldom pays for it."""
         self._clock, self._path = clock, path
         self._number = self._thawed_until = 0
         self._appended_at = self._published_at = clock()
-        self._begin(self._appended_at, returns.STARTING)
+        self._begin(self._appended_at, catch_up.STARTING)
 
     def _begin(self, now: int, phase: str) -> None:
         self.is_open = True
@@ -116,7 +116,7 @@ class ReturnMeter:
             self._charge()
         phases = tuple(
             ReturnPhase(name, self._ns[name], self._bytes[name], self._entries[name])
-            for name in returns.PHASES
+            for name in catch_up.PHASES
             if self._ns[name] or self._bytes[name]
         )
         if self.is_open or self._clock() < self._thawed_until:
@@ -147,20 +147,20 @@ class ReturnMeter:
 
     def read_wal(self, done: int, size: int) -> None:
         """Note how many bytes of the log recovery has read."""
-        self._bytes[returns.READING_WAL] = done
-        self.enter(returns.READING_WAL, done / max(1, size))
+        self._bytes[catch_up.READING_WAL] = done
+        self.enter(catch_up.READING_WAL, done / max(1, size))
 
     def read_snapshot(self, done: int, size: int) -> None:
         """Note how many bytes of a snapshot have been read. Each file begins with 0, and ends with `size`."""
         if not self.is_open:
             return
-        phase = returns.LOADING_SNAPSHOT if self._groups else returns.READING_SNAPSHOT
+        phase = catch_up.LOADING_SNAPSHOT if self._groups else catch_up.READING_SNAPSHOT
         self._bytes[phase] += max(0, done - self._read_bytes)
         self._read_bytes = done
         if done < size or self._groups:
             self.enter(phase, done / size)
         else:
-            self.enter(returns.STARTING)
+            self.enter(catch_up.STARTING)
 
     def started(self) -> None:
         """Note that the node answers requests from now on."""
@@ -168,7 +168,7 @@ class ReturnMeter:
         if path is not None:
             with contextlib.suppress(OSError):  # a quick start has written none
                 path.unlink()
-        self.enter(returns.WAITING)
+        self.enter(catch_up.WAITING)
 
     # ---- turns -------------------------------------------------------------------------------
 
@@ -182,11 +182,11 @@ class ReturnMeter:
             if self._final is None and now < self._thawed_until:
                 self.is_open, self._rounds = True, 0  # the messages so far were old ones
             else:
-                self._begin(now, returns.FETCHING_ENTRIES)
+                self._begin(now, catch_up.FETCHING_ENTRIES)
         if any(type(x) is Append or type(x) is AppendReply for x in messages):
             self._appended_at = now
         is_alert = self.is_open or now < self._thawed_until
-        self.look_at = 0 if is_alert else self._appended_at + ABSENT_NS // 2
+        self.check_at = 0 if is_alert else self._appended_at + ABSENT_NS // 2
         if self.is_open:
             self._charge()
             self._take(node, messages)
@@ -238,16 +238,16 @@ class ReturnMeter:
         fetch = self._count_snapshots(node)
         groups = self._groups.values()
         if any(x.runtime.applied < x.runtime.snapshot_index for x in groups):
-            is_begun = self._phase == returns.LOADING_SNAPSHOT
-            self.enter(returns.LOADING_SNAPSHOT, self._share if is_begun else 0)
+            is_begun = self._phase == catch_up.LOADING_SNAPSHOT
+            self.enter(catch_up.LOADING_SNAPSHOT, self._share if is_begun else 0)
         elif fetch is not None:
-            self.enter(returns.FETCHING_SNAPSHOT, fetch.got / max(1, fetch.size))
+            self.enter(catch_up.FETCHING_SNAPSHOT, fetch.got / max(1, fetch.size))
         elif left := sum(
             max(0, min(x.own, x.runtime.core.commit) - x.runtime.applied) for x in groups
         ):
-            self._enter_with(returns.REPLAYING_WAL, left)
+            self._enter_with(catch_up.REPLAYING_WAL, left)
         elif any(x.offered > x.runtime.core.commit and x.runtime.core.leader for x in groups):
-            self.enter(returns.WAITING_FOR_SNAPSHOT)
+            self.enter(catch_up.WAITING_FOR_SNAPSHOT)
         else:
             left = sum(x.commit - x.done for x in groups if x.runtime.core.leader)
             is_led = all(self._groups[number].is_led for number in range(node.key_groups))
@@ -255,9 +255,9 @@ class ReturnMeter:
                 self.enter(self._phase, 1)
                 self.is_open = False
             elif left:
-                self._enter_with(returns.FETCHING_ENTRIES, left)
+                self._enter_with(catch_up.FETCHING_ENTRIES, left)
             else:
-                self.enter(returns.WAITING)
+                self.enter(catch_up.WAITING)
 
     def _enter_with(self, phase: str, entries_left: int) -> None:
         self.enter(phase, self._entries[phase] / (self._entries[phase] + entries_left))
@@ -273,11 +273,11 @@ class ReturnMeter:
             fetched = min(count, max(0, runtime.applied - group.own))
             if runtime.core.leadership is not None:  # it writes new entries itself
                 fetched = 0
-            parts = {returns.FETCHING_ENTRIES: fetched, returns.REPLAYING_WAL: count - fetched}
+            parts = {catch_up.FETCHING_ENTRIES: fetched, catch_up.REPLAYING_WAL: count - fetched}
             for phase, entries in parts.items():
                 self._entries[phase] += entries
                 self._bytes[phase] += size * entries // count
-            if self._phase not in (returns.FETCHING_SNAPSHOT, returns.LOADING_SNAPSHOT):
+            if self._phase not in (catch_up.FETCHING_SNAPSHOT, catch_up.LOADING_SNAPSHOT):
                 self._phase = max(parts, key=parts.__getitem__)
 
     def _count_snapshots(self, node: MultiRaft) -> Fetch | None:
@@ -287,7 +287,7 @@ class ReturnMeter:
             self._snapshots += 1
             self._fetched_bytes += last.size
         self._fetch = fetch
-        self._bytes[returns.FETCHING_SNAPSHOT] = self._fetched_bytes + (fetch.got if fetch else 0)
+        self._bytes[catch_up.FETCHING_SNAPSHOT] = self._fetched_bytes + (fetch.got if fetch else 0)
         return fetch
 
     def _ends_last_round(self) -> bool:

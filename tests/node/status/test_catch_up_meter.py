@@ -6,9 +6,9 @@ from itertools import count
 import msgspec
 import pytest
 
-from node.status import returns
+from node.status import catch_up
+from node.status.catch_up_meter import ABSENT_NS, PUBLISH_NS, CatchUpMeter
 from node.status.metrics import WritesSnapshot
-from node.status.return_meter import ABSENT_NS, PUBLISH_NS, ReturnMeter
 from node.status.status import FileBytes
 from tests.node.rig import SESSION, Cluster, Node, write_of
 from tests.node.storage.story import Small, Story, leave_behind_with_a_full_disk
@@ -22,11 +22,11 @@ class MeteredNode(Node):
 
     def boot(self):
         super().boot()
-        self.meter = ReturnMeter(lambda: self.now)
+        self.meter = CatchUpMeter(lambda: self.now)
         self.meter.started()
 
     def turn(self, *messages):
-        if self.now >= self.meter.look_at:
+        if self.now >= self.meter.check_at:
             self.meter.before_turn(self.multi, messages, self.late_ns)
         super().turn(*messages)
         self.now, self.late_ns = self.now + MS, 0
@@ -66,17 +66,17 @@ def test_a_restarted_node_waits_replays_and_fetches_and_its_phases_add_up(cluste
     node.disk.kill()
     node.boot()
     node.turn()
-    assert node.meter.report().phase == returns.WAITING
+    assert node.meter.report().phase == catch_up.WAITING
     cluster.heal()
     beat(cluster)
     report = node.meter.report()
-    assert node.entries() == {returns.REPLAYING_WAL: 4, returns.FETCHING_ENTRIES: 5}
+    assert node.entries() == {catch_up.REPLAYING_WAL: 4, catch_up.FETCHING_ENTRIES: 5}
     assert not report.phase
     assert sum(phase.ns for phase in report.phases) == node.ended_at - report.began_ns
 
 
 def test_a_node_that_becomes_the_leader_has_fetched_nothing(cluster):
-    assert returns.FETCHING_ENTRIES not in cluster[1].entries()
+    assert catch_up.FETCHING_ENTRIES not in cluster[1].entries()
 
 
 def test_a_node_that_was_cut_off_returns_once(cluster):
@@ -86,7 +86,7 @@ def test_a_node_that_was_cut_off_returns_once(cluster):
     cluster.heal()
     beat(cluster)
     assert (cluster[3].meter.report().number, cluster[3].meter.report().phase) == (2, "")
-    assert cluster[3].entries()[returns.FETCHING_ENTRIES] == 5
+    assert cluster[3].entries()[catch_up.FETCHING_ENTRIES] == 5
 
 
 def test_writes_after_an_idle_time_or_a_harmless_freeze_are_no_return(cluster):
@@ -111,12 +111,12 @@ def test_a_thawed_node_that_reads_old_messages_in_two_parts_has_one_return(clust
     beat(cluster)
     node.now += ABSENT_NS
     assert (node.meter.report().number, node.meter.report().phase) == (2, "")
-    assert node.entries()[returns.FETCHING_ENTRIES] == 8
+    assert node.entries()[catch_up.FETCHING_ENTRIES] == 8
 
 
 def test_a_node_that_always_trails_under_load_ends_its_return(cluster):
     node, delayed = cluster[3], deque()
-    node.meter = ReturnMeter(lambda: node.now)
+    node.meter = CatchUpMeter(lambda: node.now)
     turn = node.turn
     node.turn = lambda *messages: delayed.extend(messages)
     write(cluster, 4)
@@ -129,10 +129,10 @@ def test_a_node_that_always_trails_under_load_ends_its_return(cluster):
 
 def test_a_slow_start_keeps_its_progress_in_a_file_until_the_node_answers(tmp_path):
     path = returns.progress_path(tmp_path, 1)
-    meter = ReturnMeter(count(0, PUBLISH_NS).__next__, path)
+    meter = CatchUpMeter(count(0, PUBLISH_NS).__next__, path)
     for read, phase in ((meter.read_wal, "reading WAL"), (meter.read_snapshot, "reading snapshot")):
         read(25, 100)
-        _, report = msgspec.json.decode(path.read_bytes(), type=tuple[int, returns.ReturnSnapshot])
+        _, report = msgspec.json.decode(path.read_bytes(), type=tuple[int, catch_up.ReturnSnapshot])
         assert (report.phase, report.share, report.phases[-1].bytes) == (phase, 0.25, 25)
     meter.started()
     assert not path.exists()
