@@ -372,8 +372,12 @@ class Snapshots(Protocol):
         """Open the newest snapshot of a group to load it."""
 
 
+type AddressedReply = tuple[bytes, Sequence[Buffer]]
+"""The identity of a client, and the parts of a reply to it."""
+
+
 class ReplySink(Protocol):
     """Sends replies to clients."""
 
-    def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
-        """Send one reply to a client. Never blocks: if the queue is full, the reply is dropped."""
+    def send_replies(self, replies: Sequence[AddressedReply]) -> None:
+        """Send each reply to its client. Never blocks: if a queue is full, the reply is dropped."""

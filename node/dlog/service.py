@@ -437,7 +437,7 @@ class Dlog:
         self._raft.is_in_use |= not isinstance(request, m.Follow)  # that only waits for news
 
         def respond(reply: m.Reply) -> None:
-            self._replies.reply(client, m.encode(number, reply))
+            self._replies.send_replies([(client, m.encode(number, reply))])
 
         if len(self.loop) < TASKS_MAX:
             self.loop.spawn(self._serve(request, respond))

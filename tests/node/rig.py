@@ -78,6 +78,10 @@ class Replies:
 
     told: list[tuple[bytes, Reply]] = field(default_factory=list)
 
+    def send_replies(self, replies) -> None:
+        for client, parts in replies:
+            self.reply(client, parts)
+
     def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
         self.told.append((client, decode_reply([bytes(part) for part in parts])))
 

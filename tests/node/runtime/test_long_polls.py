@@ -34,7 +34,7 @@ class Desk:
             while sent := self.core.poll(self.now):
                 self.requests += len(sent)
                 for one in sent:
-                    self.node.multi.take_request(decode_request(one.parts, b"client"))
+                    self.node.multi.take_requests([decode_request(one.parts, b"client")])
                 self.node.run_until_idle()
             self.done |= {x.ticket: x.error or x.result for x in self.core.take_completions()}
             if self.now >= end:

@@ -431,7 +431,7 @@ def test_a_request_for_a_log_after_a_pause_is_not_a_stall(follower):
     multi.service = Tasks()
     follower.turn(beat_to(2))
     follower.clock.now += 100 * MS
-    multi.take_request(DlogRequest(1, b"", []))
+    multi.take_requests([DlogRequest(1, b"", [])])
     follower.turn()
     assert multi.detector.stalls.count == 0
     follower.clock.now = multi.next_deadline + 90 * MS

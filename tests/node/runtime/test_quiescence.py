@@ -51,7 +51,7 @@ def test_one_write_to_one_follower_ends_the_pause_for_all(groups):
     town = dozing(groups)
     asked = follower(town)
     town.kill(town.leader(0), noticed=False)
-    asked.multi.take_request(write_of(SESSION))
+    asked.multi.take_requests([write_of(SESSION)])
     asked.turn()
     town.run(ELECTION)
     assert town.leader(0)

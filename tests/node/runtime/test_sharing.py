@@ -142,7 +142,7 @@ def offer(leader, request):
     accepted = []
     for group in range(GROUPS):
         for _ in range(2):
-            leader.multi.take_request(msgspec.structs.replace(request, group=group))
+            leader.multi.take_requests([msgspec.structs.replace(request, group=group)])
             leader.turn()
         accepted.append(2 - [status for _, status in statuses(leader)].count(Status.BUSY))
     return accepted

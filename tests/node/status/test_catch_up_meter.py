@@ -40,7 +40,7 @@ class MeteredNode(Node):
 
 def write(cluster, entries, leader=1):
     for _ in range(entries):
-        cluster[leader].multi.take_request(write_of(SESSION))
+        cluster[leader].multi.take_requests([write_of(SESSION)])
         cluster[leader].turn()
         cluster.settle()
 
@@ -128,7 +128,7 @@ def test_a_node_that_always_trails_under_load_ends_its_return(cluster):
 
 
 def test_a_slow_start_keeps_its_progress_in_a_file_until_the_node_answers(tmp_path):
-    path = returns.progress_path(tmp_path, 1)
+    path = catch_up.progress_path(tmp_path, 1)
     meter = CatchUpMeter(count(0, PUBLISH_NS).__next__, path)
     for read, phase in ((meter.read_wal, "reading WAL"), (meter.read_snapshot, "reading snapshot")):
         read(25, 100)

@@ -36,7 +36,7 @@ class Node:
         self.context, self.number = context, number
         self.socket = bind_router(context, f"inproc://n{number}", PEER_FRAME_BYTES_MAX)
         self.requests, self.frames, self.clients, self.connected = [], [], [], True
-        self.take_request = self.requests.append
+        self.take_requests = lambda requests: self.requests.extend(requests) or []
         self.core = SimpleNamespace(
             term=3, leader=2, durable_index=0, learn_commit=lambda *place: self.learned.add(place)
         )

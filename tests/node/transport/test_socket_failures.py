@@ -165,7 +165,7 @@ def test_only_a_client_with_waiting_replies_is_refused_new_requests(place, monke
     reply_numbers(lane, b"behind", 400, 10_000)
     for client in clients:
         client.send_multipart(encode_read_request(read_of([1, b"k"])))
-    sink = types.SimpleNamespace(take_request=taken.append)
+    sink = types.SimpleNamespace(take_requests=lambda requests: taken.extend(requests) or [])
     until(lambda: (lane.receive(sink), lane.requests)[1] == 2)
     assert [request.client for request in taken] == [b"other"]
     assert decode_reply(lane.unsent.clients[b"behind"][-1]).status is Status.BUSY

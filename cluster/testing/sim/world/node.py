@@ -596,10 +596,11 @@ class SimNode:
             else:
                 network.send(self.node, message.to, frame, isinstance(message, Bulk))
 
-    def reply(self, client: bytes, parts: Sequence[Buffer]) -> None:
+    def send_replies(self, replies: Sequence[tuple[bytes, Sequence[Buffer]]]) -> None:
         """See `node.ports.ReplySink`."""
-        number = -int.from_bytes(client, "little")
-        self._world.network.send(self.node, number, list(map(bytes, parts)))
+        for client, parts in replies:
+            number = -int.from_bytes(client, "little")
+            self._world.network.send(self.node, number, list(map(bytes, parts)))
 
     def submitted(self, handle: AppendHandle) -> None:
         """See `StorageObserver`."""
@@ -646,8 +647,9 @@ class SimNode:
         assert store is not None
         frames, self._messages = self._messages, []
         requests, self._requests = self._requests, []
-        for client, parts in requests:
-            multi.take_request(decode_request(parts, client))
+        if requests:
+            rejected = multi.take_requests([decode_request(parts, x) for x, parts in requests])
+            assert not rejected, "simulated clients ask only for groups that exist"
         messages = self._admitted(frames, now) if frames else []
         try:
             multi.turn(now, messages, self._world.plan.apply_ns)
