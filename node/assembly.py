@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import deque
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import partial
@@ -44,11 +45,16 @@ from node.raft.types import (
 )
 from node.runtime.budget import WORK_MIN
 from node.runtime.compaction import CompactionPolicy, CompactionPorts, Compactor
-from node.runtime.group import GroupRuntime, GroupStart, Shared
-from node.runtime.multiraft import MultiRaft
+from node.runtime.failure_detector import FailureDetector
+from node.runtime.group import ActiveGroups, GroupRuntime, GroupStart
+from node.runtime.group_table import GroupTable
+from node.runtime.multiraft import MultiRaft, TurnPorts
+from node.runtime.shared import Shared
+from node.runtime.snapshot_service import SnapshotService
 from node.runtime.write_meter import WriteMeter
 from node.storage.snapshots import SnapshotStore
 from node.storage.transfer import PIECE_BYTES, SnapshotTransfer
+from node.tracing.messages import MessageTrace
 from node.wire.codec import batch_builder
 from node.wire.compression import BatchCompression
 from wal.common.quantities import MS, SECOND
@@ -185,72 +191,126 @@ class Ports(msgspec.Struct, frozen=True):
     """See `Shared.say`."""
     is_crossing: IsCrossing = never_crossing
     unsent: Callable[[], Unsent] = Unsent
+    trace: MessageTrace | None = None
+    """Where the node notes its syncs, and what its cores remark. None: nobody reads that."""
 
 
 def assemble(member: Member, stored: Mapping[GroupId, StoredGroup], ports: Ports) -> MultiRaft:
     """Create every group from the recovered log. Nothing is applied or sent yet."""
-    contacts: dict[NodeId, int] = {}
-    arrivals: dict[NodeId, int] = {}
-    own_lags = OwnLags()
-    shared = Shared(
-        compression=BatchCompression(member.compression, ports.clock.now_ns),
-        meter=WriteMeter(ports.clock.now_ns),
-        say=ports.say,
-        has_ledger=member.has_ledger,
-    )
-
-    def create(group: GroupId, noop: bytes, found: StoredGroup | None) -> GroupRuntime:
-        now = ports.clock.now_ns()
-        found = found or StoredGroup(group, HardState(), LogStart(), ())
-        log = LogView(found.start, found.batches)
-        config = member.core_config(group)
-        builder = batch_builder(group, as_first_of_term(noop) if group < member.groups else noop)
-        core = Core(
-            config, found.hard_state, log, builder, now, contacts=contacts, arrivals=arrivals
-        )
-        core.keep_earlier_promise(now)
-        hurries = member.hurries and not found.hard_state.term
-        if hurries and member.has_gateway and member.election_ms_min > ELECTION_MS[0]:
-            timeout = core.next_deadline - now
-            core.postpone(timeout * ELECTION_MS[1] // member.election_ms_max - timeout)
-        elif hurries and group < member.groups:
-            core.postpone(-config.election_ns_min * 9 // 10)  # the random part stays
-        runtime = _runtime(core, ports, shared, noop)
-        runtime.policy.own_lags, runtime.policy.config = own_lags, member.policy_config(config)
-        return runtime
-
-    numbers = map(GroupId, range(member.groups))
-    groups = {group: create(group, member.noop, stored.get(group)) for group in numbers}
-    node = MultiRaft(
-        groups,
-        ports.store,
-        ports.transport,
-        ports.clock,
-        contacts,
+    trace = ports.trace or MessageTrace(ports.clock.now_ns)
+    detector = FailureDetector(member.core_config(GroupId(0)))
+    factory = _GroupFactory(member, stored, ports, detector)
+    key_numbers = map(GroupId, range(member.groups))
+    groups = {number: factory.create(number) for number in key_numbers}
+    dlog_groups = member.dlog_groups if ports.dlog is not None else 0
+    dlog_numbers = range(member.groups, member.groups + dlog_groups)
+    unused = {number: partial(factory.create, number) for number in map(GroupId, dlog_numbers)}
+    table = GroupTable(groups, unused, factory.active, detector, ports.clock, remarks=trace.remarks)
+    turn_ports = TurnPorts(
+        clock=ports.clock,
+        store=ports.store,
+        transport=ports.transport,
         is_crossing=ports.is_crossing,
         unsent=ports.unsent,
+        trace=trace,
     )
-    node.detector.arrivals = arrivals
-    if ports.snapshots is not None:
-        needs = CompactionPorts(ports.store, ports.snapshots, ports.clock)
-        node.compactor = Compactor(node.groups, needs, member.compaction)
-        node.snapshot_transfer = SnapshotTransfer(
-            member.node, ports.snapshots, member.piece_bytes, ports.is_crossing
-        )
-    if ports.dlog is not None and member.dlog_groups:
-        further = range(member.groups, member.groups + member.dlog_groups)
-        for group in map(GroupId, further):
-            node.unused[group] = partial(create, group, encode_noop(), stored.get(group))
-            if group in stored:
-                node.join_group(group)
+    snapshots = _snapshot_service(member, table, ports)
+    node = MultiRaft(table, detector, snapshots, factory.shared, turn_ports)
+    for number in sorted(unused.keys() & stored.keys()):
+        table.join(number)
+    if ports.dlog is not None and dlog_numbers:
         node.service = Dlog(
-            node, further, ports.dlog, (ports.transport, ports.replies, ports.store)
+            node, dlog_numbers, ports.dlog, (ports.transport, ports.replies, ports.store)
         )
     return node
 
 
-def _runtime(core: Core, ports: Ports, shared: Shared, noop: bytes) -> GroupRuntime:
-    """Give a group the state in its engine, or else that of its snapshot. Raises SnapshotError."""
+def _snapshot_service(member: Member, table: GroupTable, ports: Ports) -> SnapshotService | None:
+    """Return the compactor and the transfer of a node; None if it has no place for snapshots."""
+    if ports.snapshots is None:
+        return None
+    compaction_ports = CompactionPorts(ports.store, ports.snapshots, ports.clock)
+    compactor = Compactor(table.groups, compaction_ports, member.compaction)
+    transfer = SnapshotTransfer(member.node, ports.snapshots, member.piece_bytes, ports.is_crossing)
+    return SnapshotService(table.groups, compactor, transfer, ports.transport)
+
+
+class _GroupFactory:
+    """Creates the groups of one node, at its start or when a partition needs one."""
+
+    def __init__(
+        self,
+        member: Member,
+        stored: Mapping[GroupId, StoredGroup],
+        ports: Ports,
+        detector: FailureDetector,
+    ) -> None:
+        self.shared = Shared(
+            compression=BatchCompression(member.compression, ports.clock.now_ns),
+            meter=WriteMeter(ports.clock.now_ns),
+            say=ports.say,
+            has_ledger=member.has_ledger,
+        )
+        self.active: ActiveGroups = {}
+        self._member = member
+        self._stored = dict(stored)
+        self._ports = ports
+        self._detector = detector
+        self._own_lags = OwnLags()
+
+    def create(self, number: GroupId) -> GroupRuntime:
+        """Create a group from what the log has of it. Raises SnapshotError."""
+        ports = self._ports
+        holds_keys = number < self._member.groups
+        noop = self._member.noop if holds_keys else encode_noop()
+        core = self._create_core(number, as_first_of_term(noop) if holds_keys else noop)
+        machine, start = _restore_machine(core, ports, noop)
+        group = GroupRuntime(
+            core,
+            machine,
+            ports.store,
+            ports.replies,
+            shared=self.shared,
+            active_groups=self.active,
+            start=start,
+        )
+        group.policy.own_lags = self._own_lags
+        group.policy.config = self._member.policy_config(core.config)
+        return group
+
+    def _create_core(self, number: GroupId, first_entry: bytes) -> Core:
+        """Create a core that appends `first_entry` whenever it becomes the leader."""
+        now = self._ports.clock.now_ns()
+        # The list of recovered batches is large, and is not needed again.
+        stored = self._stored.pop(number, None) or StoredGroup(number, HardState(), LogStart(), ())
+        core = Core(
+            self._member.core_config(number),
+            stored.hard_state,
+            LogView(stored.start, stored.batches),
+            batch_builder(number, first_entry),
+            now,
+            contacts=self._detector.contacts,
+            arrivals=self._detector.arrivals,
+        )
+        core.keep_earlier_promise(now)
+        if self._member.hurries and not stored.hard_state.term:
+            self._hurry_first_election(core, now)
+        return core
+
+    def _hurry_first_election(self, core: Core, now: int) -> None:
+        """Shorten the first election timeout of a new group, which has no leader that it could disturb."""
+        member = self._member
+        usual_ms_min, usual_ms_max = ELECTION_MS
+        if member.has_gateway and member.election_ms_min > usual_ms_min:
+            timeout_ns = core.next_deadline - now
+            usual_ns = timeout_ns * usual_ms_max // member.election_ms_max
+            core.postpone(usual_ns - timeout_ns)
+        elif core.config.group < member.groups:
+            core.postpone(-core.config.election_ns_min * 9 // 10)  # the random part stays
+
+
+def _restore_machine(core: Core, ports: Ports, noop: bytes) -> tuple[KeyValueMachine, GroupStart]:
+    """Return a group's machine with the state in its engine, or else that of its snapshot. Raises SnapshotError."""
     group = core.config.group
     disk = ports.engines[group] if group < len(ports.engines) else None
     machine = KeyValueMachine(disk=disk)
@@ -261,14 +321,15 @@ def _runtime(core: Core, ports: Ports, shared: Shared, noop: bytes) -> GroupRunt
     is_behind = snapshot is not None and kept < snapshot.place.index
     if disk and kept and (is_behind or not core.log.matches(kept, Term(machine.state.term))):
         disk.clear(f"the log does not continue from the engine's index {kept}")
-        machine, kept = KeyValueMachine(disk=disk), Index(0)
+        machine = KeyValueMachine(disk=disk)
+        kept = Index(0)
         disk.trust()
     if snapshot is not None:
+        # Even if the engine has the state, the chunks are read and checked: the next power cut would need them.
+        steps = snapshot.chunks if kept else machine.load(snapshot.chunks)
         try:
-            # A damaged snapshot is refused in both cases, because the next power cut would need it.
-            for _ in snapshot.chunks if kept else machine.load(snapshot.chunks):
-                pass
+            deque(steps, maxlen=0)
         except ValueError as error:
             raise SnapshotError(snapshot.path, str(error)) from None
     start = GroupStart(noop=noop, snapshot=snapshot, kept=kept, machine_on_disk=disk is not None)
-    return GroupRuntime(core, machine, ports.store, ports.replies, shared=shared, start=start)
+    return machine, start

@@ -224,7 +224,7 @@ class Dlog:
                 known = self.partitions.setdefault(partition.id, Known(log, number))
                 has_other_nodes |= known.log.nodes != log.nodes
                 known.log, known.number = log, number
-                self._raft.start_group(self._group_of(partition.id))
+                self._raft.table.start(self._group_of(partition.id))
                 self._followed[self._group_of(partition.id)] = (-1, 0)
         for removed in set(catalog.removed) - self._removed:
             self._removed.add(removed)
@@ -415,7 +415,7 @@ class Dlog:
             try:
                 number, message = m.decode(first, payload)
             except ValueError:
-                self._raft.dropped += 1
+                self._raft.count_dropped()
                 continue
             if not isinstance(message, m.Store) or message.head.matches(payload):
                 self._take(parcel.sender, number, message)

@@ -164,13 +164,13 @@ class AdminVerbs:
         if self._node.service is not None:
             self._node.service.note_leaving(leaving[:NODES_MAX])
         down = _numbers(args.get("down", []), "members: a list of node numbers")
-        self._node.change_voters(voters, self._clock.now_ns(), learners, down)
+        self._node.table.change_voters(voters, self._clock.now_ns(), learners, down)
         return True
 
     def _begin(self, args: Mapping[str, Any], _: int) -> bool:
         """Take the first `voters` of those `groups` that have no entry here yet."""
         groups = map(GroupId, _numbers(args.get("groups"), "begin: a list of group numbers"))
-        self._node.begin_groups(groups, _voters(args, "begin"), self._clock.now_ns())
+        self._node.table.begin(groups, _voters(args, "begin"), self._clock.now_ns())
         return True
 
     def _transfer(self, args: Mapping[str, Any], _: int) -> str:

@@ -40,7 +40,7 @@ class DiskFullRecovery:
         node = self._node
         if not (self._restart_at and any(map(is_blocked, (self._log, self._dlog.log)))):
             self._restart_at = now + BLOCKED_NS
-        if not node.disk_full:
+        if not node.table.disk_full:
             self._shrink_at = now + SHRINK_NS
         if node.compactor is not None and node.compactor.writing:
             return  # the snapshot reads an engine, and may free enough

@@ -36,13 +36,13 @@ class SingleStep:
             passed = now - self.held_at
             for peer in detector.alive(self.held_at):  # a hold is no silence of theirs
                 detector.contacts[peer] = min(now, detector.contacts[peer] + passed)
-        for number, group in self._node.groups.items():
+        for group in self._node.groups.values():
             core = group.core
             if core.is_held:
                 core.postpone(passed)
             elif links.is_holding:
                 core.wake(now)
-                group.active_groups[number] = group
+                group.activate()
             core.hold(is_held=links.is_holding)
         self.held_at = now if links.is_holding else None
 
@@ -87,7 +87,7 @@ class SingleStep:
             core.hold(is_held=False)
             group.policy.tick(now)
             core.hold(is_held=True)
-            group.active_groups[core.config.group] = group
+            group.activate()
             if core.elections_started > elections:
                 outcome = "election"
             elif led is not None and is_due:
@@ -106,5 +106,5 @@ class SingleStep:
         outcome = "election" if first.leadership is None else "heartbeat"
         for group in groups:
             group.policy.time_out(now)
-            group.active_groups[group.core.config.group] = group
+            group.activate()
         return outcome

@@ -79,7 +79,9 @@ class Tuner:
         if self.nic is not None:
             self.nic.follow(hardware := self.config.hardware)
             distance_ns = partial(hardware.one_way_ns, self.config.node)
-            self.node.detector.distance_ns = distance_ns if hardware.regions else None
+            self.node.detector.round_trips.expect_distances(
+                distance_ns if hardware.regions else None
+            )
 
     def _configure_cores(self) -> None:
         config = self.config
@@ -134,8 +136,8 @@ class Tuner:
             self._limit_log()
         if config.regions or config.hardware != before.hardware:
             self._place_records()
-        self.node.limit_batches(policy.writes_per_sync)
-        self.node.compression.codec = CODECS[config.compression]
+        self.node.table.limit_batches(policy.writes_per_sync)
+        self.node.shared.compression.codec = CODECS[config.compression]
         self._expect_syncs()
         self._follow_network()
         if self.disk is not None:

@@ -16,16 +16,18 @@ Held writes are in no log yet, as if they had arrived later, so safety does not 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Mapping
-from typing import Final
+from collections.abc import Callable, Collection, Mapping, Sequence
+from typing import Final, NamedTuple
 
 from node.limits import KIB
 from node.ports import Unsent
 from node.raft.core import Core
 from node.raft.messages import Append
+from node.raft.progress import Progress
 from node.raft.quorum import quorum_size
 from node.raft.types import FOREVER, NEVER, NO_INDEX, GroupId, Index, NodeId
 from node.runtime.group import GroupRuntime
+from node.runtime.round_trips import RoundTrips
 from node.wire.messages import SnapshotPart
 from wal.common.quantities import MS, SECOND
 
@@ -45,104 +47,153 @@ _CREDIT_NS_MAX: Final = 250 * MS
 """A pause may end only with the next heartbeat. The following one is that much shorter."""
 
 
+class _Departed(NamedTuple):
+    """An entry that has left this node for a lagging follower, and when we first saw that."""
+
+    last_index: Index
+    since: int
+
+
+class _Pauses:
+    """Accounts for the pauses that new writes owe to lagging followers."""
+
+    def __init__(self) -> None:
+        self.is_pausing = False
+        self._owed_ns = 0
+        """Negative after a pause that took too long."""
+        self._began_at = 0
+        self._checked_at = 0
+        self._had_lagging = False
+        self._was_busy = False
+
+    def check(self, now: int, *, has_lagging: bool, is_busy: bool) -> None:
+        """Begin or end a pause. `is_busy` says that new entries are waiting for the network."""
+        passed_ns = max(0, now - self._checked_at)
+        if self._had_lagging:
+            change_ns = passed_ns // _BUSY_PER_PAUSE if self._was_busy else -passed_ns
+            self._owed_ns = min(max(self._owed_ns + change_ns, -_CREDIT_NS_MAX), _PAUSE_NS_MAX)
+        self._checked_at = now
+        self._had_lagging = has_lagging
+        self._was_busy = is_busy
+        if not self.is_pausing:
+            self._began_at = now
+        if not has_lagging or now - self._began_at > _HOLD_NS_MAX:
+            self._owed_ns = 0
+        # A pause begins only when it is worth its length, and then lasts until nothing is owed.
+        self.is_pausing = self._owed_ns > (0 if self.is_pausing else _PAUSE_NS_MIN)
+
+
 class Backpressure:
-    """Sets `GroupRuntime.gathers_bytes` of the groups that hold keys."""
+    """Tells the groups that hold keys when to hold their writes (`Writes.hold`)."""
 
     def __init__(
-        self, groups: Mapping[GroupId, GroupRuntime], unsent: Callable[[], Unsent]
+        self, groups: Sequence[GroupRuntime], unsent: Callable[[], Unsent], round_trips: RoundTrips
     ) -> None:
+        """`groups` is indexed by their numbers."""
         self.is_watched = False
-        """Set this when frames may be waiting. While it stays set, call `check` in each turn."""
+        """While this is set, call `check` in each turn."""
         self.has_lagging = False
         """While this is set, also call `check` after a turn has sent its messages."""
-        self.round_trip_ns: Callable[[NodeId], int] = lambda _: 0
-        """Returns the emulated round trip to a peer."""
-        self._groups, self._unsent = groups, unsent
-        self._holding: list[GroupRuntime] = []
-        self._departed: dict[tuple[GroupId, NodeId], tuple[Index, int]] = {}
-        """For a lagging follower, an index that has left this node, and since when."""
-        self._is_busy = self._is_pausing = False
-        self._checked_at = self._owed_ns = self._held_since = 0
+        self._groups = groups
+        self._unsent = unsent
+        self._round_trips = round_trips
+        self._holding: Sequence[GroupRuntime] = ()
+        self._departed: dict[tuple[GroupId, NodeId], _Departed] = {}
+        self._pauses = _Pauses()
         self._lagged_at = NEVER
+
+    def watch(self) -> None:
+        """Note that frames may be waiting for the network."""
+        self.is_watched = True
 
     def check(self, now: int) -> None:
         """Decide anew which writes wait."""
         unsent = self._unsent()
-        numbers = sorted({GroupId(flow[1]) for _, flow in unsent.sizes} & self._groups.keys())
-        led = [x for number in numbers if (x := self._groups[number]).core.leadership]
-        behind = [(x.core, peer) for x in led for peer in _lagging(x.core, unsent)]
-        lagging = {peer for _, peer in behind}
-        slow = {peer for core, peer in behind if self._is_slow(core, peer, unsent, now)}
-        queues = [_quorum_queue(group.core, unsent, lagging) for group in led]
-        self._count_time(now)
-        self.has_lagging, self._is_busy = bool(lagging - slow), any(queues)
-        if not self._is_pausing:
-            self._held_since = now
-        if not self.has_lagging or now - self._held_since > _HOLD_NS_MAX:
-            self._owed_ns = 0
-        self._is_pausing = self._owed_ns > (0 if self._is_pausing else _PAUSE_NS_MIN)
+        led = self._led_with_unsent(unsent)
+        lagging = set()
+        slow = set()
+        for group in led:
+            for peer in _lagging(group.core, unsent):
+                lagging.add(peer)
+                if self._is_slow(group.core, peer, unsent, now):
+                    slow.add(peer)
+        queues = {group: _quorum_queue(group.core, unsent, lagging) for group in led}
+        self.has_lagging = bool(lagging - slow)
+        self._pauses.check(now, has_lagging=self.has_lagging, is_busy=any(queues.values()))
         if self.has_lagging:
             self._lagged_at = now
-        is_rationed = 0 <= now - self._lagged_at < _STORED_NS_MAX  # it may only await an answer
+        # Nothing waits here while a lagging follower stores what it got, so the ration outlasts the lag.
+        is_rationed = 0 <= now - self._lagged_at < _STORED_NS_MAX
         self.is_watched = is_rationed or bool(unsent.sizes)
+        self._hold(queues, is_rationed=is_rationed)
+
+    def _led_with_unsent(self, unsent: Unsent) -> list[GroupRuntime]:
+        """Return the groups that we lead, and whose messages wait for the network."""
+        numbers = sorted({number for _peer, (_kind, number) in unsent.sizes})
+        groups = [self._groups[number] for number in numbers if number < len(self._groups)]
+        return [group for group in groups if group.core.leadership]
+
+    def _hold(self, queues: Mapping[GroupRuntime, int], *, is_rationed: bool) -> None:
+        """Tell the groups how to hold their writes. `queues` has the bytes that wait for each one's quorum."""
         for group in self._holding:
-            group.gathers_bytes, group.is_rationed = 0, False
-        self._holding = list(self._groups.values()) if is_rationed else led
-        sizes = dict(zip(led, queues, strict=True))
+            group.writes.hold(0)
+        self._holding = self._groups if is_rationed else list(queues)
         for group in self._holding:
-            size, group.is_rationed = sizes.get(group, 0), is_rationed
-            if self._is_pausing or (is_rationed and size):
-                group.gathers_bytes = FOREVER
+            queued_bytes = queues.get(group, 0)
+            if self._pauses.is_pausing or (is_rationed and queued_bytes):
+                below_bytes = FOREVER
             else:
-                group.gathers_bytes = min(size // _BATCHES_QUEUED, _GATHERED_BYTES_MAX)
+                below_bytes = min(queued_bytes // _BATCHES_QUEUED, _GATHERED_BYTES_MAX)
+            group.writes.hold(below_bytes, is_rationed=is_rationed)
 
     def _is_slow(self, core: Core, peer: NodeId, unsent: Unsent, now: int) -> bool:
-        """Tell whether a follower's own link, NIC or disk limits it."""
+        """Tell whether a follower's own link, NIC or disk limits it: it is late to acknowledge what has left us."""
         assert core.leadership is not None
-        group, progress = core.config.group, core.leadership.progress[peer]
-        index, since = self._departed.get((group, peer), (NO_INDEX, now))
-        if not progress.match < index < progress.next:
-            waiting, index, since = unsent.sizes[peer, (Append, group)], NO_INDEX, now
-            for last, size in reversed(progress.inflight):
-                if waiting <= 0:
-                    index = last
-                    break
-                waiting -= size
-            self._departed[group, peer] = index, since
-        return peer in unsent.slow_peers or now - since > _STORED_NS_MAX + self.round_trip_ns(peer)
+        group = core.config.group
+        progress = core.leadership.progress[peer]
+        departed = self._departed.get((group, peer))
+        if departed is None or not progress.match < departed.last_index < progress.next:
+            last_index = _last_departed(progress, unsent.sizes[peer, (Append, group)])
+            departed = _Departed(last_index, now)
+            self._departed[group, peer] = departed
+        allowed_ns = _STORED_NS_MAX + self._round_trips.emulated_ns(peer)
+        return peer in unsent.slow_peers or now - departed.since > allowed_ns
 
-    def _count_time(self, now: int) -> None:
-        passed_ns, self._checked_at = max(0, now - self._checked_at), now
-        if self.has_lagging:
-            owed_ns = self._owed_ns + (
-                passed_ns // _BUSY_PER_PAUSE if self._is_busy else -passed_ns
-            )
-            self._owed_ns = min(max(owed_ns, -_CREDIT_NS_MAX), _PAUSE_NS_MAX)
+
+def _last_departed(progress: Progress, unsent_bytes: int) -> Index:
+    """Return the end of the newest unacknowledged Append that is not among the `unsent_bytes`; 0 if there is none."""
+    for last_index, size in reversed(progress.inflight):
+        if unsent_bytes <= 0:
+            return last_index
+        unsent_bytes -= size
+    return NO_INDEX
 
 
 def _lagging(core: Core, unsent: Unsent) -> list[NodeId]:
     """Return the followers for which a snapshot or committed entries wait. Writes never pause for a permanent learner."""
     assert core.leadership is not None
-    group, usual = core.config.group, core.uncommitted_bytes + _LAG_BYTES_MIN
-    found = []
+    group = core.config.group
+    usual_bytes = core.uncommitted_bytes + _LAG_BYTES_MIN
+    lagging = []
     for peer, progress in core.leadership.progress.items():
         if peer in core.membership.permanent_learners:
             continue
-        size = unsent.sizes[peer, (Append, group)]
-        lacks_entries = size and size + core.log.bytes_after(progress.next - 1) > usual
+        queued_bytes = unsent.sizes[peer, (Append, group)]
+        missing_bytes = queued_bytes + core.log.bytes_after(progress.next - 1)
+        lacks_entries = queued_bytes > 0 and missing_bytes > usual_bytes
         if lacks_entries or unsent.sizes[peer, (SnapshotPart, group)]:
-            found.append(peer)
-    return found
+            lagging.append(peer)
+    return lagging
 
 
 def _quorum_queue(core: Core, unsent: Unsent, lagging: Collection[int]) -> int:
     """Return the bytes behind which a new batch would wait on its way to a quorum."""
     assert core.leadership is not None
     voters = core.membership.voters
-    sizes = sorted(
+    queues = sorted(
         unsent.sizes[peer, (Append, core.config.group)]
-        for peer, its in core.leadership.progress.items()
-        if peer in voters and peer not in lagging and its.answers
+        for peer, progress in core.leadership.progress.items()
+        if peer in voters and peer not in lagging and progress.answers
     )
-    needed = quorum_size(len(voters)) - 1
-    return sizes[needed - 1] if 0 < needed <= len(sizes) else 0
+    followers_needed = quorum_size(len(voters)) - 1
+    return queues[followers_needed - 1] if 0 < followers_needed <= len(queues) else 0

@@ -432,7 +432,7 @@ class Compactor:
             return False
         if policy.work_min and core.config.group in self._retries:
             return True  # no other reason may be left for the snapshot of a round
-        grown = group.bytes_applied - group.bytes_at_snapshot
+        grown = group.applier.bytes - group.bytes_at_snapshot
         if pinning and core.release_limit > group.snapshot_index:
             given_up = min(grown, core.log.bytes - self._trailing_bytes(group))
             if given_up >= max(1, group.machine.state_bytes):
@@ -476,7 +476,7 @@ class Compactor:
             self._budget.round.remove(group_id)
         frozen, before = group.machine.freeze(), group.bytes_at_snapshot
         self._active = _Active(group_id, place, frozen, writer, before)
-        group.bytes_at_snapshot = group.bytes_applied
+        group.bytes_at_snapshot = group.applier.bytes
         self._shortage.snapshot_begun(group)
         self.quorum_sync.begin(group.core, place, self._clock.now_ns())
 

@@ -1,44 +1,39 @@
-"""What a node knows of its peers' lives, and of its own: contacts, beats for quiescent groups, lag.
+"""Tracks when each peer was last heard, and sends the heartbeats of the node for its quiescent groups.
 
 Theory of operation
 -------------------
-Groups that rest (`node.raft.quiescence`) send nothing; in their stead the node sends one beat per peer
-twice in a shortest election timeout, as long as it leads any of them: there is no entry whose
-commitment a heartbeat would have to tell. Any frame is a contact. A beat asks for an
-answer only if the peer has been silent for a while: two nodes that lead some groups each need no
-answers at all, and a follower answers every second beat.
+Quiescent groups (`node.raft.quiescence`) send nothing. While a node leads any of them, it sends one *beat* per peer
+instead, twice in the shortest election timeout. Any frame counts as a contact. A beat asks for an answer only if the
+peer has been silent for a while: two nodes that both lead some groups need no answers at all, and a follower answers
+every second beat.
 
-A node that nobody has used for `IDLE_NS` *dozes*: it beats once in `DOZE_NS`, says so in its beats, and asks for an
-answer to each. Whoever gets such a beat moves the time of the contact ahead, to one usual interval before the next
-beat. So all rules about silence stay as they are. The first use of any node takes these advances back, and *rouses*
-its peers. From then on, a frozen leader is found as fast as ever. Without a use it takes up to `DOZE_NS` longer. A
+A node that nobody has used for `IDLE_NS` is *idle*: it beats only once in `IDLE_BEAT_NS`, announces that in its beats,
+and asks for an answer to each. The receiver moves the time of the contact ahead, to one usual interval before the next
+beat, so that all rules about silence stay as they are. The first use of any node takes these advances back, and *alerts*
+its peers. From then on, a frozen leader is found as fast as ever. Without a use it takes up to `IDLE_BEAT_NS` longer. A
 process that ends is noticed at once either way, because its connections break. No rule of safety reads the contacts.
 
-Round trips cost no message of their own: heartbeats and beats that ask are questions, and what is
-heard next of the kind that answers them ends the measurement. One question per peer is timed; a
-peer that was silent for so long that it may not have got it is not blamed for that.
-
-`FailureDetector` also measures the loop: its lag (a turn that came late, or took long) stretches the election
+The detector also measures the lag of the main loop: how late a turn came, or how long it took. Lag stretches the election
 timeouts of all groups, and a lag beyond half of a timeout is counted as a stall.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
-from node.raft.election import Timeouts, timeouts_in_force
-from node.raft.messages import Heartbeat, HeartbeatReply, Message
-from node.raft.types import FOREVER, NEVER, CoreConfig, GroupId, NodeId, Role, Term
+from node.raft.election import timeouts_in_force
+from node.raft.types import FOREVER, NEVER, CoreConfig, GroupId, NodeId, Term
 from node.runtime.group import GroupRuntime
-from node.wire.messages import DOZING, ROUSING, USUAL, NodeBeat
+from node.runtime.round_trips import RoundTrips
+from node.wire.messages import ALERTING, IDLE, USUAL, NodeBeat
 from wal.common.quantiles import QuantileWindow
 
-DOZE_NS: Final = 1_000_000_000
-"""A node that dozes beats at the multiples of this time, when it also sends its status."""
-IDLE_NS: Final = 2 * DOZE_NS
-"""A node dozes after this time without a use. A client that asks once a second keeps it alert."""
+IDLE_BEAT_NS: Final = 1_000_000_000
+"""An idle node beats at the multiples of this time, when it also sends its status."""
+IDLE_NS: Final = 2 * IDLE_BEAT_NS
+"""A node becomes idle after this time without a use. A client that asks once a second keeps it alert."""
 _LAG_CHECK_NS: Final = 250_000_000
 """How often the timeouts are adapted to the lag."""
 _ROUND_TRIP_TIMEOUTS: Final = 4
@@ -64,46 +59,45 @@ class Stalls:
 class FailureDetector:
     """Contact times and beats of one node. Main thread; called by `multiraft` within a turn."""
 
-    def __init__(self, config: CoreConfig, contacts: dict[NodeId, int]) -> None:
-        """Take the configuration of any group (all have the same), and the contact times of the cores."""
-        self.contacts = contacts
+    def __init__(self, config: CoreConfig) -> None:
+        """Take the configuration of any group; all have the same timers."""
+        self.contacts: dict[NodeId, int] = {}
+        """When each peer counts as last heard. The cores read this and `arrivals`."""
         self.arrivals: dict[NodeId, int] = {}
         """When each peer's last frame came. Pauses, holds and our own stalls move only `contacts`."""
         self.quiescent: dict[GroupId, GroupRuntime] = {}
         self.timeouts = timeouts_in_force(config, 0)
         self.stalls = Stalls()
-        self.round_trip_ns_min = 0
-        """What a slow network takes at least. An earlier answer belongs to an earlier question."""
-        self.distance_ns: Callable[[NodeId], int] | None = None
-        """Returns the emulated way to a peer, which counts in the same manner."""
-        self._config = config
-        self.peers = tuple(node for node in config.voters if node != config.node)
+        self.round_trips = RoundTrips()
         self.node = config.node
+        self.peers = tuple(node for node in config.voters if node != config.node)
+        self._config = config
         self._lost: dict[NodeId, int] = {}
         """When the connection to a peer's process last broke."""
-        self._round_trips: dict[NodeId, tuple[int, int]] = {}
-        """When the latest round trip to each peer ended, and how long it took (ns)."""
-        self._questions: dict[NodeId, int] = {}
-        self._asked: list[NodeBeat] = []
-        self._forgiven: set[NodeId] = set()
+        self._unanswered: list[NodeBeat] = []
+        """The received beats that ask for an answer."""
+        self._excused: set[NodeId] = set()
+        """The peers whose present silence `excuse` has already shortened."""
         self._beat_ns = max(config.heartbeat_ns, config.election_ns_min // 2)
         self._beat_at = FOREVER
-        self._judged_at = NEVER
+        self._silence_checked_at = NEVER
         self._alert_until = FOREVER
-        self._dozes = False
+        self._is_idle = False
         """Whether our last beats announced a pause."""
         self._has_pauses = False
         """Whether we or a peer have announced a pause since the last use."""
-        self._rouses = False
+        self._must_alert = False
         self._leads = False
+        """Whether we lead a quiescent group."""
         self._leaders: tuple[NodeId, ...] = ()
+        """The other nodes that lead one."""
         self._lag = QuantileWindow()
-        self._check_at = NEVER
+        self._lag_check_at = NEVER
 
     @property
     def next_deadline(self) -> int:
         """When the quiescent groups need a turn (ns)."""
-        return min(self._beat_at, self._next_judgement()) if self.quiescent else FOREVER
+        return min(self._beat_at, self._silence_check_at()) if self.quiescent else FOREVER
 
     def change_timers(self, config: CoreConfig) -> None:
         """Take a configuration with other timers."""
@@ -120,11 +114,12 @@ class FailureDetector:
     def heard(self, node: NodeId, now: int) -> bool:
         """Note a frame from a peer. Tell whether the peer returns after a silence."""
         silent = now - self.contacts.get(node, NEVER) > self.timeouts.high
-        self.contacts[node] = self.arrivals[node] = now
-        if self._forgiven:
-            self._forgiven.discard(node)
+        self.contacts[node] = now
+        self.arrivals[node] = now
+        if self._excused:
+            self._excused.discard(node)
         if silent:
-            self._questions.pop(node, None)
+            self.round_trips.cancel(node)
         return silent
 
     def lost(self, node: NodeId, now: int) -> None:
@@ -134,83 +129,67 @@ class FailureDetector:
 
     def alive(self, now: int) -> set[NodeId]:
         """Return the peers that were heard within an election timeout, and whose process has not ended."""
-        since = now - self.timeouts.high
-        return {
-            node
-            for node, at in self.contacts.items()
-            if at >= max(since, self._lost.get(node, NEVER) + _LAST_WORDS_NS)
-        }
-
-    def asks(self, messages: Iterable[Message], now: int) -> None:
-        """Note which outgoing messages want an answer. An unanswered one is kept."""
-        for message in messages:
-            asked = type(message) is Heartbeat or (type(message) is NodeBeat and message.ack)
-            if asked and now - self._questions.get(message.to, NEVER) > self.timeouts.high:
-                self._questions[message.to] = now
-
-    def answered(self, message: Message, now: int) -> None:
-        """Note an answer, if it is one and we wait for it."""
-        beat = isinstance(message, NodeBeat) and not message.ack
-        if beat or isinstance(message, HeartbeatReply):
-            asked_at = self._questions.get(message.sender)
-            far_ns = 2 * self.distance_ns(message.sender) if self.distance_ns else 0
-            if asked_at is not None and now - asked_at >= self.round_trip_ns_min + far_ns:
-                del self._questions[message.sender]
-                self._round_trips[message.sender] = (now, now - asked_at)
-
-    def emulated_round_trip_ns(self, node: NodeId) -> int:
-        """Return what the distance to a peer adds to each answer."""
-        return 2 * self.distance_ns(node) if self.distance_ns else 0
+        alive = set()
+        for node, heard_at in self.contacts.items():
+            is_recent = heard_at >= now - self.timeouts.high
+            outlived_loss = heard_at >= self._lost.get(node, NEVER) + _LAST_WORDS_NS
+            if is_recent and outlived_loss:
+                alive.add(node)
+        return alive
 
     def round_trip(self, node: NodeId, now: int) -> int | None:
-        """Return the latest round trip to a peer in ns, with its turn; None if there is no recent one.
+        """Return the latest round trip to a peer in ns; None if there is no recent one.
 
         A node that no longer leads sends no heartbeats, so its old measurements do not count.
         """
-        ended_at, took = self._round_trips.get(node, (NEVER, 0))
-        return took if now - ended_at <= _ROUND_TRIP_TIMEOUTS * self.timeouts.high else None
+        return self.round_trips.latest_ns(node, now - _ROUND_TRIP_TIMEOUTS * self.timeouts.high)
 
-    def asked(self, beat: NodeBeat) -> None:
-        """Note what a beat wants and announces. Call `heard` first."""
+    def take_beat(self, beat: NodeBeat) -> None:
+        """Note what a beat asks for and announces. Call `heard` first."""
         if beat.ack:
-            self._asked.append(beat)
-        if beat.pace == DOZING:
-            self.contacts[beat.sender] += max(0, DOZE_NS - self._beat_ns)
+            self._unanswered.append(beat)
+        if beat.pace == IDLE:
+            self.contacts[beat.sender] += max(0, IDLE_BEAT_NS - self._beat_ns)
             self._has_pauses = True
-        elif beat.pace == ROUSING:
-            self._alert_until = self.contacts[beat.sender] + IDLE_NS
+        elif beat.pace == ALERTING:
+            heard_at = self.contacts[beat.sender]
+            self._alert_until = heard_at + IDLE_NS
             if self._has_pauses:
-                # We now expect beats from our leaders, and the sender may be cut off from them.
-                self._rouses |= any(leader != beat.sender for leader in self._leaders)
-                self._end_pauses(self.contacts[beat.sender])
+                # We now expect frequent beats from our leaders. The sender may be cut off from them,
+                # so we alert them ourselves.
+                self._must_alert |= any(leader != beat.sender for leader in self._leaders)
+                self._end_pauses(heard_at)
 
     def use(self, now: int) -> None:
-        """Note that somebody needs this node, or watches it. Then no node may doze."""
+        """Note that somebody needs this node, or watches it. Then no node may be idle."""
         self._alert_until = now + IDLE_NS
         if self._has_pauses:
-            self._rouses = True
+            self._must_alert = True
             self._end_pauses(now)
 
     def pause_ns(self, usual_ns: int, now: int) -> int:
         """Return the pause of a routine task. On an idle node it ends with the next beat, which wakes the node anyway."""
-        return usual_ns if now < self._alert_until else DOZE_NS - now % DOZE_NS
+        return usual_ns if now < self._alert_until else IDLE_BEAT_NS - now % IDLE_BEAT_NS
 
     def _end_pauses(self, now: int) -> None:
-        self._has_pauses = self._dozes = False
+        """Take back the advances of the contacts, and beat at once if we lead a quiescent group."""
+        self._has_pauses = False
+        self._is_idle = False
         for node, at in self.contacts.items():
             self.contacts[node] = min(at, now)
         if self._beat_at != FOREVER:
-            self._beat_at = self._judged_at = now
+            self._beat_at = now
+            self._silence_checked_at = now
 
-    def forgive(self, lateness: int, now: int) -> None:
+    def excuse(self, lateness: int, now: int) -> None:
         """Add the time that this process slept to the contact times, at most a minimum timeout.
 
         Once per silence, as in the cores: a node that is always late must still notice a dead peer.
         """
         grace = min(lateness, self.timeouts.low)
         for node, at in self.contacts.items():
-            if at < now and node not in self._forgiven:
-                self._forgiven.add(node)
+            if at < now and node not in self._excused:
+                self._excused.add(node)
                 self.contacts[node] = min(now, at + grace)
 
     # ---- quiescent groups ------------------------------------------------------------------
@@ -229,14 +208,14 @@ class FailureDetector:
             if not group.has_backlog:
                 done.append(number)
         if changed:
-            self._arm(now)
+            self._plan_beats(now)
         return done
 
-    def judge(self, now: int) -> list[GroupRuntime]:
+    def wake_unheard(self, now: int) -> list[GroupRuntime]:
         """Let the quiescent groups check that their leaders' nodes are alive; return those that woke."""
-        if not self.quiescent or now < self._next_judgement():
+        if not self.quiescent or now < self._silence_check_at():
             return []
-        self._judged_at = now
+        self._silence_checked_at = now
         woken: list[GroupRuntime] = []
         for group in self.quiescent.values():
             group.policy.check_quiescence(now)
@@ -244,80 +223,89 @@ class FailureDetector:
                 woken.append(group)
         for group in woken:
             del self.quiescent[group.core.config.group]
-        self._arm(now)
+        self._plan_beats(now)
         return woken
 
     def beats(self, now: int) -> list[NodeBeat]:
-        """Return the beats that are due, and the answers that were asked for."""
-        if not (self._asked or self._rouses) and now < self._beat_at:
-            return []
-        leaving = []
-        for ask in self._asked:
-            pauses = self._dozes or (ask.pace == DOZING and not self._rouses)
-            leaving.append(self._beat(ask.sender, ack=False, pace=DOZING if pauses else USUAL))
-            self._has_pauses |= pauses
-        self._asked.clear()
-        if self._rouses:
-            self._rouses = False
-            leaving += [self._beat(node, ack=False, pace=ROUSING) for node in self.peers]
-        if now < self._beat_at:
-            return leaving
-        if now >= self._alert_until and self._beat_ns < DOZE_NS:
-            self._dozes = self._has_pauses = True
-            self._beat_at = (now // DOZE_NS + 1) * DOZE_NS
-            return leaving + [self._beat(node, ack=True, pace=DOZING) for node in self.peers]
-        quiet_since = now - self.timeouts.low * 2 // 3
-        for node in self.peers:
-            leaving.append(self._beat(node, ack=self.contacts.get(node, NEVER) < quiet_since))
-        self._beat_at = now + self._beat_ns
-        return leaving
+        """Return the beats to send now: answers, alerts, and the regular ones if they are due."""
+        beats = []
+        if self._unanswered:
+            beats += self._answers()
+        if self._must_alert:
+            self._must_alert = False
+            beats += [self._beat(node, ack=False, pace=ALERTING) for node in self.peers]
+        if now >= self._beat_at:
+            beats += self._regular_beats(now)
+        return beats
 
-    def _arm(self, now: int) -> None:
+    def _answers(self) -> list[NodeBeat]:
+        """Answer the beats that have asked. The answer to an idle node announces a pause too, unless we are in use."""
+        answers = []
+        for question in self._unanswered:
+            pauses = self._is_idle or (question.pace == IDLE and not self._must_alert)
+            answers.append(self._beat(question.sender, ack=False, pace=IDLE if pauses else USUAL))
+            self._has_pauses |= pauses
+        self._unanswered.clear()
+        return answers
+
+    def _regular_beats(self, now: int) -> list[NodeBeat]:
+        """Return one beat for each peer, and plan the next ones."""
+        if now >= self._alert_until and self._beat_ns < IDLE_BEAT_NS:
+            self._is_idle = True
+            self._has_pauses = True
+            self._beat_at = (now // IDLE_BEAT_NS + 1) * IDLE_BEAT_NS
+            return [self._beat(node, ack=True, pace=IDLE) for node in self.peers]
+        self._beat_at = now + self._beat_ns
+        quiet_since = now - self.timeouts.low * 2 // 3
+        return [
+            self._beat(node, ack=self.contacts.get(node, NEVER) < quiet_since)
+            for node in self.peers
+        ]
+
+    def _plan_beats(self, now: int) -> None:
         """Find out, from the quiescent groups, whether to send beats, and whose silence matters."""
         leaders = {group.core.leader for group in self.quiescent.values()}
         leads = bool(self.peers) and self._config.node in leaders
         if not leads:
             self._beat_at = FOREVER
         elif self._beat_at == FOREVER:
-            self._beat_at = self._judged_at = now
+            self._beat_at = now
+            self._silence_checked_at = now
         self._leads = leads
         self._leaders = tuple(sorted(leaders - {self._config.node}))
 
-    def _next_judgement(self) -> int:
-        """Return the time at which a silence is too long. Every frame from a leader's node moves it."""
-        times = [self.contacts.get(node, NEVER) for node in self._leaders]
-        if self._leads:
-            times.append(self._beat_at - self.timeouts.low if self._dozes else self._judged_at)
-        if not times:
+    def _silence_check_at(self) -> int:
+        """Return when the quiescent groups must next check for silence: one timeout after the oldest sign of life."""
+        timeout_ns = self.timeouts.low
+        signs = [self.contacts.get(node, NEVER) for node in self._leaders]
+        if self._leads and self._is_idle:
+            signs.append(self._beat_at - timeout_ns)  # an idle leader checks with its next beat
+        elif self._leads:
+            signs.append(self._silence_checked_at)
+        if not signs:
             return FOREVER
-        return max(min(times), self._judged_at - self.timeouts.low + 1) + self.timeouts.low
+        # A silence that the last check has seen must not make the next check due at once.
+        return max(min(signs) + timeout_ns, self._silence_checked_at + 1)
 
     def _beat(self, to: NodeId, *, ack: bool, pace: int = USUAL) -> NodeBeat:
         return NodeBeat(GroupId(0), self._config.node, to, Term(0), ack, pace)
 
     # ---- the loop's own lag --------------------------------------------------------------
 
-    def turned(self, lag_ns: int, now: int) -> Timeouts | None:
-        """Note how late, or how long, a turn was. Return new timeouts if they change."""
+    def note_lag(self, lag_ns: int, now: int) -> bool:
+        """Note how late, or how long, a turn was. Return whether that has changed `timeouts`."""
         self._lag.add(lag_ns)
         if lag_ns > self.timeouts.low // 2:
             stalls = self.stalls
             stalls.count += 1
             stalls.last_ns = lag_ns
             stalls.longest_ns = max(stalls.longest_ns, lag_ns)
-        if now < self._check_at:
-            return None
-        self._check_at = now + _LAG_CHECK_NS
+        if now < self._lag_check_at:
+            return False
+        self._lag_check_at = now + _LAG_CHECK_NS
         if len(self._lag) < _LAG_SAMPLES_MIN and self.stalls.count < _STALLS_MIN:
-            return None
+            return False
         self.stalls.lag_p99_ns = self._lag.quantile(0.99)
-        timeouts = timeouts_in_force(self._config, self.stalls.lag_p99_ns)
-        if timeouts == self.timeouts:
-            return None
-        self.timeouts = timeouts
-        return timeouts
-
-
-def leads_quiescent(group: GroupRuntime) -> bool:
-    """Tell whether this node leads the group and the group is quiescent."""
-    return group.core.quiescent and group.core.role is Role.LEADER
+        before = self.timeouts
+        self.timeouts = timeouts_in_force(self._config, self.stalls.lag_p99_ns)
+        return self.timeouts != before

@@ -40,8 +40,8 @@ class QuorumSync:
 
     def __init__(self, groups: Mapping[GroupId, GroupRuntime], store: LogStore) -> None:
         self.outbox: list[Message] = []
-        """The caller sends and removes these."""
-        self._groups, self._store = groups, store
+        self._groups = groups
+        self._store = store
         self._question: _Question | None = None
         self._flushing: set[NodeId] = set()
         """The peers whose questions wait for our disk. Their repetitions are dropped."""
@@ -50,6 +50,12 @@ class QuorumSync:
     def is_waiting(self) -> bool:
         """Whether the snapshot must not be written yet."""
         return self._question is not None
+
+    def take_outbox(self) -> list[Message]:
+        """Return the messages that the caller must send, and forget them."""
+        messages = self.outbox
+        self.outbox = []
+        return messages
 
     def begin(self, core: Core, place: LogStart, now: int) -> None:
         """Ask for the entries up to `place`, unless syncs are on. The snapshot will be this node's own copy."""
@@ -67,7 +73,8 @@ class QuorumSync:
             return False
         if now >= question.ask_at:
             question.ask_at = now + REPEAT_NS
-            config, place = question.core.config, question.place
+            config = question.core.config
+            place = question.place
             self.outbox += [
                 LogSync(config.group, config.node, peer, Term(0), place.index, place.term)
                 for peer in question.core.peers
@@ -89,7 +96,11 @@ class QuorumSync:
                     self._question = None
 
     def _has(self, asked: LogSync) -> bool:
-        """Tell whether the entry is written here, or released. Only its own term proves a released one."""
+        """Tell whether our log has the entry that a peer asks for.
+
+        The term of a released entry is unknown. If the last released entry has the same term, it comes from the
+        same leader, and so our log had that entry too.
+        """
         if (group := self._groups.get(asked.group)) is None:
             return False
         log = group.core.log
@@ -97,6 +108,7 @@ class QuorumSync:
         return term == asked.last_term and asked.index <= group.core.durable_index
 
     def _answer(self, asked: LogSync) -> None:
+        """Confirm the entry after our sync, unless a new leader has replaced it meanwhile."""
         self._flushing.discard(asked.sender)
         if self._has(asked):
             head = asked.group, asked.to, asked.sender, Term(0)

@@ -65,7 +65,7 @@ class Shortage:
         """Tell whether the disk is full, and a snapshot would free more than it takes."""
         if not self._store.disk_full:
             return False
-        replaced = self._stored_size(group) + group.bytes_applied - group.bytes_at_snapshot
+        replaced = self._stored_size(group) + group.applier.bytes - group.bytes_at_snapshot
         return self._pins(group) or replaced >= self._size(group) * 9 // 8 + GAIN_BYTES_MIN
 
     def snapshot_begun(self, group: GroupRuntime) -> None:

@@ -12,7 +12,9 @@ from typing import Final
 
 from node.raft.types import NEVER
 from node.runtime.backlog import SYNCS_AHEAD
+from wal.common.cached_disk import BACKLOG_NS_MAX, PAGE_BYTES
 from wal.common.devices import Disk
+from wal.policy import SyncPolicy
 
 _WRITERS: Final = 3
 """The log takes turns on its disk with the records of distributed logs, and with snapshots."""
@@ -31,9 +33,22 @@ class SyncQueue:
     disk: Disk | None = field(default=None, kw_only=True)
     queued_bytes: int = field(default=0, kw_only=True)
     """What the log has yet to write to that emulated disk."""
+    is_measured: bool = field(default=False, kw_only=True)
+    """Whether any settings so far could form a queue. Until then, a turn need not call `check`."""
     wait_ns: int = 0
     _longest_ns: int = 0
     _since: int = NEVER
+
+    def configure(self, policy: SyncPolicy, added_ns: int, disk: Disk | None, groups: int) -> None:
+        """Take the log's policy, the time that a setting adds to each sync, and an emulated disk."""
+        self.disk = disk
+        self.records_max = policy.records_per_job
+        self.delay_ns = 1000 * policy.gather_us + added_ns
+        if disk is not None:
+            self.delay_ns += disk.sync_ns + disk.busy_ns(PAGE_BYTES)
+            if disk.is_limited and policy.commit == "buffered":  # a vote syncs all buffered data
+                self.delay_ns += BACKLOG_NS_MAX // SYNCS_AHEAD
+        self.is_measured |= self.may_form(groups)
 
     def may_form(self, groups: int) -> bool:
         """Tell whether syncs are delayed, or an election of all groups needs several."""
@@ -47,20 +62,28 @@ class SyncQueue:
         """
         before = self.wait_ns
         if not self.may_form(groups):
-            self.wait_ns = self._longest_ns = 0
+            self.wait_ns = 0
+            self._longest_ns = 0
         elif age_ns is not None:
             # A working disk syncs in less than this. Smaller changes are not worth a pass over all groups.
             step_ns = timeout_ns // 4
-            limit_ns = self._syncs_max(groups) * (self.delay_ns + step_ns)
-            if self.disk is not None:
-                limit_ns += _WRITERS * self.disk.busy_ns(self.queued_bytes)
-            age_ns = max(0, min(age_ns, limit_ns)) // step_ns * step_ns
-            self._longest_ns = max(self._longest_ns, age_ns)
-            self.wait_ns = max(before, age_ns)
+            explained_ns = max(0, min(age_ns, self._wait_ns_max(groups, step_ns)))
+            explained_ns -= explained_ns % step_ns
+            self._longest_ns = max(self._longest_ns, explained_ns)
+            self.wait_ns = max(before, explained_ns)
             if now - self._since > timeout_ns + self.wait_ns:
-                self.wait_ns, self._longest_ns, self._since = self._longest_ns, 0, now
+                # The period is over, and the estimate falls to the longest wait within it.
+                self.wait_ns = self._longest_ns
+                self._longest_ns = 0
+                self._since = now
         return self.wait_ns != before
 
-    def _syncs_max(self, groups: int) -> int:
-        """Return for how many syncs a write may wait: those for clients, and those for elections."""
-        return SYNCS_AHEAD + (self.records_max and _WRITES_PER_GROUP * groups // self.records_max)
+    def _wait_ns_max(self, groups: int, sync_ns: int) -> int:
+        """Return the longest wait that the settings explain, if the real disk needs `sync_ns` for a sync."""
+        syncs = SYNCS_AHEAD  # those for clients
+        if self.records_max:
+            syncs += _WRITES_PER_GROUP * groups // self.records_max  # those for elections
+        wait_ns = syncs * (self.delay_ns + sync_ns)
+        if self.disk is not None:
+            wait_ns += _WRITERS * self.disk.busy_ns(self.queued_bytes)
+        return wait_ns

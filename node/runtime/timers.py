@@ -60,13 +60,14 @@ def set_tempo(
     }[tempo]
     rules = rules or Rules()
     retimed = partial(_retimed, timers, tempo, elects_as_etcd, rules)
-    node.change_timers(retimed, partial(_preferring, tempo, rules))
-    node.detector.round_trip_ns_min = 2 * latency_ns(tempo)
+    node.table.change_timers(retimed, partial(_preferring, tempo, rules))
+    node.detector.round_trips.expect_latency(latency_ns(tempo))
 
 
 def _retimed(
     timers: Timers, tempo: Tempo, elects_as_etcd: bool, rules: Rules, config: CoreConfig
 ) -> CoreConfig:
+    """Return a core's configuration with the timers and the rules of a tempo."""
     return replace(
         config,
         heartbeat_ns=timers.heartbeat_ms * MS,
@@ -79,5 +80,6 @@ def _retimed(
 
 
 def _preferring(tempo: Tempo, rules: Rules, config: PolicyConfig) -> PolicyConfig:
+    """Return a policy's configuration with the preferred leaders. At a slow pace, leadership stays where it is."""
     chosen = (config.preferred,) if config.is_chosen else ()
     return replace(config, keeps_leader=tempo != "fast", leader_nodes=rules.leader_nodes or chosen)

@@ -218,7 +218,7 @@ class CatchUpMeter:
         for number in node.groups.keys() - self._groups.keys():
             new = node.groups[number]
             own = new.core.log.last_index
-            self._groups[number] = _Group(new, own, new.entries_applied, new.bytes_applied)
+            self._groups[number] = _Group(new, own, new.applier.entries, new.applier.bytes)
         for message in messages:
             if not isinstance(message, Append | Heartbeat | SnapshotOffer):
                 continue
@@ -266,10 +266,10 @@ class CatchUpMeter:
         """A turn that has applied entries belongs to their phase."""
         for group in self._groups.values():
             runtime = group.runtime
-            if not (count := runtime.entries_applied - group.entries):
+            if not (count := runtime.applier.entries - group.entries):
                 continue
-            size = runtime.bytes_applied - group.bytes
-            group.entries, group.bytes = runtime.entries_applied, runtime.bytes_applied
+            size = runtime.applier.bytes - group.bytes
+            group.entries, group.bytes = runtime.applier.entries, runtime.applier.bytes
             fetched = min(count, max(0, runtime.applied - group.own))
             if runtime.core.leadership is not None:  # it writes new entries itself
                 fetched = 0

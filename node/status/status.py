@@ -117,7 +117,7 @@ def snapshot(
         strikes=tuple(source.hits.items()),
         clock_offset_ns=source.clock_offset_ns,
         links=links(detector, now, crossing=channels[0].crossing_appends),
-        compression=_compression(node.compression),
+        compression=_compression(node.shared.compression),
         map=_map(node, source),
         dlog=node.service.snapshot() if isinstance(node.service, Dlog) else None,
         writes=source.files.divide(writes_snapshot(node.meter, node.meter.file_bytes())),
@@ -315,5 +315,5 @@ def _traffic(
         read_p50_ns=read_p50_ns,
         read_p99_ns=read_p99_ns,
         client_requests=clients.requests,
-        acks=sum(group.entries_acked for group in node.groups.values()),
+        acks=sum(group.writes.entries_acked for group in node.groups.values()),
     )

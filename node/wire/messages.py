@@ -78,7 +78,7 @@ class LogSyncReply(Message, frozen=True):
 class NodeBeat(Message, frozen=True):
     """Says that the sender's process is alive, for all its quiescent groups.
 
-    `ack` asks for a beat in return. `pace` is `USUAL`, `DOZING` or `ROUSING` (see `node.runtime.failure_detector`).
+    `ack` asks for a beat in return. `pace` is `USUAL`, `IDLE` or `ALERTING` (see `node.runtime.failure_detector`).
     `group` and `term` are 0, because every message has these fields.
     """
 
@@ -86,7 +86,7 @@ class NodeBeat(Message, frozen=True):
     pace: int = 0
 
 
-USUAL, DOZING, ROUSING = range(3)
+USUAL, IDLE, ALERTING = range(3)
 
 
 class Parcel(Message, frozen=True):

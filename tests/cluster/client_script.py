@@ -18,8 +18,8 @@ from node.wire.client import (
     decode_request,
     encode_read_reply,
     encode_refusal,
-    encode_write_reply,
 )
+from tests.support.replies import encode_write_reply
 
 CLUSTER = bytes(range(16))
 NODES = [NodeId(1), NodeId(2), NodeId(3)]

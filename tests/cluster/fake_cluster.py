@@ -23,9 +23,9 @@ from node.wire.client import (
     decode_request,
     encode_read_reply,
     encode_refusal,
-    encode_write_reply,
     join_reply,
 )
+from tests.support.replies import encode_write_reply
 
 CLUSTER = bytes(range(16))
 GENEROUS_S = 20.0

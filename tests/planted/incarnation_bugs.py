@@ -14,7 +14,8 @@ from node.kv.state import State
 from node.raft.core import Core
 from node.raft.reads import PendingReads
 from node.raft.types import FOREVER, NEVER, NO_INDEX
-from node.runtime.group import GroupRuntime
+from node.runtime.leader_clock import LeaderClock
+from node.runtime.proposer import Proposer
 from node.transport import incarnations
 
 Planted = Callable[[], AbstractContextManager[object]]
@@ -53,12 +54,12 @@ def broken_connection_ends_the_promise():
 
 def leases_run_on_the_leaders_clock():
     """Replicated time is the leader's own clock, so it jumps when another node leads."""
-    return patch.object(GroupRuntime, "_leader_time_ms", lambda self, now: now // 1_000_000)
+    return patch.object(LeaderClock, "time_ms", lambda self, now: now // 1_000_000)
 
 
 def idle_leader_tells_no_time():
     """Time passes only with the writes of clients, so the leases of an idle cluster never expire."""
-    return patch.object(GroupRuntime, "_tell_time", lambda self, now: None)
+    return patch.object(Proposer, "advance_time", lambda self, *_, **__: None)
 
 
 def renewal_is_ignored():

@@ -27,7 +27,7 @@ from node.raft.messages import Append, AppendReply, Heartbeat, Message, Vote
 from node.raft.ready import PersistToken, ReadGrant, Ready
 from node.raft.replication import Leadership
 from node.raft.types import Batch, Index, LogStart, Membership, NodeId, ReadContext, Role
-from node.runtime.group import GroupRuntime
+from node.runtime.reads import Reads
 from node.storage.transfer import GIVE_UP_NS, PIECE_BYTES, SnapshotTransfer
 from tests.planted import lease_bugs
 from wal import AppendHandle, Job, JobRunner, SegmentIO
@@ -214,11 +214,11 @@ def _perform_without(kind: type[Any]) -> AbstractContextManager[object]:
 def read_before_it_is_applied() -> AbstractContextManager[object]:
     """A granted read is served from a state that has not reached its index."""
 
-    def planted(self: GroupRuntime) -> None:
-        while self._granted:
-            self._answer_read(self._granted.popleft()[1])
+    def planted(self: Reads, applied) -> None:
+        while self.granted:
+            self._answer(self.granted.popleft().request, applied)
 
-    return patch.object(GroupRuntime, "_serve_granted", planted)
+    return patch.object(Reads, "serve_next", planted)
 
 
 def ack_overtakes_its_fsync() -> AbstractContextManager[object]:

@@ -18,11 +18,11 @@ from node.wire.client import (
     WriteRequest,
     encode_read_reply,
     encode_refusal,
-    encode_write_reply,
 )
 from tests.cluster.client_script import CLUSTER, MS, NODES, SECOND, Script, Sent
 from tests.node.mutants import Frame, mutants
 from tests.support.node_status import SNAPSHOT
+from tests.support.replies import encode_write_reply
 
 FRAMES = 5_000
 ANSWERS = 1_500

@@ -27,7 +27,6 @@ from node.wire.client import (
     WriteRequest,
     encode_read_reply,
     encode_refusal,
-    encode_write_reply,
 )
 from tests.cluster.client_script import (
     CLUSTER,
@@ -37,6 +36,7 @@ from tests.cluster.client_script import (
     Script,
     Sent,
 )
+from tests.support.replies import encode_write_reply
 
 
 class Hostile:

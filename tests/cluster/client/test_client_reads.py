@@ -15,8 +15,9 @@ from node.kv.machine import KeyValueMachine
 from node.kv.model import KeyValue
 from node.kv.outcomes import Outcome, Outcomes
 from node.raft.types import BatchMeta, Index, NodeId, Term
-from node.wire.client import Status, encode_write_reply
+from node.wire.client import Status
 from tests.cluster.client_script import MS, opened, script
+from tests.support.replies import encode_write_reply
 
 
 def test_reads_travel_together_and_come_back_as_values():

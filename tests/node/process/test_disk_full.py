@@ -12,7 +12,7 @@ def test_engines_shrink_one_per_turn_and_not_during_a_snapshot(monkeypatch):
     watcher = disk_full.DiskFullRecovery(node, Mock(), Mock(), engines)
 
     def tries(now, *, full=True, writing=False):
-        node.disk_full, node.compactor.writing = full, writing
+        node.table.disk_full, node.compactor.writing = full, writing
         watcher.check(now)
         return [engine.shrink.call_count for engine in engines]
 

@@ -46,7 +46,7 @@ def test_all_groups_are_handed_over():
 def test_a_write_that_comes_meanwhile_waits_and_is_sent_to_the_new_leader(three):
     drain = drain_of(three, 1)
     assert not is_over(three, drain)
-    three[1].runtime.write(write_of(SESSION))
+    three[1].runtime.write([write_of(SESSION)])
     three[1].turn()
     assert three[1].replies.take() == []
     three.settle()

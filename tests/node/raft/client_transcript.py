@@ -68,7 +68,7 @@ class ClientTranscript:
     def do_get(self, words: Sequence[str]) -> None:
         node, key = self.cluster[int(words[0])], words[1].encode()
         request = self._ask(f"get {words[1]}")
-        node.runtime.read(read_of([1, key], request_id=request, local="local" in words))
+        node.runtime.read([read_of([1, key], request_id=request, local="local" in words)])
         node.turn()
 
     def do_settle(self, words: Sequence[str]) -> None:
@@ -98,7 +98,7 @@ class ClientTranscript:
         return number
 
     def _write(self, node: str, what: str, entry: bytes) -> None:
-        self.cluster[int(node)].runtime.write(write_of(entry, request_id=self._ask(what)))
+        self.cluster[int(node)].runtime.write([write_of(entry, request_id=self._ask(what))])
         self.cluster[int(node)].turn()
 
     def _answer(self, reply: Reply) -> str:

@@ -25,12 +25,12 @@ def tune(cluster, **fields):
     for node in cluster.nodes.values():
         policy = replace(node.policy, **fields)
         node.store.log.change_policy(policy)
-        node.multi.limit_batches(policy.writes_per_sync)
+        node.multi.table.limit_batches(policy.writes_per_sync)
 
 
 def cluster_with(**fields):
     cluster = Cluster(3)
-    cluster.elect(1).runtime.write(write_of(SESSION))
+    cluster.elect(1).runtime.write([write_of(SESSION)])
     tune(cluster, **fields)
     cluster.settle()
     cluster[1].replies.take()
@@ -49,7 +49,7 @@ def test_every_node_syncs_by_the_writes_of_a_request_and_not_for_its_retry(field
     logs = [node.store.log for node in cluster.nodes.values()]
     before = [log.stats().syncs for log in logs]
     for attempt in (1, 2):
-        cluster[1].runtime.write(puts(30, request_id=attempt))
+        cluster[1].runtime.write([puts(30, request_id=attempt)])
     cluster.settle()
     assert [log.stats().syncs - syncs for log in logs] == before
     revisions = [[x.revision for x in reply.outcomes] for _, reply in cluster[1].replies.take()]
@@ -59,9 +59,9 @@ def test_every_node_syncs_by_the_writes_of_a_request_and_not_for_its_retry(field
 def test_group_commit_takes_the_whole_backlog_in_one_turn():
     cluster = cluster_with(commit="record")
     leader = cluster[1]
-    leader.runtime.write(puts(1_100))
+    leader.runtime.write([puts(1_100)])
     leader.turn()
-    leader.runtime.write(puts(1, 1_101, request_id=2))
+    leader.runtime.write([puts(1, 1_101, request_id=2)])
     assert (leader.core.log.last_index, statuses(leader)) == (2 + 4, [(2, Status.BUSY)])
     tune(cluster)
     leader.turn()
@@ -72,8 +72,8 @@ def test_group_commit_takes_the_whole_backlog_in_one_turn():
 
 def test_a_single_write_passes_the_backlog_of_another_client():
     cluster = cluster_with(commit="record")
-    cluster[1].runtime.write(puts(20))
-    cluster[1].runtime.write(write_of(SESSION, client=b"other"))
+    cluster[1].runtime.write([puts(20)])
+    cluster[1].runtime.write([write_of(SESSION, client=b"other")])
     cluster.settle()
     assert [client for client, _ in cluster[1].replies.take()] == [b"other", b"c"]
 
@@ -81,7 +81,7 @@ def test_a_single_write_passes_the_backlog_of_another_client():
 def test_a_silent_follower_is_sent_only_a_few_syncs_of_work():
     cluster = cluster_with(commit="record")
     cluster.cut = {3}
-    cluster[1].runtime.write(puts(30))
+    cluster[1].runtime.write([puts(30)])
     cluster.settle()
     progress = cluster[1].core.leadership.progress[3]
     assert (progress.next - 1 - progress.match, statuses(cluster[1])) == (8, [(1, Status.OK)])
@@ -89,8 +89,8 @@ def test_a_silent_follower_is_sent_only_a_few_syncs_of_work():
 
 def test_a_deposed_leader_refuses_a_begun_request_as_indefinite_and_others_as_definite():
     leader = cluster_with(commit="record")[1]
-    leader.runtime.write(puts(10))
-    leader.runtime.write(puts(10, 11, request_id=2))
+    leader.runtime.write([puts(10)])
+    leader.runtime.write([puts(10, 11, request_id=2)])
     leader.turn()
     leader.turn(new_leader_append(2, (2, 1)))
     assert statuses(leader) == [(1, Status.LEAD_LOST), (2, Status.NOT_LEADER)]
@@ -101,7 +101,7 @@ def test_a_deposed_leader_refuses_a_begun_request_as_indefinite_and_others_as_de
 )
 def test_an_entry_of_the_cluster_inside_a_request_stays_a_bad_operation(entry):
     cluster = cluster_with(commit="record")
-    cluster[1].runtime.write(write_of(put_entry(2, 1), entry))
+    cluster[1].runtime.write([write_of(put_entry(2, 1), entry)])
     cluster.settle()
     [(_, reply)] = cluster[1].replies.take()
     assert [x.code for x in reply.outcomes] == [OutcomeCode.OK, OutcomeCode.BAD_OPERATION]
@@ -116,7 +116,7 @@ def test_a_node_notices_that_its_new_leader_lacks_a_committed_entry(prev, batche
 
 def test_after_losing_unsynced_entries_a_majority_waits_for_the_node_that_has_them():
     cluster = cluster_with(commit="buffered")
-    cluster[1].runtime.write(puts(3))
+    cluster[1].runtime.write([puts(3)])
     cluster.settle()
     cluster.cut = {1}
     for node in (cluster[2], cluster[3]):
@@ -145,7 +145,7 @@ def test_without_a_limit_batches_have_whole_requests_in_their_order(requests, ba
     backlog = Backlog()
     for number, (count, size) in enumerate(requests):
         backlog.add(
-            Queued(WriteRequest(number, b"", 0, count, bytes(size), bytes([number])), None, 0)
+            [Queued(WriteRequest(number, b"", 0, count, bytes(size), bytes([number])), None, 0)]
         )
-    assert [[part.count for _, part in backlog.take(0)] for _ in batches] == batches
+    assert [[piece.part.count for piece in backlog.take(0)] for _ in batches] == batches
     assert (backlog.bytes, backlog.clients) == (0, {})

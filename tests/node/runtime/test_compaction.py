@@ -113,7 +113,7 @@ def test_the_log_grows_with_the_state_before_the_next_snapshot(free: int, grown:
             taken = compactor.snapshots_taken
             node.append(BUSY, 1, put_entry(1, seq, b"key %d" % (seq % 50), b"x" * 10_000))
             if compactor.snapshots_taken > taken:
-                ends.append(busy.bytes_applied)
+                ends.append(busy.applier.bytes)
     assert (ends[-1] - ends[-2]) / busy.machine.state_bytes == pytest.approx(grown, abs=0.05)
 
 

@@ -47,14 +47,15 @@ class Rig:
         """Return who is sent a beat now, and whether it is asked for one."""
         return [(beat.to, beat.ack) for beat in self.detector.beats(self.now)]
 
-    def judge(self) -> list[int]:
-        woken = self.detector.judge(self.now)
+    def wake_unheard(self) -> list[int]:
+        woken = self.detector.wake_unheard(self.now)
         return [group.core.config.group for group in woken]
 
     def turn(self, lags: Iterable[int]) -> list[tuple[int, int]]:
         """Let turns of these lags pass; return the timeouts that came of it."""
-        changes = [self.detector.turned(lag, self.now) for lag in lags]
-        return [(found.low, found.high) for found in changes if found is not None]
+        detector = self.detector
+        changes = [detector.timeouts for lag in lags if detector.note_lag(lag, self.now)]
+        return [(found.low, found.high) for found in changes]
 
 
 @pytest.fixture
@@ -115,7 +116,7 @@ def test_a_beat_asks_for_an_answer_only_after_a_silence(rig):
 
 def test_a_beat_that_asks_is_answered_once_and_one_that_does_not_is_not(rig):
     for ack in (True, False):
-        rig.detector.asked(NodeBeat(GroupId(0), NodeId(3), NodeId(1), Term(0), ack))
+        rig.detector.take_beat(NodeBeat(GroupId(0), NodeId(3), NodeId(1), Term(0), ack))
         assert rig.beats() == ([(3, False)] if ack else [])
         assert rig.beats() == []
 
@@ -144,10 +145,10 @@ def test_the_groups_of_a_silent_leader_wake_and_no_others(rig):
     rig.quiesce(1, leader=3)
     rig.now += LOW - 1
     rig.hear(3)
-    assert rig.judge() == []
+    assert rig.wake_unheard() == []
     rig.now += 1
     assert rig.detector.next_deadline <= rig.now
-    assert rig.judge() == [0]
+    assert rig.wake_unheard() == [0]
     assert list(rig.detector.quiescent) == [1]
     assert rig.detector.next_deadline == rig.now - 1 + LOW
 
@@ -156,7 +157,7 @@ def test_every_frame_of_the_leaders_node_puts_the_judgement_off(rig):
     rig.quiesce(0, leader=2)
     for _ in range(10):
         rig.now += LOW - 1
-        assert rig.judge() == []
+        assert rig.wake_unheard() == []
         rig.hear(2)
         assert rig.detector.next_deadline == rig.now + LOW
 
@@ -169,14 +170,14 @@ def test_a_node_that_leads_looks_for_its_quorum_once_per_timeout(rig):
     for _ in range(60):
         rig.now += 10 * MS
         rig.hear(2, 3)
-        rig.judge()
+        rig.wake_unheard()
     assert len(looks) == 4
 
 
 def test_a_leader_without_contact_steps_down_in_all_its_quiescent_groups(rig):
     rig.quiesce(0, 1, leader=1)
     rig.now += HIGH + 1
-    assert rig.judge() == [0, 1]
+    assert rig.wake_unheard() == [0, 1]
     roles = {group.core.role for group in rig.node.multi.groups.values()}
     assert roles == {Role.FOLLOWER}
     assert rig.detector.next_deadline == FOREVER
@@ -190,10 +191,10 @@ def test_a_group_that_rests_and_has_nothing_to_apply_needs_no_turns(rig):
 def test_a_node_that_slept_gives_its_peers_that_time_but_no_more_than_a_timeout(rig):
     rig.quiesce(0, leader=2)
     rig.now += 400 * MS
-    rig.detector.forgive(300 * MS, rig.now)
+    rig.detector.excuse(300 * MS, rig.now)
     assert rig.detector.contacts[NodeId(2)] == rig.now - 250 * MS
     rig.hear(3)
-    rig.detector.forgive(300 * MS, rig.now)
+    rig.detector.excuse(300 * MS, rig.now)
     assert rig.detector.contacts[NodeId(3)] == rig.now, "never ahead of the clock"
 
 
@@ -203,8 +204,8 @@ def test_a_node_that_is_always_late_notices_a_silent_leader_all_the_same(rig):
     woken: list[int] = []
     for _ in range(20):
         rig.now += 30 * MS
-        rig.detector.forgive(30 * MS, rig.now)
-        woken += rig.judge()
+        rig.detector.excuse(30 * MS, rig.now)
+        woken += rig.wake_unheard()
     assert woken == [0]
 
 
@@ -212,7 +213,7 @@ def test_lateness_is_subtracted_again_after_each_contact(rig):
     for _ in range(3):
         rig.hear(2)
         rig.now += 100 * MS
-        rig.detector.forgive(40 * MS, rig.now)
+        rig.detector.excuse(40 * MS, rig.now)
         assert rig.detector.contacts[NodeId(2)] == rig.now - 60 * MS
 
 

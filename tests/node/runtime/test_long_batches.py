@@ -21,12 +21,12 @@ def deleting(monkeypatch):
     cluster = Cluster(3)
     leader = cluster.elect(1)
     puts = [put_entry(SESSION_ID, seq, b"k%03d" % seq) for seq in range(1, KEYS + 1)]
-    leader.runtime.write(write_of(SESSION, *puts))
+    leader.runtime.write([write_of(SESSION, *puts)])
     cluster.settle()
     leader.replies.take()
     monkeypatch.setattr("node.kv.state._FOUND_AT_ONCE", 10)
     delete = commands.encode(commands.request(Delete(b"k", b"l")), SESSION_ID, KEYS + 1, 1)
-    leader.runtime.write(write_of(delete))
+    leader.runtime.write([write_of(delete)])
     while not all(node.runtime.is_loading for node in cluster.nodes.values()):
         slowly(cluster)
     return cluster
@@ -44,7 +44,7 @@ def slowly(cluster):
 def test_a_long_delete_causes_no_election_and_no_reader_sees_a_part_of_it(deleting):
     leader, follower = deleting[1], deleting[2]
     term, began = leader.core.term, leader.clock.now
-    follower.runtime.read(read_of([2, b"", b"", 0], mode=Consistency.LOCAL))
+    follower.runtime.read([read_of([2, b"", b"", 0], mode=Consistency.LOCAL)])
     while not (leader.replies.told and follower.replies.told):
         slowly(deleting)
     assert leader.clock.now - began > 2_000 * MS

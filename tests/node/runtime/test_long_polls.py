@@ -84,7 +84,7 @@ def test_without_news_it_is_sent_once_and_ends_with_its_time(desk):
     desk.run(1)
     assert (desk.result(ticket).events, desk.result(ticket).next_event) == ((), (2, 0))
     assert desk.requests == before + 1
-    assert not desk.node.runtime.waits.parked
+    assert not desk.node.runtime.reads.long_polls.parked
 
 
 def test_many_parked_reads_hold_up_neither_each_other_nor_a_get(desk):
@@ -124,7 +124,7 @@ def test_a_node_parks_only_so_many_reads(desk, monkeypatch):
     *_, last = (desk.wait(b"k", wait_ms=ms) for ms in (5_000, 5_000, 1))
     desk.run(200)
     assert "busy" in str(desk.done[last])
-    assert len(desk.node.runtime.waits.parked) == 2
+    assert len(desk.node.runtime.reads.long_polls.parked) == 2
 
 
 def catch_up_past_a_compaction(desk):

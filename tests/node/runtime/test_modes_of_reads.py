@@ -18,7 +18,7 @@ def three() -> Cluster:
     """Three nodes; 1 leads, and a session is open."""
     cluster = Cluster(3)
     cluster.elect(1)
-    cluster[1].runtime.write(write_of(SESSION))
+    cluster[1].runtime.write([write_of(SESSION)])
     cluster.settle()
     return cluster
 
@@ -26,7 +26,7 @@ def three() -> Cluster:
 def put(cluster: Cluster, seq: int, value: bytes) -> None:
     """Write through the leader, until it has acknowledged the write."""
     leader = cluster[1]
-    leader.runtime.write(write_of(put_entry(SESSION_ID, seq, b"k", value)))
+    leader.runtime.write([write_of(put_entry(SESSION_ID, seq, b"k", value))])
     leader.replies.take()
     for _ in range(20):
         if leader.replies.told:
@@ -39,7 +39,7 @@ def put(cluster: Cluster, seq: int, value: bytes) -> None:
 
 def read(node: Node, mode: Consistency, max_age_ms: int = 0) -> None:
     node.replies.take()
-    node.runtime.read(read_of([1, b"k"], mode=mode, max_age_ms=max_age_ms))
+    node.runtime.read([read_of([1, b"k"], mode=mode, max_age_ms=max_age_ms)])
     node.turn()
 
 

@@ -10,7 +10,6 @@ import node.storage.store
 from node.limits import FORGET_SPREAD_NS, LATE_MESSAGES_MAX, LATE_TURN_NS
 from node.raft.messages import Append, AppendReply, Heartbeat, PreVote, Vote
 from node.raft.types import FOREVER, GroupId, Index, NodeId, Role, Term
-from node.tracing.messages import MessageTrace
 from node.wire.client import DlogRequest, Status, decode_reply
 from tests.node.rig import GROUP, MS, SESSION, Cluster, Node, batch_of, over_the_wire, write_of
 from tests.wal.support import Refusal
@@ -52,7 +51,7 @@ def acks(messages) -> list[int]:
 
 def test_an_append_leaves_before_the_leaders_own_disk_has_written(three):
     leader = three[1]
-    leader.runtime.write(write_of(SESSION))
+    leader.runtime.write([write_of(SESSION)])
     sent = leader.turn()
     assert {m.to for m in sent if isinstance(m, Append)} == {2, 3}
     assert leader.store.queued_bytes > 0
@@ -60,12 +59,12 @@ def test_an_append_leaves_before_the_leaders_own_disk_has_written(three):
 
 def put_under_way(cluster: Cluster) -> list[AppendReply]:
     """The leader has a write that is not durable. Return the followers' replies to it."""
-    cluster[1].runtime.write(write_of(SESSION))
+    cluster[1].runtime.write([write_of(SESSION)])
     replies = []
     for append in cluster[1].turn():
         peer = cluster[append.to]
         peer.turn(*over_the_wire(append))
-        assert peer.multi.awaits_disk, "its reply waits for the write"
+        assert peer.multi.syncs.is_awaited, "its reply waits for the write"
         peer.sync()
         replies += peer.turn()
     return replies
@@ -74,7 +73,7 @@ def put_under_way(cluster: Cluster) -> list[AppendReply]:
 def test_a_put_takes_no_turn_for_the_leaders_own_write_if_that_ends_first(three):
     leader = three[1]
     first, _ = put_under_way(three)
-    assert not leader.multi.awaits_disk
+    assert not leader.multi.syncs.is_awaited
     leader.sync()
     leader.turn(first)
     assert leader.runtime.applied == leader.core.log.last_index
@@ -84,26 +83,24 @@ def test_a_leader_awaits_its_disk_once_a_follower_has_answered(three):
     leader = three[1]
     first, second = put_under_way(three)
     leader.turn(first)
-    assert leader.multi.awaits_disk, "the write completes a quorum"
+    assert leader.multi.syncs.is_awaited, "the write completes a quorum"
     leader.turn(second)
     assert leader.core.commit > leader.core.durable_index
-    assert leader.multi.awaits_disk, "an engine on disk and a relayed answer wait for it"
+    assert leader.multi.syncs.is_awaited, "an engine on disk and a relayed answer wait for it"
 
 
 def test_a_leader_awaits_its_disk_while_somebody_watches_its_messages(three):
-    message_trace = MessageTrace(three[1].clock.now_ns)
-    message_trace.watch_always(always=True)
-    three[1].multi.note_in(message_trace)
+    three[1].multi._ports.trace.watch_always(always=True)
     put_under_way(three)
-    assert three[1].multi.awaits_disk
+    assert three[1].multi.syncs.is_awaited
 
 
 def test_the_only_voter_awaits_its_disk():
     alone = Node(1, voters=1)
     alone.lead_alone()
-    alone.runtime.write(write_of(SESSION))
+    alone.runtime.write([write_of(SESSION)])
     alone.turn()
-    assert alone.multi.awaits_disk
+    assert alone.multi.syncs.is_awaited
 
 
 def test_an_ack_waits_for_the_fsync_of_what_it_acknowledges(follower):
@@ -143,7 +140,7 @@ def test_all_groups_of_a_turn_are_one_request_to_the_log():
 
 def test_a_put_reaches_every_log_byte_for_byte(three):
     leader = three[1]
-    leader.runtime.write(write_of(SESSION, b"", b"any bytes"))
+    leader.runtime.write([write_of(SESSION, b"", b"any bytes")])
     three.settle()
     three.nodes[1].clock.now += 60 * MS
     three.settle()
@@ -224,7 +221,7 @@ def test_what_waits_for_a_stalled_disk_is_bounded_and_the_newest_is_kept(followe
     follower.turn(append_to(2, batch))
     for _ in range(LATE_MESSAGES_MAX + 50):
         follower.turn(append_to(2, prev=(1, 1)))
-    waiting = sum(len(stored.messages) for stored in follower.multi._in_flight)
+    waiting = sum(len(stored.messages) for stored in follower.multi.syncs.queue)
     assert waiting == LATE_MESSAGES_MAX
     assert follower.multi.dropped == 51
     follower.sync()
@@ -238,7 +235,7 @@ def loaded(groups: int, batches: int) -> Node:
     """A node whose groups all have so many committed batches to apply, and have applied none."""
     node = Node(2, voters=3, groups=groups)
     for group in node.multi.groups.values():
-        group.held, group.apply_next = group.apply_next, lambda: False  # type: ignore[attr-defined, method-assign]  # until all is committed
+        group.held, group.apply_next = group.apply_next, lambda _now: False  # type: ignore[attr-defined, method-assign]  # until all is committed
     for g in range(groups):
         pieces = [batch_of(1, base, b"x", group=g) for base in range(1, batches + 1)]
         node.turn(append_to(2, *pieces, group=g, commit=batches))
@@ -391,7 +388,7 @@ def test_the_others_elect_a_new_leader_when_told_of_the_old_ones_death(three):
     three[first].turn()
     three.settle()
     assert three[first].core.role is Role.LEADER
-    three[first].runtime.write(write_of(SESSION))
+    three[first].runtime.write([write_of(SESSION)])
     three.settle()
     assert three[first].core.commit == three[first].core.log.last_index
 
@@ -409,9 +406,9 @@ def test_no_change_of_voters_begins_that_would_cost_the_quorum(three):
     leader = three[1]
     three.cut = {2}
     leader.multi.peer_lost(NodeId(2), leader.clock.now, FORGET_SPREAD_NS)
-    leader.multi.change_voters((NodeId(1), NodeId(2)), leader.clock.now)
+    leader.multi.table.change_voters((NodeId(1), NodeId(2)), leader.clock.now)
     assert not leader.core.membership.is_changing
-    leader.multi.change_voters((NodeId(1), NodeId(3)), leader.clock.now)
+    leader.multi.table.change_voters((NodeId(1), NodeId(3)), leader.clock.now)
     assert leader.core.membership.is_changing
 
 
@@ -446,17 +443,17 @@ def test_a_node_checks_a_tight_disk_more_often_than_a_roomy_one(follower, free, 
     follower.turn()
     follower.disk.space = lambda _: Space(0, 0)
     for _ in range(noticed_ms):
-        assert not follower.multi.disk_full
+        assert not follower.multi.table.disk_full
         follower.clock.now += MS
         follower.turn()
-    assert follower.multi.disk_full
+    assert follower.multi.table.disk_full
 
 
 def test_a_former_leader_without_a_successor_refuses_the_retry_of_a_queued_write(three):
     leader = three[1]
-    leader.runtime.write(write_of(b"x" * 70_000, request_id=8))
+    leader.runtime.write([write_of(b"x" * 70_000, request_id=8)])
     leader.turn(AppendReply(GROUP, 2, 1, leader.core.term + 1, False, 0, 0, 0))
     answers = []
     leader.replies.reply = lambda _, parts: answers.append(decode_reply(parts))
-    leader.runtime.write(write_of(b"x" * 70_000, request_id=9))
+    leader.runtime.write([write_of(b"x" * 70_000, request_id=9)])
     assert [x.status for x in answers] == [Status.NOT_LEADER]

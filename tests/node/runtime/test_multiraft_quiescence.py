@@ -35,7 +35,7 @@ def write(town: Town, group: int) -> int:
     leader = town.cluster[town.leader(group)]
     leader.replies.take()
     request = structs.replace(write_of(SESSION), group=GroupId(group))
-    leader.multi.groups[GroupId(group)].write(request)
+    leader.multi.groups[GroupId(group)].write([request])
     leader.turn()
     town.run(0)
     return len(leader.replies.take())
@@ -45,7 +45,7 @@ def write(town: Town, group: int) -> int:
 def test_an_idle_cluster_sends_one_beat_per_peer_and_interval_and_nothing_else(town):
     assert [town.leader(group) for group in town.groups] == [g % 3 + 1 for g in town.groups]
     assert all(node.multi.next_deadline > town.now for node in town.nodes())
-    assert not any(node.multi._awake for node in town.nodes())
+    assert not any(node.multi.table.active for node in town.nodes())
     town.run(20 * BEAT)
     sent = town.take_sent()
     assert of_groups(sent) == set()
@@ -83,7 +83,7 @@ def test_one_group_works_while_the_others_stay_quiescent(town):
 @pytest.mark.long(1)
 def test_a_linearizable_read_wakes_its_group_and_is_answered(town):
     leader = town.cluster[town.leader(9)]
-    leader.multi.groups[GroupId(9)].read(structs.replace(read_of([1, b"k"]), group=GroupId(9)))
+    leader.multi.groups[GroupId(9)].read([structs.replace(read_of([1, b"k"]), group=GroupId(9))])
     leader.turn()
     assert leader.replies.take() == [], "not without a round"
     town.run(0)
@@ -95,7 +95,7 @@ def test_a_linearizable_read_wakes_its_group_and_is_answered(town):
 def test_a_local_read_wakes_no_group(town):
     node = town.cluster[2]
     request = structs.replace(read_of([1, b"k"], local=True), group=GroupId(0))
-    node.multi.groups[GroupId(0)].read(request)
+    node.multi.groups[GroupId(0)].read([request])
     node.turn()
     assert len(node.replies.take()) == 1
     town.run(0)
@@ -111,7 +111,7 @@ def test_all_groups_of_a_dead_node_get_leaders_and_no_others_are_disturbed(town,
     town.kill(1, noticed=noticed)
     orphans = {group for group in town.groups if before[group] == 1}
     for node in town.nodes():
-        assert set(node.multi._awake) == (orphans if noticed else set())
+        assert set(node.multi.table.active) == (orphans if noticed else set())
     town.run((60 if noticed else 700) * MS)
     after = {group: town.leader(group) for group in town.groups}
     assert all(after[group] in (2, 3) for group in town.groups)
@@ -195,7 +195,7 @@ def test_an_idle_leader_with_a_full_disk_hands_over_once_if_a_quorum_has_space(
     town = Town(3)
     town.run(3_000 * MS)
     assert (town.leader(0), town.all_quiescent()) == (1, True)
-    term, stores = town.terms()[0], [town.cluster[node].multi._store for node in full]
+    term, stores = town.terms()[0], [town.cluster[node].multi._ports.store for node in full]
     take = town.cluster[1].wire.take
     monkeypatch.setattr(
         town.cluster[1].wire,

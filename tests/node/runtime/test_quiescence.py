@@ -6,8 +6,8 @@ import pytest
 
 from node.faults.rules import FaultRules, Rule
 from node.raft.types import NodeId
-from node.runtime.failure_detector import DOZE_NS, IDLE_NS
-from node.wire.messages import DOZING
+from node.runtime.failure_detector import IDLE_BEAT_NS, IDLE_NS
+from node.wire.messages import IDLE
 from tests.node.rig import MS, SESSION, write_of
 from tests.node.town import BEAT, NODES, Town, of_groups
 
@@ -17,8 +17,8 @@ GROUPS = pytest.mark.parametrize("groups", [1, 3], ids=["one leader", "three lea
 
 def dozing(groups):
     town = Town(groups, watched=False)
-    town.run(IDLE_NS + 3 * DOZE_NS)
-    town.run(DOZE_NS - town.now % DOZE_NS + MS)  # the longest pause has just begun
+    town.run(IDLE_NS + 3 * IDLE_BEAT_NS)
+    town.run(IDLE_BEAT_NS - town.now % IDLE_BEAT_NS + MS)  # the longest pause has just begun
     town.take_sent()
     return town
 
@@ -30,19 +30,19 @@ def follower(town):
 @GROUPS
 def test_each_leader_beats_once_a_second_and_is_answered(groups):
     town = dozing(groups)
-    town.run(10 * DOZE_NS)
+    town.run(10 * IDLE_BEAT_NS)
     sent = town.take_sent()
     assert len(sent) == 10 * groups * 2 * 2
     assert of_groups(sent) == set()
-    assert {beat.pace for beat in sent} == {DOZING}
-    assert all(node.multi.next_deadline >= town.now + DOZE_NS - MS for node in town.nodes())
+    assert {beat.pace for beat in sent} == {IDLE}
+    assert all(node.multi.next_deadline >= town.now + IDLE_BEAT_NS - MS for node in town.nodes())
 
 
 @GROUPS
 def test_a_frozen_leader_is_replaced_after_the_pause(groups):
     town = dozing(groups)
     town.kill(town.leader(0), noticed=False)
-    town.run(DOZE_NS + ELECTION)
+    town.run(IDLE_BEAT_NS + ELECTION)
     assert town.leader(0)
 
 
@@ -70,13 +70,13 @@ def test_a_leader_without_followers_steps_down():
     town = dozing(1)
     for number in set(NODES) - {town.leader(0)}:
         town.kill(number, noticed=False)
-    town.run(2 * DOZE_NS)
+    town.run(2 * IDLE_BEAT_NS)
     assert not town.leader(0)
 
 
 def test_a_fault_of_one_link_keeps_all_nodes_alert_until_it_ends():
     """The sender cannot rouse its leader. If that dozed on, the roused followers would replace it."""
-    mute = Rule(1, "cut", 0, 9 * DOZE_NS, links=((2, 1),))
+    mute = Rule(1, "cut", 0, 9 * IDLE_BEAT_NS, links=((2, 1),))
     for number in NODES:
         rules = FaultRules(number, lambda: 0)
         rules.replace([mute])
@@ -87,8 +87,8 @@ def test_a_fault_of_one_link_keeps_all_nodes_alert_until_it_ends():
 
 def test_a_late_turn_does_not_take_a_pause_for_silence():
     town = dozing(1)
-    follower(town).multi.detector.forgive(50 * MS, town.now)
-    town.run(2 * DOZE_NS)
+    follower(town).multi.detector.excuse(50 * MS, town.now)
+    town.run(2 * IDLE_BEAT_NS)
     assert of_groups(town.take_sent()) == set()
 
 
@@ -99,7 +99,7 @@ def test_while_one_follower_is_watched_the_leader_does_not_doze():
         watched.multi.is_in_use = True
         watched.turn()
         town.run(BEAT)
-        assert watched.multi.detector.contacts[town.leader(0)] < town.now + DOZE_NS
+        assert watched.multi.detector.contacts[town.leader(0)] < town.now + IDLE_BEAT_NS
     beats = [x for x in town.take_sent() if (x.sender, x.to) == (town.leader(0), watched.number)]
     assert len(beats) >= 75
 
@@ -113,8 +113,8 @@ def test_uses_at_any_node_and_time_wake_no_group_and_the_nodes_doze_again(groups
         node = town.cluster[chance.choice(NODES)]
         node.multi.is_in_use = True
         node.turn()
-        town.run(chance.randrange(IDLE_NS + 2 * DOZE_NS))
-    town.run(IDLE_NS + DOZE_NS)
+        town.run(chance.randrange(IDLE_NS + 2 * IDLE_BEAT_NS))
+    town.run(IDLE_NS + IDLE_BEAT_NS)
     assert of_groups(town.take_sent()) == set()
-    town.run(DOZE_NS)
-    assert {beat.pace for beat in town.take_sent()} == {DOZING}
+    town.run(IDLE_BEAT_NS)
+    assert {beat.pace for beat in town.take_sent()} == {IDLE}

@@ -20,7 +20,7 @@ def cluster():
     """Three nodes that have applied the entries 1 and 2. Only the first is durable."""
     cluster = Cluster(3, make=Unsynced)
     leader = cluster.elect(1)
-    leader.runtime.write(write_of(SESSION))
+    leader.runtime.write([write_of(SESSION)])
     leader.turn()
     wait(cluster, 100 * MS)
     assert [node.runtime.applied for node in cluster.nodes.values()] == [2, 2, 2]

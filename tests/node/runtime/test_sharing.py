@@ -6,7 +6,8 @@ from itertools import count
 import msgspec
 import pytest
 
-import node.runtime.group
+import node.runtime.reads
+import node.runtime.writes
 from node.raft.types import GroupId
 from node.runtime.compaction import CompactionPolicy
 from node.wire.client import Status
@@ -40,7 +41,7 @@ class Absence:
     def __init__(self, groups=GROUPS):
         self.cluster, self.numbers = Cluster(3, groups, Keeper), count(1)
         for each in self.cluster.nodes.values():
-            each.multi.change_timers(lambda config: replace(config, silent_bytes_max=KEPT))
+            each.multi.table.change_timers(lambda config: replace(config, silent_bytes_max=KEPT))
         self.cluster.elect(1)
         self.pass_time(600 * MS)
         self.sessions = [self.write(group, SESSION) for group in range(groups)]
@@ -58,7 +59,7 @@ class Absence:
     def write(self, group, entry):
         nodes = [x for n, x in self.cluster.nodes.items() if n not in self.cluster.cut]
         (leader,) = (x for each in nodes if (x := each.multi.groups[group]).core.leadership)
-        leader.write(write_of(entry))
+        leader.write([write_of(entry)])
         self.cluster.settle()
         return leader.core.log.last_index
 
@@ -150,14 +151,14 @@ def offer(leader, request):
 
 def test_pending_writes_are_limited_for_the_node_and_an_idle_group_still_gets_one(monkeypatch):
     leader = leader_of_all()
-    monkeypatch.setattr(node.runtime.group, "QUEUED_BYTES_MAX", 2 * VALUE)
+    monkeypatch.setattr(node.runtime.writes, "QUEUED_BYTES_MAX", 2 * VALUE)
     monkeypatch.setattr(type(leader.store), "queued_bytes", 0)  # as if only followers were slow
     assert offer(leader, write_of(bytes(VALUE - 10))) == [2, 1, 1, 0]
 
 
 def test_pending_reads_are_limited_for_the_node_and_an_idle_group_still_gets_one(monkeypatch):
     leader = leader_of_all()
-    monkeypatch.setattr(node.runtime.group, "READS_PENDING_MAX", 2)
+    monkeypatch.setattr(node.runtime.reads, "READS_PENDING_MAX", 2)
     for group in leader.multi.groups.values():
-        group.apply_next = lambda: False
+        group.apply_next = lambda _now: False
     assert offer(leader, read_of([1, b"k"])) == [2, 1, 1, 0]

@@ -43,7 +43,7 @@ def changed() -> Cluster:
     cluster = Cluster(5, make=LogNode)
     run(cluster)
     for node in cluster.nodes.values():
-        node.multi.change_voters((3, 4, 5), node.clock.now)
+        node.multi.table.change_voters((3, 4, 5), node.clock.now)
     run(cluster)
     assert cluster[5].core.membership.members == (3, 4, 5)
     return cluster
@@ -55,7 +55,7 @@ def test_a_change_of_the_voters_starts_no_group(changed):
 
 def test_a_group_of_an_unchanged_cluster_begins_by_itself():
     cluster = Cluster(3, make=LogNode)
-    cluster[2].multi.start_group(LATE)
+    cluster[2].multi.table.start(LATE)
     run(cluster)
     assert cluster[2].late.role is Role.LEADER
     assert cluster[1].late.leader == 2
@@ -63,15 +63,15 @@ def test_a_group_of_an_unchanged_cluster_begins_by_itself():
 
 def test_a_group_of_a_changed_cluster_waits_for_its_voters_and_stores_them(changed):
     for number in (3, 4, 5):
-        changed[number].multi.start_group(LATE)
+        changed[number].multi.table.start(LATE)
     run(changed)
     assert not any(changed[number].late.elections_started for number in (3, 4, 5))
-    changed[4].multi.begin_groups([LATE], (3, 4, 5), changed[4].clock.now)
+    changed[4].multi.table.begin([LATE], (3, 4, 5), changed[4].clock.now)
     run(changed)
     assert changed[4].late.is_settled
     changed[5].boot()
     assert changed[5].late.membership.voters == (3, 4, 5)
-    changed[5].multi.begin_groups([LATE], (5,), changed[5].clock.now)
+    changed[5].multi.table.begin([LATE], (5,), changed[5].clock.now)
     assert changed[5].late.membership.voters == (3, 4, 5)
 
 

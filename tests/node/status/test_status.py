@@ -72,15 +72,25 @@ def test_a_round_trip_is_measured_from_the_question_to_its_answer(three):
     back = (GROUP, NodeId(2), NodeId(1), Term(1))
     now = three.nodes[1].clock.now + 10_000 * MS
     detector.heard(NodeId(2), now)
-    detector.asks([Heartbeat(*head, Index(0), 0)], now)
-    detector.answered(NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), True), now + MS)
+    detector.round_trips.note_questions(
+        [Heartbeat(*head, Index(0), 0)], now, detector.timeouts.high
+    )
+    detector.round_trips.note_answer(
+        NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), True), now + MS
+    )
     assert detector.round_trip(NodeId(2), now + MS) != MS, "a question is no answer"
-    detector.answered(HeartbeatReply(*back, 0, Index(0)), now + 3 * MS)
+    detector.round_trips.note_answer(HeartbeatReply(*back, 0, Index(0)), now + 3 * MS)
     assert detector.round_trip(NodeId(2), now + 3 * MS) == 3 * MS
-    detector.answered(HeartbeatReply(*back, 0, Index(0)), now + 9 * MS)
+    detector.round_trips.note_answer(HeartbeatReply(*back, 0, Index(0)), now + 9 * MS)
     assert detector.round_trip(NodeId(2), now + 9 * MS) == 3 * MS, "nothing was asked since"
-    detector.asks([NodeBeat(GroupId(0), NodeId(1), NodeId(2), Term(0), True)], now + 10 * MS)
-    detector.answered(NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), False), now + 12 * MS)
+    detector.round_trips.note_questions(
+        [NodeBeat(GroupId(0), NodeId(1), NodeId(2), Term(0), True)],
+        now + 10 * MS,
+        detector.timeouts.high,
+    )
+    detector.round_trips.note_answer(
+        NodeBeat(GroupId(0), NodeId(2), NodeId(1), Term(0), False), now + 12 * MS
+    )
     assert detector.round_trip(NodeId(2), now + 12 * MS) == 2 * MS
 
 
@@ -91,9 +101,13 @@ def test_a_round_trip_that_is_not_measured_any_more_becomes_unknown(three):
 
     def measure(at):
         detector.heard(NodeId(2), at)
-        detector.asks([Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)], at)
+        detector.round_trips.note_questions(
+            [Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)],
+            at,
+            detector.timeouts.high,
+        )
         reply = HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0))
-        detector.answered(reply, at + MS)
+        detector.round_trips.note_answer(reply, at + MS)
 
     def told(at):
         return {link.node: link.rtt_ns for link in links(detector, at)}[2]
@@ -111,10 +125,14 @@ def test_a_peer_that_was_dead_does_not_answer_late(three):
     head = (GROUP, NodeId(1), NodeId(2), Term(1))
     now = three.nodes[1].clock.now + 10_000 * MS
     detector.heard(NodeId(2), now)
-    detector.asks([Heartbeat(*head, Index(0), 0)], now)
+    detector.round_trips.note_questions(
+        [Heartbeat(*head, Index(0), 0)], now, detector.timeouts.high
+    )
     later = now + 60_000 * MS
     assert detector.heard(NodeId(2), later)
-    detector.answered(HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0)), later)
+    detector.round_trips.note_answer(
+        HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0)), later
+    )
     assert detector.round_trip(NodeId(2), later) is None
 
 
@@ -251,12 +269,16 @@ def test_the_status_of_1024_quiescent_groups_is_looked_at_once_and_bounded_in_si
 
 def test_on_a_slow_network_a_reply_is_not_matched_to_the_next_heartbeat(three):
     detector = three.nodes[1].multi.detector
-    detector.round_trip_ns_min = 50 * MS
+    detector.round_trips.expect_latency(25 * MS)
     now = three.nodes[1].clock.now + 10_000 * MS
     detector.heard(NodeId(2), now)
     for at in range(now, now + 300 * MS, 50 * MS):
-        detector.asks([Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)], at)
+        detector.round_trips.note_questions(
+            [Heartbeat(GROUP, NodeId(1), NodeId(2), Term(1), Index(0), 0)],
+            at,
+            detector.timeouts.high,
+        )
         if at > now:  # the reply to the heartbeat before
             reply = HeartbeatReply(GROUP, NodeId(2), NodeId(1), Term(1), 0, Index(0))
-            detector.answered(reply, at + MS)
+            detector.round_trips.note_answer(reply, at + MS)
             assert detector.round_trip(NodeId(2), at + MS) == 51 * MS

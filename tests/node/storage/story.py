@@ -27,7 +27,7 @@ class Story:
     def __init__(self, make=Small) -> None:
         self.cluster = Cluster(3, make=make)
         self.leader = self.cluster.elect(1)
-        self.leader.runtime.write(write_of(SESSION))
+        self.leader.runtime.write([write_of(SESSION)])
         self.cluster.settle()
         self.session = int(self.leader.core.log.last_index)
         self.numbers = count(1)
@@ -41,7 +41,7 @@ class Story:
         for _ in range(times):
             seq = next(self.numbers)
             entry = put_entry(self.session, seq, b"k%d" % (seq % 7), b"v%d " % seq * 40)
-            self.leader.runtime.write(write_of(entry))
+            self.leader.runtime.write([write_of(entry)])
             self.cluster.settle()
 
     def leave_behind(self) -> None:

@@ -19,7 +19,7 @@ def node():
 
 
 def put(node, *values):
-    node.runtime.write(write_of(*(put_entry(1, 1, b"x", value) for value in values)))
+    node.runtime.write([write_of(*(put_entry(1, 1, b"x", value) for value in values))])
     node.run_until_idle()
 
 

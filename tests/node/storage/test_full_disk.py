@@ -69,7 +69,7 @@ class House(Cluster):
         super().__init__(3, groups, make=Tenant)
         self.leader = self.elect(1)
         self.acknowledged = self.sent = 0
-        self.leader.runtime.write(write_of(SESSION))
+        self.leader.runtime.write([write_of(SESSION)])
         self.pass_time(5)
         [(_, reply)] = self.leader.replies.take()
         assert isinstance(reply, WriteReply)
@@ -99,7 +99,7 @@ class House(Cluster):
     def submit(self, operation: Operation) -> None:
         """Send the leader one operation."""
         self.sent += 1
-        self.leader.runtime.write(write_of(encode(operation, self.session, self.sent, self.sent)))
+        self.leader.runtime.write([write_of(encode(operation, self.session, self.sent, self.sent))])
 
     def take_all(self) -> None:
         """Somebody else takes every free byte."""
@@ -114,7 +114,7 @@ class House(Cluster):
 
     def read(self) -> object:
         """Ask the leader for the key."""
-        self.leader.runtime.read(read_of([1, b"k"]))
+        self.leader.runtime.read([read_of([1, b"k"])])
         [(_, reply)] = self.replies()
         return reply
 
@@ -208,7 +208,7 @@ def test_a_leader_takes_few_writes_at_once_while_little_is_free(house: House) ->
     house.pass_time(5)
     for seq in range(1, 9):
         entry = put_entry(house.session, house.acknowledged + seq, b"k", VALUE)
-        house.leader.runtime.write(write_of(entry))
+        house.leader.runtime.write([write_of(entry)])
     refused = [reply.status for _, reply in house.replies() if isinstance(reply, Refusal)]
     assert len(refused) >= 5
     assert set(refused) == {Status.BUSY}, "clients try these again by themselves"
@@ -223,7 +223,7 @@ def test_a_write_for_which_a_follower_finds_no_room_is_refused_and_reads_go_on(
     house.pass_time(5)
     assert house.leader.store.write_bytes_max < 150_000 < house.leader.disk.space("").free
     entry = put_entry(house.session, house.acknowledged + 1, b"big", b"x" * 150_000)
-    house.leader.runtime.write(write_of(entry))
+    house.leader.runtime.write([write_of(entry)])
     [(_, reply)] = house.replies()
     assert isinstance(reply, Refusal)
     assert reply.status is Status.DISK_FULL
@@ -403,7 +403,7 @@ def test_a_log_without_prepared_space_takes_deletes_while_the_disk_has_some(
 
 @pytest.mark.parametrize("has_ledger", [False, True])
 def test_a_refusal_advises_deleting_keys_only_if_that_helps(house: House, has_ledger: bool) -> None:
-    house.leader.runtime.has_ledger = has_ledger
+    house.leader.runtime.writes._has_ledger = has_ledger
     house.fill()
     house.submit(put(b"k", VALUE))
     [(_, reply)] = house.replies()

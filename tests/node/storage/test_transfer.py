@@ -46,7 +46,7 @@ def test_a_leader_that_keeps_little_log_keeps_the_snapshot_that_it_has_offered(
 ) -> None:
     """Otherwise a far node would find a newer one after each fetch, and never get entries."""
     story.leave_behind()
-    story.leader.multi.change_timers(
+    story.leader.multi.table.change_timers(
         lambda x: replace(x, hold_bytes_max=1 << 20, silent_bytes_max=0)
     )
     with patch.object(story.transfer, "step", return_value=[]):  # its requests are slow
@@ -70,7 +70,7 @@ def test_writes_go_on_while_the_snapshot_travels(story: Story) -> None:
         story.leader.turn()
         story.cluster.deliver()
         seq = next(story.numbers)
-        story.leader.runtime.write(write_of(put_entry(story.session, seq, b"k", b"w" * 300)))
+        story.leader.runtime.write([write_of(put_entry(story.session, seq, b"k", b"w" * 300))])
         for node in story.cluster.nodes.values():
             node.sync()
     story.cluster.settle()
@@ -245,10 +245,9 @@ def test_a_snapshot_that_comes_too_late_is_replaced_by_one_that_others_can_fetch
     late, multi = story.late, story.late.multi
     before = late.runtime.snapshot_index
     assert before
-    compactor, multi.compactor = multi.compactor, None
-    story.put(20)
-    late.runtime.bytes_at_snapshot = late.runtime.bytes_applied  # none is due
-    multi.compactor = compactor
+    with patch.object(multi.compactor, "step"):
+        story.put(20)
+    late.runtime.bytes_at_snapshot = late.runtime.applier.bytes  # none is due
     place = story.leader.core.log.snapshot
     assert place.index > before
     offer = SnapshotOffer(
@@ -305,7 +304,7 @@ def test_a_full_follower_asks_only_for_the_size_and_ever_more_rarely(story):
 @pytest.mark.parametrize("fault", ["full", "stuck"])
 def test_a_follower_that_cannot_fetch_delays_no_snapshot_and_holds_no_log(story, fault):
     story.leave_behind()
-    story.leader.multi.change_timers(
+    story.leader.multi.table.change_timers(
         lambda x: replace(x, hold_bytes_max=1 << 20, silent_bytes_max=0)
     )
     if fault == "full":

@@ -62,7 +62,7 @@ class Rig:
         self.node = Node()
         self.node.lead_alone()
         for group in self.node.multi.groups.values():
-            group._replies = self.lane
+            group.writes._replies = group.reads._replies = self.lane
         self.sockets = [self.router]
         self.client = self.connect()
 
@@ -313,7 +313,7 @@ def test_a_small_write_does_not_keep_the_block_in_which_it_arrived():
 def test_a_retry_of_a_large_write_in_the_same_turn_is_answered_but_not_appended(rig):
     before, sends = rig.node.core.log.last_index, rig.lane.sends
     for number in (8, 9):
-        rig.node.runtime.write(write_of(b"x" * 70_000, request_id=number))
+        rig.node.runtime.write([write_of(b"x" * 70_000, request_id=number)])
     rig.node.run_until_idle()
     assert (rig.node.core.log.last_index, rig.lane.sends) == (before + 1, sends + 2)
 
@@ -323,7 +323,7 @@ def test_requests_that_are_joined_give_their_memory_back(rig, monkeypatch):
     runtime = rig.node.runtime
     for number in (8, 9):
         request = write_of(bytes([number]) * 70_000, request_id=number)
-        runtime.write(structs.replace(request, body=memoryview(request.body)))
+        runtime.write([structs.replace(request, body=memoryview(request.body))])
     rig.node.run_until_idle()
     last = rig.node.core.log.batches[-1]
     assert last.count == 2
@@ -333,7 +333,7 @@ def test_requests_that_are_joined_give_their_memory_back(rig, monkeypatch):
 @pytest.mark.parametrize(("size", "is_kept"), [(1_000, True), (70_000, False)])
 def test_a_large_batch_leaves_the_memory_when_it_is_applied_and_stays_readable(rig, size, is_kept):
     request = write_of(b"x" * size)
-    rig.node.runtime.write(request)
+    rig.node.runtime.write([request])
     rig.node.run_until_idle()
     place = GroupId(0), rig.node.core.log.batches[-1].base_index
     batch = rig.node.store.read(*place)

@@ -20,11 +20,11 @@ from node.wire.client import (
     WriteRequest,
     decode_reply,
     encode_refusal,
-    encode_write_reply,
     encode_write_request,
     split_reply,
 )
 from node.wire.codec import Sender, WireError, decode_peer_frame, encode_alone
+from tests.support.replies import encode_write_reply
 
 CLUSTER = bytes(range(16))
 

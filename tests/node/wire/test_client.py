@@ -33,9 +33,9 @@ from node.wire.client import (
     encode_read_reply,
     encode_read_request,
     encode_refusal,
-    encode_write_reply,
     encode_write_request,
 )
+from tests.support.replies import encode_write_reply
 
 CLUSTER = bytes(range(16))
 ORIGIN = ReplyOrigin(77, GroupId(3), NodeId(2), Term(9))

@@ -142,7 +142,7 @@ def test_the_largest_batch_can_be_compressed_and_read(codec: Codec) -> None:
 
 def compressing(cluster: Cluster, codec: Codec) -> None:
     for node in cluster.nodes.values():
-        node.multi.compression.codec = codec
+        node.multi.shared.compression.codec = codec
 
 
 @every_codec
@@ -153,11 +153,11 @@ def test_a_cluster_stores_compressed_batches_and_recovers_from_them(codec: Codec
         cluster = Cluster()
         compressing(cluster, chosen)
         leader = cluster.elect(1)
-        leader.runtime.write(write_of(SESSION))
+        leader.runtime.write([write_of(SESSION)])
         cluster.settle()
         session = leader.core.log.last_index
         entries = [put_entry(session, n, b"key %d" % n, LINE * 4) for n in range(1, 60)]
-        leader.runtime.write(write_of(*entries))
+        leader.runtime.write([write_of(*entries)])
         cluster.settle()
         leader.clock.now = leader.multi.next_deadline  # a heartbeat tells of the commit
         leader.turn()
@@ -173,7 +173,7 @@ def test_a_cluster_stores_compressed_batches_and_recovers_from_them(codec: Codec
         }
         assert len(stored) == 1, "the bytes that the leader made lie in every log"
         assert stored.pop()[0] == chosen
-        compression = leader.multi.compression
+        compression = leader.multi.shared.compression
         assert compression.batches == (chosen is not Codec.NONE)
         for node in cluster.nodes.values():
             node.boot()
@@ -190,11 +190,11 @@ def test_a_log_whose_codec_is_not_installed_ends_the_node_with_the_extras_name(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     node = Node()
-    node.multi.compression.codec = Codec.LZ4
+    node.multi.shared.compression.codec = Codec.LZ4
     node.lead_alone()
-    node.runtime.write(write_of(*[put_entry(1, n, b"k%d" % n, LINE * 4) for n in range(1, 20)]))
+    node.runtime.write([write_of(*[put_entry(1, n, b"k%d" % n, LINE * 4) for n in range(1, 20)])])
     node.run_until_idle()
-    assert node.multi.compression.batches == 1
+    assert node.multi.shared.compression.batches == 1
 
     def missing(codec: Codec) -> None:
         raise codecs.MissingCodecError(f'{codec.name}: pip install ".[compression]"')
@@ -211,6 +211,6 @@ def test_each_node_has_the_codec_that_its_member_says() -> None:
     ports = Ports(node.clock, node.wire, store, node.replies)
     member = Member(node.number, node.voters, 1, 2, compression=Codec.ZSTD)
     multi = assemble(member, stored, ports)
-    assert multi.compression.codec is Codec.ZSTD
-    assert all(group.compression is multi.compression for group in multi.groups.values())
+    assert multi.shared.compression.codec is Codec.ZSTD
+    assert all(group.compression is multi.shared.compression for group in multi.groups.values())
     assert GroupId(1) in multi.groups

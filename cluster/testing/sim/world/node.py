@@ -46,6 +46,7 @@ from node.runtime.multiraft import MultiRaft
 from node.runtime.timers import Rules, set_tempo
 from node.storage.snapshots import SNAPSHOT_DIRECTORY, SnapshotStore
 from node.storage.store import WalStore, stored_groups
+from node.tracing.messages import MessageTrace
 from node.transport.admin import AdminError
 from node.transport.incarnations import Freshness, PeerIncarnations, new_incarnation
 from node.wire.client import decode_request
@@ -109,6 +110,9 @@ class NodeWorld(Protocol):
 
     def stopped(self, node: SimNode) -> None:
         """Called just before a node's process ends."""
+
+    def message_trace(self, node: NodeId) -> MessageTrace | None:
+        """Return where a node notes its syncs and remarks; None if nobody reads them."""
 
     def started(self, node: SimNode) -> None:
         """Called when a node has been assembled."""
@@ -364,12 +368,15 @@ class SimNode:
             dlog=dlog,
             is_crossing=is_crossing,
             unsent=partial(self._world.network.unsent, self.node),
+            trace=self._world.message_trace(self.node),
         )
         multi = assemble(member, stored_groups(found), ports)
-        for number in list(multi.unused):  # the invariants watch all groups from their beginning
-            multi.start_group(number)
-        multi.begin_groups(list(multi.groups), self._world.last_voters(), self.clock.now_ns())
-        multi.limit_batches(self.policy.writes_per_sync)
+        for number in list(
+            multi.table.unused
+        ):  # the invariants watch all groups from their beginning
+            multi.table.start(number)
+        multi.table.begin(list(multi.groups), self._world.last_voters(), self.clock.now_ns())
+        multi.table.limit_batches(self.policy.writes_per_sync)
         self._use_hardware(multi)
         self._use_tempo(multi)
         if self.policy.commit == "buffered" and found.number and not found.sealed:
@@ -390,7 +397,7 @@ class SimNode:
             for log in (self.store.log, *([self.records.log] if self.records else [])):
                 with contextlib.suppress(PoisonedLogError):  # the node ends in its next turn
                     log.change_policy(policy)
-            self.multi.limit_batches(policy.writes_per_sync)
+            self.multi.table.limit_batches(policy.writes_per_sync)
             self._wake()
 
     def change_hardware(self, hardware: Hardware) -> None:
@@ -406,7 +413,7 @@ class SimNode:
         disk = self._emulated.model.disk
         multi.expect_syncs(self.policy, self._world.plan.sync_delay_ns, disk=disk)
         distance_ns = partial(self._hardware.one_way_ns, self.node)
-        multi.detector.distance_ns = distance_ns if self._hardware.regions else None
+        multi.detector.round_trips.expect_distances(distance_ns if self._hardware.regions else None)
         if isinstance(multi.service, Dlog):
             multi.service.use_regions(self._hardware)
 
@@ -559,7 +566,7 @@ class SimNode:
     ) -> None:
         """Ask this node for other voters, as the supervisor of a real cluster does."""
         if self.up and not self.paused:
-            self.multi.change_voters(voters, self.clock.now_ns(), learners, down)
+            self.multi.table.change_voters(voters, self.clock.now_ns(), learners, down)
             self._wake()
 
     def take_snapshots(self) -> None:

@@ -37,10 +37,9 @@ class NotingWorld(World):
         message_trace.watch_always(always=self._watched)
         return message_trace
 
-    def started(self, node: SimNode) -> None:
+    def message_trace(self, node: NodeId) -> MessageTrace:
         """See `NodeWorld`."""
-        super().started(node)
-        node.multi.note_in(self._rings[node.node])
+        return self._rings[node]
 
     def stopped(self, node: SimNode) -> None:
         """See `NodeWorld`."""

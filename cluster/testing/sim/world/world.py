@@ -60,6 +60,7 @@ from node.raft.types import (
 from node.runtime.timers import Rules
 from node.storage.store import hard_state_of
 from node.storage.transfer import SnapshotTransfer
+from node.tracing.messages import MessageTrace
 from node.wire.messages import Parcel, SnapshotPart
 from wal import AppendHandle, Kind, Record, RecordHeader
 from wal.common.quantities import MS
@@ -507,6 +508,10 @@ class World:
             self.cover.stopped(node)
         for watch in self.watches:
             watch.stopped(node.node)
+
+    def message_trace(self, node: NodeId) -> MessageTrace | None:
+        """See `NodeWorld`."""
+        return None
 
     def started(self, node: SimNode) -> None:
         """See `NodeWorld`."""

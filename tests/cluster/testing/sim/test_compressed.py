@@ -25,5 +25,7 @@ def test_every_seed_holds_with_compressed_batches(codec: Codec) -> None:
         world = World(plan)
         outcome = outcome_of(world)
         assert not isinstance(outcome, SeedFailure), f"seed {seed}, {codec.name}: {outcome}"
-        batches += sum(node.multi.compression.batches for node in world.nodes.values() if node.up)
+        batches += sum(
+            node.multi.shared.compression.batches for node in world.nodes.values() if node.up
+        )
     assert batches > SEEDS, "or nothing was shown"

@@ -17,7 +17,7 @@ from cluster.testing.sim.world.plan_file import ScheduleError, decode_as, encode
 from cluster.testing.sim.world.world import World
 from node.raft.replication import Leadership
 from node.runtime.compaction import CompactionPolicy
-from node.runtime.group import GroupRuntime
+from node.runtime.writes import Writes
 from node.storage.transfer import SnapshotTransfer
 from tests.cluster.testing.sim.hunt import find
 from tests.planted.dlog_bugs import edited
@@ -112,7 +112,7 @@ def test_retries_do_not_outrun_a_slow_disk_that_syncs_two_records_at_a_time():
     plan = calm_plan("dead", slow_ns=5 * SECOND)
     plan = replace(plan, groups=4, leases=False, policy=replace(plan.policy, job_records_max=2))
     assert_served(plan)
-    with edited(GroupRuntime.write, "0 if is_slow else", "0 if self.writes_max else"):
+    with edited(Writes._enqueue, "0 if is_slow else", "0 if self.writes_max else"):
         assert "did not complete" in outcome_of(World(plan)).text
 
 

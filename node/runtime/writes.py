@@ -1,0 +1,312 @@
+"""The clients' writes of one group, from their arrival to their answer.
+
+A write passes three stages. `submit` admits it to the backlog. `propose` moves it into a batch, where it waits for the
+commit. `answer` sends its outcome when that batch is applied. Each stage handles all writes of a turn together, and a
+lone write is a list of one.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from typing import Final
+
+import msgspec
+
+from node.kv.commands import frees_space
+from node.kv.outcomes import Outcomes
+from node.limits import QUEUED_BYTES_MAX
+from node.ports import LogStore, ReplySink
+from node.raft.all_roles import remark
+from node.raft.core import Core
+from node.raft.quorum import quorum_size
+from node.raft.types import FOREVER, NO_NODE, Index, Term
+from node.runtime.applier import AppliedBatch
+from node.runtime.backlog import Backlog, Piece, Queued, completed
+from node.runtime.commit_delay import CommitDelay
+from node.runtime.proposer import Proposer
+from node.runtime.retries import LARGE_BYTES, SLOW_NS, Retries
+from node.runtime.shared import Shared, refuse
+from node.runtime.write_meter import acked_writes
+from node.sharing import is_exhausted
+from node.tracing.writes import Applied
+from node.wire.client import Status, WriteAnswer, WriteRequest, encode_write_replies
+from wal.common.quantities import MS
+
+_FULL_LEDGER: Final = (
+    "the disk is full, and a ledger keeps deleted keys; remove logs, or free some space"
+)
+_RENEWAL_BEATS: Final = 3
+"""Held writes leave so many heartbeats before a lease ends. Each heartbeat causes a turn."""
+_RENEWAL_MS: Final = 10_000
+"""While a lease ends within this time, renewals pass the held writes: a pause takes up to 4 s, and the answer as long."""
+
+
+class _Proposed(msgspec.Struct, frozen=True):
+    """The requests that wait for a batch to commit, in the order of their entries."""
+
+    term: Term
+    pieces: Sequence[Piece]
+    proposed_at: int
+    was_held: bool
+    """Whether the sync policy has limited the size of the batch."""
+
+
+class Writes:
+    """The write requests that one group has admitted and not answered yet."""
+
+    def __init__(
+        self, core: Core, proposer: Proposer, store: LogStore, replies: ReplySink, shared: Shared
+    ) -> None:
+        self.backlog = Backlog()
+        self.proposed: dict[Index, _Proposed] = {}
+        """By the index of the batch's first entry, oldest first."""
+        self.entries_acked = 0
+        self.due_at = FOREVER
+        """When the commit delay ends, if the backlog waits for it (ns)."""
+        self.writes_max = 0
+        """The most writes in a batch (`node.runtime.backlog`); 0: no limit."""
+        self.writes_ahead = 0
+        """With `writes_max`, the most writes in all batches that wait for disks."""
+        self._commit_delay = CommitDelay()
+        self._hold_below_bytes = 0
+        self._is_rationed = False
+        self._proposed_requests = 0
+        self._proposed_term = Term(0)
+        """The term of the newest batch in `proposed`."""
+        self._retries = Retries()
+        self._core = core
+        self._proposer = proposer
+        self._store = store
+        self._replies = replies
+        self._meter = shared.meter
+        self._pending = shared.pending
+        self._has_ledger = shared.has_ledger
+
+    # ---- settings --------------------------------------------------------------------------
+
+    def limit_batches(self, writes_max: int, writes_ahead: int) -> None:
+        """Set the attributes of these names."""
+        self.writes_max = writes_max
+        self.writes_ahead = writes_ahead
+
+    def delay_commits(self, delay_ns: int, siblings: int) -> None:
+        """Set the commit delay (`node.runtime.commit_delay`); 0 switches it off."""
+        self._commit_delay = CommitDelay(delay_ns, siblings)
+
+    def hold(self, below_bytes: int, *, is_rationed: bool = False) -> None:
+        """Propose nothing while fewer bytes wait, and if rationed, one batch per turn (`node.runtime.backpressure`)."""
+        self._hold_below_bytes = below_bytes
+        self._is_rationed = is_rationed
+
+    # ---- admitting -------------------------------------------------------------------------
+
+    def submit(self, requests: Sequence[WriteRequest]) -> None:
+        """Queue writes for a batch, or refuse them at once. Such a refusal is definite."""
+        status = self._refusal(requests)
+        if status is None:
+            self._enqueue(requests)
+        elif len(requests) > 1:  # their sum does not fit, but some of them may
+            for request in requests:
+                self.submit([request])
+        elif self._core.leader == NO_NODE or not self._retries.join(requests[0]):
+            (request,) = requests
+            text = _FULL_LEDGER if self._has_ledger and status is Status.DISK_FULL else ""
+            refuse(self._replies, self._core, (request.client, request.request_id), status, text)
+
+    def _refusal(self, requests: Sequence[WriteRequest]) -> Status | None:
+        """Return why these writes cannot all be queued; None if they can."""
+        core = self._core
+        store = self._store
+        if core.leadership is None:
+            return Status.NOT_LEADER
+        size = sum([len(request.body) for request in requests])
+        disk_share = store.share_bytes
+        if store.disk_full or size > store.write_bytes_max:
+            # Only writes that free space may use the reserve of a full disk.
+            disk_share = store.delete_bytes_max
+            only_deletes = all(frees_space(request.body, request.count) for request in requests)
+            if size > disk_share or not only_deletes:
+                return Status.DISK_FULL
+        if self.writes_max and self.backlog.is_full(requests, self.writes_max):
+            return Status.BUSY
+        unproposed = self.backlog.bytes + size
+        uncommitted = unproposed + core.leadership.uncommitted_bytes
+        # All nodes may share the disk, and each writes the batch once. A write that waits for no other
+        # is exempt: it could never be smaller, so BUSY would make its client repeat it for ever.
+        ahead_of_last = uncommitted - len(requests[-1].body)
+        if ahead_of_last and uncommitted > disk_share:
+            return Status.BUSY
+        if not core.accepts(unproposed) or store.queued_bytes + unproposed > QUEUED_BYTES_MAX:
+            return Status.BUSY
+        total = self._pending.write_bytes
+        if total and is_exhausted(QUEUED_BYTES_MAX, total=total, own=ahead_of_last):
+            return Status.BUSY
+        return None
+
+    def _enqueue(self, requests: Sequence[WriteRequest]) -> None:
+        """Add admitted writes to the backlog. The retry of a pending write waits for that write instead."""
+        retries = self._retries
+        now = self._meter.clock()
+        is_slow = self.writes_max > 0
+        if self.proposed and not is_slow:
+            oldest = next(iter(self.proposed.values())).pieces[0].whole
+            is_slow = now - oldest.arrived_ns >= SLOW_NS
+        noted_bytes_min = 0 if is_slow else LARGE_BYTES
+        admitted = []
+        for request in requests:
+            if retries.pending and retries.join(request):
+                continue
+            key = None
+            if len(request.body) >= noted_bytes_min:
+                key = retries.expect(request, bytes_min=noted_bytes_min)
+            admitted.append(Queued(request, key, now))
+        self.backlog.add(admitted)
+
+    # ---- proposing -------------------------------------------------------------------------
+
+    def tick(self, now: int) -> None:
+        """Propose the backlog unless it must wait, and refuse the writes that a lost leadership has stranded."""
+        core = self._core
+        self.due_at = FOREVER
+        if core.leadership is None:
+            # Until a new leader is known, the backlog waits. Then the refusals can name that leader.
+            if core.leader != NO_NODE:
+                for queued in self.backlog.clear():
+                    self._refuse_queued(queued)
+        elif self.backlog.clients:
+            wait_ns = 0
+            if self._commit_delay.writers:
+                # A fault may stop Raft's clock, but not the meter's.
+                true_now = self._meter.clock()
+                wait_ns = self._commit_delay.wait_ns(
+                    self.backlog, self._proposed_requests, true_now
+                )
+            if wait_ns:
+                self.due_at = now + wait_ns
+            else:
+                self._propose_backlog(now)
+        if self.proposed and (core.leadership is None or core.term != self._proposed_term):
+            self._refuse_lost()
+
+    def _propose_backlog(self, now: int) -> None:
+        """Build batches from the backlog; with `writes_max`, only as far as the disks have caught up.
+
+        During a transfer of the leadership, the writes wait. Then the refusals can name the new leader.
+        """
+        core = self._core
+        backlog = self.backlog
+        index_max = FOREVER
+        if self.writes_max:
+            index_max = min(core.commit, core.durable_index) + self.writes_ahead
+        is_held = backlog.bytes < self._hold_below_bytes
+        while backlog.clients and core.log.last_index < index_max and not core.hands_over:
+            is_renewal = False
+            if (is_held or self._is_rationed) and not self._lease_is_ending(now):
+                is_renewal = self._prefer_renewal(now)
+                if not is_renewal:
+                    if is_held:
+                        return
+                    is_held = True  # this batch uses up the turn's ration
+            pieces = backlog.take(self.writes_max, only_first=is_renewal)
+            if pieces:
+                parts = [(piece.part.count, piece.part.body) for piece in pieces]
+                base = self._proposer.propose(parts, now)
+                was_held = self.writes_max > 0
+                self.proposed[base] = _Proposed(core.term, pieces, now, was_held)
+                self._proposed_requests += len(pieces)
+                self._proposed_term = core.term
+
+    def _lease_is_ending(self, now: int) -> bool:
+        """Tell whether a lease ends so soon that no write may be held, because its renewal could be among them."""
+        margin_ms = _RENEWAL_BEATS * self._core.config.heartbeat_ns // MS
+        return self._proposer.lease_left_ms(now) < margin_ms
+
+    def _prefer_renewal(self, now: int) -> bool:
+        """If a lease might end during a pause, let a waiting renewal go first. Return whether there is one."""
+        return self._proposer.lease_left_ms(now) < _RENEWAL_MS and self.backlog.prefer_renewal()
+
+    # ---- answering -------------------------------------------------------------------------
+
+    def answer(self, applied: AppliedBatch, now: int, *, machine_on_disk: bool) -> None:
+        """Reply to the requests in an applied batch, if this node has proposed it."""
+        core = self._core
+        meta = applied.meta
+        batch = self.proposed.pop(meta.base_index, None)
+        if self._meter.tracer.open and core.leadership is not None:
+            self._trace(applied, batch, machine_on_disk=machine_on_disk)
+        if batch is None:
+            return
+        assert batch.term == meta.term, "`_refuse_lost` removes what another leader has replaced"
+        if core.outbox.remarks.watched:
+            remark(core, "apply", index=meta.last_index, entries=meta.count)
+        requests = self._proposed_requests + self.backlog.requests
+        self._proposed_requests -= len(batch.pieces)
+        self._commit_delay.note_answer(requests, now - batch.proposed_at)
+        if self.due_at != FOREVER and not self._commit_delay.writers:
+            self.due_at = now  # the backlog waits for a closed loop that this answer has disproved
+        self._reply(batch, applied.outcomes)
+
+    def _reply(self, batch: _Proposed, outcomes: Outcomes) -> None:
+        """Count the writes of a batch as acknowledged, and send each complete request its outcomes."""
+        core = self._core
+        meter = self._meter
+        parts = [piece.part for piece in batch.pieces]
+        meter.acknowledge(acked_writes(parts, batch.pieces[0].whole.arrived_ns))
+        meter.batches += 1
+        answers: list[WriteAnswer] = []
+        for queued, own_outcomes in completed(batch.pieces, outcomes):
+            request = queued.request
+            meter.requests += 1
+            self.entries_acked += request.count
+            if meter.tracer.open:
+                meter.tracer.replied(request.client, request.request_id)
+            answers.append((request.client, request.request_id, own_outcomes))
+            if queued.key:
+                for client, request_id in self._retries.take(queued.key):
+                    answers.append((client, request_id, own_outcomes))
+        replies = encode_write_replies(core.config.group, core.leader, core.term, answers)
+        self._replies.send_replies(replies)
+
+    def _trace(
+        self, applied: AppliedBatch, batch: _Proposed | None, *, machine_on_disk: bool
+    ) -> None:
+        """Tell the tracer of writes which requests an applied batch contains."""
+        senders = []
+        if batch is not None:
+            senders = [piece.sender for piece in batch.pieces]
+        was_held = batch is not None and batch.was_held
+        group = self._core.config.group
+        base = applied.meta.base_index
+        quorum = quorum_size(len(self._core.membership.voters))
+        self._meter.tracer.applied(
+            Applied(group, base, senders, applied.outcomes, was_held, quorum, machine_on_disk)
+        )
+
+    def _refuse_lost(self) -> None:
+        """Refuse the writes whose batches this node, no longer their leader, may never apply. That is indefinite.
+
+        A committed batch of ours will still be applied and answered. One that is not committed may
+        still be committed by another leader, or may be lost. Its index may even be committed
+        already, inside a batch of another leader.
+        """
+        core = self._core
+        for base, batch in list(self.proposed.items()):
+            in_log = core.log.batch_of(base)
+            is_ours = in_log is not None and (in_log.term, in_log.base_index) == (batch.term, base)
+            if is_ours and base <= core.commit:
+                continue
+            del self.proposed[base]
+            self._proposed_requests -= len(batch.pieces)
+            for piece in batch.pieces:
+                self._refuse_queued(piece.whole)
+
+    def _refuse_queued(self, queued: Queued) -> None:
+        """Refuse an admitted write and its retries, once: its pieces may be in several batches."""
+        if queued.is_refused:
+            return
+        queued.is_refused = True
+        attempts = [(queued.request.client, queued.request.request_id)]
+        if queued.key:
+            attempts += self._retries.take(queued.key)
+        for attempt in attempts:
+            refuse(self._replies, self._core, attempt, queued.refusal)
