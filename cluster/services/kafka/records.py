@@ -10,9 +10,11 @@ Kafka fails the batches in flight for one reason, such as a lost leadership. Her
 batch, so the next one may arrive without its predecessor. Such a batch gets the error of its predecessor.
 
 While the batches of a partition succeed, the next one is sent *ahead*, before the last one has its quorum. After
-a failure they go one at a time, until one succeeds. Batches without a producer id have no sequence that keeps
-their order, so they always go one at a time, as in Kafka. With `acks=1` or `acks=0` they do not wait for their
-quorum: see `backlog`.
+a failure they go one at a time, until one succeeds.
+
+Batches without a producer id have no sequence that keeps their order. So the next one is sent only when the last
+one has its offset. It does not wait for the last one's quorum, because then the leader's NIC would receive and
+send in turns. With `acks=1` or `acks=0`, the response does not wait for the quorum either: see `backlog`.
 """
 
 from __future__ import annotations
@@ -66,6 +68,8 @@ _REFUSALS: Final = {
     Problem.BAD_REQUEST: errors.InvalidRecordError,
 }
 _GAPS: Final = (Problem.OUT_OF_ORDER, Problem.UNKNOWN_PRODUCER)
+_BACKOFF_NS_MIN: Final = MS
+_BACKOFF_NS_MAX: Final = 100 * MS
 _PIPELINES_MAX: Final = 4_096
 """For each connection. A cluster has fewer partitions, but a client may name any."""
 
@@ -113,6 +117,8 @@ class _Pipeline:
         """Whether a batch may go ahead."""
         self.ahead: list[_Attempt] = []
         """The attempts that went ahead, until their batches have ended."""
+        self.storing_without_id = 0
+        """The number of batches without a producer id that are sent, and have no outcome yet."""
         self.failure: _Failure | None = None
         """Of the batch that has ended last."""
 
@@ -229,9 +235,13 @@ class Records:
         return pipeline
 
     async def _finish(self, batch: _Batch, *, timeout: int, acks: int) -> Fields:
-        pipeline, work, ahead = self._pipeline(batch), batch.work, None
+        """Store a batch behind the earlier ones of its pipeline, and return the fields of its response."""
+        pipeline = self._pipeline(batch)
+        work = batch.work
+        ahead = None
         last_sent, last_ended = pipeline.sent, pipeline.ended
-        sent, ended = pipeline.sent, pipeline.ended = Later[None](), Later[None]()
+        sent, ended = Later[None](), Later[None]()
+        pipeline.sent, pipeline.ended = sent, ended
         await last_sent
         if isinstance(work, Append):
             try:
@@ -241,20 +251,29 @@ class Records:
                 # With acks=0 nobody else would repeat a batch, so the broker must stay free to do that.
                 if acks and work.origin.producer and pipeline.is_smooth:
                     wait = timeout * (1 + len(pipeline.ahead))
-                    pipeline.ahead.append(ahead := self._attempt(work, batch.records, wait))
+                    ahead = self._attempt(work, batch.records, wait)
+                    pipeline.ahead.append(ahead)
                     sent.set(None)
-                await last_ended
                 partition = work.partition
                 if work.is_early:
+                    await last_ended
                     work = await self._append_early(work, batch.records, timeout)
-                else:
+                elif work.origin.producer:
+                    await last_ended
                     work = await self._append(pipeline, work, batch.records, timeout, ahead)
+                else:
+                    if pipeline.ahead:  # those batches may be refused, and sent again
+                        await last_ended
+                    work = await self._append_without_id(
+                        pipeline, work, batch.records, timeout, sent
+                    )
                 if acks == -1 and batch.log is not None:
                     await self._leaders.replicated(batch.log, partition, timeout)
             except ClientError as error:
                 work = _refusal(error)
         await last_ended
-        code, pipeline.failure = work.get("error_code"), None
+        code = work.get("error_code")
+        pipeline.failure = None
         if code and batch.successor and issubclass(errors.for_code(code), errors.RetriableError):
             pipeline.failure = _Failure(batch.successor, code)
         if ahead is not None:
@@ -311,14 +330,21 @@ class Records:
         timeout: int,
         ahead: _Attempt | None,
     ) -> Fields:
-        """Store the oldest batch of a pipeline. `ahead` is its first attempt, if that is under way."""
-        router, has_id = self._admin.session.router, bool(request.origin.producer)
-        loop, partition, in_doubt, pause = router.loop, request.partition, False, MS
+        """Store the oldest batch of a pipeline, which has a producer id. Raises `CodeError`.
+
+        `ahead` is its first attempt, if that is under way.
+        """
+        router = self._admin.session.router
+        loop = router.loop
+        partition = request.partition
+        in_doubt = False
+        backoff = _BACKOFF_NS_MIN
         # A batch that comes a second time without its predecessor is a real gap.
         missing = pipeline.failure
         if missing and missing.successor != replace(request.origin, transaction=0):
             missing = None
-        request, deadline = replace(request, is_next=not missing), loop.now + timeout
+        request = replace(request, is_next=not missing)
+        deadline = loop.now + timeout
         attempt = ahead or self._attempt(request, records, timeout)
         while isinstance(reply := await attempt.appended, Failed):
             pipeline.is_smooth = False
@@ -329,22 +355,72 @@ class Records:
             is_final = reply.problem in _REFUSALS or loop.now >= deadline
             if is_gap and attempt is ahead:  # its predecessor may have been stored since
                 is_final = False
-            if is_final or (in_doubt and not has_id):
-                kind = _REFUSALS.get(reply.problem, _NOT_LEADER)
+            if is_final:
+                if in_doubt:
+                    raise self._in_doubt_error(partition, reply)
                 if is_gap and missing:
-                    kind = errors.for_code(missing.code)
-                if in_doubt:  # Kafka has only these two codes for a batch that may be in the log
-                    is_replaced = self._leaders.is_replaced(partition)
-                    kind = _NOT_LEADER if is_replaced else errors.RequestTimedOutError
-                raise CodeError(kind, str(reply))
-            await loop.sleep(pause)
-            pause = min(2 * pause, 100 * MS)
+                    raise CodeError(errors.for_code(missing.code), str(reply))
+                raise CodeError(_REFUSALS.get(reply.problem, _NOT_LEADER), str(reply))
+            await loop.sleep(backoff)
+            backoff = min(2 * backoff, _BACKOFF_NS_MAX)
             await self._make_way(partition, deadline - loop.now)
             attempt = self._attempt(request, records, max(SECOND, deadline - loop.now))
-        assert isinstance(reply, Done)
-        router.reached[partition], place = reply.offset, await attempt.place
+        return await self._success(partition, attempt)
+
+    async def _append_without_id(
+        self, pipeline: _Pipeline, request: Append, records: int, timeout: int, sent: Later[None]
+    ) -> Fields:
+        """Store a batch without a producer id. Set `sent` when the next batch may follow. Raises `CodeError`.
+
+        The gateway repeats such a batch only after a refusal, and only while no later batch can be in the log.
+        """
+        loop = self._admin.session.router.loop
+        backoff = _BACKOFF_NS_MIN
+        pipeline.storing_without_id += 1
+        # The batch waits behind the earlier ones, and each of them may take the whole timeout.
+        deadline = loop.now + timeout * pipeline.storing_without_id
+        try:
+            while True:
+                attempt = self._attempt(request, records, max(SECOND, deadline - loop.now))
+                attempt.place.then(partial(self._let_next_follow, attempt, sent))
+                reply = await attempt.appended
+                if not isinstance(reply, Failed):
+                    return await self._success(request.partition, attempt)
+                if not reply.problem.is_definite:
+                    raise self._in_doubt_error(request.partition, reply)
+                if sent.done or reply.problem in _REFUSALS or loop.now >= deadline:
+                    raise CodeError(_REFUSALS.get(reply.problem, _NOT_LEADER), str(reply))
+                await loop.sleep(backoff)
+                backoff = min(2 * backoff, _BACKOFF_NS_MAX)
+                await self._make_way(request.partition, deadline - loop.now)
+        finally:
+            pipeline.storing_without_id -= 1
+
+    def _let_next_follow(self, attempt: _Attempt, sent: Later[None], place: Reply) -> None:
+        """Set `sent` if the reply to an attempt's `Locate` shows that its batch has an offset.
+
+        A node begins the requests of one connection in order, and it numbers or refuses a batch at once. So a
+        refusal would have arrived before this reply. That holds only for the gateway's own node: on the way to
+        another node, a network fault may reorder messages.
+        """
+        is_local = isinstance(place, Place) and place.sequencer == self._topics.brokers.node
+        if is_local and not attempt.appended.done:
+            sent.set(None)
+
+    def _in_doubt_error(self, partition: int, failure: Failed) -> CodeError:
+        """Return the error for a batch that may be in the log. Kafka has only these two codes for it."""
+        if self._leaders.is_replaced(partition):
+            return CodeError(_NOT_LEADER, str(failure))
+        return CodeError(errors.RequestTimedOutError, str(failure))
+
+    async def _success(self, partition: int, attempt: _Attempt) -> Fields:
+        """Note the offset of an attempt that has succeeded, and return the fields of its response."""
+        done = attempt.appended.value
+        assert isinstance(done, Done)
+        self._admin.session.router.reached[partition] = done.offset
+        place = await attempt.place
         start = place.start if isinstance(place, Place) else -1
-        return {"base_offset": reply.offset, "log_start_offset": start}
+        return {"base_offset": done.offset, "log_start_offset": start}
 
 
 def _code_for(request: Any, code: int) -> int:

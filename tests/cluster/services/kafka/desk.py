@@ -63,6 +63,10 @@ class Desk:
         self.is_fenced_unawares = False
         self.refusals, self.stored, self.start = [], [], 0
         """`refusals` are for the next appends, one each."""
+        self.sequencer_node = self.node
+        self.keeps_order = True
+        """Whether the refusal of an append arrives before the reply to the next `Locate`, as from a real node."""
+        self._refusals_under_way, self._refusal_arrived = 0, Signal()
         self.sequencer = Sequencer(self, self.known, 1)
         self.roles_changed, self.watermarks = Signal(), {}
         self.backlogs = Backlogs(self.loop, Leaders(self, self), self, acks)
@@ -136,9 +140,12 @@ class Desk:
         async def serve():
             reply = Done()
             if isinstance(request, Locate):
-                reply = Place(
-                    self.start, self.sequencer.released, None, self.members, False, node, None
-                )
+                if self.keeps_order:
+                    await self.loop.until(
+                        lambda: not self._refusals_under_way, self._refusal_arrived
+                    )
+                released = self.sequencer.released
+                reply = Place(self.start, released, None, self.members, False, self.sequencer_node)
             elif isinstance(request, Store):
                 if not self.replicates:
                     return
@@ -160,7 +167,11 @@ class Desk:
                     self.stored.append(unpack_records(request.payload)[0].value)
                 except RefusalError as error:
                     reply = Failed(error.problem)
+                is_refused = isinstance(reply, Failed)
+                self._refusals_under_way += is_refused
                 await self.loop.sleep(10 * MS)
+                self._refusals_under_way -= is_refused
+                self._refusal_arrived.fire()
                 if not self.answers:
                     return
             self.loop.receive(node, number, reply)

@@ -136,6 +136,50 @@ def test_acknowledged_batches_without_a_producer_id_keep_their_order(
     assert b"".join(desk.stored) == stored
 
 
+def begin_three_without_quorum(desk):
+    """Send three batches without a producer id while no copy is stored. Return their futures."""
+    desk.replicates = False
+    futures = [desk.begin(plain(b"%d" % n)) for n in range(3)]
+    pause = desk.loop.sleep(100 * MS)
+    desk.run_until(lambda: pause.done)
+    return futures
+
+
+@pytest.mark.parametrize(("sequencer_node", "batches"), [(1, 3), (2, 1)])
+def test_batches_without_a_producer_id_overlap_only_at_a_local_sequencer(
+    desk, sequencer_node, batches
+):
+    desk.sequencer_node = sequencer_node
+    futures = begin_three_without_quorum(desk)
+    assert desk.sequencer.next_offset == batches
+    assert not any(future.done() for future in futures)
+    desk.replicates = True
+    assert [desk.end(future)["base_offset"] for future in futures] == [0, 1, 2]
+
+
+def test_overlapping_batches_without_a_producer_id_are_not_repeated_in_a_new_term(desk):
+    futures = begin_three_without_quorum(desk)
+    desk.replicates = True
+    desk.new_term()
+    assert [desk.end(future)["error_code"] for future in futures] == [TIMED_OUT] * 3
+    assert desk.sequencer.next_offset == 0
+
+
+def test_a_batch_without_a_producer_id_is_not_repeated_behind_its_successor(desk):
+    desk.keeps_order = False
+    desk.refusals = [Problem.BUSY]
+    assert desk.in_flight([plain(b"0"), plain(b"1")]) == [NOT_LEADER, OK]
+    assert desk.stored == [b"1"]
+
+
+def test_a_batch_without_a_producer_id_does_not_overtake_a_refused_idempotent_one(desk):
+    assert desk.produce(0) == OK
+    desk.keeps_order = False
+    desk.refusals = [Problem.BUSY]
+    assert desk.in_flight([numbered(1), plain(b"2")]) == [OK, OK]
+    assert desk.stored == [b"0", b"1", b"2"]
+
+
 def test_a_new_batch_does_not_overtake_those_that_wait_for_their_next_attempt(desk):
     desk.refusals = [None] + [Problem.NOT_READY] * 3
     futures = [desk.begin(plain(b"%d" % n)) for n in range(4)]
